@@ -218,3 +218,16 @@ def test_many_tasks_in_and_a_batch_out(server: Server, topic: str) -> None:
         assert (await client.topic(f"{topic}/*")).done == 6
 
     run(server, body)
+
+
+def test_publish_many_awaits_on_refused(server: Server, topic: str) -> None:
+    refused: list[object] = []
+
+    async def keep(_: EbbmarkError, task: NewTask) -> None:
+        refused.append(task.payload)
+
+    async def body(client: AsyncClient) -> None:
+        await client.publisher().publish_many([NewTask(topic, 1), NewTask(topic, 2, priority=99)], on_refused=keep)
+
+    run(server, body)
+    assert refused == [2]

@@ -219,3 +219,28 @@ def test_a_batch_that_is_not_full_ends_no_lease_call(client: Client, proxy: Prox
         for number in range(3):
             client.publisher().publish(topic, number).result()
         assert proxy.half_closes == 0
+
+
+def test_a_batch_handler_that_returns_an_unusable_value_does_not_run_again(client: Client, topic: str) -> None:
+    published = client.publisher().publish(topic, 1)
+    with (
+        in_background(client, client.subscriber(topic).run_batch, len),
+        pytest.raises(TaskFailedError, match="the handler had finished"),
+    ):
+        published.result(PATIENCE)
+
+
+def test_a_task_with_a_time_out_goes_back_if_it_comes_too_late_for_its_batch(client: Client, topic: str) -> None:
+    may_end = threading.Event()
+    subscriber = client.subscriber(topic, prefetch=10)
+    client.publisher().publish(topic, 1)
+
+    def handle(_: list[Task]) -> None:
+        may_end.wait()
+
+    with in_background(client, lambda: subscriber.run_batch(handle, wait=0.2)):
+        eventually(lambda: subscriber.health().running == 1)
+        late = client.publisher().publish(topic, 2, max_run=0.8, max_attempts=1)
+        eventually(lambda: any(one.ended_at for one in client.task(topic, late.id).attempts))
+        may_end.set()
+        assert late.result() is None

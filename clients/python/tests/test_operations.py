@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
+from typing import Literal, NamedTuple, NewType
 from uuid import UUID, uuid4
 
 import pydantic
@@ -156,6 +157,71 @@ def test_dates_ids_and_aliases_arrive_unchanged(client: Client, topic: str, payl
     typed: Topic[object, object] = Topic(topic, payload=type(payload))
     client.publisher().publish(typed, payload)
     assert client.subscriber(typed).next_task().payload == payload
+
+
+@dataclass
+class Charge:
+    kind: Literal["charge"]
+    cents: int
+
+
+@dataclass
+class Refund:
+    kind: Literal["refund"]
+    cents: int
+
+
+@dataclass
+class Delete:
+    id: int
+
+
+@dataclass
+class Rename:
+    id: int
+    name: str
+
+
+class Visit(pydantic.BaseModel):
+    url: str
+
+
+class Click(pydantic.BaseModel):
+    url: str
+    button: str
+
+
+class Price(NamedTuple):
+    amount: float
+    since: date
+
+
+ShopId = NewType("ShopId", UUID)
+
+
+@dataclass
+class Changes:
+    shop: ShopId
+    events: list[Charge | Refund | Delete | Rename | Visit | Click]
+    prices: dict[int, Price]
+
+
+def test_unions_keys_and_named_tuples_arrive_unchanged(client: Client, topic: str) -> None:
+    sent = Changes(
+        ShopId(uuid4()),
+        [
+            Refund("refund", 5),
+            Charge("charge", 5),
+            Rename(1, "a"),
+            Delete(1),
+            Click(url="/", button="a"),
+            Visit(url="/"),
+        ],
+        {17: Price(20.0, LATER.date())},
+    )
+    typed = Topic(topic, payload=Changes)
+    client.publisher().publish(typed, sent)
+    assert repr(client.subscriber(typed).next_task().payload) == repr(sent)
 
 
 def test_a_topic_that_never_had_a_task_is_drained(client: Client, topic: str) -> None:

@@ -25,7 +25,12 @@ LOGIN = "Basic YWRhOnNlY3JldA=="
 
 @contextmanager
 def http_proxy(
-    port: int, *, max_bytes: int = 2**20, login: str | None = None, blocks_once: tuple[str, ...] = ()
+    port: int,
+    *,
+    max_bytes: int = 2**20,
+    login: str | None = None,
+    blocks_once: tuple[str, ...] = (),
+    page: tuple[int, bytes] = (403, b"<html>"),
 ) -> Iterator[tuple[str, list[str]]]:
     """A forward and reverse proxy for one server. Yields its host and port, and the request lines that it has seen."""
     seen: list[str] = []
@@ -37,7 +42,9 @@ def http_proxy(
             if self.headers["proxy-authorization"] != login:
                 self.send_error(407)
             elif self.path in blocks_once and seen.count(self.requestline) == 1:
-                self.send_error(403)
+                self.send_response(page[0])
+                self.end_headers()
+                self.wfile.write(page[1])
             elif len(body) > max_bytes:
                 self.send_error(413)
             elif self.command == "CONNECT":
@@ -99,8 +106,13 @@ def test_calls_that_a_proxy_finds_too_large_are_split(client: Client, server: Se
     assert [(task.payload[0], task.attempt, task.result) for task in tasks] == [(n, 1, text) for n in range(20)]
 
 
-def test_a_worker_outlasts_a_403_of_a_proxy(client: Client, server: Server, topic: str) -> None:
-    with http_proxy(server.port, blocks_once=("/v1/leases", "/v1/leases/settle")) as (address, _):
+@pytest.mark.parametrize(
+    "page", [(403, b"<html>"), (503, b'{"code": "unavailable", "detail": "a gateway"}'), (200, b'{"status": "away"}')]
+)
+def test_a_worker_outlasts_the_page_of_a_proxy(
+    client: Client, server: Server, topic: str, page: tuple[int, bytes]
+) -> None:
+    with http_proxy(server.port, blocks_once=("/v1/leases", "/v1/leases/settle"), page=page) as (address, _):
         worker = Client(f"http://{address}")
         with worker, in_background(worker, worker.subscriber(topic).run, lambda task: task.attempt):
             assert client.publisher().publish(topic, 1).result(60) == 1

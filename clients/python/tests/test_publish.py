@@ -258,3 +258,15 @@ def test_a_draining_client_publishes_nothing(client: Client, topic: str) -> None
     client.close()
     with pytest.raises(ClientClosedError):
         client.publisher().publish(topic, 1)
+
+
+def test_publish_many_stores_what_it_has_read_before_its_iterable_fails(
+    client: Client, server: Server, topic: str
+) -> None:
+    def rows() -> Iterator[NewTask]:
+        yield from (NewTask(topic, number) for number in range(1500))
+        raise OSError("the file is cut off")
+
+    with pytest.raises(OSError, match="cut off"), Client(server.url) as short_lived:
+        short_lived.publisher().publish_many(rows())
+    assert client.topic(topic).counts.ready == 1500

@@ -13,23 +13,33 @@ _PROXY_REFUSALS = {401: "unauthenticated", 403: "forbidden", 407: "unauthenticat
 """A proxy would give these answers again. Any other one may pass, as the 404 of an ingress during a deployment does."""
 _WORKER_REFUSALS = {413: "body-too-large"}
 """One 403 of a firewall must neither end a worker, nor make dead letters of its finished tasks."""
+_FIELDS = {"/v1/tasks": "tasks", "/v1/leases": "tasks", "/v1/leases/settle": "ack", "/v1/leases/watch": "ended"}
+"""A field of each answer to publishers and workers. A gateway's maintenance page can be JSON with the status 200."""
 
 
-def content_of(answer: Answer, address: Address, is_of_worker: bool) -> Any:
+def content_of(answer: Answer, address: Address, path: str) -> Any:
     """The JSON value of a successful answer; None if it is empty. Raises QueueError or ServerUnreachableError."""
     content = _json_of(answer.body)
-    if answer.status < 300 and (content is not None or not answer.body):
+    if answer.status < 300 and _is_own(answer, content, path):
         return content
     if error := _problem_of(content):
         raise error
-    if code := (_WORKER_REFUSALS if is_of_worker else _PROXY_REFUSALS).get(answer.status):
+    if code := (_WORKER_REFUSALS if path.startswith("/v1/leases") else _PROXY_REFUSALS).get(answer.status):
         raise queue_error(code, f"A proxy in front of {address} refused the call with status {answer.status}")
     may_have_arrived = not 300 <= answer.status < 500
     raise ServerUnreachableError(str(address), f"answered {answer.status}, and not as Ebbmark does", may_have_arrived)
 
 
+def _is_own(answer: Answer, content: Any, path: str) -> bool:
+    if field := _FIELDS.get(path):
+        return isinstance(content, dict) and field in content
+    return content is not None or not answer.body
+
+
 def _problem_of(content: Any) -> QueueError | None:
     try:
+        if content["type"] != f"/docs/errors#{content['code']}":
+            return None  # The errors of gateways have a `code` and a `detail` too.
         issues = [Issue(one["path"], one["message"], one.get("code")) for one in content.get("errors", [])]
         return queue_error(content["code"], content["detail"], issues)
     except (AttributeError, KeyError, TypeError):

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import inspect
 import threading
+from collections import deque
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
@@ -106,18 +107,28 @@ class AsyncPublisher:
         *,
         on_refused: Callable[[QueueError, NewTask], object] | None = None,
     ) -> PublishSummary:
-        """See `Publisher.publish_many`."""
-        bulk = BulkPublish(self._client._use(), on_refused)
+        """See `Publisher.publish_many`. `on_refused` may be a coroutine function."""
+        refusals: deque[tuple[QueueError, NewTask]] = deque()
+        bulk = BulkPublish(self._client._use(), on_refused and (lambda error, task: refusals.append((error, task))))
 
         async def catch_up(is_last: bool = False) -> None:
-            while answer := bulk.blocker(is_last=is_last):
-                with contextlib.suppress(EbbmarkError):  # `blocker` deals with it.
-                    await awaited(answer)
+            try:
+                while answer := bulk.blocker(is_last=is_last):
+                    await _until_done(answer)
+            finally:
+                while on_refused is not None and refusals:
+                    if inspect.isawaitable(handled := on_refused(*refusals.popleft())):
+                        await handled
 
-        async for task in tasks if isinstance(tasks, AsyncIterable) else _each(tasks):
-            bulk.add(task)
-            await catch_up()
-        await catch_up(is_last=True)
+        try:
+            async for task in tasks if isinstance(tasks, AsyncIterable) else _each(tasks):
+                bulk.add(task)
+                await catch_up()
+            await catch_up(is_last=True)
+        except Exception:
+            for answer in bulk.under_way():
+                await _until_done(answer)
+            raise
         return bulk.summary
 
 
@@ -185,6 +196,11 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
             await awaited(ended)
         finally:
             worker.stop()
+
+
+async def _until_done(answer: Future[Any]) -> None:
+    with contextlib.suppress(EbbmarkError):
+        await awaited(answer)
 
 
 async def _each(tasks: Iterable[NewTask]) -> AsyncIterator[NewTask]:

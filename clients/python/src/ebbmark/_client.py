@@ -137,16 +137,21 @@ class Publisher:
     ) -> PublishSummary:
         """Publishes tasks of any topics, in order within each topic. Reads at most 4,000 tasks ahead.
 
-        on_refused: gets each task that the server refuses. Without it, the first refusal is raised. Tasks that were
-            read by then may still be stored.
+        on_refused: gets each task that the server refuses. Without it, the first refusal is raised.
+
+        After an error, also one of the iterable, this waits for the tasks that it has read, and then raises the error.
         """
         bulk = BulkPublish(self._client._use(), on_refused)
-        for task in tasks:
-            bulk.add(task)
-            while answer := bulk.blocker():
+        try:
+            for task in tasks:
+                bulk.add(task)
+                while answer := bulk.blocker():
+                    answer.exception()
+            while answer := bulk.blocker(is_last=True):
                 answer.exception()
-        while answer := bulk.blocker(is_last=True):
-            answer.exception()
+        except Exception:
+            concurrent.futures.wait(bulk.under_way())
+            raise
         return bulk.summary
 
 
@@ -196,7 +201,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
         """Like `run`, but the handler gets up to `size` tasks at once.
 
         The handler returns None if all are done, or a list with a result or an exception for each task. If it raises,
-        all tasks fail that it has not settled itself.
+        all tasks fail that it has not settled itself. Any other returned value makes dead letters.
 
         wait: how many seconds a batch that has its first task waits to become full; at most a tenth of a time-out.
         """

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal, InvalidOperation
 from functools import lru_cache
-from typing import Any, Union, get_args, get_origin, get_type_hints
+from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from ._json import decode_content
@@ -37,6 +37,7 @@ def from_json(hint: Any, value: Any) -> Any:
     """
     if value is None or hint is None:
         return value
+    hint = _without_new_type(hint)
     origin, arguments = get_origin(hint), get_args(hint)
     if origin in (Union, types.UnionType):
         return _first_that_fits([one for one in arguments if one is not type(None)], value)
@@ -45,7 +46,7 @@ def from_json(hint: Any, value: Any) -> Any:
     if origin is tuple and isinstance(value, list):
         return tuple(_items([one for one in arguments if one is not ...], value))
     if origin in (dict, Mapping) and arguments and isinstance(value, dict):
-        return _values(arguments[1], value)
+        return _entries(arguments[0], arguments[1], value)
     return _instance(hint, value) if origin is None and isinstance(hint, type) else value
 
 
@@ -53,13 +54,26 @@ def _items(hints: list[Any], values: list[Any]) -> list[Any]:
     return [from_json(hints[index % len(hints)], value) for index, value in enumerate(values)] if hints else values
 
 
-def _values(hint: Any, values: dict[str, Any]) -> dict[str, Any]:
-    return {key: from_json(hint, value) for key, value in values.items()}
+def _entries(key_hint: Any, hint: Any, values: dict[str, Any]) -> dict[Any, Any]:
+    # JSON writes the key 17 as "17".
+    key_hint = _without_new_type(key_hint)
+    is_number = get_origin(key_hint) is None and isinstance(key_hint, type) and issubclass(key_hint, (int, float))
+    return {
+        from_json(key_hint, json.loads(key) if is_number else key): from_json(hint, value)
+        for key, value in values.items()
+    }
+
+
+def _without_new_type(hint: Any) -> Any:
+    return _without_new_type(hint.__supertype__) if hasattr(hint, "__supertype__") else hint
 
 
 def _first_that_fits(hints: list[Any], value: Any) -> Any:
     if type(value) in hints:
         return value
+    if type(value) is dict and len(hints) > 1:
+        # A class can be built from the JSON of another one that has more fields, or only another tag.
+        hints = sorted(hints, key=lambda hint: _distance(hint, value))
     for hint in hints[:-1]:
         try:
             if (converted := from_json(hint, value)) is not value:
@@ -67,6 +81,24 @@ def _first_that_fits(hints: list[Any], value: Any) -> Any:
         except (TypeError, ValueError):
             continue
     return from_json(hints[-1], value)
+
+
+def _distance(kind: Any, value: Any) -> tuple[int, int]:
+    """How badly an object fits a class: the number of wrong `Literal` tags, and of keys that only one of them has."""
+    if get_origin(kind) is not None:
+        return 0, 0
+    tags: dict[str, list[Any]] = {}
+    if hasattr(kind, "model_validate_json"):
+        keys = {field.alias or name for name, field in kind.model_fields.items()}
+    elif hasattr(kind, "__struct_fields__"):
+        keys = set(kind.__struct_encode_fields__)
+    elif hasattr(kind, "__dataclass_fields__"):
+        keys = {key for _, key, _ in fields_of(kind)}
+        literals = [(key, hint) for _, key, hint in fields_of(kind) if get_origin(hint) is Literal]
+        tags = {key: [getattr(tag, "value", tag) for tag in get_args(hint)] for key, hint in literals}
+    else:
+        return 0, 0
+    return sum(key in value and value[key] not in allowed for key, allowed in tags.items()), len(keys ^ set(value))
 
 
 def _instance(kind: Any, value: Any) -> Any:
@@ -81,6 +113,10 @@ def _instance(kind: Any, value: Any) -> Any:
         return timedelta(milliseconds=value)
     if issubclass(kind, enum.Enum):
         return kind(value)
+    if hasattr(kind, "_field_defaults"):
+        # JSON writes a named tuple as a list.
+        hints = get_type_hints(kind)
+        return kind(*_items([hints.get(name) for name in kind._fields], value))
     if hasattr(kind, "model_validate_json"):
         # A strict model takes the text of a date only from JSON.
         return kind.model_validate_json(json.dumps(value))

@@ -85,7 +85,7 @@ class Core:
     ) -> Any:
         """Returns what the answer holds; None if the server had nothing more to say after `stop`."""
         answer = await self._http.call(method, path, body, waits=waits, stop=stop)
-        return None if answer is None else content_of(answer, self._http.address, path.startswith("/v1/leases"))
+        return None if answer is None else content_of(answer, self._http.address, path)
 
     async def ask(self, method: str, path: str, body: object = None, waits: float = 0) -> Any:
         """Makes a call that is safe to repeat, and repeats it while the server cannot be reached or is busy."""

@@ -184,6 +184,11 @@ def is_about_an_item(error: BaseException) -> bool:
     return is_too_large(error) or (isinstance(error, QueueError) and error.code == "invalid-input")
 
 
+def is_about_content(error: BaseException) -> bool:
+    """Whether a value was refused because it is invalid or too large."""
+    return is_about_an_item(error) or (isinstance(error, QueueError) and error.code == "result-too-large")
+
+
 def may_have_been_done(error: BaseException) -> bool:
     """Whether the server may have carried out a call that failed."""
     if isinstance(error, ServerUnreachableError):

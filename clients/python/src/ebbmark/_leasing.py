@@ -97,7 +97,9 @@ class Leasing(LeaseKeeper):
             if taker.set_running_or_notify_cancel():
                 taker.set_result(lease)
                 return
-        if len(self._ahead) < self._max_prefetch and not self.is_stopped:
+        # The server applies these rules too. But a taker can leave during the call, as those of a batch do.
+        may_wait = lease.max_run_ms is None and lease.task["attempt"] < lease.task["maxAttempts"]
+        if may_wait and len(self._ahead) < self._max_prefetch and not self.is_stopped:
             self._ahead.append(lease)
         else:
             self.release(lease)

@@ -7,20 +7,25 @@ from concurrent.futures import Future
 from typing import Any, cast
 
 from ._batcher import answer_to_come
-from ._errors import EbbmarkError, UnrecoverableError, invalid, is_refusal
+from ._errors import EbbmarkError, UnrecoverableError, invalid, is_about_content, is_refusal
 from ._log import log
 from ._task import BaseTask
 
 
 def outcomes_of(returned: object, count: int) -> Sequence[object]:
-    """One outcome for each task of a batch: a result, or an exception. Raises QueueError `invalid-input`."""
+    """One outcome for each task of a batch: a result, or an exception. Raises UnrecoverableError."""
     if returned is None:
         return [None] * count
     outcomes = cast("Sequence[object]", returned) if isinstance(returned, (list, tuple)) else ()
     if len(outcomes) == count:
         return outcomes
-    shown = repr(returned)
-    raise invalid("outcomes", shown, f"None, or a list of {count} results or exceptions", '["sent", ValueError()]')
+    rule = f"None, or a list of {count} results or exceptions"
+    raise _finished_badly(invalid("outcomes", repr(returned), rule, '["sent", ValueError()]'))
+
+
+def _finished_badly(error: BaseException) -> UnrecoverableError:
+    """The handler has done its work, but returned an unusable value. A retry would repeat both."""
+    return UnrecoverableError(f"{error} (the handler had finished)")
 
 
 def settle_all(tasks: Sequence[BaseTask[Any]], outcomes: Sequence[object]) -> list[Future[None]]:
@@ -42,8 +47,8 @@ def _settle(task: BaseTask[Any], outcome: object, done: Future[None], is_retry: 
         if error is not None and not task.signal.aborted:
             log.warning("failed to settle %r: %s", task, error)
             if is_refusal(error) and not task.settled and not is_retry:
-                # The same result would be refused after every further attempt.
-                _settle(task, error if is_failure else UnrecoverableError(str(error)), done, True)
+                is_bad_result = not is_failure and is_about_content(error)
+                _settle(task, _finished_badly(error) if is_bad_result else error, done, True)
                 return
         done.set_result(None)
 

@@ -147,6 +147,10 @@ class BulkPublish:
         is_full = len(self._window) >= _WINDOW_TASKS or self._bytes >= _WINDOW_BYTES
         return self._window[0][1].answer if self._window and (is_last or is_full) else None
 
+    def under_way(self) -> list[Future[wire.Enqueued]]:
+        """The answers to wait for before an error is raised. The end of a `with` block would cancel their tasks."""
+        return [item.answer for _, item in self._window]
+
     def _count(self, task: NewTask, answer: Future[wire.Enqueued]) -> None:
         error = answer.exception() or refusal_of(answer.result())
         if error is None and answer.result()["deduplicated"]:
