@@ -59,28 +59,32 @@ it('a key holds half of the connections; a full server answers probes and other 
   await Promise.all(held.map(({ closed }) => closed));
 });
 
-it('a key cannot pile up reads by closing their connections', async () => {
+it.each([
+  ['GET', 'topic'],
+  ['DELETE', 'purge'],
+] as const)('a key cannot pile up %s calls by closing their connections', async (method, operation) => {
   const { server, queue, port, newKey, call } = await start({});
   const headersOf = async (prefix: string) => ({
     authorization: `Bearer ${(await newKey({ prefixes: [prefix] })).key}`,
   });
   const [evil, good] = [await headersOf('evil/'), await headersOf('good/')];
-  const [events, { topic }] = [new EventEmitter(), queue];
+  const events = new EventEmitter();
   const finished = once(events, 'finish');
-  const slowRead = async (name: string) => {
-    events.emit('read');
+  const slowCall = async () => {
+    events.emit('call');
     await finished;
-    return topic.call(queue, name);
   };
-  Object.assign(queue, { topic: slowRead });
+  Object.assign(queue, { [operation]: slowCall });
   for (let count = 0; count < 64; count++) {
     const { socket } = await connectRaw(port);
-    socket.write(`GET /v1/topics/evil%2Ft HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${evil.authorization}\r\n\r\n`);
-    await once(events, 'read');
+    socket.write(
+      `${method} /v1/topics/evil%2Ft HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${evil.authorization}\r\n\r\n`,
+    );
+    await once(events, 'call');
     socket.destroy();
   }
   await eventually(() => server.budgets.usage().connections.now === 0);
-  expect((await call('GET', '/v1/topics', { headers: evil })).json).toMatchObject({ code: 'busy' });
+  expect((await call(method, '/v1/topics/evil%2Ft', { headers: evil })).json).toMatchObject({ code: 'busy' });
   expect((await call('GET', '/v1/topics', { headers: good })).status).toBe(200);
   events.emit('finish');
   await eventually(async () => (await call('GET', '/v1/topics', { headers: evil })).status === 200);

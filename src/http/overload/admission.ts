@@ -24,7 +24,10 @@ interface AdmissionContext {
 
 /** The maximum body size of an urgent call. A settle or presence call of this size runs even while its key is paused. */
 const URGENT_BYTES = 64 * 1024;
-/** A key may start no further read while this many of its handlers run without a client. Nothing else counts those reads. */
+/**
+ * While this many handlers of a key run without a client, the key may start no further call that has no budget of its own.
+ * Nothing else counts such calls, and a purge or a redrive can run for minutes.
+ */
 const MAX_ABANDONED = 64;
 
 /**
@@ -149,8 +152,8 @@ export class Admission {
    */
   work(handler: () => unknown): unknown {
     if (this.#budget !== 'service') this.#checkShare('rest', 0, this.#ownRest);
-    const isRead = this.#budget === undefined && this.#response.req.method === 'GET';
-    if (isRead && this.#account.abandoned >= MAX_ABANDONED) {
+    const isUnbudgeted = this.#budget === undefined && this.#account !== this.#budgets.accounts.peers;
+    if (isUnbudgeted && this.#account.abandoned >= MAX_ABANDONED) {
       this.#budgets.countRefusal('key-share');
       throw new QueueError(
         'busy',
