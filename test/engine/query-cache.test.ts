@@ -40,3 +40,18 @@ test('a failed scan is not cached', async () => {
   await expect(cache.share('all', () => Promise.reject(new Error('no')))).rejects.toThrow('no');
   expect(await cache.share('all', async () => 1)).toBe(1);
 });
+
+test('results that hold many topics evict each other (Q10)', async () => {
+  let [now, scans] = [0, 0];
+  const cache = new QueryCache(() => now++);
+  const scan = (query: string) =>
+    cache.share(
+      query,
+      async () => ++scans,
+      null,
+      () => 6_000,
+    );
+  for (const query of ['a', 'b', 'a', 'c']) await scan(query);
+  now = 0;
+  expect([await scan('a'), await scan('c'), await scan('b')]).toEqual([1, 3, 4]);
+});

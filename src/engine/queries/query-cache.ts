@@ -7,12 +7,16 @@ const SLOW_MS = 50;
 /** Callers never get a result that is older than this. */
 const STALE_MS = 60_000;
 const MAX_ENTRIES = 64;
+/** The maximum number of topics in all results. A result keeps its topics in the heap, also after their eviction (Q10). */
+const MAX_TOPICS = 15_000;
 
 interface Entry {
   /** The result of the last scan. Null: no scan has finished yet. */
   last: { readonly found: unknown; readonly at: number; readonly tookMs: number } | null;
   /** The running scan. */
   next: Promise<unknown> | null;
+  /** The number of topics that the result holds. */
+  topics: number;
 }
 
 /**
@@ -21,7 +25,11 @@ interface Entry {
  */
 export class QueryCache {
   readonly #monotonic: () => number;
-  readonly #entries = new LRUCache<string, Entry>({ max: MAX_ENTRIES });
+  readonly #entries = new LRUCache<string, Entry>({
+    max: MAX_ENTRIES,
+    maxSize: MAX_TOPICS,
+    sizeCalculation: ({ topics }) => 1 + topics,
+  });
   /** The last queued scan of each tenant that has a scan running. */
   readonly #queues = new Map<string, Promise<unknown>>();
 
@@ -29,16 +37,33 @@ export class QueryCache {
     this.#monotonic = monotonic;
   }
 
-  /** Returns a query's cached result, or scans for it. @param only the prefixes of the caller's API key. Null: all topics */
-  async share<T>(query: string, scan: () => Promise<T>, only: readonly string[] | null = null): Promise<T> {
+  /**
+   * Returns a query's cached result, or scans for it.
+   * @param only the prefixes of the caller's API key. Null: all topics
+   * @param countTopics counts the `Topic` objects that a result holds
+   */
+  async share<T>(
+    query: string,
+    scan: () => Promise<T>,
+    only: readonly string[] | null = null,
+    countTopics: (found: T) => number = () => 0,
+  ): Promise<T> {
     const tenant = JSON.stringify(only);
     const key = `${tenant}${query}`;
-    const entry = this.#entries.get(key) ?? { last: null, next: null };
+    const entry = this.#entries.get(key) ?? { last: null, next: null, topics: 0 };
     this.#entries.set(key, entry);
     const { last } = entry;
     const age = last === null ? Number.POSITIVE_INFINITY : this.#monotonic() - last.at;
     if (last !== null && age < CACHE_FACTOR * last.tookMs) return last.found as T;
-    entry.next ??= this.#scan(entry, scan, tenant);
+    entry.next ??= this.#scan(entry, tenant, async () => {
+      const found = await scan();
+      if (this.#entries.peek(key) !== entry) return found;
+      // The cache measures an entry only when it is added.
+      this.#entries.delete(key);
+      entry.topics = countTopics(found);
+      this.#entries.set(key, entry);
+      return found;
+    });
     return (last !== null && last.tookMs > SLOW_MS && age < STALE_MS ? last.found : entry.next) as Promise<T>;
   }
 
@@ -47,7 +72,7 @@ export class QueryCache {
     this.#entries.clear();
   }
 
-  #scan(entry: Entry, scan: () => Promise<unknown>, tenant: string): Promise<unknown> {
+  #scan(entry: Entry, tenant: string, scan: () => Promise<unknown>): Promise<unknown> {
     const next = (this.#queues.get(tenant) ?? Promise.resolve()).then(async () => {
       try {
         const startedAt = this.#monotonic();

@@ -26,8 +26,15 @@ const FEW_TOPICS = 1_000;
 /** A search for an id counts each dead letter as this many tasks, because people often look for a task that has failed. */
 const DEAD_WEIGHT = 1_000;
 
-const shared = <T>({ state, queryCache }: Engine, query: readonly unknown[], only: Only, scan: () => Promise<T>) =>
-  state.prefixes.sums.topics <= FEW_TOPICS ? scan() : queryCache.share(JSON.stringify(query), scan, only);
+const shared = <T extends { readonly topics: readonly Topic[] }>(
+  { state, queryCache }: Engine,
+  query: readonly unknown[],
+  only: Only,
+  scan: () => Promise<T>,
+) =>
+  state.prefixes.sums.topics <= FEW_TOPICS
+    ? scan()
+    : queryCache.share(JSON.stringify(query), scan, only, ({ topics }) => topics.length);
 
 /** An upper bound for the number of a topic's tasks in a state. @param state undefined: any state */
 function weightOf(topic: Topic, state: TaskState | undefined): number {
