@@ -10,6 +10,7 @@ import {
   MESSAGE_ID_BYTES,
   METADATA_BYTES,
   PAYLOAD_BYTES,
+  PRIORITY_LEASE_PREFIXES,
   REASON_BYTES,
   RUN_MS,
   TIERS,
@@ -299,6 +300,11 @@ export function checkLease(request: LeaseRequest): CheckedLease {
   if (order !== undefined && order !== 'fair' && order !== 'priority') {
     throw invalid('/order', order, 'one of "fair", "priority"', '"fair"');
   }
+  const prefixes = selected === undefined ? [''] : unique(selected.filter((one) => one.prefix));
+  if (order === 'priority' && prefixes.length > PRIORITY_LEASE_PREFIXES) {
+    const size = `${prefixes.length} prefixes in a lease by priority`;
+    throw over('/topics', size, PRIORITY_LEASE_PREFIXES, 'one shorter prefix, such as "crawl/*"');
+  }
   if (request.priorities !== undefined) {
     checkCount(request.priorities, '/priorities', TIERS, '[9, 8]');
     for (const [index, tier] of request.priorities.entries()) integer(tier, `/priorities/${index}`, 0, TIERS - 1);
@@ -311,7 +317,7 @@ export function checkLease(request: LeaseRequest): CheckedLease {
   if (waitMs > 0 && ahead >= max) throw invalid('/ahead', ahead, `less than max (${max}) in a call that waits`, '0');
   return {
     names: selected === undefined ? null : unique(selected.filter((one) => !one.prefix)),
-    prefixes: selected === undefined ? [''] : unique(selected.filter((one) => one.prefix)),
+    prefixes,
     max,
     ahead,
     maxPerTopic: optionalInteger(request.maxPerTopic, '/maxPerTopic', 1, LEASE_TASKS) ?? Number.POSITIVE_INFINITY,

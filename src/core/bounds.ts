@@ -38,6 +38,8 @@ export const RECEIPT_MS = 86_400_000;
 export const LEASE_TASKS = 1_000;
 export const SETTLE_ITEMS = 1_000;
 export const LEASE_TOPICS = 1_000;
+/** The maximum number of prefixes in a lease call with `order: 'priority'`. The server searches each of them once per tier. */
+export const PRIORITY_LEASE_PREFIXES = 100;
 export const PAGE_TASKS = 1_000;
 /** The answer to a redrive lists at most this many refused dead letters. */
 export const REFUSALS_SHOWN = 1_000;
@@ -112,6 +114,7 @@ export const DEFAULT_PRIORITY = 5;
 function assertBounds(): void {
   const rules: readonly (readonly [boolean, string])[] = [
     [PAYLOAD_BYTES + METADATA_BYTES + MESSAGE_ID_BYTES < BATCH_BYTES, 'one task fits into one batch'],
+    [KEY_PREFIXES <= PRIORITY_LEASE_PREFIXES, 'a key can lease from all its prefixes by priority'],
     [BATCH_BYTES < ANSWER_BYTES, 'an answer holds at least one batch'],
     [PAYLOAD_BYTES + PROGRESS_BYTES < BATCH_BYTES, 'one settlement fits into one batch'],
     [CATCH_UP_MS.max <= FIRING_WINDOW_MS, 'a missed run is made up for before its message id is forgotten'],

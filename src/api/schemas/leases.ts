@@ -36,7 +36,7 @@ const WorkerName = (description: string, example: string) =>
 
 export const LeaseOrder = OneOf(
   ['fair', 'priority'],
-  '`fair` serves the topics round-robin. `priority` takes the most urgent tasks of all topics first. Default: `fair`.',
+  '`fair` serves the topics round-robin. `priority` takes the most urgent tasks of all topics first, from at most 100 prefixes. Default: `fair`.',
 );
 
 export const LeaseOptions = Strict(

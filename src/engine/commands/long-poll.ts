@@ -105,6 +105,7 @@ class LongPoll {
 
   /** Runs the lease decision. If a feed of the request has an empty line, first waits for one step of the feeder. */
   async #lease(): Promise<void> {
+    this.#engine.feeder.checkRoom(this.#request);
     const filling = this.#engine.feeder.fill(this.#request);
     if (filling !== null) await filling.catch(() => {});
     await this.#engine.execute(this.#decide, () => false);
@@ -142,6 +143,7 @@ class LongPoll {
   /** Tries to lease again after a wake-up, right before a commit. @returns whether the call has stopped waiting */
   #onWoken(): boolean {
     this.#activeSince = this.#engine.env.monotonic();
+    this.#engine.feeder.checkRoom(this.#request);
     if (this.#engine.state.attempt(this.#decide) instanceof CacheMiss) this.#enter({ name: 'leasing' });
     return this.#state.name !== 'waiting';
   }

@@ -11,16 +11,13 @@ import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { Semaphore } from '../../core/semaphore.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
-import { PrefixIndex } from '../util/prefix-index.ts';
 import type { ParkingContext } from './context.ts';
+import { FeedCache } from './feed-cache.ts';
 import { Feed } from './prefix-feed.ts';
 
-/** The maximum number of feeds that read at the same time. */
-const CONCURRENT_STEPS = 4;
 /** The memory budget of `#isLineNext`. */
 const SELECTION_BYTES = 4 * 1024 * 1024;
 /** After a failed read, waiting calls try again this much later. */
@@ -41,10 +38,7 @@ type Request = Selection & Pick<CheckedLease, 'order'>;
 
 export class Feeder {
   readonly #engine: ParkingContext;
-  /** The feeds by name, the least recently used first. */
-  readonly #feeds = new Map<string, Feed>();
-  readonly #byPrefix = new PrefixIndex<Feed>();
-  readonly #steps = new Semaphore(CONCURRENT_STEPS);
+  readonly #feeds = new FeedCache();
   readonly #onFailure: (error: unknown) => void;
   /** For each selection, whether its next call begins with a line or with the ready topics. */
   readonly #isLineNext = new LRUCache<string, boolean>({
@@ -57,6 +51,11 @@ export class Feeder {
   constructor(engine: ParkingContext, onFailure: (error: unknown) => void) {
     this.#engine = engine;
     this.#onFailure = onFailure;
+  }
+
+  /** Checks that the API key of a request has not queued too many steps. @throws QueueError `busy` */
+  checkRoom({ key, prefixes }: Selection): void {
+    if (key !== undefined && prefixes.length > 0) this.#feeds.checkRoom(key.id);
   }
 
   /**
@@ -141,7 +140,7 @@ export class Feeder {
   countTurns(selection: Selection, topic: Topic, turns: number): void {
     const { state, scheduler, shards } = this.#engine;
     if (!shards.areAllLoaded) {
-      for (const feed of this.#byPrefix.of(topic.name)) {
+      for (const feed of this.#feeds.of(topic.name)) {
         if (!feed.line.has(topic.name) || !selects(selection, feed)) continue;
         feed.countTurns(topic, turns);
         feed.servedAt = ++this.#turns;
@@ -185,15 +184,17 @@ export class Feeder {
   onSettingsChanged(prefix: string): void {
     const { shards, scheduler } = this.#engine;
     const begin = prefix.slice(0, -1);
-    for (const feed of this.#feeds.values()) {
-      if (!feed.prefix.startsWith(begin) && !begin.startsWith(feed.prefix)) continue;
+    const overlaps = (other: string): boolean => other.startsWith(begin) || begin.startsWith(other);
+    for (const feed of this.#feeds.all()) {
+      if (!overlaps(feed.prefix)) continue;
       for (const shard of shards.served) feed.invalidate(shard);
     }
-    if (!shards.areAllLoaded) scheduler.waiters.wakeAll();
+    if (shards.areAllLoaded) return;
+    scheduler.waiters.wakeAll(({ names, prefixes }) => prefixes.some(overlaps) || (names ?? []).some(overlaps));
   }
 
   leave(shard: number): void {
-    for (const feed of this.#feeds.values()) feed.leave(shard);
+    for (const feed of this.#feeds.all()) feed.leave(shard);
   }
 
   stop(): void {
@@ -202,9 +203,7 @@ export class Feeder {
 
   /** The feeds that select a topic, and do not have it in their line. */
   #feedsMissing(topic: Topic): readonly Feed[] {
-    return [...this.#byPrefix.of(topic.name)].filter(
-      (feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name),
-    );
+    return [...this.#feeds.of(topic.name)].filter((feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name));
   }
 
   /** Takes `count` topics from the fronts of several lines in turn. The line that has waited longest comes first. */
@@ -238,8 +237,9 @@ export class Feeder {
   #step(feed: Feed, topics: number): Promise<void> {
     if (feed.stepping !== null) return feed.stepping;
     const { env, scheduler, topicScan } = this.#engine;
-    feed.stepping = this.#steps.run(() => feed.step(topics)).finally(() => (feed.stepping = null));
+    feed.stepping = this.#feeds.run(feed, () => feed.step(topics)).finally(() => (feed.stepping = null));
     const goOn = async (): Promise<void> => {
+      if (feed.isComplete) return;
       await topicScan.pause();
       const isWanted = env.monotonic() < feed.wantedAt + KEEP_READING_MS || scheduler.waiters.selectAll(feed.prefix);
       if (feed.line.size === 0 && !feed.isComplete && isWanted && !scheduler.waiters.isStopped)
@@ -264,28 +264,14 @@ export class Feeder {
     return tiers.flatMap((tier) => this.#feedsOfTiers({ ...request, tiers: new Set([tier]) }));
   }
 
-  #feedsOfTiers({ prefixes, tiers }: Selection): readonly Feed[] {
+  #feedsOfTiers({ prefixes, tiers, key }: Selection): readonly Feed[] {
     const lanes = this.#engine.state.prefixes.lanes;
     if (tiers !== null && ![...tiers].some((tier) => lanes & (1 << tier))) return [];
     const ofTiers = nameOfTiers(tiers);
     return (prefixes.length > 1 ? minimalPrefixes(prefixes) : prefixes).map((prefix) => {
       const name = `${ofTiers}:${prefix}`;
-      const feed = this.#feeds.get(name) ?? this.#addFeed(new Feed(this.#engine, name, prefix, tiers));
-      this.#feeds.delete(name);
-      this.#feeds.set(name, feed);
-      return feed;
+      return this.#feeds.get(name, key?.id, () => new Feed(this.#engine, name, prefix, tiers));
     });
-  }
-
-  #addFeed(feed: Feed): Feed {
-    for (const old of this.#feeds.values()) {
-      if (this.#feeds.size < KNOBS.selections) break;
-      if (old.stepping !== null) continue;
-      this.#feeds.delete(old.name);
-      this.#byPrefix.delete(old.prefix, old);
-    }
-    this.#byPrefix.add(feed.prefix, feed);
-    return feed;
   }
 }
 

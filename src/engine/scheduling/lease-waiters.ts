@@ -6,9 +6,20 @@
  */
 import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
+import { TIERS } from '../../core/bounds.ts';
 import type { Topic } from '../state/topic.ts';
 import { PrefixIndex } from '../util/prefix-index.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
+
+/**
+ * A waiter is *wide* if it needs more than `wide` searches. Wide waiters share `perCommit` searches before each commit.
+ * Otherwise one event could wake hundreds of them, and stall the server for seconds (Q10).
+ */
+const SEARCHES = { wide: 30, perCommit: 5_000 };
+
+/** A lease call searches once for each topic or prefix that it names. By priority, it does so in each tier. */
+const searchesOf = ({ names, prefixes, order, tiers }: CheckedLease): number =>
+  ((names?.length ?? 0) + prefixes.length) * (order === 'priority' ? (tiers?.size ?? TIERS) : 1);
 
 export interface Waiter {
   readonly request: CheckedLease;
@@ -104,8 +115,8 @@ export class LeaseWaiters {
     }
   }
 
-  wakeAll(): void {
-    for (const waiter of this.#all) this.#wake(waiter, this.#woken.get(waiter) ?? null);
+  wakeAll(isAffected: (request: CheckedLease) => boolean = () => true): void {
+    for (const waiter of this.#all) if (isAffected(waiter.request)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
   }
 
   /** Removes all waiters. Waiters that are added later are removed at once. */
@@ -114,13 +125,23 @@ export class LeaseWaiters {
     for (const waiter of this.#all) this.remove(waiter);
   }
 
-  /** Serves the woken waiters in FIFO order. It then offers their topics again, and repeats until no waiter wakes. */
+  /**
+   * Serves the woken waiters in FIFO order. It then offers their topics again, and repeats until no waiter wakes. Wide
+   * waiters beyond their budget stay woken for the next commit.
+   */
   serve(): void {
     if (this.#woken.size === 0) return;
-    while (this.#woken.size > 0) {
+    let searchesLeft = SEARCHES.perCommit;
+    for (let tried = -1; tried < this.#tried.size; ) {
+      tried = this.#tried.size;
       const postponed = new Set<Topic>();
       this.#postponed = postponed;
       for (const [waiter, topic] of this.#woken) {
+        const searches = searchesOf(waiter.request);
+        if (searches > SEARCHES.wide) {
+          if (searchesLeft <= 0) continue;
+          searchesLeft -= searches;
+        }
         this.#woken.delete(waiter);
         this.#tried.add(waiter);
         const isServed = waiter.serve();

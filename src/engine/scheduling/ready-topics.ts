@@ -15,7 +15,7 @@ import type { UndoLog } from '../state/undo-log.ts';
 import { RankSearch, RankTree } from '../util/rank-tree.ts';
 
 /** The part of a lease request that selects topics. */
-export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max' | 'ahead'>;
+export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max' | 'ahead' | 'key'>;
 
 /**
  * The number of negative ranks. A topic that has turns left in this round gets a negative rank, which keeps it at the front.

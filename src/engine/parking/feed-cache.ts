@@ -1,0 +1,100 @@
+/**
+ * The feed cache holds the feeds of recent selections, and runs their steps.
+ *
+ * A lease call can name a thousand selections. So each API key gets only a share of the cache and of the concurrent
+ * steps (Q10). A feed counts for the key whose call has created it.
+ */
+import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { Semaphore } from '../../core/semaphore.ts';
+import { PrefixIndex } from '../util/prefix-index.ts';
+import type { Feed } from './prefix-feed.ts';
+
+/** The maximum number of feeds that read at the same time: in all, and for one API key. */
+const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
+/** The number of feeds that each addition tries to evict. With two, an overfull cache shrinks. */
+const EVICTION_TRIES = 2;
+
+interface KeyShare {
+  readonly key: string;
+  /** The least recently used feed first. */
+  readonly feeds: Set<Feed>;
+  readonly steps: Semaphore;
+}
+
+export class FeedCache {
+  /** The feeds by name, the least recently used first. */
+  readonly #feeds = new Map<string, Feed>();
+  readonly #byPrefix = new PrefixIndex<Feed>();
+  readonly #byKey = new Map<string, KeyShare>();
+  /** An evicted feed keeps its entry, because it may go on reading for a call that waits. */
+  readonly #shareOf = new WeakMap<Feed, KeyShare>();
+  readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
+  #largest: KeyShare | null = null;
+
+  all(): Iterable<Feed> {
+    return this.#feeds.values();
+  }
+
+  /** Yields the feeds whose prefix selects a topic. */
+  of(topic: string): Iterable<Feed> {
+    return this.#byPrefix.of(topic);
+  }
+
+  /** Returns the feed with a name, and creates it if necessary. @param key the id of the caller's API key */
+  get(name: string, key: string | undefined, create: () => Feed): Feed {
+    const feed = this.#feeds.get(name) ?? this.#add(create(), key);
+    this.#touch(feed);
+    return feed;
+  }
+
+  /** Runs a step of a feed. It queues among the steps of its key first, so other keys wait for two steps at most. */
+  run(feed: Feed, step: () => Promise<void>): Promise<void> {
+    const run = () => this.#steps.run(step);
+    return this.#shareOf.get(feed)?.steps.run(run) ?? run();
+  }
+
+  /** Checks that a key may start more steps. Their feeds cannot be evicted. @throws QueueError `busy` */
+  checkRoom(key: string): void {
+    const waiting = this.#byKey.get(key)?.steps.waiting ?? 0;
+    if (waiting < KNOBS.selections) return;
+    throw new QueueError(
+      'busy',
+      `The server still has to search ${waiting} prefixes for this key; try again in a moment, or lease from fewer prefixes`,
+    );
+  }
+
+  #add(feed: Feed, key: string | undefined): Feed {
+    for (let tries = 0; tries < EVICTION_TRIES && this.#feeds.size >= KNOBS.selections; tries++) this.#evictOne();
+    this.#byPrefix.add(feed.prefix, feed);
+    if (key === undefined) return feed;
+    const share = this.#byKey.get(key) ?? { key, feeds: new Set(), steps: new Semaphore(CONCURRENT_STEPS.ofKey) };
+    this.#byKey.set(key, share);
+    this.#shareOf.set(feed, share);
+    if (share.feeds.size >= (this.#largest?.feeds.size ?? 0)) this.#largest = share;
+    return feed;
+  }
+
+  /** Evicts the least recently used feed, unless it is reading. A key that has half of the cache loses its feeds first. */
+  #evictOne(): void {
+    const largest = this.#largest?.feeds;
+    const feeds = largest !== undefined && largest.size >= KNOBS.selections / 2 ? largest : this.#feeds;
+    const feed = feeds.values().next().value!;
+    if (feed.stepping !== null) {
+      this.#touch(feed);
+      return;
+    }
+    this.#feeds.delete(feed.name);
+    this.#byPrefix.delete(feed.prefix, feed);
+    const share = this.#shareOf.get(feed);
+    if (share?.feeds.delete(feed) && share.feeds.size === 0) this.#byKey.delete(share.key);
+  }
+
+  #touch(feed: Feed): void {
+    this.#feeds.delete(feed.name);
+    this.#feeds.set(feed.name, feed);
+    const own = this.#shareOf.get(feed)?.feeds;
+    own?.delete(feed);
+    own?.add(feed);
+  }
+}
