@@ -169,6 +169,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   version bigint,                      -- 1 for a new row. Each change adds 1.
   settings text,                       -- The settings, as JSON.
   generation bigint,                   -- The number of purges that freed the message ids below the prefix.
+  revision bigint,                     -- The number of changes of the settings ordered and retentionMs.
   PRIMARY KEY ((shard), prefix)
 ) WITH comment = 'Leveled compaction: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
@@ -205,6 +206,18 @@ CREATE TABLE IF NOT EXISTS ebbmark.scanner (
   repairs text,                        -- The repairs of all passes, as JSON: a count for each kind.
   last_repair_at bigint,               -- The time of the last repair. Null: there was none.
   PRIMARY KEY ((part), shard)
+) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
+  AND compaction = {'class': 'LeveledCompactionStrategy'}
+  AND gc_grace_seconds = 864000;
+
+-- The prefix walker's progress. It makes the index entries below a prefix follow the prefix's settings.
+CREATE TABLE IF NOT EXISTS ebbmark.prefix_walk (
+  prefix text,                         -- As in the table prefix.
+  shard bigint,                        -- The owner of each shard walks its topics.
+  version bigint,                      -- 1 for a new row. Each change adds 1.
+  revision bigint,                     -- The prefix.revision that the walk applies.
+  next_topic text,                     -- The walk goes on at this name. Null: it is finished.
+  PRIMARY KEY ((prefix), shard)
 ) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}
   AND gc_grace_seconds = 864000;

@@ -167,6 +167,7 @@ CREATE TABLE prefix (
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
   settings TEXT NOT NULL,              -- The settings, as JSON.
   generation INTEGER NOT NULL,         -- The number of purges that freed the message ids below the prefix.
+  revision INTEGER NOT NULL,           -- The number of changes of the settings ordered and retentionMs.
   PRIMARY KEY (prefix)
 ) STRICT, WITHOUT ROWID;
 
@@ -184,6 +185,16 @@ CREATE TABLE prefix_count (
   generation INTEGER NOT NULL,         -- The generation of the prefix in which the count of completed tasks began.
   lanes INTEGER NOT NULL,              -- For "*": the lanes of the active index that were ever used, as a bit set.
   timers_from INTEGER,                 -- For "*": no checkpoint.timer_at is earlier. Null: the shard never had a timer.
+  PRIMARY KEY (prefix, shard)
+) STRICT, WITHOUT ROWID;
+
+-- The prefix walker's progress. It makes the index entries below a prefix follow the prefix's settings.
+CREATE TABLE prefix_walk (
+  prefix TEXT NOT NULL,                -- As in the table prefix.
+  shard INTEGER NOT NULL,              -- The owner of each shard walks its topics.
+  version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
+  revision INTEGER NOT NULL,           -- The prefix.revision that the walk applies.
+  next_topic TEXT,                     -- The walk goes on at this name. Null: it is finished.
   PRIMARY KEY (prefix, shard)
 ) STRICT, WITHOUT ROWID;
 

@@ -22,8 +22,11 @@ export const KNOBS = {
   openRanges: 64,
   /** The minimum run of settled ids that splits a range of open tasks. Reading a shorter run is cheaper than one more query. */
   openRangeGap: 100,
-  /** The maximum number of retries that stay in their rows in one log. Each takes memory, so further ones move to new rows. */
-  retriesInPlace: 10_000,
+  /**
+   * The maximum number of retries that stay in their rows in one topic. Further ones move to new rows. Each takes
+   * memory, and one call can load a thousand topics.
+   */
+  retriesInPlace: 2_000,
   /** The maximum number of timers that fire in one turn of the event loop. */
   timersPerTurn: 1_000,
   /** A timer queue is rebuilt when its cancelled timers outnumber the live ones by this many. */

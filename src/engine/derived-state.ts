@@ -11,6 +11,7 @@ import { FALLBACK_SETTINGS } from '../core/settings.ts';
 import { DELAYED_TIER, type DelayedRow, type Task, type TaskRow, type TopicRow } from '../storage/tables.ts';
 import { countTransition, type Statistics } from './counters.ts';
 import type { Activity } from './history/activity.ts';
+import type { LoadedOpenTasks } from './loader.ts';
 import type { ParkingContext } from './parking/context.ts';
 import type { Feeder } from './parking/feeder.ts';
 import type { IndexEntries } from './parking/index-entries.ts';
@@ -28,11 +29,9 @@ import {
   countNameOf,
 } from './state/checkpoints.ts';
 import { assertCheckpoint, invariant } from './state/invariants.ts';
-import { OpenTasks } from './state/open-tasks.ts';
 import type { RowChange, StateObserver } from './state/state.ts';
 import { isFailure, isPurged, isSettled } from './state/task-row.ts';
 import { configOf, type Log, type Topic } from './state/topic.ts';
-import { UNRECORDED } from './util/deadlines.ts';
 
 /** The parts of the engine that hold derived state. */
 interface Parts extends Statistics, Pick<ParkingContext, 'env' | 'state' | 'scheduler'> {
@@ -106,12 +105,12 @@ export class DerivedState implements StateObserver {
     counters.evictions++;
   }
 
-  /** Builds the derived state of a loaded topic, and quarantines the topic if its rows disagree. @param open its open tasks */
-  onLoaded(topic: Topic, open: readonly TaskRow[]): void {
+  /** Builds the derived state of a loaded topic, and quarantines the topic if its rows disagree. @param open its open tasks by tier */
+  onLoaded(topic: Topic, open: ReadonlyMap<number, LoadedOpenTasks | undefined>): void {
     const { state, scheduler, timerReader, indexEntries, counters } = this.#engine;
     counters.loads++;
     try {
-      for (const log of topic.logs) this.#onLogLoaded(log, open);
+      for (const log of topic.logs) this.#onLogLoaded(log, open.get(log.tier));
       invariant(topic.own !== FALLBACK_SETTINGS, { topic: topic.name }, 'its settings are not a JSON object');
     } catch (error) {
       state.quarantine(topic, (error as Error).message);
@@ -136,15 +135,11 @@ export class DerivedState implements StateObserver {
     return log.scanCursor - from;
   }
 
-  #onLogLoaded(log: Log, openInTopic: readonly TaskRow[]): void {
+  #onLogLoaded(log: Log, loaded: LoadedOpenTasks | undefined): void {
     const { scheduler, leases, env } = this.#engine;
-    let open: OpenTasks | null = null;
-    for (const row of openInTopic) {
-      if (row.tier !== log.tier) continue;
-      open ??= new OpenTasks();
-      open.track(null, row, log.topic.settings.ordered, UNRECORDED);
-      if (row.status === 'leased') leases.add(log, row);
-    }
+    const open = loaded?.open.size ? loaded.open : null;
+    if (log.topic.settings.ordered) open?.sortRetriesById();
+    for (const row of loaded?.leased ?? []) leases.add(log, row);
     assertCheckpoint(log.toRow(), log, open?.size ?? 0);
     open?.noteLoad(log.toRow());
     // No decision has seen the log yet, so these fields need no undo log.

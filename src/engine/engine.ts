@@ -80,6 +80,8 @@ export interface EngineListeners extends Listeners {
   schedulesDue(names: readonly string[]): void;
   /** The timer reader has work in these shards. */
   shardsDue(shards: readonly number[]): void;
+  /** The prefix walker may have work below these prefixes. */
+  walksDue(prefixes: readonly string[]): void;
   feederFailed(error: unknown): void;
 }
 
@@ -107,6 +109,7 @@ export class Engine {
   readonly maxPayloadBytes: number;
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;
+  readonly walkPrefixes: EngineListeners['walksDue'];
   #leaseGraceUntil = 0;
 
   constructor(store: Store, env: EngineOptions, on: EngineListeners) {
@@ -119,6 +122,7 @@ export class Engine {
     const timed = timedStore(store, this.measures, env.monotonic);
     this.store = timed;
     this.env = env;
+    this.walkPrefixes = on.walksDue;
     const derived = new DerivedState(this, on);
     const residents = new Residents(
       { shards: store.shards, cacheBytes, topicBytes, spareTopics },
@@ -133,7 +137,13 @@ export class Engine {
       admits: (topic) => this.feeder.admits(topic),
       admitted: (topic) => residents.update(topic),
     });
-    this.loader = new Loader({ store: timed, state, owns: this.owns, onLoaded: derived.onLoaded.bind(derived) });
+    this.loader = new Loader({
+      store: timed,
+      state,
+      owns: this.owns,
+      onLoaded: derived.onLoaded.bind(derived),
+      yieldToEventLoop: () => env.yieldToEventLoop?.() ?? null,
+    });
     this.commits = new GroupCommit(timed, state, env, {
       beforeSend: () => this.#beforeSend(),
       durable: (wasLate) => this.#onDurable(wasLate),
@@ -307,7 +317,7 @@ export class Engine {
     const { waiters } = this.scheduler;
     waiters.serve();
     this.indexEntries.update();
-    // Updating the index entries may have woken more calls. They are served before the next commit.
+    // Wide calls may be left over, and updating the index entries may have woken more. The next commit serves them.
     if (waiters.hasWoken) this.env.soon(() => void this.commits.join());
   }
 

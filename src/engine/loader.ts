@@ -5,21 +5,33 @@
  * Only the loader can read ranges of tasks. It bounds each read of tasks or content in rows and in bytes (Q10).
  */
 
+import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { type DelayedPage, delayedPage, type Store } from '../storage/store.ts';
-import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table, type TaskRow } from '../storage/tables.ts';
+import {
+  type CheckpointRow,
+  DELAYED_TIER,
+  type KeyOf,
+  type PrefixCountRow,
+  type Table,
+  type TaskRow,
+} from '../storage/tables.ts';
 import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
 import type { KeysRequest, LoadRequest, RangeRequest, SizedContentKey } from './state/cache-miss.ts';
-import { openRangesOf } from './state/open-tasks.ts';
+import { OpenTasks, openRangesOf } from './state/open-tasks.ts';
+import type { Prefix } from './state/prefixes.ts';
 import { ReadBudget, withReserved } from './state/read-budget.ts';
 import type { State } from './state/state.ts';
 import { LARGE_ROW_BYTES, largeBytesAt, largeBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
 import { isSettled } from './state/task-row.ts';
 import { type Log, Topic } from './state/topic.ts';
+import { UNRECORDED } from './util/deadlines.ts';
 
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
+/** A load reads up to this many open tasks of a log without yielding to a busy event loop. */
+const FEW_OPEN_TASKS = 10;
 
 /** The tasks of a range of ids. The next range begins at `to`. */
 interface TaskRange {
@@ -33,17 +45,23 @@ interface LoadedBytes {
   readonly maxBytes: number;
 }
 
-interface LoaderContext {
+/** The open tasks of a loaded log. Only leased tasks keep their rows, without content. The memory budget bounds their number. */
+export interface LoadedOpenTasks {
+  readonly open: OpenTasks;
+  readonly leased: readonly TaskRow[];
+}
+
+interface LoaderContext extends Pick<Environment, 'yieldToEventLoop'> {
   readonly store: Store;
   readonly state: State;
   owns(table: Table, key: object): boolean;
-  /** Runs when a topic has become resident. @param open the topic's open tasks, without their content */
-  onLoaded(topic: Topic, open: readonly TaskRow[]): void;
+  /** Runs when a topic has become resident. @param open the topic's open tasks by tier */
+  onLoaded(topic: Topic, open: ReadonlyMap<number, LoadedOpenTasks | undefined>): void;
 }
 
 export class Loader {
   readonly #context: LoaderContext;
-  /** The reads in flight, by topic name, prefix or log. */
+  /** The reads in flight, by topic name or log. */
   readonly #reads = new Map<string | Log, Promise<void>>();
   readonly budget = new ReadBudget();
 
@@ -66,9 +84,14 @@ export class Loader {
 
   /** Makes the root prefix of a shard resident, unless the shard goes to another server meanwhile. */
   async loadRoot(shard: number): Promise<void> {
-    const { state, owns } = this.#context;
+    const { store, state, owns } = this.#context;
     const key = { prefix: '*', shard };
-    while (owns('prefixCount', key) && state.prefixes.find(key) === undefined) await this.#loadPrefix(key);
+    while (owns('prefixCount', key) && state.prefixes.find(key) === undefined) {
+      await this.#read(
+        () => store.read('prefixCount', [key]),
+        ([row]) => state.prefixes.adopt(key, row ?? null),
+      );
+    }
   }
 
   /**
@@ -154,7 +177,7 @@ export class Loader {
   /**
    * Joins a read that is in flight, or starts one. If the shared read lacks some rows, the decision gets another cache miss.
    */
-  #share(key: string | Log, load: () => Promise<void>): Promise<void> {
+  #share(key: Log, load: () => Promise<void>): Promise<void> {
     const inFlight = this.#reads.get(key);
     if (inFlight !== undefined) return inFlight;
     const loading = load().finally(() => this.#reads.delete(key));
@@ -211,15 +234,15 @@ export class Loader {
     const { state, onLoaded } = this.#context;
     for (const topic of names) this.#checkOwner('topic', { topic });
     return this.#read(
-      () => this.#readTopics(names),
-      (loaded) => {
+      () => Promise.all([this.#readTopics(names), this.#readPrefixes(names)]),
+      ([loaded, rowOfPrefix]) => {
         for (const { name, row, checkpoints, open } of loaded) {
           if (state.topics.has(name)) continue;
           // The cache may still have the topic's row from before its eviction. `State.put` accepts only that same object.
           const cached = state.peek('topic', { topic: name });
           const topic = new Topic(
             name,
-            state.prefixes.addTopic(name),
+            state.prefixes.addTopic(name, rowOfPrefix),
             cached === undefined ? row : cached,
             checkpoints,
           );
@@ -231,7 +254,7 @@ export class Loader {
   }
 
   async #readTopics(names: readonly string[]) {
-    const { store, state } = this.#context;
+    const { store } = this.#context;
     const keys = names.map((topic) => ({ topic, tier: 0 }));
     const [rows, checkpoints] = await Promise.all([
       store.read('topic', keys),
@@ -239,39 +262,56 @@ export class Loader {
     ]);
     const begun = checkpoints.flat().filter(({ completionCursor, scanCursor }) => completionCursor < scanCursor);
     const open = new Map(await Promise.all(begun.map(async (one) => [one, await this.#readOpen(one)] as const)));
-    // A prefix can be evicted while another one is being read, so the loop repeats until all are resident together.
-    for (;;) {
-      const missing = names.flatMap((name) => state.prefixes.missing(name));
-      if (missing.length === 0) break;
-      await Promise.all(missing.map((key) => this.#loadPrefix(key)));
-    }
     return names.map((name, index) => {
       const own = checkpoints[index] ?? [];
-      return { name, row: rows[index] ?? null, checkpoints: own, open: own.flatMap((one) => open.get(one) ?? []) };
+      return {
+        name,
+        row: rows[index] ?? null,
+        checkpoints: own,
+        open: new Map(own.map((one) => [one.tier, open.get(one)])),
+      };
     });
   }
 
-  async #loadPrefix(key: KeyOf<'prefixCount'>): Promise<void> {
+  /**
+   * Reads the prefixes of topics, but does not make them resident. Only the eviction of a topic evicts a prefix, so the prefixes
+   * of a failed load would stay for ever.
+   * @returns a function that gives the row of a prefix that is not resident. Null: it has none
+   */
+  async #readPrefixes(names: readonly string[]): Promise<(key: KeyOf<'prefixCount'>) => PrefixCountRow | null> {
     const { store, state } = this.#context;
-    this.#checkOwner('prefixCount', key);
-    const read = () => store.read('prefixCount', [key]);
-    await this.#share(`${key.shard}/${key.prefix}`, () =>
-      this.#read(read, ([row]) => state.prefixes.adopt(key, row ?? null)),
-    );
+    const idOf = ({ shard, prefix }: KeyOf<'prefixCount'>): string => `${shard}/${prefix}`;
+    const resident = new Map<string, Prefix>();
+    const absent = new Map<string, KeyOf<'prefixCount'>>();
+    for (const key of names.flatMap((name) => state.prefixes.keysOf(name))) {
+      const prefix = state.prefixes.find(key);
+      if (prefix === undefined) absent.set(idOf(key), key);
+      else resident.set(idOf(key), prefix);
+    }
+    const rows = absent.size === 0 ? [] : await store.read('prefixCount', [...absent.values()]);
+    const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
+    // A prefix that was evicted meanwhile still has the latest sums, because the cache is pinned against later changes.
+    return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
   }
 
-  /** Reads the open tasks of a log page by page, and keeps them without their content. */
-  async #readOpen(checkpoint: CheckpointRow): Promise<readonly TaskRow[]> {
-    const open: TaskRow[] = [];
+  /** Reads the open tasks of a log page by page. A load may have a thousand logs, so it yields between the pages (Q10). */
+  async #readOpen(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
+    const [open, leased] = [new OpenTasks(), [] as TaskRow[]];
+    const pause =
+      checkpoint.scanCursor - checkpoint.completionCursor > FEW_OPEN_TASKS ? this.#context.yieldToEventLoop : null;
     for (const range of openRangesOf(checkpoint)) {
       for (let id = range.from; id < range.to; ) {
+        for (let turn = pause?.(); turn; turn = pause?.()) await turn;
         const count = Math.min(KNOBS.readAheadTasks, range.to - id);
         const { rows, to } = await this.readTasks(checkpoint, id, count, this.budget.topics);
-        for (const row of rows) if (!isSettled(row)) open.push({ ...row, ...NO_CONTENT });
+        for (const row of rows) {
+          if (!isSettled(row)) open.track(null, row, false, UNRECORDED);
+          if (row.status === 'leased') leased.push({ ...row, ...NO_CONTENT });
+        }
         id = to;
       }
     }
-    return open;
+    return { open, leased };
   }
 }
 

@@ -91,6 +91,7 @@ export class EngineQueue extends QueueBase implements Queue {
       trimsDue: (topics) => this.#services.logTrimmer.add(topics),
       purgesDue: (topics) => this.#services.purgeFinisher.add(topics),
       shardsDue: (shards) => this.#services.timerReader.add(shards.map(String)),
+      walksDue: (prefixes) => this.#services.prefixWalker.add(prefixes),
       feederFailed: (err) => warn({ err }, 'failed to read the index of active topics; will retry'),
       schedulesDue: (names) => this.#services.scheduleRunner.add(names),
     });
@@ -122,6 +123,7 @@ export class EngineQueue extends QueueBase implements Queue {
     if (this.#engine.store.owns !== undefined) this.#engine.extendLeaseGrace();
     const behind = await this.#engine.shards.enter(shards);
     this.#services.timerReader.add(behind.map(String));
+    this.#services.prefixWalker.add(this.#engine.state.prefixes.revised);
     if (shards.includes(0)) await setScheduleTimers(this.#engine);
   }
 

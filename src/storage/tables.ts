@@ -165,6 +165,7 @@ const DEFINITIONS = {
       version: VERSION,
       settings: ['text', 'The settings, as JSON.'],
       generation: ['integer', 'The number of purges that freed the message ids below the prefix.'],
+      revision: ['integer', 'The number of changes of the settings ordered and retentionMs.'],
     },
   },
   prefixCount: {
@@ -184,6 +185,18 @@ const DEFINITIONS = {
       generation: ['integer', 'The generation of the prefix in which the count of completed tasks began.'],
       lanes: ['integer', 'For "*": the lanes of the active index that were ever used, as a bit set.'],
       timersFrom: ['integer?', 'For "*": no checkpoint.timer_at is earlier. Null: the shard never had a timer.'],
+    },
+  },
+  prefixWalk: {
+    about: "The prefix walker's progress. It makes the index entries below a prefix follow the prefix's settings.",
+    key: ['prefix', 'shard'],
+    within: 0,
+    columns: {
+      prefix: ['text', 'As in the table prefix.'],
+      shard: ['integer', 'The owner of each shard walks its topics.'],
+      version: VERSION,
+      revision: ['integer', 'The prefix.revision that the walk applies.'],
+      nextTopic: ['text?', 'The walk goes on at this name. Null: it is finished.'],
     },
   },
   round: {
@@ -376,10 +389,11 @@ export const isContentRef = (content: Content | null): boolean =>
 export const contentBytes = (content: Content | null): number =>
   content === null ? 0 : isContentRef(content) ? Number((content as string).slice(1)) : Buffer.byteLength(content);
 
+const TABLES_OF_SHARDS: ReadonlySet<Table> = new Set(['prefixCount', 'prefixWalk', 'producer', 'round', 'scanner']);
+
 /** The shard of a row. Rows that belong to no topic are in shard 0. */
 export function shardOfRow(table: Table, key: object, shards: number): number {
-  const isOfShard = table === 'prefixCount' || table === 'scanner' || table === 'producer' || table === 'round';
-  if (isOfShard) return (key as KeyOf<'scanner'>).shard;
+  if (TABLES_OF_SHARDS.has(table)) return (key as KeyOf<'scanner'>).shard;
   const isShared = table === 'prefix' || table === 'schedule' || table === 'apiKey' || table === 'history';
   return isShared || table === 'seal' ? 0 : shardOf((key as KeyOf<'topic'>).topic, shards);
 }

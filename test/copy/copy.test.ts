@@ -81,7 +81,7 @@ test('a queue works on in a store with more shards', async () => {
 
 test('only the cursors of background jobs are left out', () => {
   const others = Object.keys(TABLES).filter((table) => !(COPIED as readonly string[]).includes(table));
-  expect(others.sort()).toEqual(['content', 'delayed', 'round', 'scanner', 'seal', 'task']);
+  expect(others.sort()).toEqual(['content', 'delayed', 'prefixWalk', 'round', 'scanner', 'seal', 'task']);
 });
 
 test('no server starts on an incomplete copy or its source, and afterwards only on the copy', async () => {

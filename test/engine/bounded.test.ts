@@ -132,7 +132,7 @@ test('forged lease ids load nothing, and a deep name has few prefixes', async ()
   expect(ack).toMatchObject([{ code: 'lease-lost' }]);
   expect(read).not.toHaveBeenCalled();
   await queue.enqueue(deep, { payload: 1 });
-  expect(read.mock.calls.filter(([table]) => table === 'prefixCount')).toHaveLength(8);
+  expect(read.mock.calls.flatMap(([table, keys]) => (table === 'prefixCount' ? keys : []))).toHaveLength(8);
   await expect(queue.topic(`${deep}*`)).rejects.toThrow('at most 8 slashes');
 });
 

@@ -40,7 +40,7 @@ test.each(['{', 'null'])('the stored settings %s quarantine their topic, and pau
   await server.store.commit(
     [
       { table: 'topic', before: null, after: { ...row, topic: 'a', era: 0, purging: 0 } },
-      { table: 'prefix', before: null, after: { ...row, prefix: 'p/*' } },
+      { table: 'prefix', before: null, after: { ...row, prefix: 'p/*', revision: 0 } },
     ],
     [],
   );

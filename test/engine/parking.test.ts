@@ -1,37 +1,11 @@
 /** Memory is a cache: topics that are not resident keep all promises. Most servers here have no room for any topic. */
 import { expect, test, vi } from 'vitest';
-import type { LeasedTask, LeaseRequest, Queue } from '../../src/api/queue.ts';
+import type { LeasedTask } from '../../src/api/queue.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { auditStore } from './support/audit.ts';
-import { type Server, started } from './support/server.ts';
-
-const MINUTE = 60_000;
-const NO_ROOM: Partial<EngineOptions> = { topicBytes: 0, spareTopics: 0 };
-
-const namesOf = (prefix: string, count: number): string[] =>
-  Array.from({ length: count }, (_, index) => `${prefix}${String(index).padStart(4, '0')}`);
-
-async function fill(queue: Queue, topics: readonly string[], tasks = 1, more: object = {}): Promise<void> {
-  const input = Array.from({ length: tasks }, (_, payload) => ({ payload, ...more }));
-  await Promise.all(topics.map((topic) => queue.enqueue(topic, input)));
-}
-
-/** Leases and completes tasks. @returns their topics */
-async function work(queue: Queue, calls: number, request: LeaseRequest = {}): Promise<readonly string[]> {
-  const topics: string[] = [];
-  for (let call = 0; call < calls; call++) {
-    const tasks = await queue.lease(request);
-    if (tasks.length > 0) await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
-    topics.push(...tasks.map(({ topic }) => topic));
-  }
-  return topics;
-}
-
-async function restart(server: Server, options = NO_ROOM): Promise<Queue> {
-  await server.queue.stop();
-  return server.start(options);
-}
+import { fill, MINUTE, NO_ROOM, namesOf, restart, work } from './support/parking.ts';
+import { started } from './support/server.ts';
 
 test('a start loads no waiting topic, and knows the exact counts', async () => {
   const server = await started();
@@ -370,11 +344,11 @@ test('the loads of a topic do not read what was completed behind a long retry, o
   expect(rows.filter(({ topic }) => topic === 'b').length).toBeLessThan(3_500);
 });
 
-test('the completion scanner moves parked topics that a crash has left in their lanes from before `ordered`', async () => {
+test('the completion scanner moves parked topics that were left in their lanes from before `ordered`', async () => {
   const server = await started();
   await fill(server.queue, namesOf('a/', 3), 1, { priority: 9 });
   await server.queue.stop();
-  const after = { prefix: 'a/*', version: 1, settings: '{"ordered":true}', generation: 0 };
+  const after = { prefix: 'a/*', version: 1, settings: '{"ordered":true}', generation: 0, revision: 0 };
   server.tables.apply([{ table: 'prefix', before: null, after }]);
   const queue = await server.start({ ...NO_ROOM, scanner: { intervalMs: 10_000 } });
   await server.pass(MINUTE);

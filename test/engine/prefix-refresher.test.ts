@@ -49,7 +49,7 @@ test('a server reads the settings of all prefixes only after a change', async ()
 test('a server finds a row that reaches the tables after the version', async () => {
   const { ownerStore, refresh } = await start();
   const insert = (row: Pick<PrefixRow, 'prefix' | 'settings'>) =>
-    ownerStore.commit([put('prefix', null, { ...row, version: 1, generation: 0 })], []);
+    ownerStore.commit([put('prefix', null, { ...row, version: 1, generation: 0, revision: 0 })], []);
   await insert({ ...PREFIXES_VERSION, settings: '{}' });
   await refresh();
   await insert({ prefix: 'p/*', settings: '{"paused":true}' });

@@ -291,7 +291,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       ...{ lastFiredFor: 12, lastTask: 'a task', fired: 13, missed: 14, refusal: 'full', metadata: '{}' },
       payload: new Uint8Array([9]),
     },
-    prefix: { prefix: 'crawl/*', version: 3, settings: '{"maxInFlight":1}', generation: 2 },
+    prefix: { prefix: 'crawl/*', version: 3, settings: '{"maxInFlight":1}', generation: 2, revision: 1 },
     prefixCount: {
       prefix: 'crawl/*',
       shard: 7,
@@ -306,6 +306,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       lanes: 32,
       timersFrom: 8,
     },
+    prefixWalk: { prefix: 'crawl/*', shard: 7, version: 2, revision: 1, nextTopic: topic },
     round: { shard: 0, slot: 999, version: 2, selection: '5:crawl/', nextTopic: topic, startedAt: 3 },
     scanner: {
       ...{ shard: 0, version: 2, afterTopic: topic, startedAt: 3, lastStartedAt: 4 },

@@ -6,14 +6,14 @@ import { checkTopics, isPrefix } from '../../core/names.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { PrefixRow, TopicRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { activeNames } from '../parking/active-names.ts';
-import { withTopics } from '../parking/with-topics.ts';
 import { infoOf, prefix } from '../queries/topic-info.ts';
 import { PREFIXES_VERSION } from '../state/prefixes.ts';
 import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
 
 type Own = Partial<TopicSettings>;
+
+const EMPTY_PREFIX = { settings: '{}', generation: 0, revision: 0 };
 
 export async function configure(engine: Engine, name: string, patch: SettingsPatch): Promise<TopicInfo> {
   const { state } = engine;
@@ -24,38 +24,28 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
       return infoOf(engine, topic);
     });
   }
-  const before = state.prefixes.ownOf(name);
   const changing = engine.execute(() => {
     state.need('prefix', [{ prefix: name }, PREFIXES_VERSION]);
-    const own = patched(state.prefixes.ownOf(name), state.prefixes.settingsOf(name), patch);
-    changePrefix(engine, name, { settings: JSON.stringify(own) }, patch.paused === true);
+    const before = state.prefixes.ownOf(name);
+    const own = patched(before, state.prefixes.settingsOf(name), patch);
+    // The lane of a log depends on `ordered`, and its timer on `retentionMs`.
+    const movesEntries = own.ordered !== before.ordered || own.retentionMs !== before.retentionMs;
+    const revision = state.prefixes.revisionOf(name) + Number(movesEntries);
+    changePrefix(engine, name, { settings: JSON.stringify(own), revision }, patch.paused === true);
   });
   // Recomputes the topics' timers even if the commit fails, because the new settings were in force until the rollback.
-  await changing.finally(() => reschedulePrefix(engine, name, before));
+  await changing.finally(() => reschedulePrefix(engine, name));
   return prefix(engine, name);
 }
 
-/**
- * Applies the new settings of a prefix to its topics: their timers, readiness and index entries.
- * @param before the prefix's own settings before the change
- */
-export async function reschedulePrefix(engine: Engine, name: string, before: Own): Promise<void> {
-  const { state, feeder, topicScan } = engine;
+/** Makes the topics below a prefix follow its new settings. The prefix walker then corrects their index entries. */
+export async function reschedulePrefix(
+  { state, feeder, topicScan, walkPrefixes }: Engine,
+  name: string,
+): Promise<void> {
+  if (state.prefixes.revisionOf(name) > 0) walkPrefixes([name]);
   feeder.onSettingsChanged(name);
   await topicScan.reschedule(name);
-  const after = state.prefixes.ownOf(name);
-  // A log's index lane depends on `ordered`, and its timer on `retentionMs`. If this walk fails, each topic's entries
-  // are corrected at its next load.
-  if (after.ordered !== before.ordered || after.retentionMs !== before.retentionMs)
-    correctEntries(engine, name).catch(() => {});
-}
-
-async function correctEntries(engine: Engine, prefix: string): Promise<void> {
-  for await (const names of activeNames(engine, { begin: prefix.slice(0, -1) })) {
-    if (engine.scheduler.waiters.isStopped) return;
-    await withTopics(engine, names, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
-    await engine.commits.join();
-  }
 }
 
 /** Applies a patch to the own settings of a topic or prefix. @param all the effective settings, inherited ones included */
@@ -69,20 +59,14 @@ function patched(own: Own, all: TopicSettings, patch: SettingsPatch): Own {
 export function changePrefix(
   { state, memory }: Engine,
   prefix: string,
-  patch: Partial<Pick<PrefixRow, 'settings' | 'generation'>>,
+  patch: Partial<Pick<PrefixRow, 'settings' | 'generation' | 'revision'>>,
   isUrgent: boolean,
 ): void {
   const row = state.get('prefix', { prefix });
   if (row === null) memory.checkRoom('the settings of more prefixes', isUrgent);
-  const { version, settings, generation } = row ?? { version: 0, settings: '{}', generation: 0 };
-  state.put('prefix', row, { prefix, version: version + 1, settings, generation, ...patch });
+  state.put('prefix', row, { ...(row ?? EMPTY_PREFIX), prefix, version: (row?.version ?? 0) + 1, ...patch });
   const marker = state.get('prefix', PREFIXES_VERSION);
-  state.put('prefix', marker, {
-    ...PREFIXES_VERSION,
-    version: (marker?.version ?? 0) + 1,
-    settings: '{}',
-    generation: 0,
-  });
+  state.put('prefix', marker, { ...EMPTY_PREFIX, ...PREFIXES_VERSION, version: (marker?.version ?? 0) + 1 });
 }
 
 export function changeTopic(

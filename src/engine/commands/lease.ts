@@ -110,9 +110,10 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
 }
 
 /** Lowers `max` to the number of leases that the caller's API key may still take (Q10). @throws QueueError `busy` */
-function withinKeyShare({ state, leases }: Engine, request: CheckedLease): CheckedLease {
+function withinKeyShare({ state, leases, memory }: Engine, request: CheckedLease): CheckedLease {
   const { key, max, ahead } = request;
   if (key === undefined) return request;
+  memory.checkKeyShare(key.share, leases.pinnedBytesOf(key.id), leases.pinnedBytes);
   const own = leases.countOf(key.id);
   const room = roomInShare(key, own, state.prefixes.leased);
   if (room >= max) return request;

@@ -100,10 +100,10 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { state, memory } = engine;
   const topic = state.topic(row.topic);
   const { ordered } = topic.settings;
-  const { open, leased } = topic.log(row.tier);
+  const retries = topic.logs.reduce((sum, { open, leased }) => sum + (open?.size ?? 0) - leased, 0);
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
-  const isCrowded = (open?.size ?? 0) - leased >= (memory.isTight ? 1 : KNOBS.retriesInPlace);
+  const isCrowded = retries >= (memory.isTight ? 1 : KNOBS.retriesInPlace);
   const isLongBackoff = dueAt !== null && dueAt > now + MAX_BACKOFF_IN_PLACE_MS;
   if (!ordered && (priority !== row.priority || isCrowded || isLongBackoff)) {
     const to = dueAt === null ? { tier: priority === row.priority ? row.tier : tierIn(topic, priority) } : { dueAt };

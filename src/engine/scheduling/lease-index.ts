@@ -14,9 +14,19 @@ export interface Lease extends Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker'>
   readonly key: string | null;
 }
 
+/** The leases of one API key, and the topics that they pin in memory. */
+interface Holdings {
+  count: number;
+  bytes: number;
+  /** `bytes` is `Topic.maxPinnedBytes` as of the key's first lease in that topic. */
+  readonly topics: Map<Topic, { leases: number; readonly bytes: number }>;
+}
+
 export class LeaseIndex {
+  /** The sum of `pinnedBytesOf` over all keys. */
+  pinnedBytes = 0;
   readonly #byLog = new Map<Log, Map<number, Lease>>();
-  readonly #countByKey = new Map<string, number>();
+  readonly #byKey = new Map<string, Holdings>();
 
   /** Adds the lease of a leased task. */
   add(log: Log, row: TaskRow): void {
@@ -26,7 +36,7 @@ export class LeaseIndex {
     const leases = this.#byLog.get(log) ?? new Map<number, Lease>();
     if (leases.size === 0) this.#byLog.set(log, leases);
     leases.set(id, lease);
-    this.#count(lease, 1);
+    this.#count(log.topic, lease, 1);
   }
 
   delete(log: Log, id: number): void {
@@ -35,7 +45,7 @@ export class LeaseIndex {
     if (leases === undefined || lease === undefined) return;
     leases.delete(id);
     if (leases.size === 0) this.#byLog.delete(log);
-    this.#count(lease, -1);
+    this.#count(log.topic, lease, -1);
   }
 
   deleteTopic({ logs }: Topic): void {
@@ -47,7 +57,12 @@ export class LeaseIndex {
   }
 
   countOf(key: string): number {
-    return this.#countByKey.get(key) ?? 0;
+    return this.#byKey.get(key)?.count ?? 0;
+  }
+
+  /** The memory that the topics with leases of a key can take. */
+  pinnedBytesOf(key: string): number {
+    return this.#byKey.get(key)?.bytes ?? 0;
   }
 
   *of({ logs }: Topic): Generator<Lease> {
@@ -59,11 +74,20 @@ export class LeaseIndex {
     for (const leases of first(this.#byLog.values(), this.#byLog.size)) yield* first(leases.values(), leases.size);
   }
 
-  #count({ key }: Lease, by: 1 | -1): void {
+  #count(topic: Topic, { key }: Lease, by: 1 | -1): void {
     if (key === null) return;
-    const count = this.countOf(key) + by;
-    if (count === 0) this.#countByKey.delete(key);
-    else this.#countByKey.set(key, count);
+    const holdings: Holdings = this.#byKey.get(key) ?? { count: 0, bytes: 0, topics: new Map() };
+    if (holdings.count === 0) this.#byKey.set(key, holdings);
+    holdings.count += by;
+    if (holdings.count === 0) this.#byKey.delete(key);
+    const pin = holdings.topics.get(topic) ?? { leases: 0, bytes: topic.maxPinnedBytes };
+    const wasPinned = pin.leases > 0;
+    pin.leases += by;
+    if (wasPinned && pin.leases > 0) return;
+    if (wasPinned) holdings.topics.delete(topic);
+    else holdings.topics.set(topic, pin);
+    holdings.bytes += by * pin.bytes;
+    this.pinnedBytes += by * pin.bytes;
   }
 }
 

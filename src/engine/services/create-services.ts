@@ -12,6 +12,7 @@ import { reapLeases } from './lease-reaper.ts';
 import { trimLogs } from './log-trimmer.ts';
 import { PeriodicJob } from './periodic-job.ts';
 import { refreshPrefixes } from './prefix-refresher.ts';
+import { walkPrefix } from './prefix-walker.ts';
 import { Rescuer } from './rescuer.ts';
 import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
@@ -54,9 +55,11 @@ export function createServices(context: ServiceContext) {
     while (backlog() > MAX_BACKLOG) await context.sleep(BACKLOG_PAUSE_MS);
     return run(() => engine.timerReader.step(Number(shard)));
   };
+  const walk = (prefix: string) => run(() => walkPrefix(engine, prefix));
   const jobs = {
     ...ofTopics,
     timerReader: new KeyedJob({ action: 'read the timers in the store', concurrency: 8, step: readTimers }, env, warn),
+    prefixWalker: new KeyedJob({ action: 'apply the settings of a prefix', concurrency: 2, step: walk }, env, warn),
     scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);

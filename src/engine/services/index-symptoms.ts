@@ -24,7 +24,7 @@ export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]
   };
   const rows = stored.filter((row) => row !== null);
   // Outdated entries are no bug, so their correction does not count as a repair. Either the clock was ahead, or a
-  // server stopped while it was applying a prefix's new `ordered` setting to its topics.
+  // new owner loaded the topic before it learned of a prefix's new `ordered` setting.
   const isOutdated = (row: CheckpointRow): boolean =>
     areMarksAhead(row.trimMarks, env.now()) ||
     (entryFault(row) === null &&

@@ -1,6 +1,6 @@
 /**
- * A keyed job is a service with a work queue of keys. It runs once for each added key. A key is the name of a topic or a
- * schedule, or the number of a shard.
+ * A keyed job is a service with a work queue of keys. It runs once for each added key. A key is the name of a topic, a
+ * prefix or a schedule, or the number of a shard.
  *
  * Any number of keys can be due at the same moment. So a job runs a bounded number of them at a time, and yields to the
  * event loop between them (Q10). A key never runs twice at the same time. The job logs a key that fails, and retries it

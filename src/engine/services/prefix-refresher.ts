@@ -41,7 +41,6 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
 export async function applyPrefix(engine: Engine, row: PrefixRow): Promise<void> {
   const { state } = engine;
   if (!state.prefixes.isNewer(row)) return;
-  const before = state.prefixes.ownOf(row.prefix);
   state.prefixes.configure(row.prefix, row);
-  await reschedulePrefix(engine, row.prefix, before);
+  await reschedulePrefix(engine, row.prefix);
 }

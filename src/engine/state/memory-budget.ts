@@ -8,6 +8,7 @@
 import { mayUse } from '../../core/api-key.ts';
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { roomInShare } from '../../core/quota.ts';
 import type { Residents } from './residents.ts';
 
 const MIB = 1024 * 1024;
@@ -63,6 +64,20 @@ export class MemoryBudget {
     const bytes = pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
     if (bytes < this.#limitBytes) return;
     throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);
+  }
+
+  /**
+   * Checks that the leases of an API key pin no more than the key's share. Otherwise one tenant could stop all leases for hours.
+   * @param ownBytes the memory that this key's leases pin
+   * @param totalBytes the same for all keys
+   * @throws QueueError `busy`
+   */
+  checkKeyShare(share: number, ownBytes: number, totalBytes: number): void {
+    if (ownBytes === 0 || roomInShare({ limit: this.#limitBytes, share }, ownBytes, totalBytes) > 0) return;
+    throw new QueueError(
+      'busy',
+      `This key holds leases in so many topics that they use its share of the server's memory; settle some of them first, or give the server a larger heap (NODE_OPTIONS=--max-old-space-size=MIB)`,
+    );
   }
 
   /**

@@ -16,6 +16,8 @@ interface Retry {
   isRolledBack: boolean;
 }
 
+const byRank = (a: Retry, b: Retry): number => a.rank - b.rank || a.id - b.id;
+
 export class OpenTasks extends Deadlines {
   /** A priority queue of the ready retries. It may contain outdated entries, so the reader must check the task's row. */
   #retries: TinyQueue<Retry> | null = null;
@@ -29,8 +31,16 @@ export class OpenTasks extends Deadlines {
     // In an ordered topic all retries have the same rank, so they follow their ids.
     const retry = { id: after.id, rank: isOrdered ? 0 : after.changedAt, isRolledBack: false };
     undo.record(Reflect.set, retry, 'isRolledBack', true);
-    this.#retries ??= new TinyQueue<Retry>([], (a, b) => a.rank - b.rank || a.id - b.id);
+    this.#retries ??= new TinyQueue<Retry>([], byRank);
     this.#retries.push(retry);
+  }
+
+  /** Gives the retries the ranks of an ordered topic. A load tracks them before it knows the topic's settings. */
+  sortRetriesById(): void {
+    this.#retries &&= new TinyQueue(
+      this.#retries.data.map((retry) => ({ ...retry, rank: 0 })),
+      byRank,
+    );
   }
 
   override delete(id: number, undo: Recorder): void {

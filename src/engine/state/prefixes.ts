@@ -5,7 +5,6 @@
  * The sums change with each task, and are stored in the same commit. So reading them takes constant time for any number of
  * topics. A prefix is resident while one of its topics is. The *root* of a shard is its prefix `*`, which is never evicted.
  */
-import assert from 'node:assert';
 import type { TopicCounts } from '../../api/queue.ts';
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { shardOf } from '../../core/message-keys.ts';
@@ -17,6 +16,9 @@ import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
  * the versions of all prefixes.
  */
 export const PREFIXES_VERSION = { prefix: '' };
+
+/** The estimated memory of a prefix and of its settings, assuming long names. */
+const BYTES = { prefix: 700, config: 1_500 };
 
 /** The settings that were set on one topic or prefix. They override the inherited settings. */
 export class SettingsLayer {
@@ -40,6 +42,7 @@ export class SettingsLayer {
 interface PrefixConfig {
   readonly version: number;
   readonly generation: number;
+  readonly revision: number;
   readonly layer: SettingsLayer;
 }
 
@@ -136,6 +139,11 @@ export class Prefix {
     return this.parent?.root ?? this;
   }
 
+  /** The estimated memory of this prefix and of all shorter ones, apart from the root. */
+  get chainBytes(): number {
+    return this.parent === null ? 0 : BYTES.prefix + this.parent.chainBytes;
+  }
+
   /** The number of tasks that workers have completed in the current generation. */
   get done(): number {
     return this.#doneGeneration === this.generation ? this.#done : 0;
@@ -168,9 +176,6 @@ export class Prefix {
     return this.config === null ? inherited : this.config.layer.over(inherited);
   }
 }
-
-/** The estimated memory of a prefix and of its settings, assuming long names. */
-const BYTES = { prefix: 700, config: 1_500 };
 
 /** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
@@ -234,9 +239,10 @@ export class Prefixes {
     return this.#shards[shard]?.get(prefix);
   }
 
-  /** Returns the prefixes of a topic that are not resident. */
-  missing(topic: string): readonly KeyOf<'prefixCount'>[] {
-    return this.#keysOf(topic).filter((key) => this.find(key) === undefined);
+  /** Returns the keys of a topic's prefixes, the shortest first. */
+  keysOf(topic: string): readonly KeyOf<'prefixCount'>[] {
+    const shard = shardOf(topic, this.#shards.length);
+    return prefixesOf(topic).map((prefix) => ({ prefix, shard }));
   }
 
   /** Returns the key of a prefix in each shard. */
@@ -245,21 +251,22 @@ export class Prefixes {
   }
 
   /** Makes a prefix resident with its stored row, unless it is resident already. */
-  adopt(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null): void {
-    if (this.find(key) !== undefined) return;
+  adopt(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null): Prefix {
+    const known = this.find(key);
+    if (known !== undefined) return known;
     const prefix = new Prefix(key, row);
     prefix.config = this.#configs.get(key.prefix) ?? null;
     this.#shards[key.shard]?.set(key.prefix, prefix);
     if (key.prefix === '*') this.#roots.set(key.shard, prefix);
     this.#size++;
+    return prefix;
   }
 
-  /** Registers a loaded topic with its prefixes, which must be resident. @returns the longest of them */
-  addTopic(topic: string): Prefix {
+  /** Registers a loaded topic with its prefixes, and makes them resident. @returns the longest of them */
+  addTopic(topic: string, rowOf: (key: KeyOf<'prefixCount'>) => PrefixCountRow | null): Prefix {
     let longest: Prefix | null = null;
-    for (const key of this.#keysOf(topic)) {
-      const prefix = this.find(key);
-      assert(prefix !== undefined, 'a topic was loaded before its prefixes');
+    for (const key of this.keysOf(topic)) {
+      const prefix = this.find(key) ?? this.adopt(key, rowOf(key));
       prefix.parent = longest;
       prefix.residents++;
       longest = prefix;
@@ -307,6 +314,16 @@ export class Prefixes {
     return this.#configs.get(prefix)?.generation ?? 0;
   }
 
+  /** How often the prefix's settings have changed in a way that the index entries of its topics must follow. */
+  revisionOf(prefix: string): number {
+    return this.#configs.get(prefix)?.revision ?? 0;
+  }
+
+  /** The prefixes that have had such a change. */
+  get revised(): readonly string[] {
+    return [...this.#configs.keys()].filter((prefix) => this.revisionOf(prefix) > 0);
+  }
+
   /** Applies the row of a prefix in all shards. @param row null: the prefix has no row */
   configure(name: string, row: PrefixRow | null): void {
     if (name === PREFIXES_VERSION.prefix) return;
@@ -330,11 +347,6 @@ export class Prefixes {
     for (const prefix of prefixesOf(name))
       for (const setting of Object.keys(this.ownOf(prefix))) sources[setting] = prefix;
     return sources;
-  }
-
-  #keysOf(topic: string): readonly KeyOf<'prefixCount'>[] {
-    const shard = shardOf(topic, this.#shards.length);
-    return prefixesOf(topic).map((prefix) => ({ prefix, shard }));
   }
 }
 

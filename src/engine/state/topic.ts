@@ -10,7 +10,7 @@ import type { TopicCounts } from '../../api/queue.ts';
 import { type Allowance, allowanceOf, closedBy, hasLimits, type LimitState } from '../../core/allowance.ts';
 import { DEAD_TIER, TIERS } from '../../core/bounds.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import { type CheckpointRow, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
+import { type CheckpointRow, DELAYED_TIER, isActive, type TaskRow, type TopicRow } from '../../storage/tables.ts';
 import type { Deadlines } from '../util/deadlines.ts';
 import type { CacheEntry } from './cache-entry.ts';
 import type { OpenTasks } from './open-tasks.ts';
@@ -23,7 +23,7 @@ import { NO_MARKS } from './trim-marks.ts';
  * Estimates for the memory budget. A topic with one log was measured at 680 bytes while its task waits, and at up to 1,290
  * bytes with a limit and a completed task.
  */
-const BYTES = { topic: 500, log: 550, openLog: 450, openTask: 100 };
+const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100 };
 /** The estimate for a topic that is not resident. It leaves room for a second log. */
 export const TYPICAL_TOPIC_BYTES = BYTES.topic + 2 * BYTES.log;
 
@@ -305,10 +305,16 @@ export class Topic {
 
   /** The estimated memory of the topic, without its cached rows. */
   get estimatedBytes(): number {
-    let bytes = BYTES.topic + 2 * this.name.length + (this.row === null ? 0 : 800 + this.row.settings.length);
+    let bytes = BYTES.topic + 2 * this.name.length + (this.row === null ? 0 : BYTES.config + this.row.settings.length);
     for (const { open } of this.logs)
       bytes += BYTES.log + (open === null ? 0 : BYTES.openLog + open.size * BYTES.openTask);
     return bytes;
+  }
+
+  /** The memory that a lease pins, if callers go on to use all tiers of the topic and configure it. It includes the prefixes. */
+  get maxPinnedBytes(): number {
+    const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);
+    return this.estimatedBytes + growth + this.prefix.chainBytes;
   }
 
   /** The tiers in which a lease finds ready tasks of the topic, as a bit set. */

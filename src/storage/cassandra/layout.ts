@@ -10,6 +10,7 @@
  *     delayed       topic, 0       | due_at, uid
  *     prefix        0              | prefix
  *     prefix_count  prefix         | shard
+ *     prefix_walk   prefix         | shard
  *     round         shard          | slot
  *     history       span           | slot
  *     schedule      0              | name
@@ -55,6 +56,7 @@ const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['prefix'] },
   prefixCount: { name: 'prefix_count', partition: ['prefix'], within: [], order: ['shard'] },
   scanner: { name: 'scanner', partition: ['part'], within: [], order: ['shard'] },
+  prefixWalk: { name: 'prefix_walk', partition: ['prefix'], within: [], order: ['shard'] },
   round: { name: 'round', partition: ['shard'], within: [], order: ['slot'] },
   history: { name: 'history', partition: ['span'], within: [], order: ['slot'] },
   schedule: { name: 'schedule', partition: ['shard'], within: [], order: ['name'] },

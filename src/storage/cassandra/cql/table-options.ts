@@ -44,6 +44,7 @@ const OPTIONS: Readonly<Record<string, Options>> = {
   ],
   checkpoint: OVERWRITTEN,
   prefix_count: OVERWRITTEN,
+  prefix_walk: OVERWRITTEN,
   scanner: OVERWRITTEN,
   round: OVERWRITTEN,
   history: OVERWRITTEN,

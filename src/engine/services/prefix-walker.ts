@@ -1,0 +1,53 @@
+/**
+ * The prefix walker corrects the index entries of all topics below a prefix, after its `ordered` or `retentionMs` has changed.
+ * Each such change raises the prefix's *revision*.
+ *
+ * The walker stores its place in the commit of each page. So it goes on after a restart or a failover. A prefix has one walk
+ * however often it changes (Q10): a new revision only sends that walk back to the first name.
+ */
+import { afterName, compareNames } from '../../core/names.ts';
+import type { KeyOf } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { activeNames } from '../parking/active-names.ts';
+import { withTopics } from '../parking/with-topics.ts';
+
+/** Corrects one page of topics, in all shards of this server whose walk is not finished. @returns whether more may follow */
+export async function walkPrefix(engine: Engine, prefix: string): Promise<boolean> {
+  const { state, indexEntries, commits } = engine;
+  const [begin, revision, { handovers }] = [prefix.slice(0, -1), state.prefixes.revisionOf(prefix), state.residents];
+  const keysOf = (shards: Iterable<number>) => Array.from(shards, (shard) => ({ prefix, shard }));
+  const placeOf = (key: KeyOf<'prefixWalk'>): string | null => {
+    const walk = state.get('prefixWalk', key);
+    return (walk?.revision ?? 0) !== revision ? begin : (walk?.nextTopic ?? null);
+  };
+  const unfinished = await engine.execute(
+    () => {
+      const keys = keysOf(engine.shards.served);
+      state.need('prefixWalk', keys);
+      return keys.flatMap((key) => (placeOf(key) === null ? [] : { shard: key.shard, place: placeOf(key)! }));
+    },
+    () => false,
+  );
+  const [first] = unfinished.map(({ place }) => place).sort(compareNames);
+  if (first === undefined) return false;
+  const shards = unfinished.map(({ shard }) => shard);
+  const names = await firstPage(activeNames(engine, { begin, first, shards }));
+  const nextTopic = names.length === 0 ? null : afterName(names.at(-1)!);
+  await withTopics(engine, names, (topics) => {
+    if (revision !== state.prefixes.revisionOf(prefix) || handovers !== state.residents.handovers) return;
+    state.need('prefixWalk', keysOf(shards));
+    for (const key of keysOf(shards)) {
+      const walk = state.get('prefixWalk', key);
+      state.put('prefixWalk', walk, { ...key, version: (walk?.version ?? 0) + 1, revision, nextTopic });
+    }
+    state.undo.afterDecision(() => topics.forEach(indexEntries.correct, indexEntries));
+  });
+  await commits.join();
+  return true;
+}
+
+/** Returns the first page that has a name, or an empty list. */
+async function firstPage(pages: AsyncIterable<readonly string[]>): Promise<readonly string[]> {
+  for await (const names of pages) if (names.length > 0) return names;
+  return [];
+}

@@ -1,0 +1,91 @@
+/** One API key cannot take the memory or the time that other keys need for their leases (Q10). */
+import { expect, test, vi } from 'vitest';
+import type { LeasedTask } from '../../src/api/queue.ts';
+import { Feeder } from '../../src/engine/parking/feeder.ts';
+import { fill, MINUTE, NO_ROOM, namesOf, restart } from './support/parking.ts';
+import { started } from './support/server.ts';
+
+const keyOf = (digit: string) => ({ id: digit.repeat(12), share: 1 / 2, limit: 100_000 });
+const [EVIL, GOOD] = [keyOf('e'), keyOf('a')];
+const prefixesOf = (stem: string, count: number) => namesOf(stem, count).map((name) => `${name}/*`);
+
+async function withParkedTopics() {
+  const server = await started();
+  await fill(server.queue, namesOf('good/', 20));
+  await restart(server);
+  return server;
+}
+
+test('the leases of a key pin only its share of the memory, also if their topics grow, and after a restart', async () => {
+  const options = { topicBytes: 500_000 };
+  const server = await started(options);
+  const topics = namesOf('evil/', 100).map((name) => `${name}/a/b/c/d/e/f/g`);
+  await fill(server.queue, [...topics, 'good']);
+  const lease = () => server.queue.lease({ topics: ['evil/*'], leaseMs: 600 * MINUTE, key: EVIL });
+  const held: LeasedTask[] = [];
+  const leaseAll = async (): Promise<void> => {
+    for (const _ of topics) held.push(...(await lease()));
+  };
+  const refusal = { code: 'busy', detail: expect.stringContaining("its share of the server's memory") };
+  await expect(leaseAll()).rejects.toMatchObject(refusal);
+  for (let priority = 0; priority < 10; priority++) await fill(server.queue, topics, 1, { priority });
+  const queue = await restart(server, options);
+  await expect(leaseAll()).rejects.toMatchObject(refusal);
+  expect(held.length).toBeLessThan(25);
+  expect(await queue.lease({ topics: ['good'], key: GOOD })).toHaveLength(1);
+  await queue.settle({ ack: held.map(({ leaseId }) => ({ leaseId })) });
+  expect(await lease()).toHaveLength(1);
+});
+
+test("searches for thousands of one key's prefixes are bounded, and neither delay nor evict those of another key", async () => {
+  const { queue, store } = await withParkedTopics();
+  await queue.lease({ topics: ['good/none/*'], key: GOOD });
+  const reads = vi.spyOn(store, 'readActive');
+  const search = (call: number) => queue.lease({ topics: prefixesOf(`evil/${call}/`, 1_000), key: EVIL });
+  const flood = Promise.allSettled([0, 1, 2, 3].map(search));
+  expect(await queue.lease({ topics: ['good/*'], key: GOOD })).toHaveLength(1);
+  expect(reads.mock.calls.length).toBeLessThan(100);
+  expect((await flood).at(-1)).toMatchObject({ reason: { code: 'busy' } });
+  reads.mockClear();
+  await queue.lease({ topics: ['good/none/*'], key: GOOD });
+  expect(reads.mock.calls.filter(([, , from]) => from === 'good/none/')).toEqual([]);
+});
+
+test('a lease by priority names at most 100 prefixes', async () => {
+  const { queue } = await withParkedTopics();
+  const lease = (count: number) => queue.lease({ topics: prefixesOf('p', count), order: 'priority' });
+  expect(await lease(100)).toEqual([]);
+  await expect(lease(101)).rejects.toMatchObject({ code: 'invalid-input' });
+});
+
+test('a change of a prefix wakes only its own workers, and wide ones over several commits', async () => {
+  const server = await withParkedTopics();
+  const { queue, store } = server;
+  const wide = { topics: prefixesOf('evil/', 100), order: 'priority', waitMs: MINUTE, key: EVIL } as const;
+  const calls = Array.from({ length: 20 }, () => queue.lease(wide));
+  await server.pass(1_000);
+  expect(queue.status().waiting).toBe(20);
+  const decisions = vi.spyOn(Feeder.prototype, 'checkRoom');
+  await queue.configure('other/*', { weight: 2 });
+  await server.pass(1_000);
+  expect(decisions).not.toHaveBeenCalled();
+  const commits = vi.spyOn(store, 'commit');
+  await queue.configure('evil/*', { weight: 2 });
+  await server.pass(1_000);
+  const commitAfter = (call: number) => commits.mock.invocationCallOrder.find((order) => order > call);
+  const rounds = decisions.mock.invocationCallOrder.map(commitAfter);
+  expect(rounds.length).toBeGreaterThanOrEqual(20);
+  expect(rounds.filter((round) => round === rounds[0])).toHaveLength(5);
+  await server.pass(MINUTE);
+  await Promise.all(calls);
+});
+
+test('a load that fails leaves no prefix in memory', async () => {
+  const { queue, store } = await started(NO_ROOM);
+  const read = store.read.bind(store);
+  vi.spyOn(store, 'read').mockImplementation((table, keys) =>
+    JSON.stringify(keys).includes('a/b/*') ? Promise.reject(new Error('timed out')) : read(table, keys),
+  );
+  await expect(queue.enqueue('a/b/c', { payload: 1 })).rejects.toThrow();
+  expect(queue.status().topicMemory).toBe(0);
+});
