@@ -1,7 +1,10 @@
 import { expect, onTestFinished, test } from 'vitest';
+import { closeJournal } from '../../src/storage/cassandra/journal.ts';
 import { joinKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { SHARD } from '../../src/storage/cassandra/wide-tables.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
+
+const PREFIX = { prefix: 'a/*', version: 1, settings: '{}', generation: 0, revision: 1 };
 
 test('a poll reads one row of the shard table, and all rows only after a change', async () => {
   const { keyspace, store } = await memoryKeyspace();
@@ -25,4 +28,23 @@ test('a poll reads one row of the shard table, and all rows only after a change'
   await store.give(store.shardTable.release([1]), second);
   expect((await poll()).owners).toEqual([first, second]);
   expect(await poll()).toEqual({ owners: [first, second], rows: 1 });
+});
+
+test("the periodic clean-up reads no record of a dead server's journal", async () => {
+  const { keyspace, store } = await memoryKeyspace();
+  const dead = await joinKeyspace(keyspace);
+  onTestFinished(() => dead.close());
+  await dead.shardTable.announce(null, 'secret');
+  await dead.commit([{ table: 'prefix', before: null, after: PREFIX }], []);
+  await closeJournal(keyspace, dead.shardTable.name);
+  const { read } = keyspace.database;
+  const records: unknown[] = [];
+  keyspace.database.read = async (query) => {
+    const found = await read(query);
+    records.push(...found.flatMap(({ record }) => record ?? []));
+    return found;
+  };
+  await store.shardTable.cleanUp();
+  expect(records).toEqual([]);
+  expect((await store.shardTable.view()).servers).toHaveLength(2);
 });

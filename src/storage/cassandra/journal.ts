@@ -132,6 +132,12 @@ export async function readRevisions(
   return new Map(rows.flatMap(({ server, revision, open }) => (open ? [[server as string, revision as number]] : [])));
 }
 
+/** Reads the last revision of a journal, also of a closed one. 0: the journal does not exist. */
+export async function readLastRevision({ database }: Connection, name: string): Promise<number> {
+  const [header] = await database.read({ table: JOURNAL, key: { server: name, slot: HEADER }, columns: ['revision'] });
+  return Number(header?.revision ?? 0);
+}
+
 /** Reads the records of a closed journal that the tables may lack, and its last revision. */
 export async function readJournal(
   { database }: Connection,

@@ -15,7 +15,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { writeIf } from './conditional.ts';
-import { closeJournal, type Journal, readJournal, readRevisions } from './journal.ts';
+import { closeJournal, type Journal, readJournal, readLastRevision, readRevisions } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite } from './record.ts';
 import type { Cells, ConditionalMutation } from './wide-column.ts';
@@ -171,7 +171,7 @@ export class ShardTable {
         if (clock.now() - revision / 1_000 >= KEEP_JOURNAL_MS) await closeJournal(this.#keyspace, name);
         continue;
       }
-      const last = (await readJournal(this.#keyspace, name)).revision / 1_000;
+      const last = (await readLastRevision(this.#keyspace, name)) / 1_000;
       const hasLeft = secret === '';
       if (!hasLeft && clock.now() - last < KEEP_JOURNAL_MS) continue;
       const time = this.#journal.nextTime();
