@@ -82,6 +82,8 @@ export const KNOBS = {
   batchRows: 100,
   /** The maximum number of concurrent batches. */
   concurrentBatches: 32,
+  /** The maximum number of concurrent reads of tables. A commit may have to wait for all of them in the queue of a node. */
+  concurrentReads: 256,
   /** The page size for reads of tasks. Kept low, because each row can hold a chunk of large content. */
   pageRows: 100,
   /** The page size for scans of a whole table. */

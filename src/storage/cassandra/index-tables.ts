@@ -23,6 +23,7 @@ import {
 } from '../indexes.ts';
 import type { CheckpointRow, PrefixCountRow } from '../tables.ts';
 import { batched } from './combine-requests.ts';
+import type { ReadScheduler } from './read-scheduler.ts';
 import type { IndexWrite } from './record.ts';
 import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { ACTIVE, GRACE_S, WAKE } from './wide-tables.ts';
@@ -59,12 +60,14 @@ export function passedWrites(before: PrefixCountRow | null, after: PrefixCountRo
 
 export class IndexTables {
   readonly #database: WideColumnDatabase;
+  readonly #reads: ReadScheduler;
   readonly #shards: number;
   /** One writer for each shard. Simultaneous writes to one partition share a batch. */
   readonly #writers: readonly ((mutation: Mutation) => Promise<unknown>)[];
 
-  constructor({ database, runtime }: Connection, shards: number) {
+  constructor({ database, runtime }: Connection, reads: ReadScheduler, shards: number) {
     this.#database = database;
+    this.#reads = reads;
     this.#shards = shards;
     const writeAll = (mutations: readonly Mutation[]) =>
       Promise.all(Array.from(groupBy(mutations, partitionOf).values(), (batch) => database.write(batch)));
@@ -73,7 +76,9 @@ export class IndexTables {
 
   async active(shard: number, lane: number, from: string, limit: number): Promise<ActivePage> {
     const query = { table: ACTIVE, key: { shard, lane }, from: [from], isInclusive: true, limit };
-    const rows = await this.#database.readRange({ ...query, columns: ['topic', 'listedAt'] });
+    const rows = await this.#reads.run(from, () =>
+      this.#database.readRange({ ...query, columns: ['topic', 'listedAt'] }),
+    );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
     // A full page that ends with a marker may have cut off a live entry of the same topic in another tier. So that
     // topic is returned too.

@@ -6,6 +6,7 @@ import type { Migration } from '../store.ts';
 import { DatabaseClock } from './database-clock.ts';
 import { IndexTables } from './index-tables.ts';
 import { agreeOnFormat, type Format, SCHEMA } from './meta.ts';
+import { ReadScheduler } from './read-scheduler.ts';
 import { TableReader } from './table-reader.ts';
 import { TableWriter } from './table-writer.ts';
 import type { Connection } from './wide-column.ts';
@@ -34,13 +35,14 @@ export async function startKeyspace(
   const shards = await agreeOnFormat(connection, format);
   const clock = new DatabaseClock(() => database.readClocks(), runtime, log);
   await clock.start();
-  const indexes = new IndexTables(connection, shards);
+  const reads = new ReadScheduler(runtime.monotonic);
+  const indexes = new IndexTables(connection, reads, shards);
   return {
     ...connection,
     clock,
     indexes,
     shards,
-    reader: new TableReader(connection),
+    reader: new TableReader(connection, reads),
     writer: new TableWriter(connection, indexes, () => clock.now()),
     migration: { schema: SCHEMA, created: format.isNew },
     close: () => {

@@ -20,17 +20,22 @@ import {
   SETTINGS_TIER,
   valueIn,
 } from './layout.ts';
+import type { ReadScheduler } from './read-scheduler.ts';
 import type { Cells, Connection, RowsQuery, WideColumnDatabase, WideTable } from './wide-column.ts';
 import { wideTableOf } from './wide-tables.ts';
 
 export class TableReader {
   readonly #database: WideColumnDatabase;
+  readonly #reads: ReadScheduler;
   readonly #readTopics: (topic: string) => Promise<readonly Cells[]>;
 
-  constructor({ database, runtime }: Connection) {
+  constructor({ database, runtime }: Connection, reads: ReadScheduler) {
     this.#database = database;
+    this.#reads = reads;
     this.#readTopics = batched(runtime, KNOBS.readTopics, (topics) =>
-      database.read({ table: wideTableOf('checkpoint'), key: { topic: [...new Set(topics)], segment: 0 } }),
+      reads.run(topics[0]!, () =>
+        database.read({ table: wideTableOf('checkpoint'), key: { topic: [...new Set(topics)], segment: 0 } }),
+      ),
     );
   }
 
@@ -42,9 +47,10 @@ export class TableReader {
         .flatMap((rows, index) => rows.filter(({ tier }) => tier === valueIn(table, keys[index]!, 'tier')))
         .map((row) => rowOf(table, row));
     }
-    const reads = readKeysOf(table, keys).map(async (key) =>
-      assemble(table, await this.#database.read({ table: wideTableOf(table), key, pageRows: KNOBS.pageRows })),
-    );
+    const reads = readKeysOf(table, keys).map(async (key) => {
+      const read = () => this.#database.read({ table: wideTableOf(table), key, pageRows: KNOBS.pageRows });
+      return assemble(table, await this.#reads.run(nameIn(key), read));
+    });
     return (await Promise.all(reads)).flat();
   }
 
@@ -71,7 +77,8 @@ export class TableReader {
     const from = key && Object.values(orderOf(table, key));
     const query = { table: wideTableOf(table), key: placeOf(table, place), from, isInclusive };
     for (let count = Math.max(limit + 1, KNOBS.leastReadRows); ; count *= 2) {
-      const found = await this.#database.readRange({ ...query, limit: count, pageRows: KNOBS.pageRows });
+      const read = () => this.#database.readRange({ ...query, limit: count, pageRows: KNOBS.pageRows });
+      const found = await this.#reads.run(nameIn(query.key), read);
       if (found.length < count) return { rows: assemble(table, found), last: null };
       // Drops the last task, because the page may end between the chunks of its large content.
       const end = found.findLastIndex((row) => compareRows(table, row, found.at(-1)!) !== 0);
@@ -140,6 +147,9 @@ function readKeysOf(table: Table, keys: readonly object[]): readonly RowsQuery['
     return reads;
   });
 }
+
+/** The topic or prefix in a key, or an empty text. */
+const nameIn = ({ topic, prefix }: RowsQuery['key']): string => String(topic ?? prefix ?? '');
 
 const isPlaceholder = ({ version }: Cells): boolean => version === 0;
 

@@ -35,6 +35,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   unwrittenBytes: [100_000],
   batchRows: [1, 3, 10],
   concurrentBatches: [4, 8],
+  concurrentReads: [4, 8],
   pageRows: [2, 5],
   scanRows: [3, 20],
   readKeys: [1, 4],

@@ -1,0 +1,45 @@
+/** The reads of one tenant must not make other tenants wait for long (Q10). */
+import { expect, test } from 'vitest';
+import { KNOBS } from '../../src/core/knobs.ts';
+import { messageIdKey } from '../../src/core/message-keys.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { ReadScheduler } from '../../src/storage/cassandra/read-scheduler.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { memoryKeyspace } from './memory-keyspace.ts';
+
+test.each([
+  ['evil/', 'good/'],
+  ['tenants/evil/', 'tenants/good/'],
+])('the reads below %s are limited, and take turns with those below %s', async (evil, good) => {
+  const { keyspace, store } = await memoryKeyspace();
+  const { read } = keyspace.database;
+  const { promise: answers, resolve: answer } = deferred<void>();
+  const sent: string[] = [];
+  keyspace.database.read = (query) => {
+    sent.push(String(query.key.topic));
+    return answers.then(() => read(query));
+  };
+  const lookUp = (prefix: string, length: number) =>
+    store.read(
+      'message',
+      Array.from({ length }, (_, index) => ({ topic: prefix + index, key: messageIdKey('id') })),
+    );
+  const reads = [lookUp(evil, 1_000), lookUp(good, 10)];
+  expect(sent).toHaveLength(KNOBS.concurrentReads);
+  answer();
+  await Promise.all(reads);
+  expect(sent).toHaveLength(1_010);
+  expect(sent.findLastIndex((topic) => topic.startsWith(good))).toBeLessThan(KNOBS.concurrentReads + 2 * 10);
+});
+
+test('reads that have waited behind an outage fail, and later ones run', async () => {
+  let now = 0;
+  const scheduler = new ReadScheduler(() => now);
+  const { promise: silence, reject: timeOut } = deferred<void>();
+  const reads = Array.from({ length: 2 * KNOBS.concurrentReads }, () => scheduler.run('t', () => silence));
+  now = 18_000;
+  timeOut(new Error('no answer'));
+  const errors = await Promise.all(reads.map((read) => read.catch((error: unknown) => error)));
+  expect(errors.filter((error) => error instanceof StoreUnavailableError)).toHaveLength(KNOBS.concurrentReads);
+  expect(await scheduler.run('t', async () => 'row')).toBe('row');
+});
