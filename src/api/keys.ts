@@ -123,6 +123,11 @@ export class Keyring implements KeyCalls {
     return row !== undefined && isUsable(row, this.#env.now());
   }
 
+  /** Finds a key in the cache, without a read. The key may have ended. Null: the cache does not have it. */
+  cached(id: string): KeyRow | null {
+    return this.#cache?.byId.get(id) ?? null;
+  }
+
   /** The ids of the keys that are revoked or expired. @throws QueueError `store-unavailable` */
   async ended(): Promise<ReadonlySet<string>> {
     const { byId } = await this.#current();

@@ -48,9 +48,17 @@ export type EnqueueResult =
   | (Omit<EnqueueItem, 'id' | 'code' | 'detail'> & { readonly id: string })
   | (Required<Pick<EnqueueItem, 'code' | 'detail'>> & { readonly id: null; readonly deduplicated: false });
 
+/** An API key, and the fraction of each budget that it may hold, of what other keys leave (Q10). */
+export interface KeyShare {
+  readonly id: string;
+  readonly share: number;
+}
+
 export interface LeaseRequest extends LeaseOptions {
   /** The caller's API key, set by the HTTP server. The key may hold its `share` of the server's `limit` of leases. */
-  readonly key?: { readonly id: string; readonly share: number; readonly limit: number };
+  readonly key?: KeyShare & { readonly limit: number };
+  /** Set by the HTTP server: a long poll follows if this call finds no task. So it need not ask every server. */
+  readonly precedesWait?: boolean;
   /** Ends the wait. The call then returns no tasks. */
   readonly signal?: AbortSignal;
 }
@@ -95,6 +103,9 @@ export interface Queue extends QueueMethods, TaskFlow {
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
   /** Enqueues one task, and resolves once it is on disk. Rejects if the task is refused. */
   enqueue(topic: string, task: TaskInput, options?: EnqueueOptions): Promise<EnqueueResult>;
+
+  /** Returns a view whose calls count for an API key, also on the servers to which it forwards them. Absent: it forwards none. */
+  onBehalfOf?(key: KeyShare): QueueMethods & TaskFlow;
 
   /** Ends the leases that these API keys have on this server, as if they had run out. */
   endLeasesOfKeys(ids: ReadonlySet<string>): Promise<void>;

@@ -282,6 +282,7 @@ const LEASE_FIELDS: ReadonlySet<string> = new Set<keyof LeaseRequest>([
   'leaseMs',
   'worker',
   'key',
+  'precedesWait',
   'signal',
 ]);
 

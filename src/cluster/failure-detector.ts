@@ -9,23 +9,30 @@
  * A wrong verdict costs time but no task, because a failover first fences the peer (`storage/cassandra/shard-table.ts`).
  */
 import type { Environment } from '../api/environment.ts';
+import type { KeyShare } from '../api/queue.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
 import type { LinkMonitor } from './link-monitor.ts';
-import { type Peers, PeerUnreachableError } from './peer-client.ts';
+import { PEER_TIMEOUT_MS, type Peers, PeerUnreachableError } from './peer-client.ts';
 
 export const HEARTBEAT_MS = 1_000;
 const DEAD_MS = 6_000;
 const REFUSED_MS = 2_500;
 /** The time-out of the ping that tests whether a peer refuses connections. Kept short, because the shard poll waits for it. */
 const PROBE_MS = 50;
+/** The longest time-out of a lease call to a peer. It covers two commits and some reads on a store that is almost too slow. */
+const MAX_LEASE_TIMEOUT_MS = 8_000;
 
 interface PeerState {
   revision: number;
   /** How long the detector has seen the same revision. */
   unchangedMs: number;
   isRefusing: boolean;
-  /** An RPC has timed out since the peer's last heartbeat. */
-  isSuspect: boolean;
+  /** The peer did not answer pings at the time of its last heartbeat. */
+  isUnreachable: boolean;
+  /** The ids of the API keys whose lease calls have timed out since the peer's last heartbeat. Null stands for no key. */
+  readonly suspectedBy: Set<string | null>;
+  /** How long the last lease call took that got tasks, or a later one that timed out. */
+  leaseMs: number;
 }
 
 export class FailureDetector {
@@ -54,14 +61,30 @@ export class FailureDetector {
     return this.#env.monotonic() - this.#own.seenAt > DEAD_MS;
   }
 
-  /** Marks a peer after an RPC timed out. Lease calls skip the peer until it sends a heartbeat and answers pings. */
-  suspect(name: string): void {
+  /**
+   * Marks a peer after a lease call failed. The key's lease calls skip the peer until it sends a heartbeat and answers pings.
+   * Other keys still ask it, because the key's own load may have caused the time-out (Q10).
+   */
+  suspect(name: string, key: KeyShare | null, waitedMs: number): void {
     const state = this.#states.get(name);
-    if (state !== undefined) state.isSuspect = true;
+    if (state === undefined) return;
+    state.suspectedBy.add(key?.id ?? null);
+    state.leaseMs = Math.max(state.leaseMs, waitedMs);
   }
 
-  isSuspect(name: string): boolean {
-    return this.#states.get(name)?.isSuspect ?? false;
+  isSuspect(name: string, key: KeyShare | null): boolean {
+    const state = this.#states.get(name);
+    return state !== undefined && (state.isUnreachable || state.suspectedBy.has(key?.id ?? null));
+  }
+
+  noteLease(name: string, tookMs: number): void {
+    const state = this.#states.get(name);
+    if (state !== undefined) state.leaseMs = tookMs;
+  }
+
+  /** The time-out of a lease call to a peer. With a fixed one, a slow store would let no task of that peer through (Q8). */
+  leaseTimeoutMs(name: string): number {
+    return Math.min(MAX_LEASE_TIMEOUT_MS, Math.max(PEER_TIMEOUT_MS, 2 * (this.#states.get(name)?.leaseMs ?? 0)));
   }
 
   /**
@@ -84,12 +107,13 @@ export class FailureDetector {
         return true;
       }
       if (revision === null) return false;
-      const state = this.#states.get(name) ?? { revision: 0, unchangedMs: 0, isRefusing: false, isSuspect: false };
+      const state = this.#states.get(name) ?? newState();
       this.#states.set(name, state);
       if (state.revision !== revision) {
-        const isSuspect = this.#links.isUnreachable(name);
-        hasRecovered ||= state.isSuspect && !isSuspect;
-        Object.assign(state, { revision, unchangedMs: 0, isRefusing: false, isSuspect });
+        const isUnreachable = this.#links.isUnreachable(name);
+        hasRecovered ||= (state.isUnreachable || state.suspectedBy.size > 0) && !isUnreachable;
+        state.suspectedBy.clear();
+        Object.assign(state, { revision, unchangedMs: 0, isRefusing: false, isUnreachable });
       } else state.unchangedMs += elapsedMs;
       const ageMs = this.#env.now() - revision / 1_000;
       if (ageMs > REFUSED_MS && !state.isRefusing) state.isRefusing = await this.#isRefusing(server);
@@ -109,3 +133,8 @@ export class FailureDetector {
     return answer instanceof PeerUnreachableError && !answer.wasSent;
   }
 }
+
+const newState = (): PeerState => ({
+  ...{ revision: 0, unchangedMs: 0, isRefusing: false },
+  ...{ isUnreachable: false, suspectedBy: new Set(), leaseMs: 0 },
+});

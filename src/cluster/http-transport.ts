@@ -2,24 +2,34 @@
  * The HTTP transport carries RPCs to peers, over HTTP or HTTPS.
  *
  * Each method has its own connection pool at each peer. So a flood of one method delays no other method, and never a ping.
+ * API keys get shares of each pool (`pool-shares.ts`).
  */
 import { Agent, buildConnector, type Dispatcher } from 'undici';
 import type { QueueLogger } from '../api/logger.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
-import { PEER_CONTENT_TYPE, PEER_PATH } from '../core/wire.ts';
+import { PEER_CONTENT_TYPE, PEER_KEY_HEADER, PEER_PATH } from '../core/wire.ts';
 import { LongPollConnections } from './long-poll-connections.ts';
 import { type PeerRequest, type PeerResponse, type PeerTransport, PeerUnreachableError } from './peer-client.ts';
 import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
+import { PoolShares } from './pool-shares.ts';
 
 /** The size of a connection pool. Further RPCs wait for a connection, within their time-outs. */
 const POOL_CONNECTIONS = 256;
 /** How long an idle connection stays open. */
 const IDLE_MS = 5_000;
 
+type Exchange = (connection: Dispatcher, signal?: AbortSignal) => Promise<PeerResponse>;
+
+/** The connections to one peer for one method. */
+interface Pool {
+  use(request: PeerRequest, exchange: Exchange): Promise<PeerResponse>;
+  destroy(): Promise<void>;
+}
+
 export class HttpTransport implements PeerTransport {
   readonly #tls: TlsSource;
   /** The connection pools, by the name of the peer and then by method. */
-  readonly #agents = new Map<string, Map<string, Agent | LongPollConnections>>();
+  readonly #pools = new Map<string, Map<string, Pool>>();
   readonly #log: QueueLogger;
   /** The TLS failures that were already logged. Without this set, each ping would log one again. */
   readonly #loggedFaults = new Set<string>();
@@ -32,24 +42,28 @@ export class HttpTransport implements PeerTransport {
     this.#log = log;
   }
 
-  async send({ peer: { name, address, secret }, method, pool, body, signal }: PeerRequest): Promise<PeerResponse> {
+  async send(request: PeerRequest): Promise<PeerResponse> {
+    const { peer, method, pool, key, body } = request;
+    const { name, address, secret } = peer;
+    const headers = {
+      'content-type': PEER_CONTENT_TYPE,
+      authorization: `Bearer ${secret}`,
+      ...(key && { [PEER_KEY_HEADER]: key.id }),
+    };
     try {
       const { origin, pathname } = new URL(address);
-      const exchange = async (dispatcher: Dispatcher, signal: AbortSignal | null = null): Promise<PeerResponse> => {
-        const response = await dispatcher.request({
+      const exchange: Exchange = async (connection, signal) => {
+        const response = await connection.request({
           origin,
           path: `${pathname.replace(/\/$/, '')}${PEER_PATH}/${method}`,
           method: 'POST',
-          headers: { 'content-type': PEER_CONTENT_TYPE, authorization: `Bearer ${secret}` },
+          headers,
           body,
           signal,
         });
         return { status: response.statusCode, body: await response.body.bytes() };
       };
-      const agent = this.#poolOf(name, origin, pool);
-      const response = await (agent instanceof LongPollConnections
-        ? agent.use(signal, exchange)
-        : exchange(agent, signal));
+      const response = await this.#poolOf(name, origin, pool).use(request, exchange);
       this.#admittedBy.add(address);
       return response;
     } catch (error) {
@@ -60,17 +74,17 @@ export class HttpTransport implements PeerTransport {
   }
 
   disconnect(name: string): void {
-    for (const agent of this.#agents.get(name)?.values() ?? []) agent.destroy().catch(() => {});
-    this.#agents.delete(name);
+    for (const pool of this.#pools.get(name)?.values() ?? []) pool.destroy().catch(() => {});
+    this.#pools.delete(name);
   }
 
   async close(): Promise<void> {
-    const agents = [...this.#agents.values()].flatMap((byMethod) => [...byMethod.values()]);
-    await Promise.all(agents.map((agent) => agent.destroy()));
+    const pools = [...this.#pools.values()].flatMap((byMethod) => [...byMethod.values()]);
+    await Promise.all(pools.map((pool) => pool.destroy()));
   }
 
-  #poolOf(name: string, origin: string, method: string): Agent | LongPollConnections {
-    const byMethod = this.#agents.get(name) ?? new Map<string, Agent | LongPollConnections>();
+  #poolOf(name: string, origin: string, method: string): Pool {
+    const byMethod = this.#pools.get(name) ?? new Map<string, Pool>();
     const key = `${method} ${origin}`;
     const known = byMethod.get(key);
     if (known !== undefined) return known;
@@ -84,10 +98,8 @@ export class HttpTransport implements PeerTransport {
     // In a bounded pool, the long polls of one key would block those of all other keys. Long polls need no bound here:
     // each ends with a client's request, and this server limits those requests. Only `IDLE_SELECTIONS` watches last longer.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
-    const pool = isLongPoll
-      ? new LongPollConnections(origin, options)
-      : new Agent({ ...options, connections: POOL_CONNECTIONS });
-    this.#agents.set(name, byMethod.set(key, pool));
+    const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
+    this.#pools.set(name, byMethod.set(key, pool));
     return pool;
   }
 
@@ -98,6 +110,21 @@ export class HttpTransport implements PeerTransport {
     this.#loggedFaults.add(`${address} ${code}`);
     this.#log.warn({ address, code }, 'failed to call a peer; check the certificates of both servers');
   }
+}
+
+function unboundedPool(origin: string, options: Agent.Options): Pool {
+  const pool = new LongPollConnections(origin, options);
+  return { use: ({ signal }, exchange) => pool.use(signal, exchange), destroy: () => pool.destroy() };
+}
+
+function boundedPool(options: Agent.Options): Pool {
+  const agent = new Agent({ ...options, connections: POOL_CONNECTIONS });
+  const shares = new PoolShares(POOL_CONNECTIONS);
+  return {
+    use: ({ key, signal }, exchange) =>
+      key === null ? exchange(agent, signal) : shares.run(key, signal, () => exchange(agent, signal)),
+    destroy: () => agent.destroy(),
+  };
 }
 
 const NEVER_SENT = /^(?:ECONNREFUSED|EHOSTUNREACH|ENETUNREACH|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;

@@ -64,7 +64,7 @@ interface Round {
 export class LeaseFanOut {
   readonly #env: Env;
   readonly #here: LeaseHere;
-  readonly #sourcesOf: (topics: readonly string[] | undefined) => Sources;
+  readonly #sourcesOf: (request: LeaseRequest) => Sources;
   readonly #selections: Selections;
   /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
@@ -79,8 +79,8 @@ export class LeaseFanOut {
 
   #newRotations = 0;
 
-  /** @param sourcesOf returns the owners of these topics, or all owners if `topics` is undefined */
-  constructor(env: Env, here: LeaseHere, sourcesOf: (topics: readonly string[] | undefined) => Sources) {
+  /** @param sourcesOf returns the owners of a request's topics */
+  constructor(env: Env, here: LeaseHere, sourcesOf: (request: LeaseRequest) => Sources) {
     this.#env = env;
     this.#here = here;
     this.#sourcesOf = sourcesOf;
@@ -99,17 +99,19 @@ export class LeaseFanOut {
     } finally {
       // Keeps the watches only if there are several owners. With a single owner, a watch saves little, and could delay
       // other workers by consuming the owner's first report of a task.
-      const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request.topics)) > 1;
+      const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
   }
 
   async #lease(request: LeaseRequest, selection: Selection, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
-    const { signal, waitMs = 0, ...immediate } = request;
+    const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const deadline = this.#env.monotonic() + waitMs;
     for (;;) {
-      const { isHere, others } = this.#sourcesOf(request.topics);
-      const asksAll = waitMs < TRUSTED_WAIT_MS && this.#env.monotonic() >= deadline;
+      const { isHere, others } = this.#sourcesOf(request);
+      // With a single owner, a watch would end with this call, and the long poll that follows would begin another.
+      const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
+      const asksAll = !trustsReports && this.#env.monotonic() >= deadline;
       const asked = asksAll ? others : others.flatMap((source) => unlessQuiet(source, selection.watchAt(source)));
       const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0 };
       if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate, selection.key);
@@ -119,7 +121,7 @@ export class LeaseFanOut {
       if (errors.size > 0 && !healthy.isHere && healthy.others.length === 0) throw [...errors.values()][0];
       const leftMs = Math.max(0, Math.ceil(deadline - this.#env.monotonic()));
       if (leftMs === 0 && others.length > 0) {
-        if (asksAll || waitMs >= TRUSTED_WAIT_MS) return [];
+        if (asksAll || trustsReports) return [];
         continue;
       }
       // After an error, the wait is short, so that the next round retries the failed sources.

@@ -50,14 +50,14 @@ export class Membership {
   session: Session | null = null;
   isStopped = false;
   readonly #log: QueueLogger;
-  readonly #cluster: ClusterCalls;
+  readonly #cluster: () => ClusterCalls;
   readonly #onOwnersChanged: () => void;
   #openFailure = '';
   #address: string | null = null;
   #isRejoining = false;
 
-  /** @param cluster routes calls to a topic's owner. Schedules and the completion scanner use it to reach other servers */
-  constructor({ env, log, transport }: ServerContext, cluster: ClusterCalls, onOwnersChanged: () => void) {
+  /** @param cluster returns the queue that routes calls to a topic's owner. Schedules and the completion scanner use it to reach other servers */
+  constructor({ env, log, transport }: ServerContext, cluster: () => ClusterCalls, onOwnersChanged: () => void) {
     // All servers use the database's clock.
     this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };
     this.peers = new Peers(env, transport);
@@ -133,7 +133,7 @@ export class Membership {
 
   async #join(keyspace: Keyspace): Promise<void> {
     const store = await joinKeyspace(keyspace);
-    const context = { ...this.env, cluster: this.#cluster };
+    const context = { ...this.env, cluster: this.#cluster() };
     const queue = await EngineQueue.start(store, context, this.#log).catch((error: unknown) => {
       store.close().catch(() => {});
       throw error;

@@ -1,5 +1,6 @@
 /** A peer is another server on the same keyspace. This client makes RPCs to peers, through a transport. */
 import { type Environment, whenOver } from '../api/environment.ts';
+import type { KeyShare } from '../api/queue.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
@@ -27,6 +28,8 @@ export interface PeerRequest {
   readonly method: string;
   /** The name of the connection pool. Each method has its own. */
   readonly pool: string;
+  /** The API key that the request counts for. Null: the server makes the call for itself, or requires no keys. */
+  readonly key: KeyShare | null;
   readonly body: Uint8Array;
   readonly signal: AbortSignal;
 }
@@ -66,12 +69,13 @@ export class Peers {
     args: readonly unknown[],
     timeoutMs: number,
     signal?: AbortSignal,
+    key: KeyShare | null = null,
   ): Promise<unknown> {
     const { address } = peer;
     if (address === null) throw new PeerUnreachableError('the server has no address', false);
     const ending = new AbortController();
     const pool = method === 'share' ? String(args[0]) : method;
-    const request = { peer: { ...peer, address }, method, pool, body: toWire(args), signal: ending.signal };
+    const request = { peer: { ...peer, address }, method, pool, key, body: toWire(args), signal: ending.signal };
     let cancel = (): void => {};
     const { status, body } = await new Promise<PeerResponse>((resolve, reject) => {
       // Rejects without waiting for the transport, because undici ignores an abort while it connects.

@@ -4,7 +4,7 @@
  *
  *     idle ──a call waits, or the reported tasks are leased──▶ pending ──the peer answers, or fails──▶ idle
  *
- * All calls with the same selection share the watch. See docs/adr/0019-a-lease-asks-few-servers.md.
+ * All calls of one API key with the same selection share the watch. See docs/adr/0019-a-lease-asks-few-servers.md.
  */
 import type { Environment } from '../api/environment.ts';
 import type { LeaseRequest } from '../api/queue.ts';
@@ -19,7 +19,7 @@ const REPOLL_MS = 250;
 export const IDLE_SELECTIONS = 16;
 
 type Env = Pick<Environment, 'monotonic' | 'timer' | 'random'>;
-type Filter = Pick<LeaseRequest, 'topics' | 'priorities' | 'order'>;
+type Filter = Pick<LeaseRequest, 'topics' | 'priorities' | 'order' | 'key'>;
 
 export interface WatchedPeer {
   /** Unique among the peers. */
@@ -161,11 +161,12 @@ export class Selections {
   }
 
   /** Registers a call. It must `leave` when it ends. */
-  enter({ topics, priorities, order }: Filter): Selection {
+  enter({ topics, priorities, order, key: apiKey }: Filter): Selection {
     const filter = {
       ...(topics && { topics: [...topics] }),
       ...(priorities && { priorities: [...priorities] }),
       ...(order === 'priority' && { order }),
+      ...(apiKey && { key: apiKey }),
     };
     const key = JSON.stringify(filter);
     const selection = this.#all.get(key) ?? new Selection(this.#env, key, filter);

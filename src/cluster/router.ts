@@ -5,7 +5,7 @@
 import { pause, within } from '../api/environment.ts';
 import { measured } from '../api/measures.ts';
 import { invoke } from '../api/operations/index.ts';
-import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
+import type { KeyShare, LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message-keys.ts';
@@ -40,9 +40,12 @@ interface Share<A> {
 
 export class Router {
   readonly #self: Membership;
+  readonly #key: KeyShare | null;
 
-  constructor(self: Membership) {
+  /** @param key the API key that the calls count for, in the connection pools and on the peers */
+  constructor(self: Membership, key: KeyShare | null) {
     this.#self = self;
+    this.#key = key;
   }
 
   /** Calls the owner of a topic. @param topic null: the owner of shard 0, which stores schedules, keys and prefixes */
@@ -188,7 +191,7 @@ export class Router {
     return measured(
       queue.measures().peerCall(label),
       this.#self.env.monotonic,
-      () => this.#self.peers.call(peer, method, args, timeoutMs, signal),
+      () => this.#self.peers.call(peer, method, args, timeoutMs, signal, this.#key),
       (error) => error instanceof PeerUnreachableError,
     );
   }
@@ -204,25 +207,33 @@ export class Router {
     const isAny = topics === undefined || topics.some((name) => String(name).endsWith('*'));
     const all = isAny ? members.owners : topics.map((name) => members.ownerOf(shardOf(String(name), store.shards)));
     const owners = new Set(all.filter((owner) => owner !== null));
-    const others = [...owners].filter(({ name }) => name !== members.name && !members.detector.isSuspect(name));
+    const others = [...owners].filter(
+      ({ name }) => name !== members.name && !members.detector.isSuspect(name, this.#key),
+    );
     return {
       // If no peer is a source, the local engine is: it validates the call, and lets it wait.
       isHere: owners.size > others.length || others.length === 0,
       others: others.map((owner) => ({
         name: owner.name,
         lease: (request) => this.unlessMoved(() => this.#leaseAt(owner, request)),
-        readyNow: (request) => this.#callOrSuspect<number[]>(owner, 'ready', [request]).catch(() => []),
+        readyNow: (request) => this.#callOrSuspect<number>(owner, 'ready', [request]).catch(() => []),
         ready: (request) => this.#callPeer(owner, 'ready', [request]) as Promise<number[]>,
       })),
     };
   }
 
   /** Calls a peer with a short time-out. Later lease calls skip a peer that times out, so that it cannot delay workers. */
-  async #callOrSuspect<A>(owner: Peer, method: 'lease' | 'ready', args: readonly unknown[]): Promise<A> {
+  async #callOrSuspect<A>(owner: Peer, method: 'lease' | 'ready', args: readonly unknown[]): Promise<readonly A[]> {
+    const { env, joined } = this.#self;
+    const { detector } = joined.members;
+    const [startedAt, timeoutMs] = [env.monotonic(), detector.leaseTimeoutMs(owner.name)];
     try {
-      return (await this.#send(owner, method, args, PEER_TIMEOUT_MS)) as A;
+      const answer = (await this.#send(owner, method, args, timeoutMs)) as readonly A[];
+      // An empty answer needs no commit, so it says nothing about the speed of the peer's store.
+      if (method === 'lease' && answer.length > 0) detector.noteLease(owner.name, env.monotonic() - startedAt);
+      return answer;
     } catch (error) {
-      if (error instanceof PeerUnreachableError) this.#self.joined.members.detector.suspect(owner.name);
+      if (error instanceof PeerUnreachableError) detector.suspect(owner.name, this.#key, env.monotonic() - startedAt);
       throw error;
     }
   }

@@ -167,7 +167,9 @@ export class ShardManager {
   refresh(): Promise<void> {
     this.#refreshing ??= new Promise((resolve) => {
       this.#cancelPoll();
-      this.#context.env.timer(REFRESH_MS, () => {
+      this.#context.env.timer(REFRESH_MS, async () => {
+        // Otherwise requests would pile up polls whenever a poll takes longer than the delay.
+        await this.#lastPoll;
         this.#refreshing = null;
         void this.#poll().then(resolve);
         this.#schedulePoll();

@@ -38,6 +38,8 @@ export function fromWire<T extends object>(wire: object): T {
 /** The path at which a server answers its peers, the other servers of the same store. */
 export const PEER_PATH = '/internal/peers';
 export const PEER_CONTENT_TYPE = 'application/vnd.ebbmark.peer';
+/** The header with the id of the API key whose call a peer forwards. */
+export const PEER_KEY_HEADER = 'ebbmark-key-id';
 
 /** Answers calls of peers. */
 export interface PeerAnswers {

@@ -167,7 +167,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   // Without this, Node would answer `100 Continue` before the request is admitted.
   app.server.on('checkContinue', (request, response) => app.server.emit('request', request, response));
   guardRequests(app, context, options);
-  controlAccess(app, context, queue, keys);
+  controlAccess(app, context, queue, keys, options.peers);
   admitRequests(app, context, maxBodyBytes);
   if (log?.level === 'debug' || log?.level === 'trace') logRequests(app, log);
   if (log !== null) logOperators(app, log);

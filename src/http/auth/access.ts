@@ -4,8 +4,10 @@
  */
 import type { FastifyRequest } from 'fastify';
 import type { Keyring } from '../../api/keys.ts';
+import type { Queue } from '../../api/queue.ts';
 import { type KeyRow, mayUse, narrowPrefix, type Role } from '../../core/api-key.ts';
 import { QueueError, show } from '../../core/errors.ts';
+import { PEER_KEY_HEADER, type PeerAnswers } from '../../core/wire.ts';
 import type { App, RouteContext } from '../app.ts';
 import type { Account } from '../overload/key-accounts.ts';
 import { RateLimits } from '../overload/rate-limits.ts';
@@ -60,7 +62,13 @@ const LONG_MS = 1_000;
  * Adds hooks that authenticate and authorize each request before its body is read. Call this before adding routes.
  * @param keys null: the server requires no keys, and allows every call
  */
-export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQueue, keys: Keyring | null): void {
+export function controlAccess(
+  app: App,
+  { budgets }: RouteContext,
+  queue: Queue,
+  keys: Keyring | null,
+  peers?: PeerAnswers,
+): void {
   const { accounts } = budgets;
   // If the server requires keys, callers without one see no topics.
   const seen = keys === null ? queue : new ScopedQueue(queue, []);
@@ -69,11 +77,12 @@ export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQ
   const views = new WeakMap<Account, TopicQueue>();
 
   const queueOf = (key: KeyRow): TopicQueue => {
-    if (key.prefixes === null) return queue;
-    let view = views.get(accounts.of(key));
+    const account = accounts.of(key);
+    let view = views.get(account);
     if (view === undefined) {
-      view = new ScopedQueue(queue, key.prefixes);
-      views.set(accounts.of(key), view);
+      const ofKey = queue.onBehalfOf?.({ id: key.id, share: account.share }) ?? queue;
+      view = key.prefixes === null ? ofKey : new ScopedQueue(ofKey, key.prefixes);
+      views.set(account, view);
     }
     return view;
   };
@@ -93,6 +102,10 @@ export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQ
   if (keys === null) return;
   app.addHook('onRequest', async (request, reply) => {
     const access = accessOf(request);
+    if (access === 'servers') {
+      const key = forwardedKey(request, keys, peers);
+      if (key !== null) request.caller = { ...anybody, key, account: accounts.of(key) };
+    }
     if (typeof access === 'string') return;
     const key = await keys.check(bearerOf(request.headers.authorization));
     if (key === null) {
@@ -119,6 +132,12 @@ export function controlAccess(app: App, { budgets }: RouteContext, queue: TopicQ
     if ((isLong || account.hasEnded) && request.method === 'GET' && reply.statusCode < 400) await recheck();
     return payload;
   });
+}
+
+/** The API key whose call a peer forwards. The peer has checked the key, so this server only charges the call to it (Q10). */
+function forwardedKey({ headers }: FastifyRequest, keys: Keyring, peers: PeerAnswers | undefined): KeyRow | null {
+  const id = headers[PEER_KEY_HEADER];
+  return typeof id === 'string' && peers?.knows(bearerOf(headers.authorization)) ? keys.cached(id) : null;
 }
 
 /** Returns the access rule of a request's route. Unknown paths need no key, because the documentation is public anyway. */

@@ -58,7 +58,8 @@ export class Leasing {
     const reserved = this.#budgets.shareOfLeases(account, max);
     if (reserved === 0) throw this.#budgets.overShare('tasks');
     account.add('tasks', reserved);
-    const leaseNow = (room: number) => queue.lease({ ...withMax(withoutWait, room), ...keyLimit });
+    const precedesWait = Boolean(waitMs);
+    const leaseNow = (room: number) => queue.lease({ ...withMax(withoutWait, room), ...keyLimit, precedesWait });
     const ready = await this.now(reply, queue, reserved, leaseNow).finally(() => account.add('tasks', -reserved));
     if (ready === null) throw this.#budgets.tooManyTasks();
     if (ready.length > 0 || !waitMs || signal?.aborted) return ready;

@@ -18,6 +18,10 @@ const LARGE_OR_LONG: ReadonlySet<string> = new Set([
   ...['enqueue', 'enqueueMany', 'ready'],
   ...Object.entries(OPERATIONS).flatMap(([name, row]) => ('waits' in row ? name : [])),
 ]);
+/** The calls of peers that change nothing. */
+const READS: ReadonlySet<string> = new Set(
+  Object.entries(OPERATIONS).flatMap(([name, row]) => (row.writes ? [] : name)),
+);
 
 /** Adds a hook that drops a request if its socket is no longer writable. Call this before adding other hooks. */
 export function skipClosedConnections(app: App): void {
@@ -58,7 +62,7 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
       done();
       return;
     }
-    const account = access === 'servers' ? budgets.accounts.peers : caller.account;
+    const account = access === 'servers' && caller.key === null ? budgets.accounts.peers : caller.account;
     const bodyBytes = access === 'servers' ? maxBodyBytes * PEER_GROWTH : maxBodyBytes;
     const admission = new Admission(context, account, budget, reply.raw, bodyBytes);
     request.admission = admission;
@@ -115,16 +119,22 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
  * The budgets that a request uses. Forwarded enqueues and long polls use the memory for input. They can be large and
  * last long, and must not take the memory that forwarded settlements need.
  */
-function budgetOf({ routeOptions: { config }, params }: FastifyRequest): Budget | undefined {
-  if (config.access !== 'servers') return config.budget;
-  const { method } = params as { readonly method: string };
+function budgetOf(request: FastifyRequest): Budget | undefined {
+  const method = peerMethodOf(request);
+  if (method === null) return request.routeOptions.config.budget;
+  if (method === 'lease' || method === 'settle') return method;
   return LARGE_OR_LONG.has(method) ? 'publish' : undefined;
 }
 
+/** The method that a peer calls. Null: the request is not for the route of peers. */
+const peerMethodOf = ({ routeOptions, params }: FastifyRequest): string | null =>
+  routeOptions.config.access === 'servers' ? (params as { readonly method: string }).method : null;
+
 /** Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it releases. */
-const isRefusable = ({ method, routeOptions }: FastifyRequest, { statusCode }: FastifyReply): boolean => {
-  const { budget } = routeOptions.config;
-  return statusCode < 300 && (budget === 'lease' || (method === 'GET' && budget !== 'service'));
+const isRefusable = (request: FastifyRequest, { statusCode }: FastifyReply): boolean => {
+  const budget = budgetOf(request);
+  const isRead = request.method === 'GET' || READS.has(peerMethodOf(request) ?? '');
+  return statusCode < 300 && (budget === 'lease' || (isRead && budget !== 'service'));
 };
 
 /** Checks the header count, and makes the request's first reservations. @throws QueueError if the request is refused */

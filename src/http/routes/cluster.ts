@@ -18,6 +18,9 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
           if (isServer) done();
           else done(new QueueError('forbidden', 'Only other servers on the same store can use this address'));
         },
+        // A forwarded call takes its key's turn. Other calls, such as pings, never wait.
+        preHandler: ({ caller, admission }, _reply, done) =>
+          caller.key === null ? done() : admission.schedule(done, done),
       },
       async (request, reply) => {
         if (isStopping()) throw new QueueError('shutting-down');

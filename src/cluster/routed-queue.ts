@@ -1,0 +1,168 @@
+/**
+ * A routed queue takes the calls of one API key to the owners of their topics. The column `route` in the table of operations
+ * says which owners answer a call, and `router.ts` reaches them.
+ */
+import { invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
+import { QueueBase } from '../api/operations/queue-base.ts';
+import type {
+  EnqueueOptions,
+  EnqueueResult,
+  LeasedTask,
+  LeaseRequest,
+  Queue,
+  SettleItem,
+  SettleRequest,
+  SettleResult,
+  TaskFlow,
+  TaskInput,
+} from '../api/queue.ts';
+import { traceLease } from '../api/traced-calls.ts';
+import { WAIT_MS } from '../core/bounds.ts';
+import { QueueError } from '../core/errors.ts';
+import { groupBy } from '../core/group-by.ts';
+import { parseLeaseToken } from '../core/lease-token.ts';
+import { shardOf } from '../core/message-keys.ts';
+import { isPrefix } from '../core/names.ts';
+import { optionalInteger } from '../core/numbers.ts';
+import type { PresentWorker } from '../core/present-workers.ts';
+import { MERGES } from '../engine/bindings.ts';
+import { checkShape } from '../engine/commands/settle.ts';
+import { enqueueAtOwners } from './enqueue-many.ts';
+import type { LeaseFanOut } from './lease-fan-out.ts';
+import type { Membership } from './membership.ts';
+import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
+import type { Router } from './router.ts';
+import { watchOnOwners } from './watch-leases.ts';
+
+export class RoutedQueue extends QueueBase implements TaskFlow {
+  readonly #self: Membership;
+  readonly #router: Router;
+  readonly #prefixCalls: PrefixCalls;
+  readonly #leasing: LeaseFanOut;
+
+  constructor(self: Membership, router: Router, leasing: LeaseFanOut) {
+    super((name, args) => this.#dispatch(name, args));
+    this.#self = self;
+    this.#router = router;
+    this.#prefixCalls = prefixCalls(router);
+    this.#leasing = leasing;
+  }
+
+  async #dispatch(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
+    if (name === 'drained') return this.#waitForDrain(args[0] as string, args[1] as object);
+    if (name === 'endLeases') {
+      const [worker, prefixes = null] = args as readonly [string, PresentWorker['prefixes']?];
+      if (await this.#isConnectedElsewhere({ worker, prefixes })) return;
+    }
+    return this.#route(name, args);
+  }
+
+  async #route(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
+    const { route } = OPERATIONS[name];
+    if (route === 'meta') return this.#router.of(null, name, args as never);
+    if (route === 'leases') return watchOnOwners(this.#router, this.#self.joined, args[0] as never);
+    if (route === 'all') {
+      const answers = await this.#router.each(name, args as never);
+      return invoke(MERGES, name as keyof typeof MERGES, [answers, ...args]);
+    }
+    const topic = args[0] as string;
+    if (route === 'topic-or-prefix' && isPrefix(topic))
+      return invoke(this.#prefixCalls, name as keyof PrefixCalls, args);
+    return this.#router.of(String(topic), name, args as never);
+  }
+
+  /** Waits until a topic or prefix is drained. It repeats shorter waits, because each call to a peer has a time-out. */
+  async #waitForDrain(
+    topic: string,
+    { timeoutMs, signal }: { timeoutMs?: number; signal?: AbortSignal },
+  ): Promise<boolean> {
+    const { env } = this.#self;
+    const ms = optionalInteger(timeoutMs, '/timeoutMs', 0, Number.MAX_SAFE_INTEGER);
+    const deadline = env.monotonic() + (ms ?? Number.POSITIVE_INFINITY);
+    do {
+      const leftMs = Math.min(WAIT_MS, Math.max(0, Math.ceil(deadline - env.monotonic())));
+      if (await this.#route('drained', [topic, { timeoutMs: leftMs, ...(signal && { signal }) }])) return true;
+    } while (env.monotonic() < deadline && !signal?.aborted && !this.#self.isStopped);
+    return false;
+  }
+
+  #isConnectedElsewhere(present: PresentWorker): Promise<boolean> {
+    return this.#router.untilOwned('endLeases', [present.worker], async ({ members }) => {
+      const others = members.servers.filter(({ name }) => name !== members.name);
+      const answers = await Promise.all(
+        others.map((server) => this.#router.tryCall<boolean>(server, 'isPresent', [present])),
+      );
+      // The worker may be connected to a server that gave no answer.
+      if (answers.includes(null)) throw new QueueError('not-owner');
+      return answers.includes(true);
+    });
+  }
+
+  enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
+  enqueue(topic: string, task: TaskInput, options?: EnqueueOptions): Promise<EnqueueResult>;
+  enqueue(topic: string, input: never, options: EnqueueOptions = {}): Promise<never> {
+    return this.#router.of(topic, 'enqueue', [topic, input, options]) as Promise<never>;
+  }
+
+  enqueueMany: Queue['enqueueMany'] = (tasks, options = {}) => enqueueAtOwners(this.#router, tasks, options);
+
+  async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
+    const tasks = await traceLease(() => this.#leasing.lease(request, () => this.#self.isStopped));
+    if (tasks.length > 0 && request.signal?.aborted) {
+      await this.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
+      return [];
+    }
+    if (tasks.length === 0 && this.#self.isStopped && !request.signal?.aborted) throw new QueueError('shutting-down');
+    return tasks;
+  }
+
+  async settle(request: SettleRequest): Promise<SettleResult> {
+    checkShape(request);
+    return this.#router.untilOwned('settle', [request], ({ members }) => {
+      const parts = this.#partsOf(request);
+      if (parts.size > 1) return this.#settleEach(request, parts);
+      const [owner = members.name] = parts.keys();
+      return this.#router.named(owner, 'settle', [request]);
+    });
+  }
+
+  /** Groups the items by owner. An item with a malformed lease id goes to the local engine, which refuses it. */
+  #partsOf(request: SettleRequest): ReadonlyMap<string, SettleRequest> {
+    const { members, store } = this.#self.joined;
+    const ownerOf = (leaseId: unknown): string => {
+      const token = typeof leaseId === 'string' ? parseLeaseToken(leaseId) : null;
+      return token === null
+        ? members.name
+        : (members.ownerOf(shardOf(token.place.topic, store.shards))?.name ?? 'nobody');
+    };
+    const parts = new Map<string, Record<string, unknown[]>>();
+    for (const [kind, items] of Object.entries(request)) {
+      for (const item of items ?? []) {
+        const owner = ownerOf(item.leaseId);
+        const part = parts.get(owner) ?? {};
+        parts.set(owner, part);
+        part[kind] ??= [];
+        part[kind].push(item);
+      }
+    }
+    return parts as ReadonlyMap<string, SettleRequest>;
+  }
+
+  async #settleEach(request: SettleRequest, parts: ReadonlyMap<string, SettleRequest>): Promise<SettleResult> {
+    const outcomes = await Promise.allSettled([...parts.values()].map((part) => this.settle(part)));
+    const answers = outcomes.map((outcome) => {
+      if (outcome.status === 'fulfilled') return outcome.value;
+      const detail = 'A server has not confirmed its part of the settlements. It is safe to repeat the call.';
+      throw new QueueError('outcome-unknown', detail, [], outcome.reason);
+    });
+    const inOrder = (kind: keyof SettleResult): readonly SettleItem[] => {
+      const items = answers.flatMap((answer) => answer[kind]);
+      const found = groupBy(items, ({ leaseId }) => leaseId);
+      return (request[kind] ?? []).map(({ leaseId }) => found.get(String(leaseId))!.shift()!);
+    };
+    return {
+      ...{ ack: inOrder('ack'), nack: inOrder('nack'), extend: inOrder('extend') },
+      ...{ progress: inOrder('progress'), release: inOrder('release') },
+    };
+  }
+}

@@ -1,0 +1,80 @@
+/** Calls over HTTP that a server forwards to a peer. */
+import { expect, test } from 'vitest';
+import { PEER_KEY_HEADER, PEER_PATH } from '../../src/core/wire.ts';
+import { tasksPath } from '../http/support/server.ts';
+import { tasksOf } from '../support/queue.ts';
+import { SOON, startServers } from './support/servers.ts';
+
+test('a long poll asks no peer that reports no task, also in its first attempt', async () => {
+  const { servers, tenant, topicAt } = await startServers(2);
+  const [entry, peer] = [servers[0]!, servers[1]!];
+  const [call, topic] = [await tenant('t/'), await topicAt(entry, 't/')];
+  const lease = async (waitMs: number) => {
+    await entry.queue.enqueue(topic, { payload: 1 });
+    return call(entry, 'POST', '/v1/leases', { max: 10, waitMs });
+  };
+  for (let round = 0; round < 5; round++) expect(await lease(20_000)).toMatchObject({ json: { tasks: [{ topic }] } });
+  expect(entry.peerCalls('lease')).toBe(1);
+  await peer.queue.enqueue(await topicAt(peer, 't/'), { payload: 2 });
+  expect(await lease(0)).toMatchObject({ json: { tasks: { length: 2 } } });
+});
+
+test('one key cannot hold all connections to a peer (Q10)', async () => {
+  const { servers, tenant, topicAt, holdMessageIds } = await startServers(2);
+  const [entry, owner] = [servers[0]!, servers[1]!];
+  const [evil, good] = [await tenant('evil/'), await tenant('good/')];
+  const [slow, topic] = [await topicAt(owner, 'evil/'), await topicAt(owner, 'good/')];
+  holdMessageIds(slow);
+  const CALLS = 260;
+  for (let index = 0; index < CALLS; index++)
+    evil(entry, 'POST', tasksPath(slow), { tasks: [{ payload: 1, messageId: `${index}` }] }).catch(() => {});
+  await expect.poll(() => entry.budgets.usage().tasks.now, SOON).toBe(CALLS);
+  const answer = await good(entry, 'POST', tasksPath(topic), { tasks: [{ payload: 1 }] });
+  expect(answer.status).toBe(201);
+  // The call did not wait until a call of the other key had timed out.
+  expect(entry.peerCalls('enqueue')).toBe(1);
+});
+
+test("one key cannot hold an owner's memory by calling it through several servers (Q10)", async () => {
+  const { servers, tenant, topicAt, holdMessageIds } = await startServers(3, { budgets: { memoryBytes: 400_000 } });
+  const [owner, ...entries] = [servers[0]!, servers[1]!, servers[2]!];
+  const [evil, good] = [await tenant('evil/'), await tenant('good/')];
+  const [slow, topic] = [await topicAt(owner, 'evil/'), await topicAt(owner, 'good/')];
+  const held = holdMessageIds(slow);
+  const payload = 'x'.repeat(20_000);
+  let refused = 0;
+  for (let index = 0; index < 14; index++) {
+    const tasks = [{ payload, messageId: `${index}` }];
+    evil(entries[index % 2]!, 'POST', tasksPath(slow), { tasks }).then(
+      () => refused++,
+      () => {},
+    );
+    await expect.poll(() => held.reads + refused, SOON).toBe(index + 1);
+  }
+  const { now, limit } = owner.budgets.usage().memory.input;
+  expect(await good(entries[0]!, 'POST', tasksPath(topic), { tasks: [{ payload }] })).toMatchObject({ status: 201 });
+  expect(now).toBeLessThanOrEqual(limit / 2);
+});
+
+test('a peer pauses a key whose forwarded calls stall it, and serves other keys meanwhile (Q10)', async () => {
+  const { servers, tenant, topicAt } = await startServers(2);
+  const [entry, owner] = [servers[0]!, servers[1]!];
+  const [evil, good] = [await tenant('evil/'), await tenant('good/')];
+  const [large, topic] = [await topicAt(owner, 'evil/'), await topicAt(owner, 'good/')];
+  await owner.queue.enqueue(large, tasksOf(3, { payload: 'x'.repeat(1_000_000) }));
+  // Only the owner sees two tenants, so only the owner can pause a key.
+  const enqueue = () => good(owner, 'POST', tasksPath(topic), { tasks: [{ payload: 1 }] });
+  const list = () => enqueue().then(() => evil(entry, 'GET', tasksPath(large)));
+  await expect.poll(list, SOON).toMatchObject({ status: 503, json: { code: 'busy' } });
+  expect(owner.budgets.usage().refused['key-time']).toBe(1);
+  expect(await enqueue()).toMatchObject({ status: 201 });
+});
+
+test("a caller without the peers' secret cannot charge a call to a key", async () => {
+  const { servers } = await startServers(1);
+  const { queue, budgets, url } = servers[0]!;
+  const { id } = await queue.keys.createKey({ name: 'victim', roles: ['produce'] });
+  const headers = { authorization: 'Bearer guess', [PEER_KEY_HEADER]: id };
+  expect((await fetch(`${url}${PEER_PATH}/enqueue`, { method: 'POST', headers })).status).toBe(403);
+  expect(budgets.accounts.list()).toEqual([]);
+});

@@ -1,0 +1,74 @@
+/** One shard manager on a database in memory, with a clock that the test moves. */
+import { expect, onTestFinished, test } from 'vitest';
+import { silentLogger } from '../../src/api/logger.ts';
+import { HttpTransport } from '../../src/cluster/http-transport.ts';
+import { Peers } from '../../src/cluster/peer-client.ts';
+import { ShardManager } from '../../src/cluster/shard-manager.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { joinKeyspace } from '../../src/storage/cassandra/open-store.ts';
+import { SERVER } from '../../src/storage/cassandra/wide-tables.ts';
+import { memoryKeyspace } from '../cassandra/memory-keyspace.ts';
+import { manualEnvironment } from '../support/manual-environment.ts';
+
+async function start() {
+  const { keyspace, store } = await memoryKeyspace();
+  const peer = await joinKeyspace(keyspace);
+  await peer.shardTable.announce(null, 'secret');
+  const env = manualEnvironment();
+  const manager = new ShardManager({
+    ...{ store, env, log: silentLogger, peers: new Peers(env, new HttpTransport({}, silentLogger)) },
+    ...{ enter: async () => {}, leave: (release) => release(), onOwnersChanged() {}, onFenced() {} },
+  });
+  onTestFinished(() => {
+    manager.stop();
+    return peer.close();
+  });
+  await manager.start();
+  return { database: keyspace.database, env, manager, peer };
+}
+
+test('all requests during a slow poll share the next poll', async () => {
+  const { database, env, manager } = await start();
+  const { read } = database;
+  const { promise: answers, resolve: answer } = deferred<void>();
+  let polls = 0;
+  database.read = (query) => {
+    polls += Number(query.table === SERVER);
+    return answers.then(() => read(query));
+  };
+  const requests: Promise<void>[] = [];
+  while (requests.length < 10) {
+    requests.push(manager.refresh());
+    await env.advance(60);
+  }
+  answer();
+  await Promise.all(requests);
+  expect(polls).toBe(2);
+});
+
+test("a lease call that times out hides the peer only from its own key, until the peer's next heartbeat", async () => {
+  const { env, manager, peer } = await start();
+  const [{ detector }, { name }] = [manager, peer.shardTable];
+  const [evil, good] = [
+    { id: 'evil', share: 0.5 },
+    { id: 'good', share: 0.5 },
+  ];
+  detector.suspect(name, evil, 2_000);
+  expect([evil, good, null].map((key) => detector.isSuspect(name, key))).toEqual([true, false, false]);
+  await peer.commit([], []);
+  await Promise.all([manager.refresh(), env.advance(60)]);
+  expect(detector.isSuspect(name, evil)).toBe(false);
+});
+
+test('the time-out of lease calls doubles while a peer is slow, up to a limit, and falls when it is fast again', async () => {
+  const { manager, peer } = await start();
+  const [{ detector }, { name }] = [manager, peer.shardTable];
+  const timeOut = (): number => {
+    const ms = detector.leaseTimeoutMs(name);
+    detector.suspect(name, null, ms);
+    return ms;
+  };
+  expect([timeOut(), timeOut(), timeOut(), timeOut()]).toEqual([2_000, 4_000, 8_000, 8_000]);
+  detector.noteLease(name, 20);
+  expect(detector.leaseTimeoutMs(name)).toBe(2_000);
+});

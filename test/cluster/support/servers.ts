@@ -1,0 +1,92 @@
+/** Several servers in this process. They use real sockets, and share the simulator's database in memory. */
+import { Agent } from 'undici';
+import { expect, onTestFinished } from 'vitest';
+import { systemEnvironment } from '../../../src/api/environment.ts';
+import { silentLogger } from '../../../src/api/logger.ts';
+import { HttpTransport } from '../../../src/cluster/http-transport.ts';
+import { ClusterQueue } from '../../../src/cluster/queue.ts';
+import { ROLES } from '../../../src/core/api-key.ts';
+import { shardOf } from '../../../src/core/message-keys.ts';
+import { deferred } from '../../../src/engine/util/deferred.ts';
+import { createServer, type ServerOptions } from '../../../src/http/server.ts';
+import { systemRuntime } from '../../../src/storage/cassandra/cql/system-runtime.ts';
+import { startKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
+import type { RowsQuery, WideColumnDatabase } from '../../../src/storage/cassandra/wide-column.ts';
+import { connectTo } from '../../cassandra/memory-keyspace.ts';
+import { MemoryDatabase } from '../../simulation/wide-column/memory-database.ts';
+
+const SHARDS = 6;
+export const SOON = { timeout: 30_000, interval: 10 };
+
+type Server = Awaited<ReturnType<typeof startServer>>;
+
+/** Starts servers that require API keys, and waits until each owns its share of the shards. */
+export async function startServers(count: number, options: ServerOptions = {}) {
+  const direct = connectTo(new MemoryDatabase(Date.now));
+  let gate: (query: RowsQuery) => Promise<void> | null = () => null;
+  const read: WideColumnDatabase['read'] = async (query) => {
+    await gate(query);
+    return direct.read(query);
+  };
+  const servers: Server[] = [];
+  while (servers.length < count) servers.push(await startServer({ ...direct, read }, options));
+  const sharesOf = async ({ queue }: Server) => (await queue.servers()).map(({ shards }) => shards.length);
+  const even = servers.map(() => servers.map(() => SHARDS / count));
+  await expect.poll(() => Promise.all(servers.map(sharesOf)), SOON).toEqual(even);
+  const agent = new Agent();
+  onTestFinished(() => agent.destroy());
+
+  return {
+    servers,
+
+    /** Finds a topic with this prefix that a server owns. */
+    async topicAt({ queue, url }: Server, prefix: string): Promise<string> {
+      const { shards } = (await queue.servers()).find(({ address }) => address === url)!;
+      const names = Array.from({ length: 100 }, (_, index) => prefix + index);
+      return names.find((name) => shards.includes(shardOf(name, SHARDS)))!;
+    },
+
+    /** Creates an API key with one prefix. @returns a function that calls a server with that key */
+    async tenant(prefix: string) {
+      const { key } = await servers[0]!.queue.keys.createKey({ name: prefix, roles: ROLES, prefixes: [prefix] });
+      for (const { queue } of servers) await queue.keys.listKeys();
+      const headers = { authorization: `Bearer ${key}`, 'content-type': 'application/json' };
+      return async ({ url }: Server, method: string, path: string, body?: unknown) => {
+        const request = { origin: url, path, method, headers, body: body === undefined ? null : JSON.stringify(body) };
+        const response = await agent.request(request);
+        return { status: response.statusCode, json: await response.body.json() };
+      };
+    },
+
+    /** Holds back the reads of a topic's message ids, until `release` or the end of the test. */
+    holdMessageIds(topic: string) {
+      const { promise, resolve: release } = deferred<void>();
+      onTestFinished(() => release());
+      const held = { reads: 0, release };
+      gate = ({ table, key }) => {
+        if (table.name !== 'message' || key.topic !== topic) return null;
+        held.reads++;
+        return promise;
+      };
+      return held;
+    },
+  };
+}
+
+async function startServer(database: WideColumnDatabase, options: ServerOptions) {
+  const connection = { database, runtime: systemRuntime, log: silentLogger };
+  const open = () => startKeyspace(connection, { shards: SHARDS, consistency: 'global', isNew: true });
+  const env = { ...systemEnvironment(), soon: setImmediate };
+  const queue = await ClusterQueue.start(open, {
+    env,
+    log: silentLogger,
+    transport: new HttpTransport({}, silentLogger),
+  });
+  const http = await createServer(queue, { ...options, keys: queue.keys, peers: queue.peers });
+  onTestFinished(() => http.stop(0).then(() => queue.stop()));
+  const url = await http.listen('127.0.0.1', 0);
+  await queue.reachableAt(url);
+  /** The number of calls of a method that this server has made to its peers, and that have ended. */
+  const peerCalls = (method: string): number => queue.measures().peerCalls.get(method)?.seconds.count ?? 0;
+  return { queue, budgets: http.budgets, url, peerCalls };
+}
