@@ -14,8 +14,6 @@ import { settle } from './settle.ts';
 const CLEANUP_MS = 500;
 /** The maximum number of parked topics that a readiness report to a peer counts. Each may have to be loaded. */
 const PARKED_REPORTED = 16;
-/** If a peer does not lease the tasks that it was told about within this time, they are offered to other calls. */
-const PEER_OFFER_MS = 50;
 
 /**
  * The states of a lease call. Only `LongPoll.#enter` changes the state.
@@ -202,27 +200,19 @@ export async function untilReady(
   request: CheckedLease,
   signal: AbortSignal | undefined,
 ): Promise<readonly number[]> {
-  const { state, scheduler, env, feeder } = engine;
+  const { state, env, feeder } = engine;
   const deadline = env.monotonic() + request.waitMs;
   let counts: readonly number[] = [];
   let lacksTopics = false;
   const serve = (): boolean => {
     const report = state.attempt(() => readyByTier(engine, request));
     lacksTopics = report instanceof CacheMiss;
-    if (report instanceof CacheMiss || report.counts.length === 0) return lacksTopics;
-    counts = report.counts;
-    env.timer(PEER_OFFER_MS, () => {
-      const parked = report.parked.filter(({ group }) => group !== null);
-      const topics = [...scheduler.readyTopics.first(request, request.max), ...parked];
-      // Each offer wakes one more peer. Offering twice doubles the woken peers in each round, so six rounds reach 64
-      // peers.
-      for (const topic of [...topics, ...topics]) scheduler.offer(topic);
-    });
-    return true;
+    if (!(report instanceof CacheMiss)) counts = report;
+    return lacksTopics || counts.length > 0;
   };
   const countOrWait = (): { wait?: Wait } => {
     const outcome: { wait?: Wait } = {};
-    counts = readyByTier(engine, request).counts;
+    counts = readyByTier(engine, request);
     const ms = Math.ceil(deadline - env.monotonic());
     // The call becomes a waiter in the same synchronous step, so no task can arrive in between.
     if (counts.length === 0 && ms > 0)
@@ -239,8 +229,8 @@ export async function untilReady(
   return counts;
 }
 
-/** Counts the ready tasks of a request by tier, and lists the parked topics among them. @throws CacheMiss */
-function readyByTier({ state, scheduler, feeder }: Engine, request: CheckedLease) {
+/** Counts the ready tasks of a request by tier. An empty list: there are none. @throws CacheMiss */
+function readyByTier({ state, scheduler, feeder }: Engine, request: CheckedLease): readonly number[] {
   state.undo.afterDecision(() => void feeder.fill(request));
   const counts = new Array<number>(TIERS).fill(0);
   const isByTier = request.order === 'priority';
@@ -258,5 +248,5 @@ function readyByTier({ state, scheduler, feeder }: Engine, request: CheckedLease
     counts[tier] = Math.min(left, ready);
     left = Math.max(0, left - ready);
   }
-  return { counts: left < request.max ? counts : [], parked };
+  return left < request.max ? counts : [];
 }

@@ -36,6 +36,8 @@ interface WaiterEvents {
   woken(): void;
   /** Runs when a topic may have tasks left for other waiters. */
   offerAgain(topic: Topic): void;
+  /** Runs when a topic has ended the wait of a peer. The peer may take fewer tasks than the topic has, or none. */
+  toldPeer(topic: Topic): void;
 }
 
 export class LeaseWaiters {
@@ -146,7 +148,9 @@ export class LeaseWaiters {
         this.#tried.add(waiter);
         const isServed = waiter.serve();
         if (isServed) this.remove(waiter);
-        if (topic !== null && !(isServed && waiter.isPeer)) postponed.add(topic);
+        if (topic === null) continue;
+        if (isServed && waiter.isPeer) this.#on.toldPeer(topic);
+        else postponed.add(topic);
       }
       this.#postponed = null;
       for (const topic of postponed) this.#on.offerAgain(topic);

@@ -58,6 +58,9 @@ export interface Listeners {
   damaged(topic: Topic): void;
 }
 
+/** After a peer was told about a topic's tasks, other calls are offered the remaining ones this much later. */
+const PEER_OFFER_MS = 50;
+
 /** Rounds a time up to the next tick. Tasks that are due within one tick are handled together. */
 export const nextTick = (at: number): number => Math.ceil(at / DUE_TICK_MS) * DUE_TICK_MS;
 
@@ -97,7 +100,15 @@ export class Scheduler {
     const offerAgain = (topic: Topic): void => {
       if (topic.group !== null && (topic.readyTrees !== 0 || topic.isParked)) this.offer(topic);
     };
-    this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain });
+    const toldPeer = ({ name }: Topic): void => {
+      env.timer(PEER_OFFER_MS, () => {
+        // An evicted topic needs no offer, because its eviction has made one.
+        const topic = topics.get(name);
+        // Each offer wakes one more peer. Two offers double the woken peers in each round, so six rounds reach 64 peers.
+        if (topic !== undefined) [topic, topic].forEach(offerAgain);
+      });
+    };
+    this.waiters = new LeaseWaiters({ woken: on.woken, offerAgain, toldPeer });
     const offerAll = (names: readonly string[]): void => {
       for (const topic of names.flatMap((name) => topics.get(name) ?? [])) this.offer(topic);
     };
