@@ -233,7 +233,10 @@ function Login() {
         class="card"
         onSubmit={(event) => {
           event.preventDefault();
-          storeKey(key.trim());
+          // A browser refuses to send other characters in a header, so the server could never reject them.
+          const isSendable = /^[ -~]+$/.test(key.trim());
+          storeKey(isSendable ? key.trim() : null, !isSendable);
+          if (!isSendable) setKey('');
         }}
       >
         <label>

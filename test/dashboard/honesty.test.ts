@@ -29,13 +29,23 @@ beforeAll(async () => {
     await skip(60_000);
     await queue.settle({ ack: [{ leaseId: (await leaseOne('reports')).leaseId }] });
     await queue.setSchedule('nightly', { topic: 'reports', pattern: '* * * * *', payload: 1, paused: true });
-    await queue.enqueue('hanging', { payload: 1 });
+    await queue.configure('billing', { deadRetentionMs: HOUR });
+    for (const topic of ['billing', 'crm']) {
+      const schedule = { topic, pattern: '* * * * *', payload: 1 };
+      await queue.setSchedule(topic, schedule);
+      await skip(60_000);
+      await queue.settle({ nack: [{ leaseId: (await leaseOne(topic)).leaseId, dead: true, reason: topic }] });
+      if (topic === 'crm') await skip(60_000);
+      if (topic === 'crm') await queue.settle({ ack: [{ leaseId: (await leaseOne(topic)).leaseId }] });
+      await queue.setSchedule(topic, { ...schedule, paused: true });
+    }
+    await queue.enqueue('hanging', tasksOf(2));
     await leaseOne('hanging');
     forgotten = (await queue.enqueue('small', [{ payload: 'forgotten' }]))[0]!.id!;
     await skip(2 * HOUR);
     await addCrawl(queue, 300);
   };
-  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 2 * HOUR + 60_000 }), startBrowser()]);
+  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 2 * HOUR + 4 * 60_000 }), startBrowser()]);
 });
 afterAll(async () => {
   await browser.close();
@@ -73,11 +83,11 @@ it('warns before each kind of redrive that breaks an order', async () => {
   await queue.settle({ nack: [{ leaseId, dead: true, reason: 'declined' }] });
   const page = await open('#/');
   for (const [hash, button] of [
-    ['#/dead', 'Redrive'],
+    ['#/dead?prefix=orders%2F', 'Redrive'],
     ['#/topics?prefix=orders%2F', 'Redrive'],
     ['#/topics/orders%2F17', 'Redrive'],
     [`#/topics/orders%2F17/${id}`, 'Redrive'],
-    ['#/tasks?state=dead', 'Retry'],
+    ['#/tasks?state=dead&prefix=orders', 'Retry'],
   ] as const) {
     await page.goto(`${scene.url}/ui/${hash}`);
     await page.getByRole('dialog').waitFor({ state: 'detached' });
@@ -119,15 +129,35 @@ it('says from when its numbers are if a read gets no answer, and that a change m
   await page.getByText('The change may have happened.').waitFor();
 });
 
-it("points to a hanging handler that blocks no limit, by the server's clock", async () => {
+it("points to a hanging handler that blocks the only worker, by the server's clock", async () => {
   const page = await open('#/topics/hanging', Date.now() - 5 * HOUR);
   await page.getByText(/worker-7 has been running .* for (2 h|1 h 59)/).waitFor();
   await page.getByRole('button', { name: 'End this attempt…' }).waitFor();
 });
 
-it('tells of the last run of a schedule after its retention', async () => {
+it('tells what it still knows of the runs of a schedule after their retention', async () => {
   const page = await open('#/schedules');
-  await page.getByText('Last run: ended, not dead').waitFor();
+  for (const [name, text] of [
+    ['nightly', 'Last run: ended, not dead'],
+    ['billing', 'Last run: outcome unknown'],
+    ['crm', 'Completed runs are shown only for 1 h.'],
+  ] as const)
+    await page.getByRole('row', { name }).getByText(text).waitFor();
+});
+
+it('draws a log to scale, also with more open tasks than the server lists', async () => {
+  const enqueued = await queue.enqueue('wide', tasksOf(400));
+  const lease = async () => (await queue.lease({ topics: ['wide'], max: 100 })).map(({ leaseId }) => ({ leaseId }));
+  for (const _ of [1, 2]) await queue.settle({ nack: (await lease()).map((one) => ({ ...one, delayMs: HOUR / 2 })) });
+  await queue.settle({ ack: await lease() });
+  await Promise.all(enqueued.slice(-60).map(({ id }) => queue.cancel('wide', id!)));
+  const page = await open('#/topics/wide');
+  await page.getByText('100 later tasks ended already').waitFor();
+  const percentOf = (tone: string) =>
+    page.evaluate(
+      `[...document.querySelectorAll('.marked .${tone}')].reduce((sum, one) => sum + parseFloat(one.getAttribute('width')), 0)`,
+    );
+  expect([await percentOf('leased'), await percentOf('ready')]).toEqual([50, 10]);
 });
 
 it('long names push no button out of the window', async () => {

@@ -186,6 +186,10 @@ it('the key of the workers has ended: the topic says so, and another key takes i
   await page.keyboard.press('Enter');
   await page.getByText('The server does not accept this key.').waitFor();
   await expectAccessible(page);
+  // No header can hold this character.
+  await box.fill('ebb_12…');
+  await page.keyboard.press('Enter');
+  await expect.poll(() => box.inputValue(), { timeout: 20_000 }).toBe('');
   await box.fill(key);
   await page.keyboard.press('Enter');
   await page.getByRole('link', { name: 'key billing-workers' }).click();

@@ -187,6 +187,7 @@ export const PriorityCursors = Strict({
       'The unsettled task that stops the completion cursor.',
     ),
   ),
+  openCount: Count('The number of tasks between the cursors that are not settled: leased tasks and retries.'),
   open: List(Count(), 'The first 100 ids between the cursors whose tasks are not settled.'),
 });
 

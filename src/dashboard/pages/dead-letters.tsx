@@ -2,6 +2,7 @@
 import { CircleCheck, RotateCcw, Trash2 } from 'lucide-preact';
 import { useContext } from 'preact/hooks';
 import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
+import { isPrefix } from '../../core/names.ts';
 import { call, path, queryText, withQuery } from '../api.ts';
 import { atLeast, capitalized, count, counted } from '../format.ts';
 import { useLive } from '../live.ts';
@@ -152,7 +153,7 @@ function Buttons({
   );
   return (
     <>
-      {useCoversPrefix(prefix) && (
+      {useCoversPrefix(prefix) && isPrefix(below) && (
         <Action
           run={() => redrive(below, { reason })}
           check={check('redrive')}

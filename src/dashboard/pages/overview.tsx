@@ -87,7 +87,11 @@ const Stuck = ({ topics, sample }: { readonly topics: readonly RankedTopic[]; re
     {topics.map(({ topic, counts, stuckMs, blocker }) => (
       <p key={topic}>
         <TopicLink topic={topic} /> has {counted(counts.ready, 'ready task')}, but workers got none for{' '}
-        {brief(stuckMs!)}. <b>{blocker?.detail ?? 'No worker asks for it.'}</b>
+        {brief(stuckMs!)}.{' '}
+        <b>
+          {blocker?.detail ??
+            (counts.leased > 0 ? 'Its workers are busy, hang or have gone.' : 'No worker asks for it.')}
+        </b>
       </p>
     ))}
     {topics.length === SHOWN && <a href={to(['topics'], { sort: 'stuck' })}>More stuck topics</a>}

@@ -1,16 +1,16 @@
 /** Schedules, with their next runs, and how their last runs ended. */
 import { CalendarClock, Check, Ellipsis, Minus, Pause as PauseIcon, Play, Trash2, X, Zap } from 'lucide-preact';
 import { useState } from 'preact/hooks';
-import type { ScheduleInfo, SchedulePage, ScheduleSummary, TaskPage } from '../../api/queue.ts';
+import type { ScheduleInfo, SchedulePage, ScheduleSummary, TaskPage, TopicInfo } from '../../api/queue.ts';
 import { SCHEDULE_METADATA, scheduleInputOf } from '../../core/schedule.ts';
-import { call, path, type WireTask, withQuery } from '../api.ts';
-import { count, counted } from '../format.ts';
+import { call, path, serverNow, type WireTask, withQuery } from '../api.ts';
+import { brief, count, counted } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
 import { to, toTask } from '../route.ts';
 
-/** A page is short, because the runs of each schedule cost three calls. */
+/** A page is short, because the runs of each schedule cost four calls. */
 const LIMIT = 20;
 const RUNS_SHOWN = 6;
 const FIRST_SCHEDULE = "npx ebbmark schedule set nightly reports '0 3 * * *' '{}'";
@@ -91,6 +91,12 @@ function Runs({ of: { name, topic, fired, missed, lastFiredFor, lastTask } }: { 
     .filter(({ metadata }) => metadata[SCHEDULE_METADATA.name] === name)
     .sort((a, b) => a.enqueuedAt - b.enqueuedAt)
     .slice(-RUNS_SHOWN);
+  const settings = useLive<TopicInfo>(path('topics', topic), 60_000).data?.settings;
+  const isOlder = (at: number, keptMs: number): boolean => serverNow() - at > keptMs;
+  // A dead letter would still be there, unless its retention is over too.
+  const isNotDead = settings !== undefined && !isOlder(lastFiredFor!, settings.deadRetentionMs);
+  const hasGaps =
+    settings !== undefined && fired > runs.length && runs.some((run) => isOlder(run.enqueuedAt, settings.retentionMs));
   return (
     <>
       <div class="runs">
@@ -102,13 +108,14 @@ function Runs({ of: { name, topic, fired, missed, lastFiredFor, lastTask } }: { 
             </a>
           );
         })}
-        {isGone && <Badge tone="neutral">Last run: ended, not dead</Badge>}
+        {isGone && <Badge tone="neutral">Last run: {isNotDead ? 'ended, not dead' : 'outcome unknown'}</Badge>}
       </div>
       <small>
         {counted(fired, 'run')}, the last <Ago at={lastFiredFor!} />
         {missed > 0 && <span class="error">, {count(missed)} missed</span>}
         {isGone && '. Its task is no longer kept.'}
       </small>
+      {hasGaps && <small class="below">Completed runs are shown only for {brief(settings.retentionMs)}.</small>}
     </>
   );
 }

@@ -76,10 +76,11 @@ function Diagnosis({ info, why, cursors }: TopicSnapshot) {
     );
   }
   const hasNoWorker = why.servable && why.hasWorkers === false;
-  if (isSlow && !hasNoWorker) {
+  if (isSlow) {
     return (
       <Callout tone="leased" icon={Hourglass} title="A task takes long">
         <BlockingTask topic={topic} id={running!} />
+        {hasNoWorker && <p>No worker has asked for more tasks within the last minute: all are busy or gone.</p>}
         <div class="buttons">
           <EndAttempt topic={topic} id={running!} />
           <SetTimeout info={info} />

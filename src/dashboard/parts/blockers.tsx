@@ -104,7 +104,7 @@ function Remedy({ info, blocker }: { readonly info: TopicInfo; readonly blocker:
     case 'blocked':
       return <Change info={info} patch={{ blockedUntil: null }} title="Unblock…" />;
     case 'in-flight-limit': {
-      const maxInFlight = (settings.maxInFlight ?? 0) + 1;
+      const maxInFlight = Math.max(settings.maxInFlight ?? 0, counts.leased) + 1;
       return (
         <>
           <SetTimeout info={info} />

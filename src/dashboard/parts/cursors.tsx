@@ -9,8 +9,6 @@ import { Card, Icon, NumberCell, Table } from './basics.tsx';
 
 /** More priorities are folded, so that the tasks stay in view. */
 const SHOWN = 3;
-/** The server lists at most this many open tasks. */
-const LISTED = 100;
 
 export function Cursors({ cursors: { topic, priorities, scanner } }: { readonly cursors: TopicCursors }) {
   const [isUnfolded, setUnfolded] = useState(false);
@@ -72,11 +70,16 @@ export function Cursors({ cursors: { topic, priorities, scanner } }: { readonly 
 const isFinished = ({ completionCursor, nextId }: PriorityCursors): boolean => completionCursor === nextId;
 
 /** How many tasks between the cursors have ended. */
-const overtaken = ({ lag, inFlight, open }: PriorityCursors): number => lag - Math.max(inFlight, open.length);
+const overtaken = ({ lag, openCount }: PriorityCursors): number => lag - openCount;
 
-/** The tasks that a log still keeps, by their ids. The table next to it has the numbers. @param scale the ids of a full width */
+/**
+ * Draws the tasks that a log still keeps, by their ids. Each colour has its true total width. The server lists only
+ * the first open ids and no ready ones, so the other tasks of a colour are drawn as one block.
+ * @param scale the ids of a full width
+ */
 function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: number }) {
-  const { trimmed, completionCursor, scanCursor, nextId, open } = of;
+  const { trimmed, completionCursor, scanCursor, nextId, ready, open, openCount } = of;
+  const unlisted = (open.at(-1) ?? 0) + 1;
   const percent = (ids: number): string => `${(100 * ids) / scale}%`;
   const part = (tone: string, from: number, to: number) =>
     to > from && (
@@ -84,11 +87,10 @@ function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: numb
     );
   return (
     <svg class="picture marked" aria-hidden="true">
-      {part('neutral', trimmed, scanCursor)}
-      {part('ready', scanCursor, nextId)}
+      {part('neutral', trimmed, nextId)}
+      {part('ready', scanCursor, Math.min(nextId, scanCursor + ready))}
       {open.map((id) => part('leased', id, id + 1))}
-      {/* After the last listed id, all tasks may be open. */}
-      {open.length === LISTED && part('leased', open.at(-1)! + 1, scanCursor)}
+      {part('leased', unlisted, unlisted + openCount - open.length)}
       <svg x={percent(completionCursor - trimmed)} aria-hidden="true">
         <path d="M-4 0h8L0 7z" />
       </svg>

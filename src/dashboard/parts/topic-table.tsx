@@ -48,6 +48,10 @@ export function Status({ of }: { readonly of: TopicSummary | RankedTopic }) {
   if (of.paused) return <Badge tone="neutral">Paused</Badge>;
   if (!('blocker' in of)) return null;
   const { blocker, counts, hasWorkers } = of;
-  if (blocker === null) return counts.ready > 0 && !hasWorkers ? <Badge tone="dead">No worker</Badge> : null;
-  return <Badge tone={isStuck(of) ? 'dead' : 'neutral'}>{BRIEFLY[blocker.code] ?? capitalized(blocker.code)}</Badge>;
+  if (blocker === null) {
+    if (counts.ready === 0 || hasWorkers) return null;
+    if (counts.leased === 0) return <Badge tone="dead">No worker</Badge>;
+  }
+  const text = blocker === null ? 'No free worker' : (BRIEFLY[blocker.code] ?? capitalized(blocker.code));
+  return <Badge tone={isStuck(of) ? 'dead' : 'neutral'}>{text}</Badge>;
 }

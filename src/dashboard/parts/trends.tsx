@@ -40,7 +40,7 @@ export function Slower() {
         <p class="padded quiet">
           {trends.length === 0
             ? 'There is nothing to compare yet: no topic was busy both yesterday and today.'
-            : 'No busy topic waits or runs much longer than yesterday.'}
+            : 'Among the 20 busiest topics, none waits or runs much longer than yesterday.'}
         </p>
       ) : (
         <Table heads={['Topic', 'Measure', 'Yesterday#', 'Now#', 'Change#']}>

@@ -153,6 +153,7 @@ function cursorsOf(engine: Engine, log: Log): PriorityCursors {
       oldestOpen === null
         ? null
         : { entry: completionCursor, task: taskIdOf(oldestOpen), leaseUntil: oldestOpen.leaseUntil },
+    openCount: log.open?.size ?? 0,
     open: [...first(log.open ?? [], OPEN_SORTED)].sort((a, b) => a - b).slice(0, OPEN_SHOWN),
   };
 }

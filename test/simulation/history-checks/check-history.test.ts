@@ -151,6 +151,7 @@ const info = (index: number, state: TaskInfo['state'], changed: Partial<TaskInfo
 
 const cursor = (changed: Partial<PriorityCursors>): PriorityCursors => ({
   priority: 5,
+  openCount: 0,
   open: [],
   nextId: 9,
   scanCursor: 5,

@@ -241,6 +241,8 @@ class PriorityCursors(Model):
     """The number of segments of the log that contain tasks."""
     oldest_unsettled: PriorityCursorsOldestUnsettled | None
     """The unsettled task that stops the completion cursor."""
+    open_count: int
+    """The number of tasks between the cursors that are not settled: leased tasks and retries."""
     open: list[int]
     """The first 100 ids between the cursors whose tasks are not settled."""
 
