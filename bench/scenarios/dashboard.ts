@@ -14,12 +14,8 @@ import type { Stores } from '../support/stores.ts';
 
 const DASHBOARDS = 10;
 const POLL_MS = 5_000;
-/** The load of one open dashboard: the history, the servers, and five rankings. */
-const CALLS = [
-  '/v1/admin/topics/*/history?span=1h',
-  '/v1/admin/servers',
-  ...['stuck', 'ready', 'oldest', 'dead', 'paused'].map((sort) => `/v1/admin/topics?sort=${sort}&limit=5`),
-];
+/** The calls that one open overview page repeats. */
+const CALLS = ['/v1/admin/topics/*/history?span=1h', '/v1/admin/servers', '/v1/admin/overview?limit=5'];
 
 /** Runs in the page. Records the time of the last input, and the time when a link to the `sought` topic is painted. */
 const WATCH = `

@@ -265,7 +265,10 @@ const shown = ({ hash: _hash, ...key }: KeyRow): ApiKey => key;
 const notFound = (id: string): QueueError =>
   new QueueError('key-not-found', `There is no key with the id ${JSON.stringify(id)}`);
 
-/** Selects revoked or expired keys to delete, the oldest first. They are kept for KEY_KEPT_MS unless the store is full. */
+/**
+ * Selects revoked or expired keys to delete, the oldest first. They are kept for KEY_KEPT_MS, unless the number of
+ * keys has reached the limit KEYS.
+ */
 function endedKeys(keys: readonly KeyRow[], now: number): readonly string[] {
   const kept = keys.length >= KEYS ? 0 : KEY_KEPT_MS;
   return keys

@@ -35,7 +35,10 @@ export interface EnqueueOptions {
 }
 
 export interface EnqueueManyOptions {
-  /** The prefixes of the caller's API key, set by the HTTP server. Each key has its own producers. */
+  /**
+   * The prefixes of the caller's API key, set by the HTTP server. They are the namespace of producer ids, so keys with
+   * different prefixes can use the same id.
+   */
   readonly tenant?: readonly string[];
   /** Makes it safe to repeat the call, whole or in parts. */
   readonly producer?: Producer | undefined;
@@ -48,7 +51,7 @@ export type EnqueueResult =
   | (Omit<EnqueueItem, 'id' | 'code' | 'detail'> & { readonly id: string })
   | (Required<Pick<EnqueueItem, 'code' | 'detail'>> & { readonly id: null; readonly deduplicated: false });
 
-/** An API key, and the fraction of each budget that it may hold, of what other keys leave (Q10). */
+/** An API key and its share. In each budget, the key may hold this fraction of what other keys leave free (Q10). */
 export interface KeyShare {
   readonly id: string;
   readonly share: number;

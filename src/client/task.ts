@@ -90,9 +90,12 @@ type Returned<T> = T | void | Promise<T | void>;
 export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K>>;
 
 /**
- * Works on several tasks. It returns nothing if all are complete, or an array with an outcome for each task in the same order:
- * an `Error` fails that task, and any other value is its result. When it throws, all have failed. A task that the handler has
- * settled itself keeps that outcome. Any other returned value makes dead letters, so that finished work does not run again.
+ * Works on several tasks. It returns nothing if all are complete, or an array with an outcome for each task in the
+ * same order: an `Error` fails that task, and any other value is its result. When it throws, all have failed. A task
+ * that the handler has settled itself keeps that outcome.
+ *
+ * If it returns a non-array, or an array of the wrong length, the tasks become dead letters. A retry would repeat
+ * finished work.
  */
 export type BatchHandler<K extends Task> = (
   tasks: readonly K[],

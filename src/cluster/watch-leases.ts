@@ -8,7 +8,10 @@ import { shardOf } from '../core/message-keys.ts';
 import type { Session } from './membership.ts';
 import type { Router } from './router.ts';
 
-/** An owner that loses a shard answers early, so the worker's next call groups the leases anew. */
+/**
+ * Groups the leases by owner, and watches each group on its owner. The groups stay fixed during the call. If a shard
+ * moves, its former owner answers early, and the worker's next call regroups them.
+ */
 export async function watchOnOwners(
   router: Router,
   { members, store }: Session,

@@ -97,7 +97,8 @@ function parsed(
 }
 
 /**
- * @param path relative to the top of the server, which is one level up
+ * Calls the API, and returns the parsed answer.
+ * @param path relative to the server's root, which is the parent of the dashboard's `ui/`
  * @throws CallError
  */
 export const call = async <T = unknown>(

@@ -28,7 +28,10 @@ export async function warnOfEarlierVersions(
   }
 }
 
-/** Warns of messages for dead inputs. That is how an object arrives that was uploaded again with the same contents. */
+/**
+ * Warns that dead inputs were skipped. This can surprise users: an object that is uploaded again with the same
+ * contents may be the same input, and then stays dead.
+ */
 export function warnOfDeadInputs({ name: pipeline, log }: Settings, inputs: readonly ActiveInput[]): void {
   for (const { input } of inputs) {
     log.warn({ pipeline, input: input.name }, 'skipped an input that is marked as dead; redrive it to continue');

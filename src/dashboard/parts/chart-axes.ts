@@ -18,7 +18,8 @@ const HEADROOM = 1.12;
 const BURST = 4;
 
 /**
- * The height at which to cut a burst, which would flatten all other values. A rise that still lasts is no burst: it is the news.
+ * The height at which to clip a burst, so that it does not flatten all other values. The latest values are never
+ * clipped, because the user must see a rise that is still going on.
  * @returns null: there is no burst
  */
 export function cutAt(series: readonly (readonly (number | null | undefined)[])[]): number | null {

@@ -77,7 +77,10 @@ export class IndexEntries {
     void this.#engine.commits.join();
   }
 
-  /** Whether a log's stored lane is wrong in a way that hides the log, not merely stale. */
+  /**
+   * Whether a log's stored lane must be corrected at once. An active log whose last ready task has gone may stay in
+   * its old lane: that entry is only stale.
+   */
   isMisplaced(log: Log): boolean {
     const lane = laneOf(log, log.topic.settings.ordered);
     return lane !== log.lane && (lane !== OTHER_LANE || log.lane === null);

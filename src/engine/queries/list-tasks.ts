@@ -231,7 +231,10 @@ function hasText({ uid, payload, metadata, messageId, reason, history }: AnyTask
 
 const includesAny = (text: string, parts: readonly string[]): boolean => parts.some((part) => text.includes(part));
 
-/** Stored JSON escapes quotes and backslashes in strings, and lacks the spaces of printed JSON. */
+/**
+ * The forms that a search text can have in stored JSON: as typed, with JSON's escapes, and without the spaces that
+ * pretty-printing adds.
+ */
 const jsonFormsOf = (text: string): readonly string[] => [
   ...new Set([text, JSON.stringify(text).slice(1, -1), text.replace(/(?<=":) +|(?<=,) +(?=")/g, '')]),
 ];

@@ -23,7 +23,10 @@ type Only = readonly string[] | null;
 const TOPICS = { lookUp: 5_000, filter: 200 };
 /** Up to this many active topics, a scan is so short that its result is not cached. */
 const FEW_TOPICS = 1_000;
-/** A search for an id counts each dead letter as this many tasks, because people often look for a task that has failed. */
+/**
+ * A search for an id looks only in the topics with the most tasks. In that ranking, each dead letter adds this many
+ * tasks, because people often look for a task that has failed.
+ */
 const DEAD_WEIGHT = 1_000;
 
 const shared = <T extends { readonly topics: readonly Topic[] }>(

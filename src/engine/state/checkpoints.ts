@@ -1,6 +1,7 @@
 /**
- * A checkpoint holds the cursors and counts of one log. These functions derive it from each change of a task, inside the
- * decision that makes the change. So the task and its checkpoint are always in the same commit (Q4).
+ * A checkpoint holds the cursors, the counts and the next auto-increment id of one log. These functions derive it from each
+ * change of a task, inside the decision that makes the change. So the task and its checkpoint are always in the same
+ * commit (Q4).
  */
 import type { DelayedRow, Task, TaskRow } from '../../storage/tables.ts';
 import { assertTransition, invariant } from './invariants.ts';

@@ -311,7 +311,10 @@ export class Topic {
     return bytes;
   }
 
-  /** The memory that a lease pins, if callers go on to use all tiers of the topic and configure it. It includes the prefixes. */
+  /**
+   * The memory that a lease may pin by keeping this topic resident. It counts the topic as if it had settings and a
+   * log in every tier, and includes its prefixes.
+   */
   get maxPinnedBytes(): number {
     const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);
     return this.estimatedBytes + growth + this.prefix.chainBytes;

@@ -58,7 +58,8 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
     case 'doubtful':
       return true;
     case 'known':
-      // The task became due during its own call, so it may have run before the task that the answer names.
+      // The call outlasted the task's delay. So the task may have been stored and run during the call, under an id
+      // other than the one in the answer.
       if (
         attempt.call.ended!.clock >=
         attempt.call.began.clock + (attempt.sent.input.delayMs ?? Number.POSITIVE_INFINITY)
