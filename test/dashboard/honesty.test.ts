@@ -25,19 +25,20 @@ async function leaseOne(topic: string) {
 beforeAll(async () => {
   const fill: Parameters<typeof startFilled>[0] = async (filled, skip) => {
     queue = filled;
-    await queue.setSchedule('nightly', { topic: 'reports', pattern: '* * * * *', payload: 1 });
-    await skip(60_000);
-    await queue.settle({ ack: [{ leaseId: (await leaseOne('reports')).leaseId }] });
-    await queue.setSchedule('nightly', { topic: 'reports', pattern: '* * * * *', payload: 1, paused: true });
     await queue.configure('billing', { deadRetentionMs: HOUR });
-    for (const topic of ['billing', 'crm']) {
+    for (const [name, topic, outcomes] of [
+      ['nightly', 'reports', ['ack']],
+      ['billing', 'billing', ['ack']],
+      ['crm', 'crm', ['dead', 'ack']],
+    ] as const) {
       const schedule = { topic, pattern: '* * * * *', payload: 1 };
-      await queue.setSchedule(topic, schedule);
-      await skip(60_000);
-      await queue.settle({ nack: [{ leaseId: (await leaseOne(topic)).leaseId, dead: true, reason: topic }] });
-      if (topic === 'crm') await skip(60_000);
-      if (topic === 'crm') await queue.settle({ ack: [{ leaseId: (await leaseOne(topic)).leaseId }] });
-      await queue.setSchedule(topic, { ...schedule, paused: true });
+      await queue.setSchedule(name, schedule);
+      for (const outcome of outcomes) {
+        await skip(60_000);
+        const { leaseId } = await leaseOne(topic);
+        await queue.settle(outcome === 'ack' ? { ack: [{ leaseId }] } : { nack: [{ leaseId, dead: true }] });
+      }
+      await queue.setSchedule(name, { ...schedule, paused: true });
     }
     await queue.enqueue('hanging', tasksOf(2));
     await leaseOne('hanging');

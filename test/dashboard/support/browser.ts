@@ -1,9 +1,13 @@
+import { existsSync } from 'node:fs';
 import { type Browser, chromium, type Page } from 'playwright-core';
+
+/** The headless shell is Chromium without its own user interface. It opens a page in a third of the time. */
+const SHELL = '/usr/bin/chromium-headless-shell';
 
 /** Starts the Chromium of the system. CHROMIUM names another one. */
 export const startBrowser = (): Promise<Browser> =>
   chromium.launch({
-    executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium',
+    executablePath: process.env.CHROMIUM ?? (existsSync(SHELL) ? SHELL : '/usr/bin/chromium'),
     args: ['--no-sandbox', '--disable-gpu'],
   });
 
