@@ -40,7 +40,10 @@ export function checkSettings(settings: TopicSettings, patch: SettingsPatch): Pa
   return changes;
 }
 
-/** Refuses conflicting settings, but only if one of them is being changed. An inherited conflict must not block a pause. */
+/**
+ * Refuses settings that conflict, such as `buckets` with `ordered`. It checks only pairs that the patch touches, so
+ * that an inherited conflict cannot block a pause.
+ */
 function checkConflicts(settings: TopicSettings, changes: Partial<TopicSettings>): void {
   const isChanged = (...names: readonly SettingName[]): boolean => names.some((name) => changes[name] !== undefined);
   const { buckets, backoffMs, maxBackoffMs } = settings;

@@ -15,7 +15,8 @@ const OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard', paused: tr
 const timetables = new LRUCache<string, Timetable>({ max: 256 });
 
 /**
- * Returns the times at which a cron pattern fires in a time zone. Daylight saving time moves only fixed times, such as 2:30:
+ * Returns the times at which a cron pattern fires in a time zone. At a daylight saving change, a fixed time such as
+ * 2:30 fires once:
  *
  * - If the clock skips the time, the schedule fires right after the gap.
  * - If the time comes twice, the schedule fires the first time.
@@ -47,7 +48,8 @@ function parse(pattern: unknown, timezone: string): Timetable {
   }
   // Refuses a date, which the library would accept as a one-time pattern.
   if (local.getOnce() !== null) throw notAPattern(pattern, 'it is a date');
-  // The library handles time zones only for fixed times. For `* * * * * *`, it needed 190 ms to cross a daylight saving gap.
+  // Uses the library's time zones only for fixed times. For `* * * * * *`, the library needed 190 ms to cross a
+  // daylight saving gap.
   const timetable = new CronPattern(pattern, undefined, OPTIONS).isFixedTime
     ? timetableFrom(new Cron(pattern, { ...OPTIONS, timezone }))
     : inTimeZone(timetableFrom(local), timezone, HORIZON_MS);

@@ -1,4 +1,7 @@
-/** A server may carry out `enqueueMany` in parts: one for each owner, or one for the topics that an API key may use. */
+/**
+ * Splits an `enqueueMany` call into parts: by the owner of each topic, or by whether the caller's API key may use the
+ * topic.
+ */
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import type { QueueError } from '../core/errors.ts';
 import type { EnqueueManyOptions, EnqueueResult, TopicTask } from './queue.ts';
@@ -18,9 +21,9 @@ export const checkTaskList = (tasks: unknown): void =>
   checkCount(tasks, '/tasks', ENQUEUE_TASKS, '[{"topic": "mail/welcome", "payload": 1}]');
 
 /**
- * Groups the tasks of a call, enqueues the groups in parallel, and returns the results in the order of the call. Each task keeps
- * its position, and so its sequence number.
- * @param groupOf gets the `topic` of a task, which is not validated yet
+ * Groups the tasks of a call, enqueues the groups in parallel, and returns the results in the order of the call. It
+ * passes on each task's original position, from which the task's sequence number is derived.
+ * @param groupOf returns the group for a task's `topic`, which is not validated yet
  */
 export async function enqueueInParts<G>(
   tasks: readonly TopicTask[],

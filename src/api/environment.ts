@@ -17,8 +17,8 @@ export interface Environment {
   /**
    * Calls back after `ms` milliseconds. The returned function cancels the timer.
    *
-   * Timers stop while a machine sleeps, but `now` goes on. A caller that waits for a time of day therefore sets
-   * `mayBeEarly`. The timer may then fire early, and the caller must check the clock and set it again.
+   * Set `mayBeEarly` when waiting for a time of day, because timers stop while a machine sleeps. The timer may then
+   * fire early, so the caller must check the clock and set it again.
    */
   timer(ms: number, call: () => void, options?: { readonly mayBeEarly: boolean }): () => void;
   /**
@@ -39,8 +39,8 @@ export interface ScannerOptions {
 export type Clock = Pick<Environment, 'now' | 'monotonic'>;
 
 /**
- * Converts the `blockedUntil` of a topic's settings to the monotonic clock. Topic limits use that clock, because a correction of
- * the wall clock could shorten a cooldown.
+ * Returns a topic's settings with `blockedUntil` converted to the monotonic clock. Limits use that clock, because a
+ * correction of the wall clock could shorten a cooldown.
  */
 export const settingsBy = <S extends { readonly blockedUntil: number | null }>(clock: Clock, settings: S): S =>
   settings.blockedUntil === null
@@ -90,7 +90,10 @@ const POOL_BYTES = 8192;
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 /** The maximum delay of a timer with `mayBeEarly`. Its caller therefore checks the clock at least this often. */
 const CHECK_CLOCK_MS = 1_000;
-/** A larger change of the wall clock is a jump. `steadyClock` follows a jump only after it has lasted for JUMP_LASTS_MS. */
+/**
+ * The largest change of the wall clock that `steadyClock` follows at once. A larger one, a jump, must first last for
+ * JUMP_LASTS_MS.
+ */
 const JUMP_MS = 2_000;
 const JUMP_LASTS_MS = 10_000;
 

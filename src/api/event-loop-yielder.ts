@@ -2,8 +2,8 @@
 const HOLD_MS = 5;
 
 /**
- * Makes a function for loops of promises, which would starve timers, sockets and signals. The function returns a promise for the
- * next turn of the event loop if that turn is overdue, and null otherwise.
+ * Makes `Environment.yieldToEventLoop`. That function returns null, or after `HOLD_MS` of blocking a promise for the
+ * next turn of the event loop. Without it, a loop of promises would starve timers, sockets and signals.
  */
 export function eventLoopYielder(): () => Promise<void> | null {
   let turn: { readonly since: number; readonly over: Promise<void> } | null = null;

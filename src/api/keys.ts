@@ -7,8 +7,8 @@
  * Each server caches all keys, so a check needs no read. A revocation reaches the cache as follows:
  *
  * - The revoking server updates its cache before it answers.
- * - Other servers read the version of the key table once in REFRESH_MS, triggered by calls. A cache older than STALE_MS
- *   makes calls wait for that read. So the bound needs no background job, and holds also after a pause of the process.
+ * - On other servers, a call starts a refresh if the cache is older than REFRESH_MS, and waits for it if the cache is
+ *   older than STALE_MS. This needs no background job, and works after a pause of the process too.
  * - If the store is unavailable, a server uses its cache for up to OUTAGE_MS. After that, calls fail with `store-unavailable`.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
@@ -44,7 +44,7 @@ import { checkCount } from './validate.ts';
 
 /** How often a server checks whether the keys have changed. */
 const REFRESH_MS = 2_000;
-/** If the cache is this old, calls wait for a refresh. So a revocation takes effect within this time. */
+/** The age of the cache at which calls wait for a refresh. So a revocation takes effect within this time. */
 const STALE_MS = 5_000;
 /** How long a call waits for a refresh before it falls back to the stale cache. */
 const STORE_TIMEOUT_MS = 2_000;
@@ -123,7 +123,7 @@ export class Keyring implements KeyCalls {
     return row !== undefined && isUsable(row, this.#env.now());
   }
 
-  /** Finds a key in the cache, without a read. The key may have ended. Null: the cache does not have it. */
+  /** Finds a key in the cache, without a read. The key may be revoked or expired. Null: the cache does not have it. */
   cached(id: string): KeyRow | null {
     return this.#cache?.byId.get(id) ?? null;
   }
@@ -144,7 +144,7 @@ export class Keyring implements KeyCalls {
 
   async createKey(input: KeyInput): Promise<NewKey> {
     const checked = checkKey(input);
-    // Two tokens have 256 random bits. The hash only turns them into hex digits.
+    // Returns random hex digits. The two tokens supply 256 random bits, and the hash only converts them to hex.
     const randomHex = (digits: number) =>
       sha256(this.#env.token() + this.#env.token())
         .toString('hex')
@@ -192,7 +192,10 @@ export class Keyring implements KeyCalls {
     );
   }
 
-  /** Retries a compare-and-set, up to ATTEMPTS times. `decide` returns the change, or the stored key if none is needed. */
+  /**
+   * Changes the keys by compare-and-set, in up to ATTEMPTS attempts. `decide` returns the change, or the stored key if
+   * nothing needs to change.
+   */
   async #change(decide: (stored: StoredKeys) => KeysChange | KeyRow): Promise<KeyRow> {
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
       const decision = decide(await this.#store.readKeys());
@@ -210,7 +213,7 @@ export class Keyring implements KeyCalls {
     if (age < REFRESH_MS) return this.#cache!;
     const refreshing = this.#refresh();
     if (age < STALE_MS) {
-      // A failed refresh matters only once the cache is stale.
+      // Refreshes in the background, and ignores a failure, because the cache is still fresh enough.
       refreshing.catch(() => {});
       return this.#cache!;
     }
@@ -336,7 +339,7 @@ function checkPrefixes(prefixes: readonly string[]): readonly string[] {
   return minimalPrefixes(prefixes.map((prefix, index) => checkPrefix(prefix, `/prefixes/${index}`)));
 }
 
-/** Refuses an empty prefix. It would mean all topics, and for that the caller leaves out `prefixes`. */
+/** Validates one prefix of a key. It must not be empty: a key for all topics leaves out `prefixes`. */
 const checkPrefix = (prefix: string, path: string): string =>
   prefix === '' ? checkTopic(prefix, path) : checkSelector(`${prefix}*`, path).text;
 

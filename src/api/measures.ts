@@ -84,7 +84,7 @@ export class Measures implements QueueMeasures {
 }
 
 /**
- * Makes a call and measures it. Returns the promise of the call itself, so measuring delays nothing.
+ * Runs `call`, and records its duration and any failure. Returns the call's own promise, so measuring adds no delay.
  *
  * @param clock milliseconds since an arbitrary moment
  * @param hasFailed whether an error counts as a failure. Default: every error does

@@ -30,7 +30,10 @@ export { LIST_ORDERS, TASK_STATES } from './schemas/tasks.ts';
 export type * from './types.ts';
 
 export interface EnqueueOptions {
-  /** Makes it safe to repeat the call: tasks without a message id get one from this key and their position in the call. */
+  /**
+   * A key that makes it safe to repeat the call. Each task without a message id gets one, made of this key and the
+   * task's position.
+   */
   readonly idempotencyKey?: string;
 }
 
@@ -40,7 +43,10 @@ export interface EnqueueManyOptions {
    * different prefixes can use the same id.
    */
   readonly tenant?: readonly string[];
-  /** Makes it safe to repeat the call, whole or in parts. */
+  /**
+   * The producer's id, and the sequence number of the first task. They make it safe to repeat the call, whole or in
+   * parts.
+   */
   readonly producer?: Producer | undefined;
   /** The position of each task in the original call, set by a server that passes on a part of it. */
   readonly positions?: readonly number[];
@@ -51,7 +57,10 @@ export type EnqueueResult =
   | (Omit<EnqueueItem, 'id' | 'code' | 'detail'> & { readonly id: string })
   | (Required<Pick<EnqueueItem, 'code' | 'detail'>> & { readonly id: null; readonly deduplicated: false });
 
-/** An API key and its share. In each budget, the key may hold this fraction of what other keys leave free (Q10). */
+/**
+ * An API key's id and its `share`: the fraction of a server's budget that the key may hold, after subtracting what
+ * other keys hold (Q10).
+ */
 export interface KeyShare {
   readonly id: string;
   readonly share: number;
@@ -60,7 +69,10 @@ export interface KeyShare {
 export interface LeaseRequest extends LeaseOptions {
   /** The caller's API key, set by the HTTP server. The key may hold its `share` of the server's `limit` of leases. */
   readonly key?: KeyShare & { readonly limit: number };
-  /** Set by the HTTP server: a long poll follows if this call finds no task. So it need not ask every server. */
+  /**
+   * Whether a long poll follows if this call finds no task. The call then need not ask every server. The HTTP server
+   * sets it.
+   */
   readonly precedesWait?: boolean;
   /** Ends the wait. The call then returns no tasks. */
   readonly signal?: AbortSignal;
@@ -107,7 +119,10 @@ export interface Queue extends QueueMethods, TaskFlow {
   /** Enqueues one task, and resolves once it is on disk. Rejects if the task is refused. */
   enqueue(topic: string, task: TaskInput, options?: EnqueueOptions): Promise<EnqueueResult>;
 
-  /** Returns a view whose calls count for an API key, also on the servers to which it forwards them. Absent: it forwards none. */
+  /**
+   * Returns a view of the queue that charges its calls to an API key, also on the servers to which it forwards them. A
+   * queue that forwards no calls lacks this method.
+   */
   onBehalfOf?(key: KeyShare): QueueMethods & TaskFlow;
 
   /** Ends the leases that these API keys have on this server, as if they had run out. */
@@ -121,7 +136,7 @@ export interface Queue extends QueueMethods, TaskFlow {
    */
   backup(): Promise<Backup>;
 
-  /** Counts for this server and its shards. The cost does not depend on the number of topics. */
+  /** Returns the counts of this server and its shards. The cost does not depend on the number of topics. */
   status(): QueueStatus;
   /** Lists the live servers of the store. */
   servers(): Promise<readonly ServerInfo[]>;

@@ -29,7 +29,7 @@ export class RecentWorkers {
     return false;
   }
 
-  /** Returns a faster `hasAsked` for a scan. The caller must pass the topics in ascending order. */
+  /** Returns a faster `hasAsked` for checking many topics. The caller must pass the topics in ascending order. */
   inOrder(now: number): (topic: string) => boolean {
     const recent = [...this.#asked].flatMap(([selector, at]) => (now - at < SEEN_MS ? [selector] : []));
     const names = new Set(recent);

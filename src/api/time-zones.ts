@@ -1,4 +1,7 @@
-/** Maps a timetable of local times to a time zone. A change of the zone's UTC offset costs one binary search. */
+/**
+ * Converts a timetable of local times into real times in a time zone. It finds each change of the zone's UTC offset by
+ * binary search.
+ */
 import { invalid } from '../core/errors.ts';
 import type { Timetable } from '../core/schedule.ts';
 
@@ -31,7 +34,7 @@ export function checkTimeZone(timeZone: unknown): string {
 /**
  * Returns a timetable that fires whenever the zone's clock shows a time of `local`. At a daylight saving change, a skipped time
  * never fires, and a repeated time fires twice.
- * @param local whole seconds of local time, written as if they were UTC
+ * @param local a timetable of local times in whole seconds, written as if they were UTC
  * @param timeZone a name from `checkTimeZone`
  * @param horizonMs how far one search goes
  */

@@ -1,6 +1,6 @@
 /**
- * The public types, inferred from the schemas and the table of operations. Inferred types have no doc comments, so the build
- * writes each one out in the package's declarations, with the descriptions of its schema (`scripts/documented-types.ts`).
+ * The public types, inferred from the schemas and the table of operations. The build writes each one out, and adds its
+ * schema's descriptions as doc comments (`scripts/documented-types.ts`).
  */
 import type { Args, OnlyArg, Output, QueueOperation } from './operations/index.ts';
 import type * as S from './schemas/index.ts';

@@ -127,7 +127,7 @@ export function encodePayload(value: unknown, path: string, maxBytes: number): P
 /** The JSON text of a value. @throws QueueError if it is not a JSON value, or too large */
 export function encodeJson(value: unknown, path: string, maxBytes: number): string {
   const text = jsonText(value, path);
-  // A UTF-16 unit is at most three bytes of UTF-8. So short texts need no exact count.
+  // Counts the bytes only if the text could be too large. A UTF-16 unit takes at most three bytes of UTF-8.
   if (text.length * 3 > maxBytes) {
     const bytes = utf8Bytes(text);
     if (bytes > maxBytes) throw tooLarge(path, bytes, maxBytes);
@@ -201,10 +201,10 @@ const SCHEDULE_FIELDS = new Set([
   'catchUpMs',
   'paused',
 ]);
-/** The queue reserves metadata names with this prefix. */
+/** The prefix of the metadata names that the queue reserves for itself. */
 const OWN_METADATA = 'ebbmark-';
 
-/** Validates and returns the topic of a schedule. This comes first, because the other checks need that topic's settings. */
+/** Validates and returns the topic of a schedule. Call it before `checkSchedule`, which needs that topic's settings. */
 export function checkScheduleTopic(input: ScheduleInput): string {
   if (typeof input !== 'object' || input === null || Array.isArray(input)) {
     const example = '{"topic": "reports", "pattern": "30 8 * * MON-FRI", "payload": {"kind": "daily"}}';

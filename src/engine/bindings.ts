@@ -90,7 +90,7 @@ export const bindOperations = (
   deleteSchedule: (name) => deleteSchedule(engine, name),
 });
 
-/** For each operation with the route `all`: merges the answers of a cluster's servers. It also gets the call's arguments. */
+/** The functions that merge the answers of all servers, one for each operation with the route `all`. */
 export const MERGES: {
   readonly [N in NamesWith<{ route: 'all' }>]: (answers: readonly Output<N>[], ...args: FullArgs<N>) => Output<N>;
 } = {

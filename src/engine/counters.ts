@@ -4,7 +4,9 @@ import { DEAD_TIER } from '../core/bounds.ts';
 import type { TaskRow } from '../storage/tables.ts';
 import { isFailure } from './state/task-row.ts';
 
-/** Raise a counter only after the commit. Inside a decision, use `countTransition`, which can be rolled back. */
+/**
+ * The counts. Raise one only after the commit, or inside a decision with `countTransition`, which can be rolled back.
+ */
 export class Counters {
   enqueued = 0;
   deduplicated = 0;

@@ -80,8 +80,8 @@ export class DerivedState implements StateObserver {
   }
 
   onTopicChanged(topic: Topic): void {
-    // An update of index entries changes no task. It matters only for a parked topic, because the feeder may have read
-    // the old entries.
+    // Skips the scheduler if only index entries have changed. A parked topic is updated anyway, because the feeder may
+    // have read its old entries.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 
@@ -193,7 +193,7 @@ export class DerivedState implements StateObserver {
     if (to !== null) prefix.add(to, 1);
   }
 
-  /** Replaces a task in the lease index. Swapping the two rows gives the inverse. */
+  /** Updates the lease index for the change of a task. Calling it with `from` and `to` swapped undoes the update. */
   #replaceLease(log: Log, from: TaskRow | null, to: TaskRow | null): void {
     if (from?.status === to?.status) return;
     if (from?.status === 'leased') this.#engine.leases.delete(log, from.id);

@@ -44,13 +44,16 @@ import type { Repairs, Suspect } from './suspect.ts';
 import { timedStore } from './timed-store.ts';
 
 /**
- * Most decisions need at most this many rounds of reads: topic, message ids, tasks, content. Each later round yields to
- * the event loop.
+ * The rounds of reads that a usual decision needs: topic, message ids, tasks, content. After further rounds, a call
+ * yields to the event loop.
  */
 const USUAL_LOADS = 4;
-/** The maximum bytes of large rows that one decision may load. Only a bug reaches it, and then fails one call instead of the heap. */
+/**
+ * The maximum bytes of large rows that one decision may load. If a bug reaches this limit, one call fails instead of
+ * the whole process.
+ */
 const MAX_DECISION_BYTES = 32 * STEP_BYTES;
-/** After an outage of the store or a failover, no lease runs out for this long. */
+/** The grace period after an outage of the store or a failover. No lease runs out during it. */
 const LEASE_GRACE_MS = 10_000;
 const DEFAULT_SPARE_TOPICS = 10_000;
 
@@ -66,9 +69,12 @@ export interface EngineOptions
     Partial<MemoryLimits> {
   /** The queue of the whole cluster. Absent: this server owns all topics. */
   readonly cluster?: ClusterCalls;
-  /** False: no completion scanner runs. For queues on a virtual clock, where a week would take ten thousand passes. */
+  /**
+   * The budget of the completion scanner. False turns it off, for a virtual clock on which a week would take ten
+   * thousand passes.
+   */
   readonly scanner?: ScannerOptions | false;
-  /** Whether the history recorder runs. Off by default, for queues on a virtual clock. */
+  /** Whether the history recorder runs. Default: false, which suits a virtual clock. */
   readonly recordsHistory?: boolean;
   /** The maximum size of a payload or a result. The default is 1 MiB. */
   readonly maxPayloadBytes?: number | null;
@@ -160,9 +166,10 @@ export class Engine {
 
   /**
    * Runs a decision, and returns its answer when everything that the answer depends on is durable.
-   * @param decide runs again after each cache miss, and after the store has written its large content. Each aborted run is
-   * rolled back. So it must change state only through `state`, and return its results instead of collecting them outside
-   * @param needsCommit false: the answer reveals nothing, so the call need not wait for a remote store
+   * @param decide the decision. It is rolled back and run again after each cache miss, and after a write of its large
+   * content. So it must change state only through `state`, and return its results instead of collecting them outside
+   * @param needsCommit whether an answer must wait for the commit of a remote store. False is safe if no client sees
+   * the answer
    * @param maxBytes the maximum bytes of large rows to load
    * @throws DecisionTooLargeError, the errors of `decide`, and those of `Store.read` and `Store.commit`
    */
@@ -188,12 +195,13 @@ export class Engine {
           unpin?.();
           this.writeAhead.end(decide);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
-          // The caller does not wait, but a commit is still triggered: it stores any changes, and eviction runs only
-          // after commits.
+          // Starts a commit without waiting for it. The commit stores any changes, and eviction runs only after
+          // commits.
           else if (state.hasChanges || (loads > 1 && state.residents.isOverBudget)) void commits.join(writtenBytes);
           return answer;
         }
-        // The call may now wait for another call's write. It releases its memory reservation, which that call may need.
+        // Releases the reserved memory before waiting for a write. The write may belong to another call that needs this
+        // memory.
         if (answer.requests.some((request) => 'written' in request)) {
           releaseMemory?.();
           releaseMemory = null;
@@ -209,7 +217,7 @@ export class Engine {
           unpin?.();
           releaseMemory?.();
           [unpin, releaseMemory] = [null, null];
-          // Doubling bounds the number of these waits.
+          // At least doubles the reservation, so that a call waits for memory only a few times.
           [reservedBytes, loadedBytes] = [Math.max(neededBytes, 2 * reservedBytes), 0];
           releaseMemory = await loader.budget.rows.reserve(reservedBytes);
           unpin = state.residents.cache.pin();
@@ -233,8 +241,8 @@ export class Engine {
   }
 
   /**
-   * Decides a caller's list of items. That takes one decision, unless the items need more than `STEP_BYTES` of large rows. Then
-   * it takes several, each with its own commit.
+   * Like `execute`, for a list of items. If they need more than `STEP_BYTES` of large rows, it splits them into steps,
+   * each with its own decision and commit.
    * @param decide returns one result for each item of a step. `earlier` has the results of all items before the step
    * @throws the errors of `execute`. If an earlier step is durable by then, QueueError `outcome-unknown` takes their place
    */
@@ -288,19 +296,22 @@ export class Engine {
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // A lease call searches a bounded number of topics. If all of those were handed over, it has missed the ready topics
-      // behind them. So all waiting calls search again.
+      // When the eviction is done, wakes all waiting calls. A lease call searches a bounded number of topics, so
+      // handed-over topics may have hidden ready ones.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);
   }
 
-  /** No lease runs out before this time. Workers cannot extend their leases during an outage of the store or a failover. */
+  /**
+   * The end of the grace period, before which no lease runs out. Workers cannot extend their leases during an outage of
+   * the store or a failover.
+   */
   get leaseGraceUntil(): number {
     return this.commits.isLate ? this.env.now() + LEASE_GRACE_MS : this.#leaseGraceUntil;
   }
 
-  /** Gives all workers time to extend their leases. */
+  /** Starts a new grace period, in which all workers can extend their leases. */
   extendLeaseGrace(): void {
     this.#leaseGraceUntil = this.env.now() + LEASE_GRACE_MS;
   }
@@ -317,7 +328,8 @@ export class Engine {
     const { waiters } = this.scheduler;
     waiters.serve();
     this.indexEntries.update();
-    // Wide calls may be left over, and updating the index entries may have woken more. The next commit serves them.
+    // Schedules another commit for the waiters that are still woken. `serve` had no budget left for them, or the index
+    // update woke them.
     if (waiters.hasWoken) this.env.soon(() => void this.commits.join());
   }
 
@@ -334,14 +346,16 @@ export class Engine {
     if (error instanceof FencedError) this.stop();
     if (this.commits.isRemote) this.extendLeaseGrace();
     if (wasLate) this.scheduler.waiters.wakeAll();
-    // The rollback has cancelled the commit that would have served the woken calls.
+    // Schedules a new commit for the woken calls, because the rollback has cancelled the one that would have served
+    // them.
     if (this.scheduler.waiters.hasWoken) void this.commits.join();
   }
 }
 
 /**
- * Whether an error must wait for a commit, like an answer. A settlement that it reveals may not be durable yet. On a shared
- * store, any row may be outdated: only a commit proves that no other server has taken over.
+ * Whether an error reveals stored state, and so must wait for a commit like an answer. `task-settled` may report a
+ * settlement that is not durable yet. On a remote store any row may be outdated, until a commit proves that no other
+ * server has taken over.
  */
 function revealsState(error: unknown, isRemote: boolean): boolean {
   if (!(error instanceof QueueError)) return isRemote && error instanceof StoreDamagedError;

@@ -12,14 +12,14 @@ import type { Store } from '../storage/store.ts';
 import type { Commit, State } from './state/state.ts';
 import { type Deferred, deferred } from './util/deferred.ts';
 
-/** After this time, the callers of a commit get `outcome-unknown`. The store may still apply the commit later. */
+/** How long callers wait for a commit before they get `outcome-unknown`. The store may still apply the commit later. */
 const CALLER_TIMEOUT_MS = 20_000;
-/** A remote store counts as down while a commit has taken longer than this. */
+/** How long a commit may be in flight before a remote store counts as down. */
 const STORE_LATE_MS = 2_000;
 
 interface SentCommit {
   readonly commit: Commit;
-  /** In monotonic time. */
+  /** When the commit was sent, in monotonic time. */
   readonly sentAt: number;
   readonly durable: Deferred<void>;
 }
@@ -94,7 +94,7 @@ export class GroupCommit {
   #send(): void {
     const durable = this.#next;
     if (durable === null) return;
-    // The decisions of `beforeSend` join this commit, however full it is.
+    // Turns the size limit off, so that the decisions of `beforeSend` join this commit.
     this.#nextBytes = Number.NEGATIVE_INFINITY;
     this.#on.beforeSend();
     this.#next = null;
@@ -124,7 +124,7 @@ export class GroupCommit {
     if (index < 0) return;
     const wasLate = this.isLate;
     const refused = this.#sent.splice(index);
-    // The callers of the unsent commit may have read changes that are now rolled back.
+    // Rejects the callers of the unsent commit too. They may have read changes that are now rolled back.
     this.#next?.reject(error);
     this.#next = null;
     this.#state.rollBack(refused.map(({ commit }) => commit));

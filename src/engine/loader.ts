@@ -30,7 +30,7 @@ import { UNRECORDED } from './util/deadlines.ts';
 
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
-/** A load reads up to this many open tasks of a log without yielding to a busy event loop. */
+/** The number of ids between a log's cursors up to which a load does not yield to the event loop. */
 const FEW_OPEN_TASKS = 10;
 
 /** The tasks of a range of ids. The next range begins at `to`. */
@@ -45,7 +45,7 @@ interface LoadedBytes {
   readonly maxBytes: number;
 }
 
-/** The open tasks of a loaded log. Only leased tasks keep their rows, without content. The memory budget bounds their number. */
+/** The open tasks of a loaded log: the ids of all, and the rows of the leased ones, without their content. */
 export interface LoadedOpenTasks {
   readonly open: OpenTasks;
   readonly leased: readonly TaskRow[];
@@ -71,7 +71,7 @@ export class Loader {
 
   /**
    * Loads the rows of a cache miss.
-   * @param maxBytes no further read by key begins once this many bytes are loaded. The decision then misses again
+   * @param maxBytes the limit for large rows that are read by key. Rows beyond it cause another cache miss
    * @returns the bytes of the large rows that were read
    */
   async load(requests: readonly LoadRequest[], maxBytes = Number.POSITIVE_INFINITY): Promise<number> {
@@ -144,7 +144,10 @@ export class Loader {
     return 'log' in request && this.#share(request.log, () => this.#loadRange(request, loaded));
   }
 
-  /** Loads many topics with few reads. It joins reads in flight: with a second read of a topic, the older result could win. */
+  /**
+   * Loads topics in one batch. For a topic that is already being read, it waits for that read: with two reads, the
+   * older result could win.
+   */
   #shareTopics(names: readonly string[]): Promise<unknown> {
     const inFlight = new Set(names.flatMap((name) => this.#reads.get(name) ?? []));
     const unread = names.filter((name) => !this.#reads.has(name));
@@ -200,7 +203,10 @@ export class Loader {
     }
   }
 
-  /** Only the owner of a shard may read its rows: the tables lack the changes that are still in the owner's journal. */
+  /**
+   * Throws `not-owner` for a row of another server's shard. The tables lack the changes that are still in that server's
+   * journal.
+   */
   #checkOwner(table: Table, key: object): void {
     if (!this.#context.owns(table, key)) throw new QueueError('not-owner');
   }
@@ -238,7 +244,8 @@ export class Loader {
       ([loaded, rowOfPrefix]) => {
         for (const { name, row, checkpoints, open } of loaded) {
           if (state.topics.has(name)) continue;
-          // The cache may still have the topic's row from before its eviction. `State.put` accepts only that same object.
+          // Prefers the cached topic row, which may have outlived the topic's eviction. `State.put` accepts only that
+          // same object.
           const cached = state.peek('topic', { topic: name });
           const topic = new Topic(
             name,
@@ -290,11 +297,15 @@ export class Loader {
     }
     const rows = absent.size === 0 ? [] : await store.read('prefixCount', [...absent.values()]);
     const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
-    // A prefix that was evicted meanwhile still has the latest sums, because the cache is pinned against later changes.
+    // Uses a prefix that was resident when the read began, even if it was evicted since. Its sums are still current,
+    // because the pin keeps changed topics and their prefixes resident.
     return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
   }
 
-  /** Reads the open tasks of a log page by page. A load may have a thousand logs, so it yields between the pages (Q10). */
+  /**
+   * Reads the open tasks of a log page by page. It yields between pages, because a thousand logs may be loading at once
+   * (Q10).
+   */
   async #readOpen(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
     const [open, leased] = [new OpenTasks(), [] as TaskRow[]];
     const pause =

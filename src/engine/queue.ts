@@ -71,7 +71,7 @@ export class EngineQueue extends QueueBase implements Queue {
       leaseEnded: (task) => {
         if (!this.#events.isIdle) this.#events.notify(formatLeaseToken(task.leaseId!, task));
       },
-      // A message id may be confidential, so the log names the task by its tier and id.
+      // Logs the task's `UID.PLACE` id, because its message id may be confidential.
       failed: (task, isLost) =>
         warn(
           { topic: task.topic, id: placeIdOf(task), worker: task.worker, attempt: task.attempt },
@@ -132,7 +132,7 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#run(() => this.#engine.execute(() => this.#engine.state.get('prefix', { prefix: name })));
   }
 
-  /** Applies new settings of a prefix. */
+  /** Applies a prefix's new settings, which the owner of shard 0 has stored. */
   applyPrefix(row: PrefixRow): Promise<void> {
     return applyPrefix(this.#engine, row);
   }
@@ -194,14 +194,12 @@ export class EngineQueue extends QueueBase implements Queue {
     );
   }
 
-  /**
-   * Like `lease`, but `interrupt` only ends the wait. Tasks that the call has already leased are returned, not
-   * released.
-   */
+  /** Like `lease`, but `interrupt` only ends the wait. The caller still gets any tasks that were already leased. */
   leaseUntil(request: LeaseRequest, interrupt: AbortSignal | undefined): Promise<readonly LeasedTask[]> {
     return this.#run(async () => {
       const tasks = await leaseOrWait(this.#engine, checkLease(request), interrupt);
-      // A fenced engine does not wait. An empty answer would make the caller ask again at once, for ever.
+      // Fails if the engine has stopped or is fenced. It no longer waits then, so an empty answer would make the caller
+      // spin.
       if (tasks.length === 0 && this.#engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
       return readLarge(this.#engine, tasks);
     });
@@ -267,7 +265,7 @@ export class EngineQueue extends QueueBase implements Queue {
     return { ready: reason === null, reasons: reason === null ? [] : [`the store does not answer: ${reason}`] };
   }
 
-  /** A single server has no peers that need its address. */
+  /** Does nothing, because a single server has no peers that need its address. */
   async reachableAt(_address: string): Promise<void> {}
 
   stop(): Promise<void> {

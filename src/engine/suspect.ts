@@ -31,7 +31,9 @@ export interface Symptom {
   readonly topic: string;
   /** Identifies the symptom within its topic. It also appears in the log message. */
   readonly what: string;
-  /** Two examinations have seen the same symptom if these values are identical. */
+  /**
+   * The values that identify this occurrence. Two examinations have seen the same symptom if all values are identical.
+   */
   readonly evidence: readonly unknown[];
   repair(): unknown;
 }

@@ -1,5 +1,6 @@
 /**
- * Validates a method's options at run time. For an in-process call from plain JavaScript, no compiler or schema does.
+ * Validates a method's options at run time. An in-process call from plain JavaScript passes no compiler and no HTTP
+ * schema.
  */
 import { invalid } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';

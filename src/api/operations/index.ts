@@ -61,7 +61,10 @@ export type Implementations<Names extends OperationName> = {
   readonly [N in Names]: (...args: FullArgs<N>) => Promise<Output<N>>;
 };
 
-/** Carries out any operation. Each layer (engine, cluster, scoped queue, HTTP client, test queue) has one such function. */
+/**
+ * A function that runs any operation by its name. Each layer (engine, cluster, scoped queue, HTTP client, test queue)
+ * has one.
+ */
 export type Dispatch<N extends OperationName> = (name: N, args: readonly unknown[]) => Promise<unknown>;
 
 /** Calls the method of an operation by its name. */

@@ -34,7 +34,7 @@ type Exposure =
       readonly http: `${'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE'} /v1/${string}`;
       /** The section of the OpenAPI document. */
       readonly tag: 'tasks' | 'leases' | 'topics' | 'schedules' | 'admin' | 'keys';
-      /** The caller's API key needs one of these roles. */
+      /** The roles that allow the call. The caller's API key needs one of them. */
       readonly roles: readonly Role[];
       readonly headers?: Schema;
       /** The status of a success, if it is not 200. */
@@ -42,14 +42,14 @@ type Exposure =
       /** The budget of the server that the request counts against (`http/overload/admission.ts`). */
       readonly budget?: 'enqueue' | 'publish' | 'lease' | 'settle';
     }
-  /** Only callers in the same process can use the operation. */
+  /** An operation without an HTTP route. Only callers in the same process can use it. */
   | { readonly http: null };
 
 type Effect =
   | { readonly writes: false }
   | {
       readonly writes: true;
-      /** Whether a server may retry the call after an unknown outcome. A function decides this from the call's arguments. */
+      /** Whether a server may retry the call after an unknown outcome. It can be a function of the call's arguments. */
       readonly repeatable: boolean | ((...args: never[]) => boolean);
       /** Whether the call may process millions of tasks. If so, forwarding it to another server has a long time-out. */
       readonly bulk?: true;

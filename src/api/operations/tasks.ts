@@ -13,7 +13,7 @@ function isDeduplicated(
   options?: { idempotencyKey?: string },
 ): boolean {
   const tasks = [input].flat();
-  // With these two, a retry would enqueue the task a second time if a worker has taken it meanwhile.
+  // With `again` or `debounce`, a retry would enqueue the task a second time if a worker has taken it meanwhile.
   if (tasks.some((task) => task?.onDuplicate === 'again' || task?.onDuplicate === 'debounce')) return false;
   return options?.idempotencyKey !== undefined || tasks.every((task) => task?.messageId !== undefined);
 }

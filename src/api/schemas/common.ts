@@ -26,7 +26,10 @@ export const MESSAGE_ID = param('messageId', 'The message id of the task.');
 export const SCHEDULE_NAME = param('name', 'The name of the schedule.', 'nightly-report');
 export const KEY_ID = param('id', 'The id of the key, not the key itself.', '4f0c1d2e3b5a');
 
-/** The query of an operation without options, and the body of a POST without input. */
+/**
+ * Schemas without fields. `Empty` is the query of an operation without options, and `NoBody` the body of a POST without
+ * input.
+ */
 export const Empty = Strict({});
 export const NoBody = Strict({}, undefined, { examples: [{}] });
 
@@ -51,7 +54,7 @@ export const OldestReadyMs = Nullable(
   Count('How long the oldest ready task has waited, in milliseconds. Null: no task is ready.'),
 );
 
-/** Marks the sums of a sample. */
+/** Makes the schema of an `isLowerBound` flag, which says that `fields` count only a sample of the topics. */
 export const lowerBound = (fields: string) =>
   Flag(
     `True: only a sample is counted in ${fields}. That happens among many topics, unless the prefix ends with a slash.`,

@@ -200,7 +200,10 @@ export const WatchAnswer = Strict(
   'Leases that have ended. The list can be incomplete, or empty before `waitMs` is over: call again with the others.',
 );
 
-/** The result of one settlement, accepted or refused. It is no union, because serializing a union validates each item. */
+/**
+ * The result of one settlement, accepted or refused. One schema covers both, because the serializer would validate each
+ * item of a union.
+ */
 export const SettleOutcome = Strict({
   leaseId: Text(),
   ok: Flag(),

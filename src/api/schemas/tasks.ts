@@ -52,13 +52,13 @@ const timing = {
   delayMs: Optional(Within({ min: 0, max: DELAY_MS.max }, 'Delays the task by this many milliseconds.', 5000)),
   runAt: Optional(
     Time('Delays the task until this time, in milliseconds since 1970; at most 366 days ahead. Excludes `delayMs`.', {
-      // The example must be in the future, so it is a full hour that is one to two hours away.
+      // The example is the full hour that is one to two hours away, because it must lie in the future.
       examples: [Math.ceil(Date.now() / 3_600_000 + 1) * 3_600_000],
     }),
   ),
 };
 
-/** The fields that a task shares with the tasks of a schedule. */
+/** The fields of a task that a schedule can set too. */
 export const taskContent = {
   payload: Payload,
   priority: Optional(Priority('0 to 9; 9 is the most urgent. Any integer, if the topic has `bands`. Default: 5.')),
@@ -169,7 +169,10 @@ export const EnqueueHeaders = {
   },
 };
 
-/** The result of enqueuing one task, accepted or refused. It is no union, because serializing a union validates each item. */
+/**
+ * The result of enqueuing one task, accepted or refused. One schema covers both, because the serializer would validate
+ * each item of a union.
+ */
 export const EnqueueItem = Strict({
   id: Nullable(Text('The id of the task. Null: the task was refused.')),
   deduplicated: Flag('Whether the topic already had a task with this message id. The `id` is that of the old task.'),
@@ -253,7 +256,7 @@ export const TaskInfo = Component(
   }),
 );
 
-/** The filters that the list of one topic shares with the list across topics. */
+/** The filters of all task lists, within one topic or across topics. */
 export const taskFilters = {
   state: Optional(OneOf(TASK_STATES, 'Lists only tasks in this state. Default: all.')),
   contains: Optional(

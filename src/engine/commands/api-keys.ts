@@ -6,7 +6,7 @@ import { pagesOf, type Store } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
 import { toQueueError } from '../store-errors.ts';
 
-/** The id of a marker row. Each change of an API key raises that row's version. */
+/** The key of the row whose version counts all changes of API keys. */
 export const KEYS_VERSION = { id: '' };
 
 const withApiErrors = <T>(call: () => Promise<T>): Promise<T> =>

@@ -28,7 +28,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     state.need('prefix', [{ prefix: name }, PREFIXES_VERSION]);
     const before = state.prefixes.ownOf(name);
     const own = patched(before, state.prefixes.settingsOf(name), patch);
-    // The lane of a log depends on `ordered`, and its timer on `retentionMs`.
+    // These two settings change index entries: a log's lane depends on `ordered`, and its timer on `retentionMs`.
     const movesEntries = own.ordered !== before.ordered || own.retentionMs !== before.retentionMs;
     const revision = state.prefixes.revisionOf(name) + Number(movesEntries);
     changePrefix(engine, name, { settings: JSON.stringify(own), revision }, patch.paused === true);
@@ -38,7 +38,10 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   return prefix(engine, name);
 }
 
-/** Makes the topics below a prefix follow its new settings. The prefix walker then corrects their index entries. */
+/**
+ * Applies a prefix's new settings to its topics: recomputes their timers and readiness, and starts the prefix walker if
+ * needed.
+ */
 export async function reschedulePrefix(
   { state, feeder, topicScan, walkPrefixes }: Engine,
   name: string,
@@ -55,7 +58,11 @@ function patched(own: Own, all: TopicSettings, patch: SettingsPatch): Own {
   return paused ? { ...next, paused } : next;
 }
 
-/** @param isUrgent see `MemoryBudget.checkRoom` @throws QueueError `store-full` if a new row does not fit */
+/**
+ * Changes or creates the row of a prefix in the running decision.
+ * @param isUrgent see `MemoryBudget.checkRoom`
+ * @throws QueueError `store-full` if a new row does not fit
+ */
 export function changePrefix(
   { state, memory }: Engine,
   prefix: string,

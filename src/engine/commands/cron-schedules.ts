@@ -1,8 +1,9 @@
 /**
  * A schedule enqueues a task at each time of its cron pattern, exactly once. Each such event is a firing.
  *
- * The server first enqueues the task, with a message id made of the schedule's name, its incarnation and the time. Then it
- * advances the schedule's row. If the server dies in between, the next owner enqueues the task again, as a duplicate.
+ * The server first enqueues the task, with a message id made of the schedule's name, its incarnation (an id that it
+ * gets when created) and the time. Then it advances the schedule's row. If the server dies in between, the next owner
+ * repeats the enqueue, and the message id deduplicates it.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { timetableOf } from '../../api/cron.ts';
@@ -49,7 +50,8 @@ export async function setSchedule(
   const row = await engine.execute(() => {
     const before = state.get('schedule', { name });
     if (before === null) engine.memory.checkRoom('new schedules');
-    // A deployment that sets its schedules again must not undo an operator's pause.
+    // Keeps the stored `paused` unless the caller sets it. So a deployment that sets its schedules again does not undo
+    // an operator's pause.
     const definition = input.paused === undefined && before !== null ? { ...given, paused: before.paused } : given;
     if (before !== null && isSame(before, definition)) return before;
     const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
@@ -97,11 +99,12 @@ export async function schedules(
 
 export async function deleteSchedule(engine: Engine, name: string): Promise<void> {
   await engine.execute(() => engine.state.put('schedule', existingSchedule(engine, name), null));
-  // A later call may recreate the schedule. That call continues only after this one, so its timer is not cleared here.
+  // This cannot clear the timer of a schedule that a later call recreates, because that call sets its timer again
+  // afterwards.
   engine.schedules.clear(name);
 }
 
-/** The stored schedule, or null if it differs from `row`. It compares versions, because the cache may have reloaded the row. */
+/** Returns the stored schedule if it still has the version of `row`, and otherwise null. */
 function unchanged({ state }: Engine, row: ScheduleRow): ScheduleRow | null {
   const stored = state.get('schedule', { name: row.name });
   return stored?.incarnation === row.incarnation && stored.version === row.version ? stored : null;

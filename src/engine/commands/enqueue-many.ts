@@ -57,7 +57,7 @@ export async function enqueueMany(
     return enqueueOne(engine, { topic, now, uids, isStoreFull }, task, position);
   };
   const answers = await engine.executeInSteps<Item, Answer>(items, (step, earlier) => {
-    // A receipt covers a whole call, so each step records the results of the earlier steps again.
+    // The items of this step and of all earlier ones. Each step rewrites the receipts, which must cover the whole call.
     const covered = items.slice(0, earlier.length + step.length);
     const receipts = load(engine, covered, name, now);
     const answers = forAll(covered, (item, at) => {
@@ -116,8 +116,8 @@ function load({ state }: Engine, items: readonly Item[], name: string | null, no
 }
 
 /**
- * Serializes the payload of an invalid task as a valid one would be. The checksum then matches a retry that new
- * settings have made valid.
+ * Returns the payload of an invalid task for its checksum, serialized like a valid one. So a retry still matches if new
+ * settings have made the task valid.
  */
 function textOf({ payload }: TaskInput): Payload {
   try {

@@ -32,9 +32,7 @@ import {
 } from '../state/transitions.ts';
 import { replace } from './replace.ts';
 
-/**
- * Tasks under one idempotency key have consecutive message ids. An enqueue prefetches the rows of this many following ids.
- */
+/** The maximum number of message ids that an enqueue prefetches. See `needMessages`. */
 const IDS_AHEAD = 32;
 
 export type Checked = CheckedTask | QueueError;
@@ -43,10 +41,13 @@ export type Checked = CheckedTask | QueueError;
 export interface Call {
   readonly topic: Topic;
   readonly now: number;
-  /** The uid of each task that a run has inserted, by its index in the call. */
+  /** The uids of the new tasks, by their index in the call. A rerun of the decision reuses them. */
   readonly uids: string[];
   readonly isStoreFull: boolean;
-  /** True if an earlier task of the call found no room. An ordered topic then takes no later task, which would overtake it. */
+  /**
+   * Whether an earlier task of the call got `topic-full`. An ordered topic then refuses the later tasks, to keep their
+   * order.
+   */
   readonly isTopicFull?: boolean;
 }
 
@@ -123,8 +124,8 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
 }
 
 /**
- * Loads the rows of all message ids with one read. The client numbers its tasks under one idempotency key, so the read also
- * fetches the next numbers. That saves the following calls a round trip to the store.
+ * Requests the rows of all message ids in one read. Ids under one idempotency key are numbered, so it also prefetches
+ * the next numbers. That saves the client's following calls a read.
  */
 function needMessages({ state }: Engine, topic: string, tasks: readonly Checked[]): void {
   const ids = tasks.map((task) => (task instanceof QueueError ? null : task.messageId)).filter((id) => id !== null);
@@ -145,7 +146,10 @@ export function countResults(counters: Counters, results: readonly EnqueueResult
   }
 }
 
-/** Returns the error of an invalid task instead of throwing it, so that the other tasks of the call are still enqueued. */
+/**
+ * Validates a task, and derives a missing message id from the idempotency key. Returns an error instead of throwing it,
+ * so that the other tasks of the call are still enqueued.
+ */
 export function check(
   input: TaskInput,
   index: number,
@@ -229,15 +233,15 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // A purge has freed the message id, so a new task will overwrite this row. First release the task that the row holds
-  // back, or it would wait for ever.
+  // Releases the row's held task if a purge has freed the message id. A new task will overwrite the row, and the held
+  // task would wait for ever.
   if (row?.heldBy != null && row.generation < topic.generation) {
     endHold(state, row, now);
     row = state.get('message', key);
   }
   if (row?.settledAt !== null || onDuplicate === 'keep') return row;
-  // The earlier task may be expired or purged although its row is still ready. End it now, so that the other
-  // `onDuplicate` modes see it as ended.
+  // Ends the earlier task if it is expired or purged but its row is still ready. `again`, `replace` and `debounce` must
+  // see it as ended.
   const task = resolvePointer(state, topic, row.key, row.uid);
   if (task?.status !== 'ready') return row;
   const shown = stateOf(topic, task, now);

@@ -27,9 +27,12 @@ import { inlineBytes, isRetry, maxRunMsOf, successor, taskBytes } from '../state
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/** The number of topics over which a large lease call spreads. It uses more topics if these have too few tasks. */
+/**
+ * The number of topics among which a large lease call divides its tasks. It uses more topics if these have too few
+ * tasks.
+ */
 const TOPICS_PER_CALL = 32;
-/** The approximate maximum number of topics that a call searches for a task that it may prefetch (see `mayPrefetch`). */
+/** Roughly how many topics a call tries before it gives up looking for a task to prefetch (see `mayPrefetch`). */
 const MAX_SKIPPED_TOPICS = 1_000;
 
 /** The tasks that one lease call has taken, and may still take, from one topic. */
@@ -100,7 +103,8 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
     state.undo.set(topic, 'leaseCalls', topic.leaseCalls + 1);
     if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
-  // A topic with many purged or expired tasks loses its turn, so that the next run reaches other topics.
+  // A topic in which the call has ended many purged or expired tasks loses its turn, so that the next run reaches other
+  // topics.
   if (call.ended.length >= KNOBS.stepRows) feeder.countTurns(request, call.ended.at(-1)!, 1);
   state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
@@ -147,7 +151,8 @@ function throwMisses({ misses }: Call): void {
 const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= request.max - request.ahead;
 
 /**
- * Whether a task may be prefetched. A last attempt may not: a worker crash would dead-letter the task before it runs.
+ * Whether a task may wait in a worker's buffer. Tasks with a time-out, suspects and last attempts may not. A worker
+ * crash would dead-letter a last attempt before it runs.
  */
 const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, history }: TaskRow): boolean =>
   allowsPrefetch(settings) &&
@@ -267,10 +272,11 @@ function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
 }
 
 /**
- * Returns the next task of a log. Retries and new tasks are ordered by the time at which they became ready, so a
- * failing task cannot block others.
+ * Returns the next task of a log: its first retry or its first new task, whichever became ready earlier. So a failing
+ * task cannot block others.
  * @param wanted how many tasks the call may still take from the log
- * @returns null: the log has no task, or the call has used up its step. Undefined: a cache miss, added to `call.misses`
+ * @returns null: the log has no task, or the call must commit before it goes on. Undefined: a cache miss, added to
+ * `call.misses`
  */
 function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
   const retry = nextRetry(state, log);
@@ -282,8 +288,8 @@ function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: numb
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // A cache miss would roll the scan cursor back. So the call commits a long advance first, which also lets the cache
-    // evict the skipped rows.
+    // After skipping many settled tasks, ends the run so that the new scan cursor is committed. A cache miss would roll
+    // the cursor back, and keep the skipped rows in the cache.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       return null;

@@ -12,7 +12,10 @@ import { settle } from './settle.ts';
 
 /** How long a call may keep ending purged and expired tasks, or waiting for the feeder, even with `waitMs: 0`. */
 const CLEANUP_MS = 500;
-/** The maximum number of parked topics that a readiness report to a peer counts. Each may have to be loaded. */
+/**
+ * The maximum number of parked topics whose tasks `untilReady` counts for a peer. It is small, because each may need a
+ * load.
+ */
 const PARKED_REPORTED = 16;
 
 /**
@@ -101,7 +104,10 @@ class LongPoll {
     if (previous.name === 'waiting') previous.wait.close();
   }
 
-  /** Runs the lease decision. If a feed of the request has an empty line, first waits for one step of the feeder. */
+  /**
+   * Runs the lease decision. If the feeder has no parked topic queued for one of the prefixes, first waits for one of
+   * its reads.
+   */
   async #lease(): Promise<void> {
     this.#engine.feeder.checkRoom(this.#request);
     const filling = this.#engine.feeder.fill(this.#request);
@@ -111,13 +117,19 @@ class LongPoll {
     if (this.#state.name === 'leasing') await filling;
   }
 
-  /** Tries to lease, and changes state in the same synchronous step. So no task can arrive before the call is a waiter. */
+  /**
+   * Tries to lease, and enters the next state without an `await` in between. So the call cannot miss a task before it
+   * becomes a waiter.
+   */
   readonly #decide = (): void => {
     const tasks = lease(this.#engine, this.#request);
     this.#engine.state.undo.afterDecision(() => this.#onDecided(tasks));
   };
 
-  /** Enters the next state after a lease attempt. @param tasks null: the attempt has only ended stale tasks */
+  /**
+   * Enters the next state after a lease attempt.
+   * @param tasks the result of `lease`. Null: the call must decide again
+   */
   #onDecided(tasks: readonly LeasedTask[] | null): void {
     if (tasks === null || tasks.length > 0) {
       this.#enter({ name: 'committing', tasks: tasks ?? [], durable: this.#engine.commits.join() });
@@ -130,8 +142,8 @@ class LongPoll {
   }
 
   /**
-   * Whether a call with a short `waitMs` keeps waiting for the feeder's search. A call with a longer one becomes a
-   * waiter, and the feeder wakes it.
+   * Whether the call should try again at once, because the feeder is still searching. This applies only to a short
+   * `waitMs`: other calls become waiters, and the feeder wakes them.
    */
   #keepsSearching(): boolean {
     const request = this.#request;
@@ -171,7 +183,7 @@ interface Wait {
 function addWaiter(engine: Engine, caller: Omit<Waiter, 'end'>, ms: number, signal: AbortSignal | undefined): Wait {
   const { waiters } = engine.scheduler;
   const { promise, resolve, reject } = deferred<void>();
-  // `serve` may throw before the call awaits the promise.
+  // Avoids an unhandled rejection: `serve` may throw before the call awaits the promise.
   promise.catch(() => {});
   const serve = (): boolean => {
     try {
@@ -221,7 +233,7 @@ export async function untilReady(
   };
   do {
     lacksTopics = false;
-    // The feeder itself logs and retries a failed read. The peer must still learn of the resident topics.
+    // Ignores a failed read, which the feeder logs and retries. The resident topics can still be counted.
     await feeder.fill(request)?.catch(() => {});
     const { wait } = await engine.execute(countOrWait, () => false);
     await wait?.ended.finally(wait.close);
@@ -243,7 +255,8 @@ function readyByTier({ state, scheduler, feeder }: Engine, request: CheckedLease
     let ready = 0;
     for (const topic of new Set([...scheduler.readyTopics.first(selection, left), ...parked]))
       if (topic.hasReady(selection.tiers)) ready += topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
-    // Reports this tier as full if it has uncounted parked topics. Otherwise the peer would move on to a lower tier.
+    // If the tier has more parked topics than were counted, reports enough tasks to fill the request. Otherwise the
+    // peer would move on to a lower tier.
     if (isByTier && ready > 0 && feeder.hasMore(selection, PARKED_REPORTED)) ready = left;
     counts[tier] = Math.min(left, ready);
     left = Math.max(0, left - ready);

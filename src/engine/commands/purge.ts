@@ -47,7 +47,7 @@ export async function purgeTopics(
     const topics = await withTopics(engine, names, (topics) => topics.filter(({ isIdle }) => !isIdle));
     await Promise.all(topics.map((topic) => purgeTopic(topic.name, false)));
   }
-  // Frees the message ids last. Otherwise a new task could reuse an id and then be purged, which would block that id again.
+  // Frees the message ids last. Otherwise a new task could take a freed id, be purged, and leave that id taken.
   if (forget) await forgetBelow(engine, name);
 }
 

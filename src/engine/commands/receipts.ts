@@ -28,7 +28,10 @@ export interface Numbered {
   readonly messageId: string | undefined;
 }
 
-/** A result without the parts that can be long: the message id within the task's id, and the detail of a refusal. */
+/**
+ * The stored form of a result. To stay small, it omits the message id within the task's id, and the detail of a
+ * refusal.
+ */
 type Outcome = string | { readonly code: string } | Extract<EnqueueResult, { id: string }>;
 type Entry = readonly [sequence: number, checksum: number, outcome: Outcome];
 
@@ -50,8 +53,8 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
 }
 
 /**
- * Distinguishes different tasks with the same sequence number. Without it, a forked producer would lose its tasks
- * silently.
+ * Returns a task's checksum, which tells a retry from a different task with the same sequence number. Without it, a
+ * forked producer would lose tasks silently.
  */
 export const checksumOf = (topic: string, messageId: unknown, payload: Payload): number =>
   crc32(payload, crc32(`${topic}\n${String(messageId)}`));

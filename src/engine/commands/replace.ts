@@ -47,7 +47,10 @@ export function replace(
   return null;
 }
 
-/** When the replaced task is due. Null: now, because it has no delay or has waited for `maxDelayMs`. */
+/**
+ * Returns the due time of a task after its replacement. Null: at once, because it has no delay or has waited for
+ * `maxDelayMs`.
+ */
 function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedTask, now: number): number | null {
   const current = isHeld(known) ? message.heldDueAt : isDelayed(known) ? known.dueAt : null;
   const dueAt = dueWithin(task.dueAt ?? current, known.enqueuedAt, task.maxDelayMs);

@@ -22,7 +22,8 @@ export function reschedule(
     throw invalid('', change, 'a change: priority, delayMs or runAt', '{"priority": 9}');
   }
   const { state, env } = engine;
-  // The due time is part of a delayed task's key. So it must not change when the decision runs again.
+  // Reads the clock only once. The due time is part of a delayed task's key, and must not change when the decision runs
+  // again.
   const askedAt = env.now();
   return engine.execute(() => {
     const topic = state.topic(checkTopic(name));

@@ -33,7 +33,10 @@ interface Failure extends Ending {
   readonly change?: Partial<TaskRow>;
 }
 
-/** Ends a lease that has run out. In an ordered topic, the attempt does not count while an earlier task is still leased. */
+/**
+ * Ends a lease that has run out, as a failed attempt. An ordered topic releases the task instead if an earlier task is
+ * still leased.
+ */
 export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): void {
   const reason = 'lease ran out';
   const isEarlier = (other: Lease): boolean => (byOrder(other, row) || other.id - row.id) < 0;
@@ -49,7 +52,7 @@ export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): 
     );
 }
 
-/** The failure of an attempt whose lease has lasted until its time-out. Null: the lease ran out earlier. */
+/** Returns a `timed-out` failure if the lease has reached `maxRunMs`, and otherwise null. */
 function timeOutOf({ env }: Engine, { settings }: Topic, row: TaskRow): Failure | null {
   const maxRunMs = maxRunMsOf(row, settings);
   if (maxRunMs === null || row.leaseUntil! < row.leasedAt! + maxRunMs) return null;
@@ -57,7 +60,7 @@ function timeOutOf({ env }: Engine, { settings }: Topic, row: TaskRow): Failure 
   return { outcome: 'timed-out', reason: `timed out after ${maxRunMs} ms`, waitMs, byWorker: false };
 }
 
-/** Returns a task without counting its attempt. With a wait, this is a snooze. */
+/** Puts a leased task back without counting its attempt. With a `waitMs` above 0, the task is delayed (a snooze). */
 export function release(
   engine: Engine,
   topic: Topic,
@@ -138,8 +141,8 @@ function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker
 }
 
 /**
- * The leases of an ordered topic. They come from one call, so there are at most `LEASE_TASKS`. A topic with more got
- * them before it became ordered, so they are ignored: comparing them at each failure would take quadratic time (Q10).
+ * Returns the leases of an ordered topic, or none if it has more than `LEASE_TASKS`. Such leases predate the setting
+ * `ordered`, and comparing them at each failure would take quadratic time (Q10).
  */
 const leasesInOrder = ({ leases }: Engine, topic: Topic): readonly Lease[] =>
   topic.counts().leased > LEASE_TASKS ? [] : [...leases.of(topic)];

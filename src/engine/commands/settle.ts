@@ -30,7 +30,10 @@ import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { fail, release } from './retry.ts';
 
-/** The order in which a call applies its reports. Progress comes before a nack, so that the retry keeps the position. */
+/**
+ * The order in which a call applies its reports. Progress comes before a nack, so that the retry gets the saved
+ * position.
+ */
 const KINDS = ['extend', 'progress', 'ack', 'nack', 'release'] as const;
 type Kind = (typeof KINDS)[number];
 type Input<K extends Kind> = NonNullable<SettleRequest[K]>[number];
@@ -43,8 +46,8 @@ interface Item<K extends Kind = Kind> {
   readonly input: Input<K>;
   readonly token: LeaseToken;
   /**
-   * The start of a back-off or a snooze, and its random factor. Both are fixed before the decision, because large content may be
-   * written ahead under a key that contains the due time.
+   * When the call arrived. With `jitter`, it fixes the due time of a retry before the decision runs. A rerun must get
+   * the same due time, which is part of the key of content written ahead.
    */
   readonly receivedAt: number;
   readonly jitter: number;
@@ -75,7 +78,8 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       const isValid = token !== null && isTopic(token.place.topic);
       const jitter = kind === 'nack' ? env.random() : 0;
       if (!isValid) results[kind][index] = refused(String(input.leaseId), 'lease-invalid');
-      // A forged lease id must not make the engine load a topic (Q10).
+      // Refuses without a read if the topic has no tasks. So a forged lease id cannot make the engine load a topic
+      // (Q10).
       else if (engine.hasNoTasks(token.place.topic)) results[kind][index] = refused(input.leaseId, 'lease-lost');
       else items.push({ kind, index, input: withCopiedBytes(input), token, receivedAt, jitter });
     });

@@ -11,15 +11,18 @@ export interface NameRange {
   readonly begin: string;
   /** The name after which the range starts. */
   readonly after?: string;
-  /** Instead of `after`: the first name of the range, which need not exist. */
+  /** The first name of the range, which need not exist. It overrides `after`. */
   readonly first?: string;
   /** The lanes of the index to read (`storage/indexes.ts`), as a bit set. Default: all. */
   readonly lanes?: number;
-  /** Default: all shards that this server serves. */
+  /** The shards to read. Default: all that this server serves. */
   readonly shards?: readonly number[];
 }
 
-/** Yields the names of active topics from the active index, sorted, in pages. A name may be stale, and a page may be empty. */
+/**
+ * Yields the names of active topics from the active index, sorted, in pages. A listed topic may be idle by now, and a
+ * page may be empty.
+ */
 export async function* activeNames(engine: ParkingContext, range: NameRange): AsyncGenerator<readonly string[], void> {
   for await (const entries of activeEntries(engine, range)) yield entries.map(({ topic }) => topic);
 }

@@ -1,8 +1,8 @@
 /**
- * The feed cache holds the feeds of recent selections, and runs their steps.
+ * The feed cache holds the recently used feeds (`prefix-feed.ts`), and limits how many of them read at the same time.
  *
- * A lease call can name a thousand selections. So each API key gets only a share of the cache and of the concurrent
- * steps (Q10). A feed counts for the key whose call has created it.
+ * A lease call can need a thousand feeds. So each API key gets only a share of the cache and of the concurrent reads
+ * (Q10). A feed belongs to the key whose call created it.
  */
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -17,7 +17,7 @@ const EVICTION_TRIES = 2;
 
 interface KeyShare {
   readonly key: string;
-  /** The least recently used feed first. */
+  /** The key's feeds, the least recently used first. */
   readonly feeds: Set<Feed>;
   readonly steps: Semaphore;
 }
@@ -27,7 +27,10 @@ export class FeedCache {
   readonly #feeds = new Map<string, Feed>();
   readonly #byPrefix = new PrefixIndex<Feed>();
   readonly #byKey = new Map<string, KeyShare>();
-  /** An evicted feed keeps its entry, because it may go on reading for a call that waits. */
+  /**
+   * Maps each feed to its key's share. An evicted feed stays in this map, because it may still be reading for a waiting
+   * call.
+   */
   readonly #shareOf = new WeakMap<Feed, KeyShare>();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
   #largest: KeyShare | null = null;
@@ -48,13 +51,16 @@ export class FeedCache {
     return feed;
   }
 
-  /** Runs a step of a feed. It queues among the steps of its key first, so other keys wait for two steps at most. */
+  /** Runs a step of a feed when both its API key and the server have a free slot. So one key cannot take all slots. */
   run(feed: Feed, step: () => Promise<void>): Promise<void> {
     const run = () => this.#steps.run(step);
     return this.#shareOf.get(feed)?.steps.run(run) ?? run();
   }
 
-  /** Checks that a key may start more steps. Their feeds cannot be evicted. @throws QueueError `busy` */
+  /**
+   * Checks that an API key has not queued too many steps. A feed with a queued step cannot be evicted.
+   * @throws QueueError `busy`
+   */
   checkRoom(key: string): void {
     const waiting = this.#byKey.get(key)?.steps.waiting ?? 0;
     if (waiting < KNOBS.selections) return;

@@ -1,10 +1,10 @@
 /**
  * The feeder gives parked topics their turns (Q8). A *parked* topic has ready tasks, but is not among the ready topics.
- * Either it was evicted, or it was loaded again for another purpose than a lease.
+ * It was evicted, or was loaded for something other than a lease.
  *
- * A lease call that names a topic loads it. For a prefix, a feed (`prefix-feed.ts`) scans the active index. Turns alternate
- * between the lines of the feeds and the ready topics. So a small tenant's new task is served at once beside ten
- * million parked topics, and no parked topic starves.
+ * A lease call that names a topic loads it. For a prefix, a *feed* (`prefix-feed.ts`) scans the active index in
+ * *steps*, and queues the topics that it finds in its *line*. Leases alternate between the lines and the ready topics.
+ * So a small tenant's new task is served at once beside ten million parked topics, and no parked topic starves.
  */
 import { LRUCache } from 'lru-cache';
 import type { CheckedLease } from '../../api/validate.ts';
@@ -20,18 +20,19 @@ import { Feed } from './prefix-feed.ts';
 
 /** The memory budget of `#isLineNext`. */
 const SELECTION_BYTES = 4 * 1024 * 1024;
-/** After a failed read, waiting calls try again this much later. */
+/** The delay before waiting calls try again after a failed read. */
 const RETRY_MS = 500;
 
-/** After this many empty steps, a feed no longer holds back leases of lower priorities. */
+/** How many steps a feed may find nothing before a lease by priority moves on to lower tiers. */
 const PRIORITY_STEPS = 4;
-/** After this many empty steps, a lease call answers without a task instead of waiting for the feed. */
+/** How many steps a feed may find nothing before a lease call stops waiting for it. */
 const SEARCH_STEPS = 8;
-/**
- * A feed keeps reading for this long after the last call that needed it, so that the caller's next call finds a topic.
- */
+/** How long a feed keeps searching after the last call that needed it, so that the caller's next call finds a topic. */
 const KEEP_READING_MS = 500;
-/** A parked topic counts as small up to `readyRows` ready tasks, and as busy from `commits` commits since its load. */
+/**
+ * The thresholds of `onEnqueued`. A topic is small up to `readyRows` ready tasks, and busy from `commits` commits since
+ * its load.
+ */
 const SMALL_TOPIC = { readyRows: 10, commits: 10 };
 
 type Request = Selection & Pick<CheckedLease, 'order'>;
@@ -40,7 +41,7 @@ export class Feeder {
   readonly #engine: ParkingContext;
   readonly #feeds = new FeedCache();
   readonly #onFailure: (error: unknown) => void;
-  /** For each selection, whether its next call begins with a line or with the ready topics. */
+  /** For each set of feeds, whether the next call takes from their lines before the ready topics. */
   readonly #isLineNext = new LRUCache<string, boolean>({
     maxSize: SELECTION_BYTES,
     sizeCalculation: (_, name) => 100 + name.length,
@@ -64,7 +65,8 @@ export class Feeder {
    */
   fill(request: Request): Promise<unknown> | null {
     const steps: Promise<void>[] = [];
-    // The prefixes of a request share one page. Otherwise their topics could evict each other before their turns.
+    // Divides one page of topics among the request's prefixes. With a page each, their topics could evict each other
+    // before their turns.
     const share = (topics: number): number => Math.ceil(topics / request.prefixes.length);
     for (const feed of this.#feedsOf(request)) {
       if (feed.line.size >= share(Math.min(request.max, KNOBS.indexPageTopics)) || feed.isComplete) continue;
@@ -136,7 +138,10 @@ export class Feeder {
     );
   }
 
-  /** Counts turns of a topic in the running decision, both in the feeds' lines and among the ready topics. */
+  /**
+   * Records that a topic has used some round-robin turns, in the lines and among the ready topics. Call it inside the
+   * decision.
+   */
   countTurns(selection: Selection, topic: Topic, turns: number): void {
     const { state, scheduler, shards } = this.#engine;
     if (!shards.areAllLoaded) {
@@ -151,8 +156,8 @@ export class Feeder {
   }
 
   /**
-   * Decides whether a leasable parked topic joins the ready topics. It joins if a feed is short of topics, or would
-   * need a whole new round to find it. Otherwise it stays parked until a feed reaches it.
+   * Decides whether a leasable parked topic joins the ready topics. It joins if one of its feeds is short of topics, or
+   * has finished its round. Otherwise it stays parked until a feed reaches it.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic);
@@ -163,8 +168,8 @@ export class Feeder {
   }
 
   /**
-   * Admits a small or busy parked topic to the ready topics when it gets a new task. Otherwise a single task left over
-   * from a restart would limit its tenant to one turn in each round. Call it inside the decision.
+   * Moves a small or busy parked topic to the ready topics when it gets a new task. Otherwise one task left over from a
+   * restart would make all later tasks wait for the feed. Call it inside the decision.
    */
   onEnqueued(topic: Topic): void {
     const { state, scheduler } = this.#engine;
@@ -256,7 +261,7 @@ export class Feeder {
     return feed.stepping;
   }
 
-  /** With `order: 'priority'`, each tier is a selection of its own. */
+  /** Returns the feeds of a request: one for each prefix, or with `order: 'priority'` one for each prefix and tier. */
   #feedsOf(request: Request): readonly Feed[] {
     if (this.#engine.shards.areAllLoaded) return [];
     if (request.order !== 'priority') return this.#feedsOfTiers(request);

@@ -5,8 +5,9 @@
  * Right before each commit, this class updates the entries of all topics that the commit changes. So a change and its
  * index entry become durable together. Commands need not know of the indexes.
  *
- * Exact entries would cost a busy topic several index writes in each commit. So an entry may be stale while its topic
- * is resident: a lane with ready tasks may outlast them, and a timer may be too early. It is never missing or too late.
+ * Exact entries would cost a busy topic several index writes in each commit. So the entries of a resident topic may be
+ * stale: a log may still be listed as having ready tasks, and a timer may be too early. But an entry is never missing,
+ * and a timer never too late.
  */
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -23,8 +24,8 @@ import type { TimerReader } from './timer-reader.ts';
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * A topic stays resident if its next expiry is closer than this many milliseconds per waiting task. After an eviction,
- * the expirer would have to read all those tasks again.
+ * The time per ready task that a topic's next expiry must be away for an eviction. After an eviction, the expirer has
+ * to read all those tasks again.
  */
 const EXPIRY_MS_PER_TASK = 10;
 
@@ -78,8 +79,8 @@ export class IndexEntries {
   }
 
   /**
-   * Whether a log's stored lane must be corrected at once. An active log whose last ready task has gone may stay in
-   * its old lane: that entry is only stale.
+   * Whether a log is in the wrong lane of the active index, and must move at once. The move to `OTHER_LANE`, after its
+   * last ready task has gone, can wait.
    */
   isMisplaced(log: Log): boolean {
     const lane = laneOf(log, log.topic.settings.ordered);
@@ -135,8 +136,8 @@ export class IndexEntries {
   }
 
   /**
-   * Resets future times, left by a clock that was ahead, to now. Each load would treat them as now again, so a limit or
-   * a retention would never end.
+   * Caps the times of a checkpoint at now. They lie in the future if the clock was ahead. Left there, they would
+   * restart a limit or a retention at each load.
    */
   #clampTimes(log: Log, now: number): void {
     const { state } = this.#engine;
@@ -168,8 +169,8 @@ export class IndexEntries {
   /**
    * The next time at which a log has work that no call triggers. A log with leases is due now, so that the next owner
    * of the shard loads all leases with its first reads.
-   * @param includesLimits whether the end of a limit counts. It matters only for an eviction, because a new owner's
-   * feeder loads all topics with ready tasks
+   * @param includesLimits whether the end of a rate limit or cooldown counts as work. Only an eviction needs that: a
+   * new owner's feeder loads all topics with ready tasks anyway
    */
   #dueAt(log: Log, now: number, includesLimits: boolean): number {
     const { topic, tier } = log;

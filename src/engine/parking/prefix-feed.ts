@@ -18,12 +18,12 @@ import { withTopics } from './with-topics.ts';
 /** The number of rows in which a shard stores the positions of rounds. Each selection hashes to one of them. */
 const SLOTS = 1_000;
 /**
- * A topic that entered the index this long after a round began waits for the next round. Otherwise new topics with
- * ascending names could prolong a round for ever.
+ * How long after the start of a round a newly indexed topic still joins it. Later topics wait for the next round.
+ * Otherwise new topics with ascending names could prolong a round for ever.
  */
 const LISTED_LATER_MS = 10_000;
 
-/** While a feed finds nothing, it stores the position of its round once in this many steps. */
+/** The number of empty steps between two writes of a round's position. */
 const STEPS_PER_POSITION = 8;
 
 interface Round {
@@ -97,7 +97,10 @@ export class Feed {
     for (const [name, entry] of this.line) if (entry.shard === shard) this.line.delete(name);
   }
 
-  /** Counts turns of a topic in the running decision. After `weight` turns, the topic leaves the line. */
+  /**
+   * Records, in the running decision, that a topic has used some turns. After `weight` turns, the topic leaves the
+   * line.
+   */
   countTurns(topic: Topic, turns: number): void {
     const { state } = this.#engine;
     const entry = this.line.get(topic.name);
@@ -161,7 +164,8 @@ export class Feed {
       this.#advance(round, next);
     };
     await withTopics(engine, names, (topics) => {
-      // Normally each turn stores the position. Without turns, each restart would scan the same range again.
+      // Stores the position now and then while the feed finds nothing. Normally a topic's turn stores it; without
+      // turns, each restart would scan the same range again.
       const isLongStretch = this.line.size === 0 && this.emptySteps % STEPS_PER_POSITION === STEPS_PER_POSITION - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);
       state.undo.afterDecision(() => addToLine(topics));

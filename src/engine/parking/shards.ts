@@ -14,7 +14,7 @@ import type { Feeder } from './feeder.ts';
 import type { TimerReader } from './timer-reader.ts';
 import { withTopics } from './with-topics.ts';
 
-/** `enter` waits for a warm-up of at most this many topics. A longer one runs in the background. */
+/** The maximum number of topics for which `enter` waits for the warm-up. A longer warm-up runs in the background. */
 const FEW_TOPICS = 1_000;
 
 interface Context extends ParkingContext {
@@ -57,8 +57,8 @@ export class Shards {
       if (topics <= FEW_TOPICS) await warmUp;
     }
     scheduler.waiters.wakeAll();
-    // Errors are ignored here, because a full disk must not prevent a start. The service retries the step, and logs
-    // them.
+    // Reads the first timers. A failure, such as a full disk, must not prevent a start: the service retries the step,
+    // and logs its errors.
     const areBehind = await Promise.all(entered.map((shard) => timerReader.step(shard).catch(() => true)));
     return entered.filter((_, index) => areBehind[index]);
   }
@@ -96,8 +96,8 @@ export class Shards {
   }
 
   /**
-   * Restores the round-robin order of the former owner (Q8). In name order, each restart would serve the same topics
-   * first.
+   * Sorts the ready topics by their last lease, which restores the former owner's round-robin order (Q8). In name
+   * order, each restart would serve the same topics first.
    */
   async #sortByLastLease(topics: readonly Topic[]): Promise<void> {
     const { scheduler, topicScan } = this.#engine;

@@ -4,8 +4,7 @@
  *
  * It reads the timer index of each shard forwards. A timer has *fired* once the reader has started a read that covers
  * its time. The topic then stays resident until a commit has replaced that timer. The stored position, `timersFrom`,
- * never passes a fired timer. So a crash loses none, and the reader writes nothing for a topic that finishes its work
- * at once.
+ * never passes a fired timer. So after a crash, the next owner reads that timer again.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';
@@ -26,13 +25,13 @@ interface Context extends ParkingContext {
 interface ShardTimers {
   /** The first timer that was not read yet. */
   position: TimerEntry;
-  /** All timers up to this time have fired. */
+  /** The time up to which all timers have fired. */
   firedUpTo: number;
   /** The resident topics with a fired timer. */
   readonly fired: Set<Topic>;
-  /** Whether the last page ended with a due timer. */
+  /** Whether due timers were still unread after the last page. */
   isBehind: boolean;
-  /** Whether timers have fired since the position was last stored, or are still not replaced. */
+  /** Whether the position needs a write: timers have fired since the last write, or fired timers remain. */
   hasProgress: boolean;
   /** When the position was last stored, in monotonic time. */
   storedAt: number;
@@ -50,7 +49,7 @@ export class TimerReader {
   /** The time of each shard's next step. */
   readonly #steps: TimerQueue<number>;
 
-  /** @param onDue must call `step` for each of these shards */
+  /** @param onDue gets the shards with due timers, and must call `step` for each */
   constructor(engine: Context, onDue: (shards: readonly number[]) => void) {
     this.#engine = engine;
     this.#steps = new TimerQueue(engine.env, onDue);
@@ -119,7 +118,7 @@ export class TimerReader {
       else this.track(topic);
     }
     if (absent.size > 0) await withTopics(this.#engine, [...absent], () => {});
-    // The shard has moved, or the clock was set back.
+    // Discards the page if the shard has moved meanwhile, or the clock was set back.
     if (this.#timersOf(shard) !== timers || timers.position !== position) return this.#shards.has(shard);
     const unread = entries[due.length] ?? next;
     timers.isBehind = unread !== null && unread.timerAt <= now;
@@ -130,7 +129,10 @@ export class TimerReader {
     return timers.isBehind;
   }
 
-  /** Stores the position, but never beyond the oldest fired timer. Then renews the timers that fired long ago. */
+  /**
+   * Stores the position, but never beyond the oldest fired timer. Then replaces the timers that fired long ago, so that
+   * the position can advance.
+   */
   async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
     const { state, env, commits, indexEntries } = this.#engine;
     const root = state.prefixes.rootOf(shard);
@@ -159,7 +161,10 @@ export class TimerReader {
     }
   }
 
-  /** Returns the state of a shard. If the clock was set back, the reader goes back too, because new timers lie behind it. */
+  /**
+   * Returns the state of a shard. If the clock was set back, it first rewinds the position, or it would skip new
+   * timers.
+   */
   #timersOf(shard: number): ShardTimers | undefined {
     const timers = this.#shards.get(shard);
     if (timers === undefined) return undefined;

@@ -4,7 +4,10 @@ import { forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
 import type { ParkingContext } from './context.ts';
 
-/** Runs a decision on resident topics. It skips the topics of other servers, and those whose rows are damaged. */
+/**
+ * Loads topics by name, and runs a decision on them. It skips the topics of other servers, and those whose rows are
+ * damaged.
+ */
 export async function withTopics<A>(
   engine: ParkingContext,
   names: readonly string[],

@@ -18,7 +18,7 @@ export interface Lease extends Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker'>
 interface Holdings {
   count: number;
   bytes: number;
-  /** `bytes` is `Topic.maxPinnedBytes` as of the key's first lease in that topic. */
+  /** For each topic, the key's number of leases, and `Topic.maxPinnedBytes` as of the first of them. */
   readonly topics: Map<Topic, { leases: number; readonly bytes: number }>;
 }
 
@@ -60,7 +60,7 @@ export class LeaseIndex {
     return this.#byKey.get(key)?.count ?? 0;
   }
 
-  /** The memory that the topics with leases of a key can take. */
+  /** An upper bound for the memory of the topics in which a key has leases. */
   pinnedBytesOf(key: string): number {
     return this.#byKey.get(key)?.bytes ?? 0;
   }

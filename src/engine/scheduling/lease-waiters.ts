@@ -12,12 +12,15 @@ import { PrefixIndex } from '../util/prefix-index.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
 
 /**
- * A waiter is *wide* if it needs more than `wide` searches. Wide waiters share `perCommit` searches before each commit.
- * Otherwise one event could wake hundreds of them, and stall the server for seconds (Q10).
+ * The budget for *wide* waiters, which need more than `wide` searches each. Together they get `perCommit` searches
+ * before each commit. Otherwise one event could wake hundreds of them, and stall the server for seconds (Q10).
  */
 const SEARCHES = { wide: 30, perCommit: 5_000 };
 
-/** A lease call searches once for each topic or prefix that it names. By priority, it does so in each tier. */
+/**
+ * Counts the searches of a lease call: one for each topic or prefix that it names. A lease by priority repeats them in
+ * each tier.
+ */
 const searchesOf = ({ names, prefixes, order, tiers }: CheckedLease): number =>
   ((names?.length ?? 0) + prefixes.length) * (order === 'priority' ? (tiers?.size ?? TIERS) : 1);
 

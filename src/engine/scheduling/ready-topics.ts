@@ -21,7 +21,7 @@ export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max
  * The number of negative ranks. A topic that has turns left in this round gets a negative rank, which keeps it at the front.
  */
 const NEGATIVE_RANKS = 2 ** 30;
-/** The approximate maximum number of topics of lost shards that one search removes from the trees. */
+/** Roughly how many handed-over topics one search may remove from the trees before it gives up. */
 const MAX_HANDED_OVER = 4_000;
 
 /**
@@ -54,7 +54,7 @@ export class ReadyTopics {
     this.#setTrees(topic, treesOf(topic));
   }
 
-  /** Whether leases can find all ready tiers of a topic. */
+  /** Whether a topic is in the tree of each tier in which it has ready tasks. */
   has(topic: Topic): boolean {
     return topic.readyTrees === treesOf(topic);
   }
@@ -63,14 +63,14 @@ export class ReadyTopics {
     this.#setTrees(topic, 0);
   }
 
-  /** Weighted round robin: adds to the turns that a topic has used. After `weight` turns, the topic goes to the back. */
+  /** Records that a topic has used some turns. After `weight` turns, the topic goes to the back. */
   countTurns(topic: Topic, turns: number, undo: UndoLog): void {
     const taken = topic.turnsTaken + turns;
     undo.set(topic, 'turnsTaken', taken >= topic.settings.weight ? 0 : taken);
     undo.afterDecision(() => this.moveToBack(topic));
   }
 
-  /** Gives a topic a new position. It stays at the front if it has turns left. */
+  /** Moves a topic to the back, unless it has turns left in this round. */
   moveToBack(topic: Topic): void {
     this.delete(topic);
     this.add(topic);

@@ -11,7 +11,10 @@ import type { State } from '../state/state.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { formatMarks, NO_MARKS, NO_SEGMENTS, parseMarks, type TrimMark } from '../state/trim-marks.ts';
 
-/** The time window whose settled tasks are deleted together. So a task outlives its retention by at most a sixteenth. */
+/**
+ * The length of a trim mark's window: a sixteenth of the retention. Its tasks are deleted together, so a task may stay
+ * that much longer.
+ */
 const windowMs = ({ topic }: Log): number => topic.settings.retentionMs / 16;
 const trimTime = (log: Log, { at }: TrimMark): number => at + windowMs(log) + log.topic.settings.retentionMs;
 
@@ -35,8 +38,8 @@ export class Retention {
     if (hasOpenMark(log, now)) return;
     const last = log.marks.at(-1);
     if (last?.segments === null) {
-      // The window is over, but its timer has not closed it yet. Extending the window gives the new settlement its full
-      // retention.
+      // Shifts the open window so that it ends now, which gives the new settlement its full retention. The window was
+      // over, but its timer had not closed it yet.
       this.#setMarks(log, log.marks.with(-1, { ...last, at: Math.ceil(now - windowMs(log)) }));
     } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log)) {
       this.#setMarks(log, log.marks.concat({ at: now, to: log.completionCursor, segments: null }));
@@ -46,7 +49,8 @@ export class Retention {
   /** Returns the trim marks of a log that was just loaded. */
   storedMarks(log: Log, now: number): readonly TrimMark[] {
     const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now}]` : null);
-    // An old mark must be closed at once. Otherwise the next settlement would move it, and prolong the retention of its tasks.
+    // Closes a mark whose window is over. Otherwise the next settlement would shift it, and prolong the retention of
+    // its tasks.
     return text === null ? NO_MARKS : this.#closed(log, parseMarks(text, log.completionCursor, now), now);
   }
 
@@ -96,7 +100,7 @@ export class Retention {
       if (left.length === 0 && log.trimmed >= mark.to) marks.shift();
       else marks[0] = { ...mark, partlyTo, segments: left };
     }
-    // The undo log keeps each replaced value. So the marks and holes are assigned once, not for each segment.
+    // Assigns the marks and holes once, not for each segment, because the undo log keeps each replaced value.
     if (formatMarks(marks) !== log.trimMarks) state.edit(log).trimMarks = formatMarks(marks);
     state.undo.set(log, 'marks', marks.length === 0 ? NO_MARKS : marks);
     for (const segment of holes) if (!isAboveTrimmed(segment)) holes.delete(segment);

@@ -58,7 +58,7 @@ export interface Listeners {
   damaged(topic: Topic): void;
 }
 
-/** After a peer was told about a topic's tasks, other calls are offered the remaining ones this much later. */
+/** The delay between telling a peer about a topic's tasks and offering the remaining ones to other calls. */
 const PEER_OFFER_MS = 50;
 
 /** Rounds a time up to the next tick. Tasks that are due within one tick are handled together. */
@@ -68,7 +68,7 @@ const isServable = (topic: Topic, tiers: ReadonlySet<number> | null): boolean =>
   topic.hasReady(tiers) && topic.damage === null && !topic.isHandedOver;
 
 interface SchedulerHooks extends Listeners {
-  /** Must schedule a commit, because woken lease calls are served right before one. */
+  /** A lease call was woken. The hook must schedule a commit, because woken calls are served right before one. */
   woken(): void;
   /** Whether a leasable parked topic joins the ready topics. */
   admits(topic: Topic): boolean;
@@ -102,9 +102,10 @@ export class Scheduler {
     };
     const toldPeer = ({ name }: Topic): void => {
       env.timer(PEER_OFFER_MS, () => {
-        // An evicted topic needs no offer, because its eviction has made one.
+        // Skips an evicted topic, because its eviction has already offered it.
         const topic = topics.get(name);
-        // Each offer wakes one more peer. Two offers double the woken peers in each round, so six rounds reach 64 peers.
+        // Offers twice, and each offer wakes one more peer. So the woken peers double in each round, and six rounds
+        // reach 64.
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };
@@ -135,7 +136,10 @@ export class Scheduler {
     this.update(topic);
   }
 
-  /** Sets the timer for a delayed task. A running promotion also learns of it, because its page may lack the task. */
+  /**
+   * Sets the timer for a delayed task. It also tells a running promoter, which may have read its page before the task
+   * existed.
+   */
   addDelayed({ name }: Topic, dueAt: number): void {
     this.timers.delayed.set(name, nextTick(dueAt));
     const run = this.runs.get(name);
@@ -191,8 +195,8 @@ export class Scheduler {
     let waitingAt = Number.POSITIVE_INFINITY;
     for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
-      // If a log has `expiries`, each run of the expirer checks all its blocks. Rounding the time up allows only one run in
-      // each tick.
+      // With `expiries`, rounds the time up to a tick. Each run of the expirer checks all blocks of the log, so it
+      // should run once per tick at most.
       if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }

@@ -108,7 +108,10 @@ export class CompletionScanner implements Service {
     return isKnown ? lastFinishedAt + this.#options.intervalMs : 1;
   }
 
-  /** Reports each active log as a suspect, because only its owner can see whether a timer or a wake-up is missing. */
+  /**
+   * Returns a suspect for each log, even for one that looks healthy. Only the owner can see whether a timer or a
+   * wake-up is missing.
+   */
   async #suspectsAmong(logs: readonly CheckpointRow[]): Promise<readonly Suspect[]> {
     if (logs.length === 0) return [];
     const { engine } = this.#context;
@@ -129,7 +132,7 @@ export class CompletionScanner implements Service {
     for await (const task of this.#openTasksOf(log)) {
       if (task.id === log.completionCursor) isCursorStuck = false;
       if (isOverdue(dueTime(task), this.#context.engine.env.now())) stalledIds.push(task.id);
-      // The list may be incomplete. The rescuer starts the lease reaper, which finds all other overdue tasks.
+      // Stops after one step of ids. The rescuer starts the lease reaper, which finds all other overdue tasks.
       if (stalledIds.length === KNOBS.stepRows) break;
     }
     return { stalledIds, isCursorStuck };
@@ -139,8 +142,8 @@ export class CompletionScanner implements Service {
     const { engine } = this.#context;
     for (const { from, to } of rangesToRead(log, engine.env.random)) {
       const { rows } = await engine.loader.readTasks(log, from, to - from).catch((error: unknown) => {
-        // The owner may delete large content during the read. Another server cannot distinguish that from damage, and
-        // ignores it.
+        // Ignores missing content in another server's log. Its owner may have deleted the content during the read,
+        // which looks like damage.
         if (error instanceof StoreDamagedError && !engine.owns('checkpoint', log)) return { rows: [] };
         throw error;
       });
@@ -149,7 +152,7 @@ export class CompletionScanner implements Service {
     }
   }
 
-  /** Rate limit: counts scanned rows, and sleeps long enough to stay within `rowsPerSecond`. */
+  /** Counts scanned rows, and sleeps long enough to stay within `rowsPerSecond`. */
   #spend(rows: number): Promise<void> {
     const { engine, sleep } = this.#context;
     engine.counters.scannedRows += rows;
@@ -158,9 +161,8 @@ export class CompletionScanner implements Service {
 }
 
 /**
- * The ranges of a log that one pass reads, each within one step. For a long log, these are the first range and a random
- * sample. That suffices: one stalled task starts the lease reaper for the whole topic. And the completion cursor stops
- * at any task that the samples miss, which puts that task into the first range.
+ * Returns the ranges of ids that one pass reads in a log. For a long log, these are the first range and a random
+ * sample. A stalled task outside the sample stops the completion cursor, so a later pass finds it in the first range.
  */
 function rangesToRead(log: CheckpointRow, random: () => number): readonly { from: number; to: number }[] {
   const size = stepSize(log, log.completionCursor);

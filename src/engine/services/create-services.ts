@@ -17,7 +17,9 @@ import { Rescuer } from './rescuer.ts';
 import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
 
-/** The timer reader pauses while this many loaded topics wait for the other services. Those topics cannot be evicted. */
+/**
+ * The number of topics waiting for other services above which the timer reader pauses. Those topics cannot be evicted.
+ */
 const MAX_BACKLOG = 1_000;
 const BACKLOG_PAUSE_MS = 10;
 
@@ -72,7 +74,7 @@ export function createServices(context: ServiceContext) {
       store.shards > 1
         ? every(2_000, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine, log)))
         : null,
-    // A stopping queue need not wait for `reclaim`, because closing the store aborts it.
+    // Not wrapped in `run`: a stopping queue need not wait for `reclaim`, because closing the store aborts it.
     spaceReclaimer: file === null ? null : every(60_000, 'free the space of deleted tasks', () => file.reclaim()),
   };
   const all: readonly Service[] = [...Object.values(jobs), ...Object.values(periodic)].filter((one) => one !== null);

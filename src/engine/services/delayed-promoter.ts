@@ -30,10 +30,11 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   const { cursor } = run;
   const log = state.topics.get(topic)?.find(DELAYED_TIER);
   if (log === undefined) return null;
-  // The read below must see the topic's unsent changes. Flushing for unchanged topics too would cost a commit for each.
+  // Sends the topic's unsent changes, so that the read below sees them. An unchanged topic skips this, which saves a
+  // commit.
   if (state.changedTopics.has(log.topic)) engine.commits.flush();
-  // A read can always start at `wakeAt`. Starting at the cursor skips more tombstones, but would miss a new task with an
-  // earlier due time.
+  // Starts at the cursor, which skips more tombstones. If a new task is due before the cursor, starts at `wakeAt`
+  // instead.
   const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;

@@ -12,29 +12,40 @@ import { busiest, countEvents, noEvents, sumByScope } from '../history/scopes.ts
 import { backlogs } from '../queries/history.ts';
 import type { ServiceContext } from './service.ts';
 
-/** The number of topics, and of prefixes, in a row. */
+/** How many topics, and how many prefixes, one history row holds. */
 const RECORDED = 20;
-/** The number of topics, and of prefixes, that a step keeps in memory besides those of its row. */
+/** How many more topics, and prefixes, the recorder keeps in memory for each row. See `Draft.runnersUp`. */
 const RUNNERS_UP = 200;
 /** The factor by which the weight of a scope decays in each interval. */
 const DECAY = 0.9;
-/** The recorder waits this long after the end of an interval, because the clocks of the servers differ a little. */
+/**
+ * The delay between the end of an interval and its recording. It allows for small differences between the servers'
+ * clocks.
+ */
 const LAG_MS = 500;
 
 /** The next version of a ring's current row. */
 interface Draft {
   readonly row: Omit<HistoryRow, 'value'>;
   readonly recorded: readonly ScopeEvents[];
-  /** The sums that the row has no room for. Without them, a scope must beat an hour's sums in one interval. */
+  /**
+   * The sums of the next busiest scopes, which the row has no room for. They keep adding up, so such a scope can still
+   * enter the row later.
+   */
   readonly runnersUp: readonly ScopeEvents[];
 }
 
 export class HistoryRecorder {
   readonly #engine: Engine;
-  /** Wraps only the calls to the store. A stopping queue waits for these calls, and must not wait for a dead peer. */
+  /**
+   * Makes a stopping queue wait for a call. Only store calls use it, because the queue must not wait for a dead peer.
+   */
   readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
-  /** Decaying counts of events. A scope stays until a busier one displaces it, so a stuck topic keeps its chart. */
+  /**
+   * The weight of each tracked scope: its count of events, decaying over time. A scope stays until a busier one
+   * displaces it, so a stuck topic keeps its chart.
+   */
   #weights: ReadonlyMap<string, number> = new Map();
   /** The last draft of each ring that this server has stored. */
   readonly #drafts = new Map<HistorySpan, Draft>();
@@ -58,10 +69,10 @@ export class HistoryRecorder {
     return INTERVAL_MS - ((env.now() - LAG_MS) % INTERVAL_MS);
   }
 
-  /** @param latest the start of the last interval that has ended */
+  /** Records all intervals that are not recorded yet. @param latest the start of the last interval that has ended */
   async #record(latest: number): Promise<void> {
     if (this.#weights.size === 0) await this.#restoreScopes(latest);
-    // After the clock was set back, the recorder must not wait for the old time.
+    // Rewinds if the clock was set back. Otherwise nothing would be recorded until the clock has caught up.
     if (this.#last.at > latest) this.#last = { at: latest - INTERVAL_MS, counts: '' };
     const { intervals } = await this.#servers.recentEvents();
     const due = intervals.filter(({ at }) => at > this.#last.at && at <= latest);
@@ -90,7 +101,9 @@ export class HistoryRecorder {
     this.#last = { at, counts: JSON.stringify(counts) };
   }
 
-  /** Adds an interval to the row of its step. Null: the former owner has recorded the interval. */
+  /**
+   * Returns a ring's current row with one more interval added. Null: a former owner has already recorded the interval.
+   */
   #draft(span: HistorySpan, stored: HistoryRow | null, at: number, events: readonly ScopeEvents[]): Draft | null {
     const [startsAt, endsAt] = [stepOf(span, at), at + INTERVAL_MS];
     const current = stored?.startsAt === startsAt ? stored : null;
@@ -99,7 +112,7 @@ export class HistoryRecorder {
     const sums = sumByScope<ScopeEvents>([
       ...[...this.#weights.keys()].map(noEvents),
       ...(current === null ? [] : samplesOf(current)),
-      // If another server has written the row since, the runners-up may be in it.
+      // Adds the runners-up only if this server wrote the row last. Another server's row may already count them.
       ...(current !== null && last?.row.endsAt === current.endsAt ? last.runnersUp : []),
       ...events,
     ]);
@@ -133,14 +146,17 @@ function ignoreFailover(error: unknown): void {
   if (!(error instanceof QueueError && error.code === 'not-owner')) throw error;
 }
 
-/** The row of each ring in the slot of a time. Empty: shard 0 has moved. @throws CacheMiss */
+/** Returns each ring's row in the slot that covers a time. Empty: shard 0 has moved. @throws CacheMiss */
 function currentRows({ state, owns }: Engine, at: number): readonly (HistoryRow | null)[] {
   const keys = owns('history', {}) ? HISTORY_SPANS.map((span) => keyOfStep(span, at)) : [];
   state.need('history', keys);
   return keys.map((key) => state.get('history', key));
 }
 
-/** @returns false: another server has changed a row since the drafts were made, or owns the rows now */
+/**
+ * Writes the drafts in the running decision.
+ * @returns false if another server has changed a row since, or owns the rows now
+ */
 function putRows(
   engine: Engine,
   at: number,

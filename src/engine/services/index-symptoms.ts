@@ -23,8 +23,8 @@ export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]
     return isActive(row) && (shards.loaded.has(shard) || isTimerLost || entryFault(row) !== null);
   };
   const rows = stored.filter((row) => row !== null);
-  // Outdated entries are no bug, so their correction does not count as a repair. Either the clock was ahead, or a
-  // new owner loaded the topic before it learned of a prefix's new `ordered` setting.
+  // Whether a checkpoint is outdated without a bug, so that its correction is no repair. Either the clock was ahead, or
+  // a new owner loaded the topic before it learned of a prefix's new `ordered` setting.
   const isOutdated = (row: CheckpointRow): boolean =>
     areMarksAhead(row.trimMarks, env.now()) ||
     (entryFault(row) === null &&

@@ -12,7 +12,7 @@ import { backoffMs } from '../../core/backoff.ts';
 import type { Service } from './service.ts';
 
 const BACKOFF = { backoffMs: 500, maxBackoffMs: 4_000 };
-/** With this random value, `backoffMs` returns the full delay. */
+/** The random value for which `backoffMs` returns the full delay. */
 const NO_JITTER = 1;
 
 export interface JobEnvironment extends Pick<Environment, 'timer' | 'yieldToEventLoop'> {
@@ -40,7 +40,7 @@ export class KeyedJob implements Service {
   readonly #running = new Map<string, boolean>();
   /** How often each key has failed in a row. */
   readonly #failures = new Map<string, number>();
-  /** Each function cancels the timer of a back-off. */
+  /** The cancel functions of the running back-off timers. */
   readonly #timers = new Set<() => void>();
   #isScheduled = false;
   #state: 'new' | 'started' | 'stopped' = 'new';

@@ -13,7 +13,7 @@ import { changed, dueTime } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/** The reaper postpones an overdue lease by this time if the worker's settlement is still writing large content. */
+/** How long the reaper postpones an overdue lease while the worker's settlement is still writing large content. */
 const PENDING_REPORT_MS = 500;
 
 /** Handles the overdue open tasks of a topic, in the order of their ids. An ordered topic depends on that order. */

@@ -33,7 +33,8 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
       await applyPrefix(engine, row);
     }
   }
-  // The marker can reach the tables before another row of its commit.
+  // Records the version only if the rows add up to it. The marker row can reach the tables before the prefix row of the
+  // same commit.
   if (changes >= version) prefixes.refreshedVersion = version;
 }
 

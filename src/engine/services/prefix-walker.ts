@@ -2,7 +2,7 @@
  * The prefix walker corrects the index entries of all topics below a prefix, after its `ordered` or `retentionMs` has changed.
  * Each such change raises the prefix's *revision*.
  *
- * The walker stores its place in the commit of each page. So it goes on after a restart or a failover. A prefix has one walk
+ * The walker stores its position with each page. So it goes on after a restart or a failover. A prefix has one walk
  * however often it changes (Q10): a new revision only sends that walk back to the first name.
  */
 import { afterName, compareNames } from '../../core/names.ts';

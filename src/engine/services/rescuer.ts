@@ -57,10 +57,10 @@ export class Rescuer {
     const isEntered = (log: Suspect): boolean => shards.served.has(shardOfRow('checkpoint', log, store.shards));
     const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isEntered(suspect));
     const symptoms = await indexSymptoms(engine, owned);
-    // Only a resident topic can show the other symptoms.
+    // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory.
     const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);
     await withTopics(engine, [...new Set(suspicious.map(({ topic }) => topic))], () => {});
-    // Services normally lag while the store is down, or while prefix settings change. So these checks are skipped then.
+    // Skips these checks while the store is down or prefix settings change, because services are expected to lag then.
     for (const suspect of engine.commits.isLate || engine.topicScan.isRescheduling ? [] : owned) {
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
       if (log === undefined || !isServed(log.topic)) continue;
@@ -87,8 +87,8 @@ export class Rescuer {
     return timers
       .filter(([, job, at]) => isOverdue(at, env.now()) && !job.has(topic.name))
       .map(([what, job, at]) => ({
-        // A change of the topic does not renew its timer for delayed tasks. So this symptom counts even if the topic has
-        // changed.
+        // The evidence for delayed tasks is their due time, not the topic's fingerprint. A change of the topic renews
+        // the other timers, but not this one.
         ...{
           kind: 'timers',
           topic: topic.name,
@@ -181,7 +181,10 @@ export class Rescuer {
 /** Whether this server serves the topic: it is not evicted, quarantined or handed over to another server. */
 const isServed = (topic: Topic): boolean => topic.group !== null && topic.damage === null && !topic.isHandedOver;
 
-/** A fingerprint that shows whether a topic has changed. Any change would have set its timers and woken waiting calls. */
+/**
+ * Returns values that differ after any change of a topic. A change sets the topic's timers and wakes waiting calls, so
+ * it ends a symptom.
+ */
 const fingerprintOf = (topic: Topic): readonly unknown[] => [
   topic,
   topic.settings,

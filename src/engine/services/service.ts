@@ -13,7 +13,7 @@ export interface ServiceContext {
   readonly log: QueueLogger;
   /** Like `log.warn`, but throttled. */
   readonly warn: QueueLogger['warn'];
-  /** Runs a step as a call of the queue. A queue that stops waits for the step before it closes the store. */
+  /** Runs a step, and makes a stopping queue wait for it before closing the store. */
   run<T>(step: () => Promise<T>): Promise<T>;
   /** Waits for some time. @throws QueueError `shutting-down` as soon as the queue stops */
   sleep(ms: number): Promise<void>;

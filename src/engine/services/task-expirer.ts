@@ -32,7 +32,7 @@ export async function expireTasks(engine: Engine, name: string): Promise<void> {
     await engine.step(() => {
       if (!isCurrent()) return;
       state.edit(log).wakeAt = expiries.size === 0 ? null : expiries.earliest();
-      // A short log drops its expiry times per block, because rereading a single block is cheap.
+      // Drops the expiry times of a short log to save memory. Rereading its few tasks is cheap.
       if (log.nextId - log.scanCursor <= KNOBS.stepRows) state.undo.set(log, 'expiries', null);
     });
   }

@@ -19,7 +19,10 @@ export interface CacheEntry {
   isDirty: boolean;
   /** Whether the cache has dropped the entry. The list of dirty entries may still contain it. */
   isEvicted: boolean;
-  /** The cache's write count when the row was last loaded, written or sent. It tells whether a pin protects the row. */
+  /**
+   * The cache's write count when the row was last loaded, written or sent. A pin protects the row if this is at least
+   * `Pin.writes`.
+   */
   sequence: number;
   /** The estimated memory of the row. */
   bytes: number;

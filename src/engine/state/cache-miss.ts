@@ -49,8 +49,8 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       return decide(item, index);
     } catch (error) {
       if (error instanceof CacheMiss) requests.push(...error.requests);
-      // An earlier cache miss has left its item half done, which may have caused this error. So the error is dropped; a
-      // real one recurs in the next run.
+      // Drops an error that follows a cache miss, because the half-done item of that miss may have caused it. A real
+      // error recurs in the next run.
       else if (requests.length === 0) throw error;
       return undefined as never;
     }

@@ -27,7 +27,7 @@ export function applyTaskChange(state: State, log: Log, before: TaskRow | null, 
   advanceCursors(state, log, draft);
 }
 
-/** Updates the checkpoint of a topic's delayed tasks. A null row does not exist. */
+/** Updates the checkpoint of a topic's delayed tasks. `before` is null for a new row, and `after` for a deleted one. */
 export function applyDelayedChange(state: State, log: Log, before: DelayedRow | null, after: DelayedRow | null): void {
   const draft = state.edit(log);
   if (before !== null) {
@@ -95,7 +95,8 @@ function trackSize(draft: CheckpointDraft, row: Task, id: number): void {
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // A log is sorted by arrival. So no remaining task has waited longer than the task that has just left the ready state.
+  // Moves `readySince` up to the arrival of the task that has just left. A log is sorted by arrival, so the other tasks
+  // came later.
   else if (before !== null && isUntouched(before)) draft.readySince = Math.max(draft.readySince, before.changedAt);
   if (before?.status === after.status) return;
   if (after.status === 'leased') draft.leasedAt = after.leasedAt;

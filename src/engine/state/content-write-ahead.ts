@@ -83,8 +83,8 @@ export class ContentWriteAhead {
   }
 
   /**
-   * Whether a worker's report on this task is waiting for a write of large content. The running call does not count,
-   * because the lease reaper itself writes ahead when it dead-letters a large task.
+   * Whether another call that changes this leased task waits for a write of large content. The running call does not
+   * count: it may be the lease reaper, which writes ahead when it dead-letters a large task.
    */
   hasPendingReport({ uid }: TaskRow): boolean {
     for (const [call, { leased }] of this.#pending) if (call !== this.#deciding && leased.has(uid)) return true;

@@ -12,9 +12,9 @@ import { roomInShare } from '../../core/quota.ts';
 import type { Residents } from './residents.ts';
 
 const MIB = 1024 * 1024;
-/** This cap keeps the number of topics below 2^24, the maximum size of a Map in V8. */
+/** The largest budget for topics. It keeps their number below 2^24, the maximum size of a Map in V8. */
 const MAX_TOPIC_BYTES = 10_000 * MIB;
-/** The size of the row cache. A small heap gets less. */
+/** The maximum size of the row cache. */
 export const MAX_CACHE_BYTES = 64 * MIB;
 /** The minimum budget for state that cannot be evicted, however small the topic cache is. */
 const MIN_PINNED_BYTES = MIB / 4;
@@ -23,7 +23,10 @@ const MIN_PINNED_BYTES = MIB / 4;
  * share.
  */
 const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
-/** Each API key has a quota for the settings of prefixes: 1,000 prefixes, or fewer if the budget is small. */
+/**
+ * The memory that one API key may use for the settings of prefixes: `bytes` (1,000 prefixes), but at most this `share`
+ * of the budget.
+ */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;
@@ -52,12 +55,18 @@ export class MemoryBudget {
     this.#schedules = schedules;
   }
 
-  /** Whether topics with leases take half of the budget. Retries then move to new rows, which need no memory. */
+  /**
+   * Whether topics with leases take half of the budget or more. Retries then move to new rows, because an open task
+   * takes memory.
+   */
   get isTight(): boolean {
     return this.#residents.pinnedBytes >= this.#limitBytes / 2;
   }
 
-  /** Checks that more topics can have leases. @throws QueueError `busy` */
+  /**
+   * Checks that the topics with leases, which cannot be evicted, still fit into the budget.
+   * @throws QueueError `busy`
+   */
   checkRoomForLeases(): void {
     const { pinnedBytes, prefixes } = this.#residents;
     // A topic also pins its prefixes, which can take several times the topic's own memory.

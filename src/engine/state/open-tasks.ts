@@ -35,7 +35,10 @@ export class OpenTasks extends Deadlines {
     this.#retries.push(retry);
   }
 
-  /** Gives the retries the ranks of an ordered topic. A load tracks them before it knows the topic's settings. */
+  /**
+   * Sorts the retries by id, as an ordered topic needs. The loader has sorted them by time, because it did not know the
+   * topic's settings yet.
+   */
   sortRetriesById(): void {
     this.#retries &&= new TinyQueue(
       this.#retries.data.map((retry) => ({ ...retry, rank: 0 })),
@@ -49,8 +52,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Makes the next commit store new `openRanges` if this load had to read many settled tasks. That speeds up the next
-   * load.
+   * Makes the next commit recompute `openRanges` if the stored ranges cover many settled tasks. The next load then
+   * reads fewer rows.
    */
   noteLoad(checkpoint: CheckpointRow): void {
     const read = openRangesOf(checkpoint).reduce((sum, { from, to }) => sum + to - from, 0);
@@ -88,7 +91,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Computes `CheckpointRow.openRanges`. This sorts all ids, so it happens only after many settlements.
+   * Returns a new `CheckpointRow.openRanges`: the ranges of ids that contain all open tasks. It sorts all ids, so it
+   * runs only after many settlements.
    * @returns null to keep the previous value. That value stays correct, because a settled task never opens again
    */
   ranges(scanCursor: number): string | null {

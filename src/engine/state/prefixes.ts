@@ -12,8 +12,8 @@ import { DEFAULT_SETTINGS, FALLBACK_SETTINGS, parseSettings, type TopicSettings 
 import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
 
 /**
- * The key of a marker row. Each change of a prefix also raises the marker's version, which therefore equals the sum of
- * the versions of all prefixes.
+ * The key of the row that counts all changes of prefix settings. Its version equals the sum of the versions of all
+ * prefixes.
  */
 export const PREFIXES_VERSION = { prefix: '' };
 
@@ -61,7 +61,7 @@ export function sumOfShards(parts: readonly (Sums | null | undefined)[]): Sums {
   };
 }
 
-/** Equals `counts[name] += amount`. With a variable name, V8 would search for the property on each call. */
+/** A faster `counts[name] += amount`. With a variable name, V8 would search for the property on each call. */
 export function addToCount<N extends keyof Sums>(counts: Record<N, number>, name: N, amount: number): void {
   const all = counts as Record<keyof Sums, number>;
   if (name === 'ready') all.ready += amount;
@@ -96,7 +96,7 @@ export class Prefix {
   readonly timersFrom: number | null = null;
   #version = 0;
   #done = 0;
-  /** The generation (see `generation`) in which `#done` was counted. */
+  /** The value of `generation` when `#done` was counted. */
   #doneGeneration = 0;
 
   constructor(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null) {
@@ -196,7 +196,7 @@ export class Prefixes {
     return sumOfShards([...this.#roots.values()]);
   }
 
-  /** Equals `sums.leased`. Each lease call reads it. */
+  /** The number of leased tasks on this server. It is a faster `sums.leased`, because each lease call reads it. */
   get leased(): number {
     let leased = 0;
     for (const root of this.#roots.values()) leased += root.leased;
@@ -293,7 +293,7 @@ export class Prefixes {
     }
   }
 
-  /** The settings in force for a prefix, resident or not. */
+  /** Returns the settings in force for a prefix, including inherited ones. The prefix need not be resident. */
   settingsOf(prefix: string): TopicSettings {
     const layers = prefixesOf(prefix.slice(0, -1)).map((name) => this.#configs.get(name)?.layer);
     return layers.reduce((inherited, layer) => layer?.over(inherited) ?? inherited, DEFAULT_SETTINGS);
@@ -314,12 +314,14 @@ export class Prefixes {
     return this.#configs.get(prefix)?.generation ?? 0;
   }
 
-  /** How often the prefix's settings have changed in a way that the index entries of its topics must follow. */
+  /**
+   * Returns a prefix's revision: the number of changes to its `ordered` or `retentionMs`. Index entries depend on both.
+   */
   revisionOf(prefix: string): number {
     return this.#configs.get(prefix)?.revision ?? 0;
   }
 
-  /** The prefixes that have had such a change. */
+  /** The prefixes whose revision is above 0. */
   get revised(): readonly string[] {
     return [...this.#configs.keys()].filter((prefix) => this.revisionOf(prefix) > 0);
   }

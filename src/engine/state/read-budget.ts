@@ -7,19 +7,22 @@ import { Semaphore } from '../../core/semaphore.ts';
 import { STEP_BYTES } from './steps.ts';
 
 const POOL_BYTES = 8 * STEP_BYTES;
-/** Kept low, because parsed JSON can be 20 times larger than its text. */
+/** The size of the pool `decoding`. It is small, because parsed JSON can be 20 times larger than its text. */
 const DECODING_BYTES = 1024 * 1024;
 /** The smallest read that reserves memory. Smaller reads skip the pool, so they never wait behind large ones. */
 export const MIN_RESERVED_BYTES = 256 * 1024;
 
 export class ReadBudget {
-  /** For the payloads and results that queries decode. Otherwise a thousand waits for one result would hold a thousand copies. */
+  /**
+   * The pool for payloads and results that queries decode. Without it, a thousand waits for one result would hold a
+   * thousand copies.
+   */
   readonly decoding = new Semaphore(DECODING_BYTES);
-  /** For the answers that lists collect over several reads. */
+  /** The pool for the answers that lists collect over several reads. */
   readonly pages = new Semaphore(POOL_BYTES);
-  /** For the rows that decisions, services and lists read. */
+  /** The pool for the rows that decisions, services and lists read. */
   readonly rows = new Semaphore(POOL_BYTES);
-  /** For the open tasks that the load of a topic reads. */
+  /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new Semaphore(POOL_BYTES);
 }
 
@@ -33,7 +36,10 @@ export async function withReserved<T>(pool: Semaphore, bytes: number, read: () =
   }
 }
 
-/** A decision needs more bytes of large rows than it may load. `Engine.executeInSteps` then decides fewer items at once. */
+/**
+ * Thrown if a decision needs more bytes of large rows than it may load. `Engine.executeInSteps` then decides fewer
+ * items at once.
+ */
 export class DecisionTooLargeError extends Error {
   override readonly name = 'DecisionTooLargeError';
 }

@@ -26,7 +26,7 @@ export interface ResidentLimits {
 
 export interface EvictionEvents {
   /**
-   * Asks whether a topic can be evicted, which needs correct index entries for all its work.
+   * Whether a topic can be evicted. Its index entries must be correct first, so that the server finds its work again.
    * @returns `soon`: after the next commit, which corrects the entries. `no`: the topic has work that is due now
    */
   mayEvict(topic: Topic): 'yes' | 'soon' | 'no';
@@ -90,7 +90,8 @@ export class Residents {
 
   /**
    * Evicts topics and rows until both are within their limits.
-   * @param commitsInFlight a topic stays until its changes are durable, because a rollback would need it
+   * @param commitsInFlight the number of commits that are not durable yet. Their topics stay, because a rollback would
+   * need them
    */
   evict(commitsInFlight: number): void {
     const { spare, used, leaving } = this.#groups;
@@ -102,7 +103,10 @@ export class Residents {
     this.cache.evict();
   }
 
-  /** Evicts the oldest topics of a group. @param upTo a topic stays if a later commit than this one changes it */
+  /**
+   * Evicts the oldest topics of a group.
+   * @param upTo the number of a commit. A topic that a later commit changes is not evicted
+   */
   #evictFrom({ order }: Group, upTo: number, isNeeded: () => boolean): void {
     for (let topic = order.oldest; topic !== null && topic.lastCommit <= upTo && isNeeded(); topic = order.oldest) {
       const answer = topic.isHandedOver ? 'yes' : this.#on.mayEvict(topic);
@@ -116,7 +120,7 @@ export class Residents {
 
   /**
    * Hides the topics of shards that another server owns from now on. The caller must have sent all changes.
-   * @returns the work of evicting those topics. Each step checks `topicsPerStep` resident topics
+   * @returns an iterator that evicts those topics. Each `next` checks `topicsPerStep` resident topics
    */
   handOver(isLost: (shard: number) => boolean, topicsPerStep: number): Iterator<void> {
     this.handovers++;

@@ -37,7 +37,7 @@ export class RowCache {
   #writes = 0;
   #bytes = 0;
 
-  /** @param maxBytes dirty and pinned rows may exceed it */
+  /** @param maxBytes the budget of the cache. Dirty and pinned rows may exceed it */
   constructor(topics: ReadonlyMap<string, Topic>, maxBytes: number) {
     this.#topics = topics;
     this.maxBytes = maxBytes;
@@ -105,8 +105,8 @@ export class RowCache {
       if (!isSameRow(stored, row)) changes.push({ table, before: stored, after: row } as Change);
       cached.stored = row;
       cached.isDirty = false;
-      // A read that began before this commit may still return the old row. Raising the sequence number puts the new row
-      // under that read's pin, so the old row cannot replace it.
+      // Puts the row under the pins of all reads in flight. Such a read may return the old row, which would be cached
+      // if the new row were evicted.
       cached.sequence = this.#writes;
       if (this.#pins.size === 0 && !this.#isNeededSoon(cached)) this.#delete(cached);
       else if (!cached.isEvicted) this.#order.push(cached);
@@ -116,8 +116,8 @@ export class RowCache {
   }
 
   /**
-   * Marks the rows that a rollback has restored as clean. Otherwise they would stay in the dirty list in the rollback's
-   * reverse order, and the next commit would list its changes in that order.
+   * Marks the rows that a rollback has restored as clean. Otherwise the next commit would list them in the reverse
+   * order of the rollback.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;
@@ -183,7 +183,10 @@ const isSameRow = (a: CacheEntry['row'], b: CacheEntry['row']): boolean =>
     a.version === b?.version &&
     Object.entries(a).every(([column, value]) => value === b[column as keyof typeof b]));
 
-/** Joins the table and the key with line breaks. The name is unique, because only the last key column can contain one. */
+/**
+ * Returns the cache key of a row: its table and key columns, joined by line breaks. It is unique, because only the last
+ * key column can contain a line break.
+ */
 function nameOf<T extends CachedTable>(table: T, key: KeyOf<T>): string {
   let name: string = table;
   for (const column of TABLES[table as Table].key) name += `\n${key[column as keyof KeyOf<T>]}`;

@@ -199,7 +199,7 @@ export class State {
   readonly #restoreRow = ({ table, before, after, stored, handovers }: RowChange): void => {
     const key = (after ?? before) as KeyOf<CachedTable>;
     if (handovers !== this.residents.handovers && !this.#owns(table, key)) return;
-    // The cache may have evicted the row after its commit was sent.
+    // Caches the row again, in case it was evicted after its commit was sent.
     const cached = this.#cache.adopt(table, key, after);
     if (cached === null) return;
     this.#cache.write(cached, before);
@@ -222,7 +222,7 @@ export class State {
     return topic.prefix;
   }
 
-  /** Makes the index columns of a shard's root writable until the decision ends. */
+  /** Makes `lanes` and `timersFrom` of a shard's root prefix writable until the decision ends. */
   editRoot(root: Prefix): { lanes: number; timersFrom: number | null } {
     if (!root.isInDecision) this.#snapshot(root);
     return root;
@@ -304,7 +304,11 @@ function runChecked<A>(decide: () => A, { snapshots, topics }: Decision): A {
   }
 }
 
-/** @param stored null: an earlier decision has changed the target too, so the next commit must still store it */
+/**
+ * Undoes the changes to a log or prefix.
+ * @param stored the map from which to remove the target, so that the next commit skips it. Null: an earlier decision
+ * has changed the target too
+ */
 function restoreSnapshot(target: Log | Prefix, before: Snapshot['before'], stored: StoredRows | null): void {
   target.restore(before as never);
   stored?.delete(target);

@@ -52,7 +52,7 @@ export function replaceContent(engine: Storage, key: KeyOf<'content'>, before: C
   return isLarge ? contentRef(value) : value;
 }
 
-/** Copies the bytes in a caller's input, because the caller may reuse its buffer while the engine loads rows. */
+/** Returns a caller's input with a copy of its bytes. The caller may reuse its buffer while the engine loads rows. */
 export function withCopiedBytes<I>(input: I): I {
   for (const name in input) {
     const value = input[name];

@@ -4,7 +4,10 @@ import type { TopicSettings } from '../../core/settings.ts';
 import { COLUMNS } from '../../storage/row-accessors.ts';
 import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
 
-/** The server ends a lease this long after `leaseUntil`, so that it still accepts an ack that is slightly late. */
+/**
+ * The grace period between `leaseUntil` and the real end of a lease. It lets the server accept an ack that is slightly
+ * late.
+ */
 export const GRACE_MS = 100;
 
 /** Whether the row is final: the task has ended, or has moved to another row. */
@@ -63,5 +66,5 @@ export const changed = <R extends { readonly version: number }>(row: R, patch: P
   version: row.version + 1,
 });
 
-/** Returns the next version of a task, for the caller to fill in. A lease and an ack use it, because `changed` is much slower. */
+/** Returns a writable copy of a task with the next version. It is a faster `changed`, for leases and acks. */
 export const successor: (row: TaskRow) => { -readonly [C in keyof TaskRow]: TaskRow[C] } = COLUMNS.task.nextVersion;

@@ -20,11 +20,11 @@ import type { TrimMark } from './trim-marks.ts';
 import { NO_MARKS } from './trim-marks.ts';
 
 /**
- * Estimates for the memory budget. A topic with one log was measured at 680 bytes while its task waits, and at up to 1,290
- * bytes with a limit and a completed task.
+ * The estimated memory of a topic and its parts. A topic with one log was measured at 680 bytes while its task waits,
+ * and at up to 1,290 bytes with a limit and a completed task.
  */
 const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100 };
-/** The estimate for a topic that is not resident. It leaves room for a second log. */
+/** The estimated memory of a topic before it is loaded. It assumes two logs. */
 export const TYPICAL_TOPIC_BYTES = BYTES.topic + 2 * BYTES.log;
 
 export class Log {
@@ -58,11 +58,13 @@ export class Log {
 
   /** The unsettled tasks below the scan cursor. */
   readonly open: OpenTasks | null = null;
-  /** For each block of waiting tasks, a time before which none of them expires. Null: `wakeAt` applies to all blocks. */
+  /**
+   * The earliest possible expiry in each block of waiting tasks (see `blockOf`). Null: `wakeAt` applies to all blocks.
+   */
   readonly expiries: Deadlines | null = null;
   /** The parsed form of `trimMarks`, the oldest first. */
   readonly marks: readonly TrimMark[] = NO_MARKS;
-  /** The segments above the completion cursor that are already deleted. */
+  /** The segments (runs of `Store.segmentSize` ids) that were deleted early, above `trimmed`. */
   readonly holes: ReadonlySet<number> | null = null;
   /** The cached tasks by id. `RowCache` owns this map. */
   cached: Map<string | number, CacheEntry> | null = null;
@@ -163,7 +165,10 @@ export class Topic {
   readonly config: TopicConfig | null;
   /** The state of the limits, in monotonic time. Null: `limitState` derives it from the checkpoints. */
   readonly limits: LimitState | null = null;
-  /** The number of lease calls that got tasks of the topic. Buckets and `tierShare` rotate by it. */
+  /**
+   * The number of lease calls that got tasks of the topic. With `buckets` or `tierShare`, it selects the tier that a
+   * call tries first.
+   */
   readonly leaseCalls: number;
   /** How many of its `weight` turns the topic has used in the current round. */
   readonly turnsTaken: number = 0;
@@ -188,7 +193,7 @@ export class Topic {
   newer: Topic | null = null;
   /** The `estimatedBytes` that were added to the group's total when the topic joined it. */
   countedBytes = 0;
-  /** The number of the last commit that may change the topic. */
+  /** The number of the last commit that may change the topic. The topic stays resident until that commit is durable. */
   lastCommit = 0;
 
   /** Whether the running decision has changed the topic. `State` owns this field. */
@@ -288,7 +293,10 @@ export class Topic {
     return counts;
   }
 
-  /** The number of rows that leases can take. It includes purged tasks, which a lease cancels. */
+  /**
+   * The number of ready rows, without dead letters. Unlike `counts`, it includes purged tasks that are not cancelled
+   * yet.
+   */
   get readyRows(): number {
     return this.logs.reduce((sum, { tier, ready }) => sum + (tier < TIERS ? ready : 0), 0);
   }
@@ -312,8 +320,8 @@ export class Topic {
   }
 
   /**
-   * The memory that a lease may pin by keeping this topic resident. It counts the topic as if it had settings and a
-   * log in every tier, and includes its prefixes.
+   * An upper bound for the memory that a lease pins by keeping this topic resident. It assumes settings and a log in
+   * every tier, and includes the prefixes.
    */
   get maxPinnedBytes(): number {
     const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);
@@ -358,7 +366,7 @@ export class Topic {
     const lastSettledAt = last(this.logs.map(({ settledAt }) => settledAt));
     // The store does not keep the token bucket. The safe assumption is that the last lease has emptied it.
     const limits = { lastLeaseAt, lastSettledAt, tokens: 0, refilledAt: lastLeaseAt };
-    // Caches the result. Otherwise each call would move a future time to the current time again, and the limit would not end.
+    // Caches the result. Otherwise each call would treat a future time as now again, and the limit would never end.
     Object.assign(this, { limits });
     return limits;
   }

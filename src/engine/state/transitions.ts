@@ -23,8 +23,8 @@ export type Destination = { readonly tier: number } | { readonly dueAt: number }
 export const isDelayed = (task: AnyTask): task is DelayedRow => !('tier' in task);
 
 /**
- * The due time of a held task: a debounced task that waits until an earlier one with its message id has ended. No real delay
- * reaches this time, the end of the year 9999.
+ * The `dueAt` that marks a task as held: the end of the year 9999. A held task is a debounced task that waits until an
+ * earlier task with its message id has ended.
  */
 export const HELD = 253_402_300_799_999;
 
@@ -81,7 +81,7 @@ const freshRow = (topic: string, content: Content, tier: number, id: number): Ta
 /**
  * Moves a waiting task, or a task whose lease is ending. The old row becomes `moved`, so only one row is live (Q2).
  * @param patch the columns that differ in the new row
- * @param byWorker the worker has returned the task itself
+ * @param byWorker true for a nack or a release, false if the server moves the task
  */
 export function move(
   state: State,
@@ -103,7 +103,8 @@ export function move(
     state.put('delayed', task, row);
     return row;
   }
-  // Log lines name a failed task by its `UID.PLACE` id, even if it has a message id. So that id must stay valid after a move.
+  // Keeps the `UID.PLACE` id valid if the task has no message id, or was ever leased. Log lines name failed tasks by
+  // that id.
   const isNamedByPlace = task.messageId === null || task.leasedAt !== null;
   const taskId = isNamedByPlace ? placeIdOf(task) : task.taskId;
   const content = { ...task, reason: null, keepUntil: null, taskId, ...patch, changedAt: now };
@@ -131,8 +132,8 @@ export function move(
 }
 
 /**
- * Whether a task of an ordered topic stays in its row. It moves only if it becomes a dead letter, or is delayed before its
- * first lease.
+ * Whether `move` keeps a task of an ordered topic in its row, and so in its order. A dead letter, or a delay before the
+ * first lease, needs a new row.
  */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&
@@ -183,8 +184,8 @@ export const tierIn = (topic: Topic, priority: number): number =>
   );
 
 /**
- * Returns the `message` rows that point to a task. A task has a row under its message id until another task reuses that
- * id. It gets a row under its uid at that reuse, or when it moves away from the place that its `UID.PLACE` id names.
+ * Returns a task's pointers: up to two `message` rows. The row under its message id lasts until another task reuses
+ * that id. The row under its uid exists after such a reuse, or after a move that its `UID.PLACE` id must survive.
  */
 export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyTask): readonly MessageRow[] {
   if (messageId === null && taskId === null) return [];

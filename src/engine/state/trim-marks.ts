@@ -9,13 +9,16 @@ export interface TrimMark {
   readonly at: number;
   /** The completion cursor at the end of the window. */
   readonly to: number;
-  /** The segments between the cursors that had no open task at the end of the window. Null: the window is still open. */
+  /**
+   * The segments (runs of `Store.segmentSize` ids) between the cursors that were fully settled when the window ended.
+   * Null: the window is still open.
+   */
   readonly segments: readonly number[] | null;
   /** The id up to which the first of `segments` is already deleted. */
   readonly partlyTo?: number;
 }
 
-/** All logs without marks share this list. */
+/** The empty list that all logs without marks share, to save memory. */
 export const NO_MARKS: readonly TrimMark[] = [];
 export const NO_SEGMENTS: readonly number[] = [];
 
@@ -28,7 +31,7 @@ export function parseMarks(text: string, completionCursor: number, now: number):
   const numbers = JSON.parse(text) as readonly number[];
   return Array.from({ length: Math.ceil(numbers.length / 2) }, (_, index) => {
     const [at = now, to] = numbers.slice(2 * index);
-    // A stored time lies in the future if the clock was ahead when it was written.
+    // Caps the time at now. It lies in the future if the clock was ahead when it was stored.
     return { at: Math.min(at, now), to: to ?? completionCursor, segments: to === undefined ? null : NO_SEGMENTS };
   });
 }

@@ -10,7 +10,7 @@
 import assert from 'node:assert';
 import type { CheckpointRow } from '../../storage/tables.ts';
 
-/** An entry is a function with its arguments. A closure would take twice the memory, and most changes are never rolled back. */
+/** One undo step: a function and its arguments. A closure would take twice the memory. */
 interface UndoEntry {
   inverse(a: unknown, b: unknown, c: unknown): void;
   readonly a: unknown;

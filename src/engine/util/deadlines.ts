@@ -12,7 +12,7 @@ export interface Recorder {
 export const UNRECORDED: Recorder = { record: () => {} };
 
 /**
- * The number of ids that `due` scans in about a millisecond. It delays `nextAt` by the estimated duration of a scan, so
+ * The number of ids that `due` scans in about a millisecond. `due` postpones `nextAt` by the duration of one scan, so
  * that scans cannot run back to back.
  */
 const IDS_PER_PAUSE_MS = 2_000;

@@ -8,7 +8,7 @@ import TinyQueue from 'tinyqueue';
 
 export interface Ranked {
   readonly name: string;
-  /** The rank must be unique, and must not change while the item is in a tree. */
+  /** The sort key of a search. It must be unique, and must not change while the item is in a tree. */
   readonly rank: number;
 }
 
@@ -89,7 +89,10 @@ export class RankSearch<T extends Ranked> {
     return found;
   }
 
-  /** Follows one boundary of a range downwards. If a node is in the range, so is its whole inner subtree. */
+  /**
+   * Adds the items along one boundary of a prefix's range. If a node is in the range, so is its whole subtree on the
+   * `inner` side.
+   */
   #addEdge(from: Node<T> | null, prefix: string, outer: 'left' | 'right', inner: 'left' | 'right'): void {
     for (let node = from; node !== null; ) {
       const isInside = node.item.name.startsWith(prefix);
