@@ -101,14 +101,15 @@ def _distance(kind: Any, value: Any) -> tuple[int, int]:
     return sum(key in value and value[key] not in allowed for key, allowed in tags.items()), len(keys ^ set(value))
 
 
-_WRITTEN_AS_TEXT: tuple[Any, ...] = (datetime, date, UUID, Decimal)
+def _is_written_as_text(kind: Any, value: Any) -> bool:
+    return kind in (datetime, date, UUID, Decimal) and isinstance(value, str)
 
 
 def _instance(kind: Any, value: Any) -> Any:
     if kind is float:
         # The server writes 20.0 as 20.
         return float(value) if isinstance(value, int) else value
-    if isinstance(value, str) and kind in _WRITTEN_AS_TEXT:
+    if _is_written_as_text(kind, value):
         return _parse(kind, value)
     if kind is datetime:
         return time_of(value)
