@@ -46,8 +46,8 @@ export class BatchReader<R> {
     this.#input = input;
     this.#last = from;
     this.#stopping = stopping;
-    // An AbortController costs more than reading a short input, so only readers that declare `signal` get one.
-    this.#cancellation = context.reader.read.length > 2 ? new AbortController() : null;
+    // An AbortController costs more than reading a short input, so a reader that declares only `input` and `from` gets none.
+    this.#cancellation = context.reader.read.length === 2 ? null : new AbortController();
   }
 
   /** Reads a batch of at most `max` steps. After the first step, it waits at most `batch.ms` for more. Never rejects. */

@@ -7,23 +7,30 @@ type Fields = Record<string, unknown>;
 
 /**
  * Copies the arrays, plain objects, dates and bytes in a value. It shares instances of other classes, which `structuredClone`
- * would turn into plain objects.
- * @param copies the copies so far, so that shared values and cycles keep their shape
+ * would turn into plain objects. It does not recurse, because JSON can be nested deeper than the stack.
  */
-export function copyOf<V>(value: V, copies = new Map<unknown, unknown>()): V {
-  if (typeof value !== 'object' || value === null) return value;
-  const prototype: unknown = Object.getPrototypeOf(value);
-  if (prototype === Date.prototype) return new Date(value as unknown as Date) as V;
-  if (value instanceof Uint8Array) return Uint8Array.prototype.slice.call(value) as V;
-  if (prototype !== Object.prototype && prototype !== Array.prototype && prototype !== null) return value;
-  if (copies.has(value)) return copies.get(value) as V;
-  // The spread keeps a field named `__proto__`. An assignment is safe once that field exists.
-  const copy = (Array.isArray(value) ? value.slice() : { ...value }) as Fields;
-  if (prototype === null) Object.setPrototypeOf(copy, null);
-  copies.set(value, copy);
-  for (const name of Array.isArray(value) ? value.keys() : Object.keys(copy)) {
-    const field = copy[name];
-    if (typeof field === 'object') copy[name] = copyOf(field, copies);
+export function copyOf<V>(root: V): V {
+  /** The copy of each array and object, so that shared values and cycles keep their shape. */
+  const copies = new Map<unknown, Fields>();
+  const shallowCopyOf = (value: unknown): unknown => {
+    if (typeof value !== 'object' || value === null) return value;
+    const prototype: unknown = Object.getPrototypeOf(value);
+    if (prototype === Date.prototype) return new Date(value as Date);
+    if (value instanceof Uint8Array) return Uint8Array.prototype.slice.call(value);
+    if (prototype !== Object.prototype && prototype !== Array.prototype && prototype !== null) return value;
+    if (copies.has(value)) return copies.get(value);
+    // The spread keeps a field named `__proto__`. An assignment is safe once that field exists.
+    const copy = (Array.isArray(value) ? value.slice() : { ...value }) as Fields;
+    if (prototype === null) Object.setPrototypeOf(copy, null);
+    copies.set(value, copy);
+    return copy;
+  };
+  const result = shallowCopyOf(root);
+  // The iterator also visits the copies that the loop adds.
+  for (const copy of copies.values()) {
+    for (const name of Array.isArray(copy) ? copy.keys() : Object.keys(copy)) {
+      if (typeof copy[name] === 'object') copy[name] = shallowCopyOf(copy[name]);
+    }
   }
-  return copy as V;
+  return result as V;
 }

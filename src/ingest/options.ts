@@ -161,7 +161,7 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     queue: from,
     preprocess,
     identify: read?.identify?.bind(read),
-    filter,
+    filter: (input) => checkChoice(filter(input)),
     hasVersions: !isInline,
     badRecords: checkBadRecords(badRecords, 'options/badRecords'),
     reader: read ?? payloads<R>(),
@@ -202,6 +202,12 @@ const NUMBERS = {
   keepMs: { min: 0, max: 3650 * DAY_MS, absent: 14 * DAY_MS },
   keepInputs: { min: 0, max: Number.MAX_SAFE_INTEGER, absent: Number.POSITIVE_INFINITY },
 } as const;
+
+/** A filter that lacks its `return` would acknowledge every input unread. An async one would choose every input. */
+function checkChoice(choice: unknown): boolean {
+  if (choice !== undefined && !(choice instanceof Promise)) return Boolean(choice);
+  throw invalid('the result of filter', String(choice), 'true or false', "({ name }) => name.endsWith('.csv')");
+}
 
 function checkCalls(value: unknown, path: string, calls: readonly string[], example: string): void {
   const missing = calls.find(

@@ -108,6 +108,8 @@ export interface Step<R> {
   readonly next: string;
   /** The approximate size of the record in memory, if known. It limits the size of batches. */
   readonly bytes?: number;
+  /** The record as the input has it. A reject keeps these bytes. Default: the JSON of the record. */
+  readonly data?: Uint8Array;
 }
 
 /** A record that cannot be read, and the position after it. The option `badRecords` decides what happens to it. */

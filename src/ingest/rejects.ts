@@ -1,6 +1,7 @@
 /** A reject is a bad record that the pipeline has set aside in the table `ebbmark_rejects`, to go on after it. */
 import { inspect } from 'node:util';
 import { textOfError } from '../core/errors.ts';
+import { jsonText } from '../core/json.ts';
 import type { BadStep, Step } from './ports.ts';
 
 const ERROR_CHARACTERS = 2_000;
@@ -9,17 +10,18 @@ const ERROR_CHARACTERS = 2_000;
 export const storedError = (error: unknown): string => textOfError(error).slice(0, ERROR_CHARACTERS);
 
 /** Makes a reject of a record that `write` has refused. */
-export const rejectOf = ({ record, next }: Step<unknown>, error: unknown): BadStep => ({
+export const rejectOf = ({ record, data, next }: Step<unknown>, error: unknown): BadStep => ({
   error: storedError(error),
-  data: record instanceof Uint8Array ? record : Buffer.from(textOf(record)),
+  data: data ?? (record instanceof Uint8Array ? record : Buffer.from(textOf(record))),
   next,
 });
 
+/** The JSON of a record. If JSON would lose a part, such as a Map or a bigint, it is Node's notation without abbreviations. */
 function textOf(record: unknown): string {
   try {
-    return JSON.stringify(record, (_, value) => (typeof value === 'bigint' ? String(value) : value)) ?? 'undefined';
+    return jsonText(record, '');
   } catch {
-    return inspect(record, { depth: 8 });
+    return inspect(record, { depth: null, maxArrayLength: null, maxStringLength: null, breakLength: Infinity });
   }
 }
 

@@ -2,6 +2,7 @@ import type { TaskPayload } from '../api/queue.ts';
 import { Connection } from '../client/connection.ts';
 import { type BackendOptions, openBackend, type QueueSource } from '../client/open-backend.ts';
 import type { Task } from '../client/task.ts';
+import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 import { integer } from '../core/numbers.ts';
@@ -98,6 +99,11 @@ export class Outbox<T, W = unknown> {
     checkFields(options, '', 'the options of once', new Set(['timeoutMs']), '{"timeoutMs": 60000}');
     const timeoutMs = integer(options.timeoutMs ?? 60_000, '/timeoutMs', 1, 86_400_000);
     return async (task): Promise<Awaited<R>> => {
+      // Without an id, all calls would share one result, and only the first would run.
+      if (typeof task.topic !== 'string' || typeof task.id !== 'string') {
+        const given = Array.isArray(task) ? 'a batch' : task;
+        throw invalid('task', given, 'one task with its topic and id', 'subscriber.run(outbox.once(…)), not runBatch');
+      }
       let result = 'null';
       try {
         result = await this.#database.once(`${task.topic} ${task.id}`, timeoutMs, async (transaction) => {

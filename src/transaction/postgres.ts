@@ -50,8 +50,12 @@ export class Postgres<C extends PostgresClient> {
     if (pool.listenerCount('error') === 0) pool.on('error', () => {});
   }
 
+  /**
+   * Runs one statement. It gets a transaction for the sake of the server's time-out. A session that waits for a lock does not
+   * notice that its client has gone, so each retry would use up one more connection of the database.
+   */
   query<R>(timeoutMs: number, text: string, values: readonly unknown[]): Promise<Result<R>> {
-    return this.#connected(timeoutMs, 'a statement', (client) => client.query(text, [...values]));
+    return this.transaction(timeoutMs, (client) => client.query(text, [...values]));
   }
 
   /**
@@ -59,7 +63,7 @@ export class Postgres<C extends PostgresClient> {
    * So a paused process cannot keep its locks. The whole transaction may take 1.5 times as long.
    */
   transaction<R>(timeoutMs: number, work: (client: C, lend: Lend<C>) => Promise<R>): Promise<R> {
-    return this.#connected(1.5 * timeoutMs, 'the transaction', async (client, isConnected) => {
+    return this.#connected(1.5 * timeoutMs, async (client, isConnected) => {
       await client.query(begin(this.#isolation, timeoutMs));
       try {
         const answer = await work(client, (use) => lend(client, isConnected, use));
@@ -76,11 +80,7 @@ export class Postgres<C extends PostgresClient> {
   }
 
   /** Runs `work` on a connection of the pool. A time-out closes the connection, which rolls back its transaction. */
-  async #connected<R>(
-    ms: number,
-    what: string,
-    work: (client: C, isConnected: () => boolean) => Promise<R>,
-  ): Promise<R> {
+  async #connected<R>(ms: number, work: (client: C, isConnected: () => boolean) => Promise<R>): Promise<R> {
     const connecting = this.#pool.connect();
     const client = await within(ms, 'connecting to PostgreSQL', connecting).catch((error: unknown) => {
       connecting.then((late) => late.release()).catch(() => {});
@@ -97,7 +97,7 @@ export class Postgres<C extends PostgresClient> {
       isWorking = false;
     });
     try {
-      return await within(ms, `${what} on PostgreSQL`, working);
+      return await within(ms, 'the transaction on PostgreSQL', working);
     } catch (error) {
       throw broken ?? error;
     } finally {

@@ -6,6 +6,7 @@ import type Database from 'better-sqlite3';
 import { describe, expect, test } from 'vitest';
 import { copyOf } from '../../src/ingest/copies.ts';
 import { files, ndjson, type QueuePort, type Reader, topic, UnrecoverableError } from '../../src/ingest/index.ts';
+import { rejectOf } from '../../src/ingest/rejects.ts';
 import { eventually } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
 import { counting, environment, hasCounted, named, never, range, startWorld } from './support/world.ts';
@@ -291,7 +292,7 @@ test('a write that changes its records gets them unchanged in each attempt', asy
   void running.run();
   await eventually(() => running.counts.done === 1);
   expect(texts()).toEqual([100, 200, 400].map((price) => `__proto__,items ${price}`));
-  expect(rejectsIn(database)).toEqual(['{"__proto__":{"a":1},"items":[{"price":0}]}']);
+  expect(rejectsIn(database)).toEqual(['{"__proto__":{"a":1},"items":[{"price":0}]}\n']);
 });
 
 test('the copy of a record keeps its types and cycles', () => {
@@ -302,6 +303,57 @@ test('the copy of a record keeps its types and cycles', () => {
   copy.at.setTime(2);
   copy.bytes.fill(0);
   expect([record.at.getTime(), String(record.bytes), copy.self === copy]).toEqual([1, 'a', true]);
+});
+
+test('a reject has the bytes of its record, and a record of any depth reaches write', async () => {
+  const { database, texts, publish, pipeline: make } = await startWorld();
+  const deep = `${'['.repeat(50_000)}${']'.repeat(50_000)}`;
+  const bad = [`{"deep":${deep}}\n`, '{"n": 1.0, "n": 1780921717355446273}\n'];
+  const path = join(directory, 'deep');
+  await writeFile(path, `${bad.join('')}{"text":"good","deep":${deep}}`);
+  await publish(path);
+  const pipeline = make({
+    messages: 'raw-uri',
+    read: files({ format: ndjson() }),
+    badRecords: 'reject',
+    retryMs: 0,
+    write: (records, transaction) => records.map((record) => insert(transaction, Object(record).text.trim())),
+  });
+  void pipeline.run();
+  await eventually(() => pipeline.counts.done === 1);
+  expect([texts(), rejectsIn(database)]).toEqual([['good'], bad]);
+});
+
+test('a reject of a record without bytes keeps the parts that JSON would lose', () => {
+  const text = 'x'.repeat(20_000);
+  const { data } = rejectOf({ record: { tags: new Set([text]) }, next: '1' }, new Error('no'));
+  expect(String(data)).toContain(text);
+});
+
+test.each([() => {}, async () => false])('a filter that gives no answer acknowledges nothing: %s', async (filter) => {
+  const { publish, pipeline: make, warnings } = await startWorld();
+  await publish('a');
+  const pipeline = make({ filter: filter as () => never });
+  void pipeline.run();
+  await eventually(() => pipeline.counts.malformed + pipeline.counts.acknowledged === 1);
+  expect(warnings).toEqual([expect.stringContaining('is not true or false')]);
+});
+
+test('a reader that passes on its arguments is cancelled', async () => {
+  const { publish, pipeline: make } = await startWorld();
+  await publish('a');
+  const signals: AbortSignal[] = [];
+  const read: Reader<string> = {
+    read(...args) {
+      signals.push(args[2]);
+      return counting(1, never).read(...args);
+    },
+  };
+  const pipeline = make({ messages: named, read });
+  void pipeline.run();
+  await eventually(() => signals.length === 1);
+  await pipeline.drain();
+  expect(signals[0]!.aborted).toBe(true);
 });
 
 describe('a file with a bad line', () => {

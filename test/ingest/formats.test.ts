@@ -5,7 +5,8 @@ import { parse } from 'csv-parse/sync';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { RECORD_BYTES } from '../../src/ingest/formats/format.ts';
-import { csv, json, lines, ndjson } from '../../src/ingest/index.ts';
+import { csv, json, lines, ndjson, payloads } from '../../src/ingest/index.ts';
+import { inline } from '../../src/ingest/messages/inline.ts';
 import { BAD, chunkSizes, read, readEverywhere, STORAGES, storages, zstdCompressSync } from './support/formats.ts';
 
 /** `FORMAT_RUNS=5000` tries more files. */
@@ -108,13 +109,14 @@ describe('any file, resumed anywhere', () => {
         const { relaxQuotes: relax_quotes = false, ...others } = options as { relaxQuotes?: boolean };
         const dialect = {
           record_delimiter: ['\r\n', '\n', '\r'],
-          skip_empty_lines: true,
           relax_column_count: true,
           comment_no_infix: true,
         };
         let expected: unknown;
         try {
-          expected = parse(text, { ...dialect, ...others, relax_quotes });
+          const rows = (skip_empty_lines: boolean) =>
+            parse(text, { ...dialect, ...others, relax_quotes, skip_empty_lines });
+          expected = rows(rows(false)[0]?.length !== 1);
         } catch {
           expect(found.records).toContain(BAD);
           return;
@@ -299,4 +301,43 @@ test('CSV takes a dialect and names, and refuses options that it does not know',
   ]);
   expect(() => csv({ cast: true } as object)).toThrow('/cast');
   expect(() => csv({ delimiter: '' })).toThrow('a dialect of CSV');
+});
+
+test.each(['\n', '\r', '\r\n'])(
+  'CSV: an empty line is a record only if there is one column; line end %j',
+  async (end) => {
+    const records = async (options: Parameters<typeof csv>[0], ...all: string[]) =>
+      (await readEverywhere(csv(options), all.map((line) => line + end).join(''))).records;
+    const [one, empty] = [{ a: '1' }, { a: '' }];
+    expect(await records({ comment: '#' }, '', 'a', '', '1', '#', '', 'x"', '1', '')).toEqual([
+      empty,
+      one,
+      empty,
+      BAD,
+      one,
+      empty,
+    ]);
+    expect(await records({ columns: ['a'] }, '', '1')).toEqual([empty, one]);
+    expect(await records({ columns: false }, '1', '')).toEqual([['1'], ['']]);
+    expect(await records({}, '', 'a,b', '', '""', '1,2', '')).toEqual([BAD, { a: '1', b: '2' }]);
+  },
+);
+
+test('a function that returns nothing drops no data silently', async () => {
+  const nothing = (() => {}) as () => never;
+  expect((await read(csv({ columns: nothing }), 'a\n1\n')).refusal).toContain('is not a list of names');
+  expect((await read(ndjson({ parseNumber: nothing }), '{"a":1}')).errors[0]).toContain('the result of parseNumber');
+});
+
+test.each([
+  ['a large message', lines(), ''],
+  ['the rows after a quote that is not closed', csv({ columns: false }), '"'],
+] as const)('only a part of %s is in memory at once', async (_, format, start) => {
+  const [input] = inline({ id: '1', payload: start + `${'x'.repeat(99)}\n`.repeat(5_000) }).inputs;
+  const counts: number[] = [];
+  for await (const steps of payloads<unknown>({ format }).read(input!, null, new AbortController().signal)) {
+    counts.push([steps].flat().length);
+  }
+  expect(counts.reduce((sum, count) => sum + count)).toBe(5_000);
+  expect(Math.max(...counts)).toBeLessThan(1_000);
 });

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import net from 'node:net';
 import { join } from 'node:path';
 import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { openQueue } from '../../src/index.ts';
 import { Pipeline, type PipelineOptions, topic } from '../../src/ingest/index.ts';
 import { postgres } from '../../src/ingest/postgres/index.ts';
@@ -130,6 +130,17 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
     );
     await expect(forgetful).rejects.toThrow('await each of them');
     expect((await pool.query('SELECT n FROM numbers WHERE n = 99')).rows).toEqual([]);
+  });
+
+  test('a statement that waits for a lock leaves no session behind', async () => {
+    const holder = await pool.connect();
+    onTestFinished(() => holder.release(true));
+    await holder.query('BEGIN; LOCK numbers');
+    await expect(new Postgres<pg.PoolClient>(pool).query(300, 'DELETE FROM numbers', [])).rejects.toThrow();
+    await vi.waitFor(
+      async () => expect((await pool.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount).toBe(0),
+      20_000,
+    );
   });
 
   test('a server that falls silent fails a statement and a new connection, and keeps no lock', async () => {

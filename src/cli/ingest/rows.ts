@@ -1,6 +1,5 @@
 /** Makes rows of records, for any database. No field is dropped, and no number is rounded, unless the settings say so. */
 import { show } from '../../core/errors.ts';
-import { fitsFloat } from '../../core/json-numbers.ts';
 import { UnrecoverableError } from '../../ingest/index.ts';
 import { usage } from '../failure.ts';
 
@@ -10,11 +9,6 @@ export class JsonNumber {
 
   constructor(text: string) {
     this.text = text;
-  }
-
-  /** For rejects. Like a bigint, a number that a float would change becomes a string. */
-  toJSON(): number | string {
-    return fitsFloat(this.text) ? Number(this.text) : this.text;
   }
 }
 

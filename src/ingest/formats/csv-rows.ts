@@ -1,23 +1,30 @@
 /** Divides CSV into rows with csv-parse. A row depends only on the bytes from its start on, so reading can resume after any row. */
 import { finished } from 'node:stream/promises';
 import { type InfoRecord, type Options, type Parser, parse } from 'csv-parse';
-import type { Content } from '../readers/content.ts';
+import { CHUNK_BYTES, type Content } from '../readers/content.ts';
 import { type Encoding, markLength, RECORD_BYTES, unreadable } from './format.ts';
 
 export interface Row {
   /** The fields, or what is wrong with the row's syntax. */
   readonly fields: readonly string[] | { readonly error: string };
+  /** True for a line without any character of a field. Its only field is the empty text. */
+  readonly isEmpty: boolean;
   readonly bytes: Buffer;
   readonly at: number;
   readonly end: number;
   readonly encoding: Encoding;
 }
 
-export type Dialect = Options & { readonly encoding: Encoding; readonly comment?: string };
+export type Dialect = Options & {
+  readonly encoding: Encoding;
+  readonly comment?: string;
+  readonly quote?: string | false;
+};
 
 const TOO_LONG = `it has more than ${RECORD_BYTES} bytes`;
 
-const isLineEnd = (byte: number): boolean => byte === 10 || byte === 13;
+const [NEWLINE, RETURN] = [10, 13];
+const isLineEnd = (byte: number): boolean => byte === NEWLINE || byte === RETURN;
 
 /** Yields the rows from an offset on. After a syntax error, it goes on with the next line. */
 export async function* rowsOf(content: Content, from: number, dialect: Dialect): AsyncGenerator<readonly Row[]> {
@@ -26,13 +33,9 @@ export async function* rowsOf(content: Content, from: number, dialect: Dialect):
     const mark: number = splitter === null && from === 0 ? markLength(chunk) : 0;
     // A byte order mark overrides the encoding.
     splitter ??= new RowSplitter(from + mark, mark > 0 ? { ...dialect, encoding: 'utf8' } : dialect);
-    yield splitter.write(chunk.subarray(mark));
-    splitter.checkLength();
+    yield* splitter.write(chunk.subarray(mark));
   }
-  while (splitter !== null && !splitter.isDone) {
-    yield await splitter.end();
-    splitter.checkLength();
-  }
+  if (splitter !== null) yield* splitter.end();
 }
 
 class RowSplitter {
@@ -40,78 +43,93 @@ class RowSplitter {
   /** The bytes after the last row, and their offset. */
   #pending: Buffer = Buffer.alloc(0);
   #at: number;
+  /** The offset of the first byte that the parser has not got. */
+  #parsedTo: number;
   #parser: Parser;
   #rows: Row[] = [];
   /** Why the first pending row is bad, once the parser has found it. */
   #error: string | null = null;
-  isDone = false;
 
   constructor(at: number, dialect: Dialect) {
     this.#at = at;
+    this.#parsedTo = at;
     this.#dialect = dialect;
     this.#parser = this.#start();
   }
 
-  write(chunk: Buffer): readonly Row[] {
+  *write(chunk: Buffer): Generator<readonly Row[]> {
     this.#pending = this.#pending.length === 0 ? chunk : Buffer.concat([this.#pending, chunk]);
-    if (this.#error === null) this.#parser.write(chunk);
-    while (this.#hasFailed() && this.#skipLine(false));
-    return this.#rows.splice(0);
-  }
-
-  /** Parses the rest. After a syntax error, there may be more: call it until `isDone`. */
-  async end(): Promise<readonly Row[]> {
-    if (!this.#hasFailed()) await finished(this.#parser.end()).catch(() => {});
-    this.isDone = !this.#hasFailed();
-    if (!this.isDone) this.#skipLine(true);
-    return this.#rows.splice(0);
-  }
-
-  checkLength(): void {
+    yield* this.#parse(false);
     if (this.#pending.length > RECORD_BYTES) throw unreadable(this.#at, TOO_LONG);
+  }
+
+  async *end(): AsyncGenerator<readonly Row[]> {
+    do {
+      yield* this.#parse(true);
+      await finished(this.#parser.end()).catch(() => {});
+      yield this.#rows.splice(0);
+    } while (this.#hasFailed());
+  }
+
+  /** Parses the pending bytes in chunks. After a quote that is not closed, they can hold millions of rows. */
+  *#parse(isLast: boolean): Generator<readonly Row[]> {
+    do {
+      const from = this.#parsedTo - this.#at;
+      const chunk = this.#pending.subarray(from, from + CHUNK_BYTES);
+      this.#parsedTo += chunk.length;
+      if (this.#error === null) this.#parser.write(chunk);
+      if (this.#hasFailed()) this.#skipLine(isLast);
+      yield this.#rows.splice(0);
+    } while (this.#parsedTo < this.#at + this.#pending.length);
   }
 
   #hasFailed(): boolean {
     // Removes the line number, which is wrong if reading resumed in the middle of the file.
     this.#error ??= this.#parser.errored?.message.replace(/ (?:on|at) line \d+/, '') ?? null;
     // A quote that is not closed makes one row of the rest of the file.
-    if (this.#pending.length > RECORD_BYTES) this.#error ??= TOO_LONG;
+    if (this.#parsedTo - this.#at > RECORD_BYTES) this.#error ??= TOO_LONG;
     return this.#error !== null;
   }
 
-  /** Makes a bad row of the first pending line, and parses again after it. @returns false if the line's end has not arrived */
-  #skipLine(isLast: boolean): boolean {
-    const start = this.#startOfRow();
-    const length = this.#pending.subarray(start, start + RECORD_BYTES).findIndex(isLineEnd);
-    if (length === -1 && !isLast) return false;
-    this.#emit({ error: this.#error! }, length === -1 ? this.#pending.length : start + length + 1);
+  /** Makes a bad row of the first pending line, and restarts the parser after it. Does nothing until the line's end has arrived. */
+  #skipLine(isLast: boolean): void {
+    const end = this.#endOfLine(this.#startOfRow());
+    // A CR at the end of the pending bytes may be the first half of CR LF.
+    if (!isLast && end === this.#pending.length && this.#pending.at(-1) !== NEWLINE) return;
+    if (end > RECORD_BYTES) throw unreadable(this.#at, TOO_LONG);
+    this.#emit({ error: this.#error! }, end);
     this.#error = null;
     this.#parser.destroy();
     this.#parser = this.#start();
-    this.#parser.write(this.#pending);
-    return true;
+    this.#parsedTo = this.#at;
   }
 
-  /** The index of the first pending byte that belongs to no empty line and no comment. */
+  /** The index after the pending line that begins at `start`, with its line end. */
+  #endOfLine(start: number): number {
+    const bytes = this.#pending;
+    let at = start;
+    while (at < bytes.length && !isLineEnd(bytes[at]!)) at++;
+    return Math.min(bytes.length, at + (bytes[at] === RETURN && bytes[at + 1] === NEWLINE ? 2 : 1));
+  }
+
+  /** The index of the first pending byte that belongs to no comment. */
   #startOfRow(): number {
     const { comment, encoding } = this.#dialect;
-    const bytes = this.#pending;
     const prefix = comment ? Buffer.from(comment, encoding) : null;
-    let [at, isComment] = [0, false];
-    for (; at < bytes.length; at++) {
-      if (isLineEnd(bytes[at]!)) isComment = false;
-      else if (prefix?.equals(bytes.subarray(at, at + prefix.length))) isComment = true;
-      else if (!isComment) break;
-    }
+    let at = 0;
+    while (prefix?.equals(this.#pending.subarray(at, at + prefix.length))) at = this.#endOfLine(at);
     return at;
   }
 
   #emit(fields: Row['fields'], length: number): void {
     const start = Math.min(this.#startOfRow(), length);
-    const { encoding } = this.#dialect;
+    const { encoding, quote = '"' } = this.#dialect;
+    const bytes = this.#pending.subarray(start, length);
+    const hasNoText = !('error' in fields) && fields.length === 1 && fields[0] === '';
     this.#rows.push({
       fields,
-      bytes: this.#pending.subarray(start, length),
+      isEmpty: hasNoText && !(quote && bytes.includes(quote, 0, encoding)),
+      bytes,
       at: this.#at + start,
       end: this.#at + length,
       encoding,
@@ -126,7 +144,6 @@ class RowSplitter {
       ...this.#dialect,
       // Allows all line ends, because detection could choose another one when reading resumes in the middle of a file.
       record_delimiter: ['\r\n', '\n', '\r'],
-      skip_empty_lines: true,
       relax_column_count: true,
       comment_no_infix: this.#dialect.comment !== undefined,
       on_record: (fields: string[], { bytes }: InfoRecord) => {

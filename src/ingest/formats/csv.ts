@@ -44,7 +44,7 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof CsvOptions>([
 
 /**
  * Comma-separated values. Each record is an object with the columns as fields, and all values are strings. Lines end with LF,
- * CR LF or CR, and empty lines are skipped. Quoted values can contain line ends.
+ * CR LF or CR. Quoted values can contain line ends. An empty line is a record if the file has one column, and is skipped otherwise.
  * @throws QueueError `invalid-input`
  */
 export function csv<R = Record<string, string>>(options: CsvOptions = {}): Format<R> {
@@ -59,40 +59,61 @@ export function csv<R = Record<string, string>>(options: CsvOptions = {}): Forma
   } catch (error) {
     throw invalid('', options, `a dialect of CSV (${textOfError(error)})`, '{"delimiter": ";"}');
   }
-  /** The names of the columns, given the first row. Null: records are arrays. */
-  const namesOf = (first: Row): readonly string[] | null => {
-    if (columns === false || typeof columns === 'object') return columns || null;
-    try {
-      return columns === true ? fieldsOf(first) : columns(fieldsOf(first));
-    } catch (error) {
-      throw unreadable(first.at, `it is the header, and ${textOfError(error)}`);
-    }
-  };
   const hasHeader = columns === true || typeof columns === 'function';
+  const isFirst = (row: Row): boolean => !(hasHeader && row.isEmpty);
   return async function* (content) {
     // A reader that resumes needs the first row for the names and the encoding.
-    const first = content.from > 0 ? await firstRow(content, dialect) : undefined;
-    let names = first && namesOf(first);
+    const first = content.from > 0 ? await findRow(content, dialect, isFirst) : undefined;
+    let layout = first && layoutOf(first, columns);
     for await (const rows of rowsOf(content, content.from, {
       ...dialect,
       encoding: first?.encoding ?? dialect.encoding,
     })) {
       const steps: (Step<R> | BadStep)[] = [];
       for (const row of rows) {
-        if (names === undefined) {
-          names = namesOf(row);
+        if (layout === undefined) {
+          if (!isFirst(row)) continue;
+          layout = layoutOf(row, columns);
           if (hasHeader) continue;
         }
-        const known = names;
-        steps.push(stepOf(content, row, () => recordOf(fieldsOf(row), known, allowShortRows) as R)!);
+        const { names, hasOneColumn } = layout;
+        if (row.isEmpty && !hasOneColumn) continue;
+        steps.push(stepOf(content, row, () => recordOf(fieldsOf(row), names, allowShortRows) as R)!);
       }
       yield steps;
     }
   };
 }
 
-async function firstRow(content: Content, dialect: Dialect): Promise<Row | undefined> {
-  for await (const [first] of rowsOf(content, 0, dialect)) if (first !== undefined) return first;
+interface Layout {
+  /** The names of the columns. Null: records are arrays. */
+  readonly names: readonly string[] | null;
+  /** If so, an empty line is an empty value. PostgreSQL's COPY writes NULL that way. */
+  readonly hasOneColumn: boolean;
+}
+
+function layoutOf(first: Row, columns: NonNullable<CsvOptions['columns']>): Layout {
+  // A bad first row hides the number of columns. Keeping the empty lines then loses no record.
+  if (columns === false) return { names: null, hasOneColumn: 'error' in first.fields || first.fields.length === 1 };
+  const names = typeof columns === 'object' ? columns : namesOf(first, columns);
+  return { names, hasOneColumn: names.length === 1 };
+}
+
+function namesOf(header: Row, rename: true | ((header: readonly string[]) => readonly string[])): readonly string[] {
+  try {
+    const names = rename === true ? fieldsOf(header) : rename(fieldsOf(header));
+    if (Array.isArray(names)) return names;
+    throw invalid('the result of columns', names, 'a list of names', '(header) => header.map((name) => name.trim())');
+  } catch (error) {
+    throw unreadable(header.at, `it is the header, and ${textOfError(error)}`);
+  }
+}
+
+async function findRow(content: Content, dialect: Dialect, isWanted: (row: Row) => boolean): Promise<Row | undefined> {
+  for await (const rows of rowsOf(content, 0, dialect)) {
+    const row = rows.find(isWanted);
+    if (row !== undefined) return row;
+  }
   return undefined;
 }
 

@@ -38,7 +38,7 @@ export function stepOf<R>(
 ): Step<R> | BadStep | undefined {
   try {
     const record = parse();
-    return record === undefined ? undefined : { record, next: content.position(end), bytes: end - at };
+    return record === undefined ? undefined : { record, next: content.position(end), bytes: end - at, data: bytes };
   } catch (error) {
     if (!(error instanceof BadRecord)) throw error;
     return { error: unreadable(at, error.message).message, data: Buffer.from(bytes), next: content.position(end) };

@@ -25,7 +25,13 @@ export function jsonParser({ parseNumber }: NumberOptions): (json: string) => un
   if (parseNumber !== undefined && typeof parseNumber !== 'function') {
     throw invalid('/parseNumber', parseNumber, 'a function', '(text) => new Decimal(text)');
   }
-  const convert = parseNumber ?? exact;
+  const convert = (text: string): unknown => {
+    const number = (parseNumber ?? exact)(text);
+    // JSON.parse would drop the field.
+    if (number === undefined)
+      throw invalid('the result of parseNumber', number, 'a value', '(text) => new Decimal(text)');
+    return number;
+  };
   const revive = (_: string, value: unknown): unknown =>
     typeof value === 'string' && value.startsWith(MARK) ? convert(value.slice(MARK.length)) : value;
   return (json) => {

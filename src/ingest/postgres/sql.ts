@@ -30,7 +30,7 @@ export const TABLES = /* sql */ `
     rejected_at timestamptz NOT NULL DEFAULT clock_timestamp()
   );
   COMMENT ON COLUMN ebbmark_rejects.position IS 'the position after the record';
-  COMMENT ON COLUMN ebbmark_rejects.data IS 'the bytes of the record, or its JSON if write refused it';
+  COMMENT ON COLUMN ebbmark_rejects.data IS 'the bytes of the record';
   COMMENT ON COLUMN ebbmark_pipelines.forgotten_to IS 'the latest end of a forgotten input';
   COMMENT ON COLUMN ebbmark_inputs.id IS 'SHA-256 of the input''s identity';
   COMMENT ON COLUMN ebbmark_inputs.state IS 'reading, waiting, done, dead';

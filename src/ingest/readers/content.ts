@@ -14,6 +14,9 @@ import { ByteReader } from '../decoding/byte-reader.ts';
 import { unwrapped } from '../decoding/layers.ts';
 import { PrefixChecksum } from './prefix-checksum.ts';
 
+/** The size limit of a chunk. A format parses a whole chunk at once, and its records can take 200 times as much memory. */
+export const CHUNK_BYTES = 65_536;
+
 /** Opens the stored bytes. */
 export type Open = (
   /** The first byte that is needed. The stream may begin earlier (see `start`). */
@@ -72,7 +75,9 @@ export class Content {
             throw new UnrecoverableError(`The content has changed before byte ${from}, where reading had stopped.`);
           expected = undefined;
         }
-        yield chunk.subarray(skip);
+        yield chunk.subarray(skip, skip + CHUNK_BYTES);
+        for (let at = skip + CHUNK_BYTES; at < chunk.length; at += CHUNK_BYTES)
+          yield chunk.subarray(at, at + CHUNK_BYTES);
         skip = Math.max(0, skip - chunk.length);
       }
       if (skip > 0) throw new Error(`The content ends before byte ${from}, where reading had stopped.`);

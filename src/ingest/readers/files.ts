@@ -6,8 +6,7 @@ import { UnrecoverableError } from '../../client/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import type { Reader } from '../ports.ts';
 import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by-location.ts';
-
-const CHUNK_BYTES = 65_536;
+import { CHUNK_BYTES } from './content.ts';
 
 /** Reads files. An address is a path, or has the form `file:///data/a.csv`. Size and modification time make a file's version. */
 export function files<R>(options: ReaderOptions<R>): Reader<R> {

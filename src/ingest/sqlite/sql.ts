@@ -26,7 +26,7 @@ export const TABLES = /* sql */ `
     name TEXT NOT NULL,
     position TEXT NOT NULL, -- the position after the record
     error TEXT NOT NULL,
-    data BLOB NOT NULL,     -- the bytes of the record, or its JSON if write refused it
+    data BLOB NOT NULL,     -- the bytes of the record
     rejected_at INTEGER NOT NULL
   ) STRICT;
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_name ON ebbmark_inputs (pipeline, name) WHERE state <> 'done';
