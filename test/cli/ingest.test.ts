@@ -150,6 +150,17 @@ test('SQLite rounds no number that has spaces around it', async () => {
   expect(database.prepare('SELECT n FROM t').safeIntegers().pluck().all()).toEqual([9007199254740993n]);
 });
 
+test('SQLite changes no text in a column whose type does not ask for a number', async () => {
+  const database = new Database(join(directory, 'affinity.db'));
+  database.exec('CREATE TABLE t (code STRING, n INTEGER)');
+  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: true });
+  onTestFinished(() => void [table.close(), database.close()]);
+  for (const code of ['01234', '+4915112345', '1.10', '12e4', ' 7'])
+    expect(() => table.write([{ code }], database)).toThrow('use the type TEXT, not STRING');
+  table.write([{ code: '1234', n: '007' }], database);
+  expect(database.prepare('SELECT * FROM t').all()).toEqual([{ code: 1234, n: 7 }]);
+});
+
 test('the settings of the documentation are valid, and wrong ones are refused with an example', async () => {
   const examples = blocksOf(readPage('docs/ingest-command.md')).filter(({ language }) => language === 'yaml');
   expect(examples).toHaveLength(2);

@@ -63,6 +63,9 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
 
 const NUMBER = /^[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?$/;
 
+/** Declared types that ask for a number. SQLite also converts text in columns of unknown types, such as STRING or UUID. */
+const NUMBER_TYPE = /INT|REAL|FLOA|DOUB|NUM|DEC|BOOL|MONEY/i;
+
 /** Converts a value for a column. It follows SQLite's rules of type affinity, by which a numeric column rounds even a text. */
 function sqliteValue(value: unknown, type: string, isCsv: boolean): unknown {
   if (value === null || value instanceof Uint8Array) return value;
@@ -71,10 +74,17 @@ function sqliteValue(value: unknown, type: string, isCsv: boolean): unknown {
   const isNumeric = !/^(?:ANY)?$|BLOB/i.test(type);
   if (typeof value === 'boolean') return BigInt(value);
   if (isCsv && isNumeric && text === '') return null;
-  // SQLite ignores white space around a number.
-  const number = text.trim();
   const isNumber = value instanceof JsonNumber || typeof value === 'number';
-  if (!isNumber && !(isNumeric && NUMBER.test(number))) return text;
+  // SQLite ignores white space around a number.
+  if (!isNumber && !(isNumeric && NUMBER.test(text.trim()))) return text;
+  if (!isNumber && !NUMBER_TYPE.test(type) && String(numberOf(text, type)) !== text) {
+    throw new UnrecoverableError(`SQLite would make a number of ${show(text)}; use the type TEXT, not ${type}`);
+  }
+  return numberOf(text, type);
+}
+
+function numberOf(text: string, type: string): bigint | number {
+  const number = text.trim();
   const isReal = /REAL|FLOA|DOUB/i.test(type);
   if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
     return BigInt(number);
