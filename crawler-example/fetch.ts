@@ -65,7 +65,9 @@ export class PageError extends Error {
 
 export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: limit = 5 << 20 }: FetchOptions): Get {
   const dispatcher = new Agent({ connect: guardedConnector(allowPrivate) });
-  const sent = { 'user-agent': `${PRODUCT}/0.1${contact ? ` (+${contact})` : ''}`, 'accept-encoding': 'gzip' };
+  const agent = `${PRODUCT}/0.1${contact ? ` (+${contact})` : ''}`;
+  // Some firewalls refuse a request without `accept`.
+  const sent = { 'user-agent': agent, accept: '*/*', 'accept-encoding': 'gzip' };
   return async (url, { maxBytes = limit, signal: lost } = {}) => {
     const timeout = AbortSignal.timeout(timeoutMs);
     const signal = AbortSignal.any(lost ? [timeout, lost] : [timeout]);

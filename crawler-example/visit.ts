@@ -17,11 +17,14 @@ export interface Page extends Answer, PageLinks {
 export type PageHook = (page: Page, signal: AbortSignal) => unknown;
 
 const HOOK_TIMEOUT_MS = 300_000;
+/** These statuses are final. After another error, such as 403 during a ban, the page may still exist. */
+const MISSING = [404, 410];
 
 /** @throws PageError */
 export async function visit(link: Link, get: Get, onPage: PageHook | undefined, lost: AbortSignal): Promise<Page> {
   const { url, via, namedBy } = link;
   const answer = await get(url, { signal: lost });
+  if (answer.status >= 400 && !MISSING.includes(answer.status)) throw new PageError(`status ${answer.status}`, 'none');
   // The queue would drop the target as a duplicate, and the page would be missing without a failure.
   if (answer.location !== null && [url, ...via].includes(answer.location)) {
     throw new PageError('redirects in a loop; the site may want cookies', 'none');

@@ -10,9 +10,9 @@ const get = newGet({ allowPrivate: true, contact: 'me@example.org' });
 
 it('names the crawler and its owner, and decompresses the answer', async () => {
   const { origin } = await serve(({ headers }, r) =>
-    send(r, { headers: GZIP, body: gzipSync(headers['user-agent']!) }),
+    send(r, { headers: GZIP, body: gzipSync(`${headers['user-agent']} ${headers.accept}`) }),
   );
-  expect(String((await get(origin)).body)).toBe('ebbmark-crawler/0.1 (+me@example.org)');
+  expect(String((await get(origin)).body)).toBe('ebbmark-crawler/0.1 (+me@example.org) */*');
 });
 
 it.each([

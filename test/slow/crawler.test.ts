@@ -215,6 +215,17 @@ describe('a crawl', () => {
     expect([count('/join'), count('/3')]).toEqual([2, 1]);
   });
 
+  it('counts a refused page as failed, and fetches it after the ban', async () => {
+    let page: Answer = { status: 403 };
+    const { run, queue } = await newCrawl(
+      site({ '/': links('/a', '/gone'), '/a': () => page, '/gone': { status: 410 } }),
+    );
+    expect(await run()).toEqual({ '/': 200, '/a': 'status 403', '/gone': 410 });
+    expect((await queue.topic('crawl/*')).counts.dead).toBe(1);
+    page = links();
+    expect(await run({ retryFailed: true })).toEqual({ '/': 200, '/a': 200, '/gone': 410 });
+  });
+
   it('extends the lease of a slow fetch', async () => {
     const { run, count } = await newCrawl(({ url }, r) => setTimeout(() => send(r, links()), url === '/' ? 3_500 : 0));
     expect(await run({ leaseMs: 1_000 })).toEqual({ '/': 200 });
