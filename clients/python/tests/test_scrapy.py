@@ -269,6 +269,34 @@ def test_a_page_that_cannot_be_downloaded_becomes_a_dead_letter(server: Server, 
     assert "allowed_domains" in server.tasks(f"{topic}/other.invalid")[0]["reason"]
 
 
+def test_a_refused_page_becomes_a_dead_letter_unless_the_spider_handles_its_status(server: Server, topic: str) -> None:
+    with site_of({}) as site:
+        site.detours = [(status, "/") for status in (401, 403, 410, 451, 520)]
+        change("quotes.py", f'["{site.url}"]', f'["{site.url}"] * 5\n    handle_httpstatus_list = [451]')
+        change("quotes.py", "def parse(self, response):", "def parse(self, response):\n        return")
+        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+            assert "3 pages failed and are dead letters" in log_of(crawler)
+    dead = [task["reason"] for task in server.tasks(f"{topic}/127.0.0.1") if task["state"] == "dead"]
+    assert sorted(dead) == ["status 401", "status 403", "status 520"]
+
+
+@pytest.mark.parametrize(
+    ("feed", "advice"),
+    [("ftp://127.0.0.1:1/items.jsonl", "give each run its own file"), ("items.json", "another file")],
+)
+def test_a_resumed_crawl_refuses_a_feed_that_would_spoil_earlier_items(
+    server: Server, topic: str, feed: str, advice: str
+) -> None:
+    with site_of({"/": []}) as site:
+        path = f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks"
+        server.call("POST", path, {"tasks": [{"payload": {"url": site.url}}]})
+        Path("items.json").write_text("[1]")
+        with crawling(topic, run=f"quotes.py -o {feed}") as crawler:
+            log = crawler.communicate(timeout=PATIENCE)[1]
+    assert advice in log and "Error storing" not in log
+    assert (site.fetched, Path("items.json").read_text()) == ([], "[1]")
+
+
 @pytest.mark.parametrize(
     ("options", "feed", "reason"),
     [

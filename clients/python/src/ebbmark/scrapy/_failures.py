@@ -9,11 +9,15 @@ from weakref import WeakKeyDictionary
 from scrapy import signals
 from scrapy.exceptions import CloseSpider, IgnoreRequest, StopDownload
 from scrapy.http import Response
+from scrapy.spidermiddlewares.httperror import HttpError
 from scrapy.utils.url import url_is_from_any_domain
 
 if TYPE_CHECKING:
     from scrapy import Request
     from scrapy.crawler import Crawler
+
+_MISSING = (404, 410)
+"""These statuses are final. After another error, such as 403 for a lost session or a ban, the page may still exist."""
 
 
 class Failures:
@@ -28,6 +32,7 @@ class Failures:
         assert crawler.engine is not None
         scraper: Any = crawler.engine.scraper
         self._enqueue_scrape, scraper.enqueue_scrape = scraper.enqueue_scrape, self._on_downloaded
+        self._call_spider, scraper.call_spider_async = scraper.call_spider_async, self._on_call_spider
         self._handle_spider_error, scraper.handle_spider_error = scraper.handle_spider_error, self._on_spider_error
         crawler.signals.connect(self._on_item_error, signals.item_error)
 
@@ -52,6 +57,13 @@ class Failures:
     def _is_offsite(self, request: Request) -> bool:
         domains: list[str] | None = getattr(self._crawler.spider, "allowed_domains", None)
         return bool(domains and not url_is_from_any_domain(request.url, filter(None, domains)))
+
+    def _on_call_spider(self, result: Any, request: Request, *others: object) -> Any:
+        """Gets an HttpError in place of a response whose status the callback does not handle."""
+        error = getattr(result, "value", None)
+        if isinstance(error, HttpError) and error.response.status >= 400 and error.response.status not in _MISSING:
+            self._on_failed(request, f"status {error.response.status}")
+        return self._call_spider(result, request, *others)
 
     def _on_spider_error(self, failure: Any, request: Request, *others: object) -> Any:
         error = failure.value

@@ -24,6 +24,9 @@ if TYPE_CHECKING:
 _JSON_LINES = ("jsonlines", "jsonl", "jl")
 _PARAMETER = re.compile(r"%\((\w+)\)[-\d.]*[a-z]")
 """A parameter in the address of a feed, such as `%(name)s`."""
+_TIME = re.compile(r"%\((batch_)?time\)")
+_DOCUMENTS = ("json", "xml")
+"""Formats with one root element. A file with two of them cannot be parsed."""
 
 
 class Feeds:
@@ -37,10 +40,12 @@ class Feeds:
             crawler.signals.disconnect(exporter.item_scraped, signals.item_scraped)
 
     def prepare(self, is_resumed: bool) -> None:
-        """Raises ValueError if a feed would overwrite the items of an earlier run of this crawl."""
+        """Raises ValueError if a feed would overwrite or spoil the items of an earlier run of this crawl."""
         for exporter in self._exporters:
             feeds: dict[str, dict[str, Any]] = exporter.feeds  # pyright: ignore[reportUnknownMemberType]
             for uri, options in feeds.items():
+                if is_resumed:
+                    _check_upload(uri, options)
                 parameters = exporter._get_uri_params(self._spider, options["uri_params"]) if "%(" in uri else {}
                 _prepare(_PARAMETER.sub(partial(_fill, parameters), uri), options, is_resumed)
 
@@ -58,6 +63,17 @@ def _fill(parameters: dict[str, Any], match: re.Match[str]) -> str:
     return match[0] % parameters if match[1] in parameters else match[0]
 
 
+def _check_upload(template: str, options: dict[str, Any]) -> None:
+    """An upload replaces its file, even if the run has no items. Only FTP can append."""
+    scheme = urlparse(template).scheme
+    replaces = scheme in ("s3", "gs") or (scheme in ("ftp", "ftps") and options.get("overwrite", True))
+    if replaces and not _TIME.search(template) and not options["uri_params"]:
+        raise ValueError(
+            f"the feed to {scheme} may have the items of pages that this crawl will not fetch again; "
+            f"give each run its own file, for example {scheme}://…/items-%(time)s.jsonl"
+        )
+
+
 def _prepare(uri: str, options: dict[str, Any], is_resumed: bool) -> None:
     scheme = urlparse(uri).scheme
     # A single letter is a drive of Windows.
@@ -65,6 +81,8 @@ def _prepare(uri: str, options: dict[str, Any], is_resumed: bool) -> None:
     has_items = is_resumed and path is not None and path.is_file() and path.stat().st_size > 0
     if has_items and options.get("overwrite"):
         raise ValueError(f"{uri} has the items of pages that this crawl will not fetch again; append with -o, not -O")
+    if has_items and options["format"] in _DOCUMENTS:
+        raise ValueError(f"{uri} is a complete document, and appending would spoil it; name another file with -o")
     is_stream = (path is not None or scheme == "stdout") and "postprocessing" not in options
     # The files of batches share their options, so a single one cannot go without a header.
     is_table = options["format"] == "csv" and not options["batch_item_count"]
