@@ -138,6 +138,33 @@ def test_a_killed_worker_loses_no_task(topic: str, is_long: bool, monkeypatch: p
         assert seconds < lease_seconds + 2
 
 
+def is_running(pid: int) -> bool:
+    with suppress(OSError):
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
+    return False
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux kills a process with its parent")
+@pytest.mark.parametrize("is_warm", [True, False])
+def test_a_replaced_process_of_the_pool_outlasts_a_warm_shutdown_but_not_its_worker(
+    server: Server, topic: str, is_warm: bool
+) -> None:
+    Path("hang").touch()
+    publish(f"work.apply_async([1], queue='{topic}')", f"hang.apply_async([2], queue='{topic}')")
+    options = ("--concurrency", "1", "--max-tasks-per-child", "1", "--loglevel", "debug", "--logfile", "log")
+    with working("tasks", topic, *options) as worker:
+        eventually(lambda: len(notes()) == 2)
+        if is_warm:
+            worker.terminate()
+            eventually(lambda: "Stopping Pool" in Path("log").read_text())
+            Path("hang").unlink()
+            eventually(lambda: not is_running(worker.pid))
+            assert [task["state"] for task in server.tasks(topic)] == ["done", "done"]
+        else:
+            worker.kill()
+            eventually(lambda: not is_running(notes()[1][1]))
+
+
 def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
     path = f"/v1/topics/{topic.replace('/', '%2F')}/tasks"
     publish(
@@ -209,12 +236,37 @@ def test_priority_0_is_the_lowest(server: Server, topic: str) -> None:
     assert sorted(task["priority"] for task in server.tasks(topic)) == [0, 1, 5]
 
 
-def test_a_group_with_a_message_id_stores_each_of_its_tasks_once(server: Server, topic: str) -> None:
-    with import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app:
+@pytest.mark.parametrize(
+    "member",
+    [
+        "work",
+        "work | work",
+        "group(work, work)",
+        "work | group(work, work)",
+        "work | group(work, work) | work",
+    ],
+)
+@pytest.mark.parametrize("options", [{}, {"serializer": "pickle", "compression": "gzip"}])
+def test_a_group_with_a_message_id_stores_each_of_its_tasks_once(
+    server: Server, topic: str, member: str, options: dict[str, str]
+) -> None:
+    celery = import_module("celery")
+    with celery.Celery(broker=server.url, backend="cache+memory://") as app:
+        app.conf.broker_transport = "ebbmark.celery:Transport"
         for _ in range(2):
-            tasks = [app.signature("work", [number]) for number in range(3)]
-            import_module("celery").group(tasks, app=app).apply_async(queue=topic, message_id="batch")
-    assert len(server.tasks(topic)) == 3
+            members = [eval(member, {"work": app.signature("work"), "group": celery.group}) for _ in range(3)]
+            celery.group(members, app=app).apply_async(queue=topic, message_id="batch", **options)
+    assert len(server.tasks(topic)) == (6 if member.startswith("group") else 3)
+
+
+def test_a_chord_with_a_message_id_is_refused(server: Server, topic: str) -> None:
+    celery = import_module("celery")
+    with celery.Celery(broker=server.url, backend="cache+memory://") as app:
+        app.conf.update(broker_transport="ebbmark.celery:Transport", task_default_queue=topic)
+        work = app.signature("work")
+        for member in (work, work | work):
+            with pytest.raises(ValueError, match="not allowed in a chord"):
+                celery.chord([member, member], work, app=app).apply_async(message_id="batch")
 
 
 def test_an_eta_without_a_time_zone_is_in_utc(server: Server, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -21,7 +21,8 @@ from .._json import encode_fields
 from .._leasing import Lease, Leasing
 from .._log import log
 from .._tagged_json import reason_of
-from ._messages import Message, is_in_worker, message_id_of, message_of, payload_of, timing_of
+from ._message_ids import message_id_of
+from ._messages import Message, is_in_worker, message_of, payload_of, timing_of
 from ._queues import count_waiting, purge
 from ._routing import bind_task_queues
 
@@ -79,7 +80,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             queue,
             payload_of(message),
             priority=self._get_message_priority(message),
-            message_id=message_id_of(message),
+            message_id=message_id_of(message, self),
             **timing_of(queue, message),
         )
 

@@ -40,13 +40,6 @@ def payload_of(message: dict[str, Any]) -> Any:
     return _JSON.pack(message)
 
 
-def message_id_of(message: dict[str, Any]) -> str | None:
-    """Celery copies the options of a group to all its tasks. They are no duplicates of each other."""
-    id: str | None = message["properties"].get("message_id")
-    index = message["headers"].get("group_index")
-    return id if id is None or index is None else f"{id}:{index}"
-
-
 def timing_of(queue: str, message: dict[str, Any]) -> dict[str, Any]:
     """The options `run_at` and `ttl` of a publish."""
     eta, expiration = message["headers"].get("eta"), message["properties"].get("expiration")

@@ -19,6 +19,7 @@ from .._errors import ClientClosedError, EbbmarkError, QueueError, ServerUnreach
 from .._log import log
 from ._channel import Channel
 from ._messages import is_in_worker
+from ._pool import protect_pool
 from ._revocations import DEFAULT_TOPIC, Revocations
 
 _END_SECONDS = 10.0
@@ -43,6 +44,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         """Channels that have messages to deliver."""
         self.ebbmark: Client
         self.revocations: Revocations
+        protect_pool()
 
     def establish_connection(self) -> Any:
         options = self.client.transport_options
