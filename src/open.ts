@@ -17,7 +17,7 @@ import { EngineQueue } from './engine/queue.ts';
 import { memoryLimitsOf } from './engine/state/memory-budget.ts';
 import type { AuditableStore } from './storage/auditable-store.ts';
 import type { CassandraCredentials } from './storage/cassandra/cql/address.ts';
-import { StoreSealedError } from './storage/seal.ts';
+import { assertUnsealed, type SealReader } from './storage/seal.ts';
 import { saveSnapshot } from './storage/sqlite/atomic-file.ts';
 import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/backup-types.ts';
 import { openFile } from './storage/sqlite/open-file.ts';
@@ -25,7 +25,6 @@ import { compactSqliteStore, stageSqliteStore } from './storage/sqlite/replace.t
 import { snapshotOfFile } from './storage/sqlite/snapshot.ts';
 import { SqliteStore } from './storage/sqlite/store.ts';
 import type { Migration } from './storage/store.ts';
-import type { SealRow } from './storage/tables.ts';
 
 export type { QueueLogger } from './api/logger.ts';
 export { StoreSealedError } from './storage/seal.ts';
@@ -164,14 +163,9 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
 }
 
 /** Closes the store if it fails. @throws StoreSealedError */
-async function refuseSealed(
-  name: string,
-  tables: { scan(table: 'seal', after: null, limit: number): Promise<readonly object[]> },
-  close: () => Promise<void>,
-): Promise<void> {
+async function refuseSealed(name: string, tables: SealReader, close: () => Promise<void>): Promise<void> {
   try {
-    const [seal] = await tables.scan('seal', null, 1);
-    if (seal !== undefined) throw new StoreSealedError(name, seal as SealRow);
+    await assertUnsealed(name, tables);
   } catch (error) {
     await close();
     throw error;
@@ -203,6 +197,7 @@ export async function openKeys(options: OpenOptions): Promise<OpenKeys> {
     return { keys: queue.keys, close: () => queue.stop() };
   }
   const store = await openTables(options);
+  await refuseSealed(store.description, store, () => store.close());
   const environment = options.environment ?? systemEnvironment();
   return { keys: new Keyring(apiKeys(offlineEngine(store, environment)), environment), close: () => store.close() };
 }

@@ -56,6 +56,8 @@ export class ShardMover {
     if (take.length + give.size === 0) return false;
     this.isMoving = true;
     try {
+      // A copy may have sealed the keyspace since this server started, for example while the server was cut off.
+      if (take.length > 0) await store.assertUnsealed();
       for (const shards of take) {
         const from = shards[0]!.owner;
         if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');

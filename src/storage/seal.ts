@@ -20,3 +20,14 @@ export class StoreSealedError extends Error {
     super(messages[state]);
   }
 }
+
+/** The tables of a store, or the reader of a keyspace. */
+export interface SealReader {
+  scan(table: 'seal', after: null, limit: number): Promise<readonly object[]>;
+}
+
+/** @param store the store's description @throws StoreSealedError */
+export async function assertUnsealed(store: string, tables: SealReader): Promise<void> {
+  const [seal] = await tables.scan('seal', null, 1);
+  if (seal !== undefined) throw new StoreSealedError(store, seal as SealRow);
+}

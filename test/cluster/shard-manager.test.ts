@@ -4,9 +4,12 @@ import { silentLogger } from '../../src/api/logger.ts';
 import { HttpTransport } from '../../src/cluster/http-transport.ts';
 import { Peers } from '../../src/cluster/peer-client.ts';
 import { ShardManager } from '../../src/cluster/shard-manager.ts';
+import { ShardMover } from '../../src/cluster/shard-mover.ts';
+import { copyStore, unsealStore } from '../../src/copy/copy.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { joinKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { SERVER } from '../../src/storage/cassandra/wide-tables.ts';
+import { MemoryStore, MemoryTables } from '../../src/storage/memory.ts';
 import { memoryKeyspace } from '../cassandra/memory-keyspace.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 
@@ -26,6 +29,21 @@ async function start() {
   await manager.start();
   return { database: keyspace.database, env, manager, peer };
 }
+
+test('a server that has started before a copy takes no shard of the sealed keyspace', async () => {
+  const { keyspace, store: source } = await memoryKeyspace();
+  const store = await joinKeyspace(keyspace);
+  onTestFinished(() => store.close());
+  const context = { store, env: manualEnvironment(), log: silentLogger, enter: async () => {} };
+  const mover = new ShardMover({ ...context, leave: (release) => release() }, () => {});
+  await copyStore(source, new MemoryStore(new MemoryTables(), Date.now));
+  const plan = { take: [(await store.shardTable.view()).shards], give: new Map() };
+  await expect(mover.move(plan)).rejects.toThrow('was moved to');
+  expect(store.owns(0)).toBe(false);
+  await unsealStore(source);
+  await mover.move(plan);
+  expect(store.owns(0)).toBe(true);
+});
 
 test('all requests during a slow poll share the next poll', async () => {
   const { database, env, manager } = await start();

@@ -19,6 +19,7 @@ import {
   type TimerPage,
   timerPage,
 } from '../indexes.ts';
+import { assertUnsealed } from '../seal.ts';
 import {
   type Change,
   type DelayedPage,
@@ -235,6 +236,11 @@ export class CassandraStore implements AuditableStore {
   async heartbeat(idleMs: number): Promise<void> {
     const { running, startedAt } = this.#commits;
     if (running === null && this.#keyspace.runtime.monotonic() - startedAt >= idleMs) await this.commit([], []);
+  }
+
+  /** Reads the seal from the tables, where a copy puts it before it reads the first row. @throws StoreSealedError */
+  assertUnsealed(): Promise<void> {
+    return assertUnsealed(this.description, this.#keyspace.reader);
   }
 
   /** Flushes all rows of released shards to the tables, and then makes the recipient their owner. */
