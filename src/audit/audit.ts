@@ -11,11 +11,13 @@ import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { FALLBACK_SETTINGS, parseSettings } from '../core/settings.ts';
 import { entryFault, laneOf } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
+import { rowsWithinBytes } from '../engine/state/steps.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { dueTime, isPurged, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
 import { type AuditableStore, scanPages, scanRows } from '../storage/auditable-store.ts';
-import { type Change, delayedAfter } from '../storage/store.ts';
+import { StoreSealedError } from '../storage/seal.ts';
+import { type Change, delayedAfter, pagesOf } from '../storage/store.ts';
 import {
   type CheckpointRow,
   DELAYED_TIER,
@@ -55,7 +57,10 @@ export interface AuditOptions {
   readonly progress?: (rows: number) => void;
 }
 
-const PAGE = 1_000;
+const PAGE_ROWS = 1_000;
+
+/** The number of tasks in one read, from an id on. On Cassandra, a row includes its payload. */
+const pageRowsAt = (log: CheckpointRow, id: number): number => Math.min(PAGE_ROWS, rowsWithinBytes(log, id));
 
 export const auditStore = (store: AuditableStore, options: AuditOptions = {}): Promise<AuditReport> =>
   new StoreAudit(store, options).run();
@@ -86,6 +91,9 @@ class StoreAudit {
   }
 
   async run(): Promise<AuditReport> {
+    const [seal] = this.#options.repair ? await this.#store.scan('seal', null, 1) : [];
+    // An incomplete copy relies on both of its stores staying as they are.
+    if (seal !== undefined && seal.state !== 'moved') throw new StoreSealedError(this.#store.description, seal);
     for await (const page of scanPages(this.#store, 'checkpoint')) {
       await this.#checkIndex(page);
       for (const log of page) await (log.tier === DELAYED_TIER ? this.#checkDelayed(log) : this.#checkLog(log));
@@ -95,12 +103,14 @@ class StoreAudit {
     for await (const page of scanPages(this.#store, 'message')) await this.#checkMessages(page);
     for await (const row of scanRows(this.#store, 'topic')) await this.#checkSettings('topic', row.topic, row);
     for await (const row of scanRows(this.#store, 'prefix')) await this.#checkSettings('prefix', row.prefix, row);
-    for await (const { name, topic, pattern, timeZone } of scanRows(this.#store, 'schedule')) {
-      const fault = faultOf(() => timetableOf(pattern, timeZone).next(0));
-      if (fault !== null) this.#report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
-    }
+    for await (const page of pagesOf(this.#store, 'schedule')) for (const row of page) this.#checkSchedule(row);
     const { description } = this.#store;
     return { store: description, entries: this.#entries, messages: this.#messages, ...this.#findings.report() };
+  }
+
+  #checkSchedule({ name, topic, pattern, timeZone }: Rows['schedule']): void {
+    const fault = faultOf(() => timetableOf(pattern, timeZone).next(0));
+    if (fault !== null) this.#report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
   }
 
   /** Checks the settings of a topic or prefix. A repair replaces unreadable ones, because a quarantined topic accepts none. */
@@ -170,14 +180,15 @@ class StoreAudit {
   async #checkDelayed(log: CheckpointRow): Promise<void> {
     const { topic } = log;
     const tally: Counts = { ...NO_COUNTS };
+    const limit = pageRowsAt(log, 0);
     for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
-      const rows = await this.#store.readRange('delayed', from, PAGE);
+      const rows = await this.#store.readRange('delayed', from, limit);
       tally.wakeAt ??= rows[0]?.dueAt ?? null;
       tally.delayed += rows.length;
       tally.purgedDelayed += (await this.#purgedAmong(rows)).length;
       tally.bytes += rows.reduce((sum, row) => sum + taskBytes(row), 0);
       await this.#checkTasks(rows);
-      if (rows.length < PAGE) break;
+      if (rows.length < limit) break;
       from = delayedAfter(rows.at(-1)!);
     }
     const faults = countFaults(log, tally);
@@ -210,7 +221,8 @@ class StoreAudit {
     let unsettled: number | null = null;
     const gaps = new GapFinder(log, this.#store.segmentSize);
     for (let id = 0; ; ) {
-      const rows = await this.#store.readRange('task', { topic, tier, id }, PAGE);
+      const limit = pageRowsAt(log, id);
+      const rows = await this.#store.readRange('task', { topic, tier, id }, limit);
       for (const row of rows) {
         gaps.add(row);
         if (isSettled(row)) continue;
@@ -227,7 +239,7 @@ class StoreAudit {
       }
       for (const { dueAt } of await this.#purgedAmong(rows)) tally[dueAt === null ? 'purgedReady' : 'purgedDelayed']++;
       await this.#checkTasks(rows);
-      if (rows.length < PAGE) return { counts: tally, end: gaps.end, untouched, unsettled, gap: gaps.finish() };
+      if (rows.length < limit) return { counts: tally, end: gaps.end, untouched, unsettled, gap: gaps.finish() };
       id = rows.at(-1)!.id + 1;
     }
   }

@@ -1,14 +1,13 @@
 /** `ebbmark copy` and `ebbmark unseal`. */
 import { existsSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { auditStore } from '../audit/audit.ts';
 import { copyStore, unsealStore } from '../copy/copy.ts';
 import { count } from '../core/text.ts';
 import { openTables } from '../open.ts';
-import { StoreInUseError } from '../storage/store.ts';
+import { FencedError, StoreInUseError } from '../storage/store.ts';
 import { readStoreSettings } from './config/read.ts';
 import type { Environment, Flags } from './config/settings.ts';
-import { CommandError, noStore, storeFailure } from './failure.ts';
+import { CommandError, noStore, storeFailure, usage } from './failure.ts';
 import { note, print, WARNINGS, word } from './output.ts';
 
 export type CopyFlags = Flags & { readonly keep?: boolean };
@@ -21,13 +20,13 @@ const PROGRESS_MS = 5_000;
 
 export async function copy(from: string, to: string, flags: CopyFlags, env: Environment): Promise<void> {
   const { keep = false } = flags;
-  // Checks the second address before the first store is opened.
-  readStoreSettings({ ...flags, store: to }, env);
+  const { address } = readStoreSettings({ ...flags, store: to }, env);
+  if (to === from || (address.kind === 'sqlite' && address.path === ':memory:')) {
+    throw usage(`${word(to)} cannot take the copy. Name a new file or keyspace, such as sqlite:./copy.db`);
+  }
   await withTables({ ...flags, store: from }, env, false, (source) =>
     withTables({ ...flags, store: to }, env, true, async (target) => {
-      const progress = progressLines();
-      await copyStore(source, target, { keep, progress });
-      const { entries, messages, found } = await auditStore(target, { progress: (rows) => progress('audited', rows) });
+      const { entries, messages, found } = await copyStore(source, target, { keep, progress: progressLines() });
       const summary = `Copied ${count(entries)} task rows and ${count(messages)} message ids to ${target.description}.`;
       const fate = keep ? 'Both stores now have the same tasks: serve only one.' : `${source.description} is sealed.`;
       print({}, null, () => `${summary} ${fate}`);
@@ -65,6 +64,9 @@ async function withTables(
   }
   try {
     await work(store);
+  } catch (error) {
+    if (!(error instanceof FencedError)) throw error;
+    throw new CommandError('Another process has opened the keyspace meanwhile. Stop it, and repeat this command.');
   } finally {
     await store.close();
   }

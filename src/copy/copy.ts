@@ -5,7 +5,7 @@
  *     1. seal both stores                           source                target
  *     2. copy the rows                              source                target
  *     3. compare each row with the source           source                target
- *     4. recompute the counts of prefixes           source                target
+ *     4. recompute the counts of prefixes; audit    source                target
  *     5. mark the source                            moved                 target
  *     6. unseal the target                          moved                 –
  *     7. with `keep`: unseal the source             –                     –
@@ -14,7 +14,9 @@
  * source has not changed meanwhile. Without `keep`, at most one of the stores can be served at any moment.
  */
 import { ulid } from 'ulid';
+import { auditStore } from '../audit/audit.ts';
 import { wrongSums } from '../audit/prefix-sums.ts';
+import type { AuditReport } from '../audit/report.ts';
 import { QueueError } from '../core/errors.ts';
 import type { AuditableStore } from '../storage/auditable-store.ts';
 import { type Change, StoreDamagedError } from '../storage/store.ts';
@@ -26,8 +28,8 @@ import { COPIED, itemsOf } from './tables.ts';
 export interface StoreCopyOptions {
   /** Whether servers may use the source afterwards, as after a backup. Default: the source stays sealed. */
   readonly keep?: boolean;
-  /** Called after each commit, with the number of rows of the step so far. */
-  readonly progress?: (step: 'copied' | 'compared', rows: number) => void;
+  /** Called after each batch, with the number of rows of the step so far. */
+  readonly progress?: (step: 'copied' | 'compared' | 'audited', rows: number) => void;
 }
 
 interface Progress {
@@ -40,7 +42,8 @@ interface Progress {
 const SUMS_PER_COMMIT = 1_000;
 
 /**
- * @throws StoreSealedError if a store belongs to another copy
+ * @returns the audit of the target. Its findings do not stop the copy, because the source has the same rows
+ * @throws StoreSealedError if a store belongs to another copy, or the source has already moved
  * @throws QueueError `invalid-input` if the target is not empty
  * @throws StoreDamagedError if the comparison finds a difference. Both stores then stay sealed
  */
@@ -48,15 +51,16 @@ export async function copyStore(
   source: AuditableStore,
   target: AuditableStore,
   options: StoreCopyOptions = {},
-): Promise<void> {
+): Promise<AuditReport> {
   const [from, to] = [await Seal.of(source), await Seal.of(target)];
   await sealBoth(from, to);
-  if (to.row !== null) {
-    await fill(source, to, options);
-    await from.markMoved();
-    await to.remove();
-  }
+  await fill(source, to, options);
+  // The audit needs the seal: servers that wait for the target start as soon as it is gone.
+  const report = await auditStore(target, { progress: (rows) => options.progress?.('audited', rows) });
+  await from.markMoved();
+  await to.remove();
   if (options.keep) await from.remove();
+  return report;
 }
 
 /**
@@ -80,12 +84,9 @@ async function sealBoth(from: Seal, to: Seal): Promise<void> {
     if (to.row.state === 'target' && to.row.id === from.row?.id) return;
     throw to.row.state === 'target' ? unusable(target, 'has a part of another copy') : unusable(target, 'is not empty');
   }
-  const isTargetEmpty = await isEmpty(target);
-  if (from.row?.state === 'moved') {
-    if (from.row.peer === target.description && !isTargetEmpty) return;
-    throw from.error();
-  }
-  if (!isTargetEmpty) throw unusable(target, 'is not empty');
+  // An equal address does not prove that the target has the queue: it may have been deleted and created again.
+  if (from.row?.state === 'moved') throw from.error();
+  if (!(await isEmpty(target))) throw unusable(target, 'is not empty');
   const seal = { id: ulid(), version: 1, startedAt: target.now() };
   await from.replace({ ...seal, state: 'source', peer: target.description, progress: null });
   await to.replace({ ...seal, state: 'target', peer: source.description, progress: null });
@@ -99,7 +100,7 @@ async function isEmpty(store: AuditableStore): Promise<boolean> {
   return true;
 }
 
-/** Steps 2 to 4. */
+/** Steps 2 to 4, up to the audit. */
 async function fill(source: AuditableStore, seal: Seal, { progress }: StoreCopyOptions): Promise<void> {
   const { store: target } = seal;
   const route = { source, target, startedAt: seal.row!.startedAt };

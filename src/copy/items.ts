@@ -17,6 +17,8 @@ export interface Position {
   readonly after: object | null;
   /** For the table `checkpoint`: the progress within the tasks of the next log. */
   readonly log?: LogPosition;
+  /** For a table whose key has a shard: the key of the last row in the target. */
+  readonly written?: object;
 }
 
 export interface LogPosition {

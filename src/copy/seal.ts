@@ -41,7 +41,7 @@ export class Seal {
   /** Stores the progress of the copy, and the rows that it has reached, in one commit. */
   async advance(progress: string, changes: readonly Change[]): Promise<void> {
     await this.#update({ progress }, changes);
-    if (this.row!.version % COMMITS_PER_FLUSH === 0) await this.#flush();
+    if (this.row!.version % COMMITS_PER_FLUSH === 0 || this.store.isFull()) await this.#flush();
   }
 
   async remove(): Promise<void> {

@@ -5,12 +5,12 @@
  * another number of shards, so they need an entry in `RESHARD`, or are left out.
  */
 import { emptySums } from '../audit/prefix-sums.ts';
-import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import type { Scanned } from '../storage/auditable-store.ts';
 import { SCHEDULES_PER_READ } from '../storage/store.ts';
-import { type KeyOf, type PrefixCountRow, type ProducerRow, type Rows, TABLES, type Table } from '../storage/tables.ts';
+import { type KeyOf, type PrefixCountRow, type Rows, TABLES, type Table } from '../storage/tables.ts';
 import { cellsOf, type Item, keyOf, type Position, type TableRow } from './items.ts';
 import { logItems, type Route } from './logs.ts';
+import { reshardReceipts } from './receipts.ts';
 
 /** Converts the rows of one name in all shards of the source to those of the target. */
 const RESHARD: { readonly [T in Table]?: (rows: readonly Rows[T][], route: Route) => readonly Rows[T][] } = {
@@ -37,14 +37,14 @@ export async function* itemsOf(route: Route, from: Position | null): AsyncGenera
   for (const table of COPIED.slice(from === null ? 0 : COPIED.indexOf(from.table as Scanned))) {
     const start = table === from?.table ? from : { table, after: null };
     if (table === 'checkpoint') yield* logItems(route, start);
-    else if (isOfShard(table)) yield* reshardedItems(route, table, start.after);
-    else for await (const row of rowsOf(route, table, start.after)) yield itemOf(table, [row], row);
+    else if (isOfShard(table)) yield* reshardedItems(route, table, start);
+    else for await (const row of rowsOf(route, table, start.after)) yield itemOf(table, row);
   }
 }
 
-const itemOf = (table: Table, rows: readonly object[], last: object): Item => ({
-  rows: rows.map((row) => ({ table, row }) as TableRow),
-  position: { table, after: keyOf(table, last) },
+const itemOf = (table: Table, row: object): Item => ({
+  rows: [{ table, row } as TableRow],
+  position: { table, after: keyOf(table, row) },
 });
 
 async function* rowsOf({ source }: Route, table: Scanned, from: object | null): AsyncGenerator<object> {
@@ -57,37 +57,39 @@ async function* rowsOf({ source }: Route, table: Scanned, from: object | null): 
   }
 }
 
-/** Yields an item for each name. Its rows in all shards are adjacent, because the name is the first column of the key. */
-async function* reshardedItems(route: Route, table: Scanned, after: object | null): AsyncGenerator<Item> {
-  const nameOf = (row: object) => cellsOf(row)[TABLES[table].key[0]!];
-  const convert = (rows: readonly object[]): Item => itemOf(table, RESHARD[table]!(rows as never, route), rows.at(-1)!);
+/** Yields an item for each row of the target. All rows of one name can be too large for a commit: 70 KB for each shard. */
+async function* reshardedItems(route: Route, table: Scanned, from: Position): AsyncGenerator<Item> {
+  let { after } = from;
+  const isWritten = (row: object): boolean =>
+    from.written !== undefined && hasSameName(table, row, from.written) && shardIn(row) <= shardIn(from.written);
+  for await (const group of groupsOf(route, table, after)) {
+    for (const row of RESHARD[table]!(group as never, route)) {
+      if (isWritten(row)) continue;
+      yield { rows: [{ table, row } as TableRow], position: { table, after, written: keyOf(table, row) } };
+    }
+    after = keyOf(table, group.at(-1)!);
+  }
+}
+
+/** Yields the rows of each name in all shards. They are adjacent, because the name is the first column of the key. */
+async function* groupsOf(route: Route, table: Scanned, after: object | null): AsyncGenerator<readonly object[]> {
   let group: object[] = [];
   for await (const row of rowsOf(route, table, after)) {
-    if (group.length > 0 && nameOf(row) !== nameOf(group[0]!)) {
-      yield convert(group);
+    if (group.length > 0 && !hasSameName(table, row, group[0]!)) {
+      yield group;
       group = [];
     }
     group.push(row);
   }
-  if (group.length > 0) yield convert(group);
+  if (group.length > 0) yield group;
 }
 
-/**
- * A receipt does not name the topics of its tasks. So each shard of the target gets the producer's whole last call, and a retry
- * of that call stores nothing twice (Q6).
- */
-function reshardReceipts(all: readonly ProducerRow[], { source, target, startedAt }: Route): readonly ProducerRow[] {
-  const rows = all.filter(({ keepUntil }) => keepUntil > startedAt);
-  if (rows.length === 0 || source.shards === target.shards) return rows;
-  const sequence = Math.max(...rows.map((row) => row.sequence));
-  const entries = rows
-    .flatMap(({ value }): (readonly [sequence: number])[] => JSON.parse(value))
-    .filter(([number]) => number > sequence - ENQUEUE_TASKS);
-  const keepUntil = Math.max(...rows.map((row) => row.keepUntil));
-  const value = JSON.stringify([...new Map(entries.map((entry) => [entry[0], entry])).values()]);
-  const merged = { name: rows[0]!.name, version: 1, sequence, keepUntil, value };
-  return Array.from({ length: target.shards }, (_, shard) => ({ ...merged, shard }));
+function hasSameName(table: Table, one: object, other: object): boolean {
+  const column = TABLES[table].key[0]!;
+  return cellsOf(one)[column] === cellsOf(other)[column];
 }
+
+const shardIn = (row: object): number => cellsOf(row).shard as number;
 
 /** Keeps the count of completed tasks, in shard 0. The copy recomputes the other counts from the checkpoints. */
 function mergeCounts(rows: readonly PrefixCountRow[]): readonly PrefixCountRow[] {

@@ -18,11 +18,11 @@ export const connectTo = (data: MemoryDatabase): WideColumnDatabase => ({
   readClocks: async () => [{ theirs: Date.now(), sentAt: performance.now(), answeredAt: performance.now() }],
 });
 
-export async function memoryKeyspace(runtime: Runtime = systemRuntime) {
+export async function memoryKeyspace(runtime: Runtime = systemRuntime, shards = 2) {
   const data = new MemoryDatabase(Date.now);
   const database = connectTo(data);
   const connection = { database, runtime, log: { info() {}, warn() {} } };
-  const keyspace = await startKeyspace(connection, { shards: 2, consistency: 'global', isNew: true });
+  const keyspace = await startKeyspace(connection, { shards, consistency: 'global', isNew: true });
   const store = await takeKeyspace(keyspace);
   onTestFinished(() => store.close());
   return { data, keyspace, store };

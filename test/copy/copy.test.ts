@@ -5,11 +5,15 @@ import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';
+import { copy as copyCommand } from '../../src/cli/copy.ts';
 import { copyStore, unsealStore } from '../../src/copy/copy.ts';
 import { COPIED } from '../../src/copy/tables.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
+import { STEP_BYTES } from '../../src/engine/state/steps.ts';
 import { openQueue } from '../../src/index.ts';
+import { openKeys } from '../../src/open.ts';
 import type { AuditableStore } from '../../src/storage/auditable-store.ts';
+import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { TABLES } from '../../src/storage/tables.ts';
 import { memoryKeyspace } from '../cassandra/memory-keyspace.ts';
@@ -40,11 +44,15 @@ const interrupt = (): never => {
   throw new Error('interrupted');
 };
 
+const interruptAt = (...steps: readonly string[]) => ({
+  progress: (step: string) => steps.includes(step) && interrupt(),
+});
+
 /** Interrupts the copy after each commit, and repeats it. @returns the number of interruptions */
 async function copyInPieces(source: AuditableStore, target: AuditableStore): Promise<number> {
   for (let count = 0; count < 100; count++) {
     try {
-      await copyStore(source, target, { progress: interrupt });
+      await copyStore(source, target, interruptAt('copied', 'compared'));
       return count;
     } catch (error) {
       expect(error).toHaveProperty('message', 'interrupted');
@@ -94,17 +102,61 @@ test('no server starts on an incomplete copy or its source, and afterwards only 
   await expect(copy({ progress: interrupt })).rejects.toThrow('interrupted');
   await expect(ready(from)).rejects.toThrow(`is being copied to sqlite:${to}`);
   await expect(ready(to)).rejects.toThrow('is an incomplete copy');
+  await expect(copy(interruptAt('audited'))).rejects.toThrow('interrupted');
+  await expect(ready(to), 'no server disturbs the audit').rejects.toThrow('is an incomplete copy');
   await copy();
   await expect(ready(from)).rejects.toMatchObject({
     name: 'StoreSealedError',
     message: expect.stringContaining('was moved'),
   });
   expect(await ready(to)).toBe(3);
-  // A kill can come before the last step.
-  await copy({ keep: true });
-  expect(await ready(from)).toBe(3);
-  await expect(copy()).rejects.toThrow('is not empty');
-  expect(await ready(from), 'a refused copy seals nothing').toBe(3);
+  await expect(copy(), 'the target may be another store by now').rejects.toThrow('was moved');
+  await expect(openKeys({ store: `sqlite:${from}` }), 'a key would stay valid').rejects.toThrow('was moved');
+});
+
+test('a backup goes on after a kill in its audit, and leaves both stores in use', async () => {
+  const [source, target] = [fileStore(await smallStore()), fileStore(newPath())];
+  await expect(copyStore(source, target, { keep: true, ...interruptAt('audited') })).rejects.toThrow('interrupted');
+  for (const store of [source, target]) {
+    await expect(auditStore(store, { repair: true })).rejects.toThrow('Repeat that ebbmark copy');
+  }
+  expect(await copyStore(source, target, { keep: true })).toMatchObject({ entries: 3, found: 0 });
+  await expect(copyStore(source, target)).rejects.toThrow('is not empty');
+  for (const store of [source, target]) expect(await store.scan('seal', null, 1)).toEqual([]);
+});
+
+test('the command refuses a target that cannot keep the queue', async () => {
+  const from = `sqlite:${await smallStore()}`;
+  for (const to of ['sqlite::memory:', from]) {
+    await expect(copyCommand(from, to, {}, {})).rejects.toThrow('cannot take the copy');
+  }
+});
+
+test('the receipts of a large call fit into the commits of a keyspace with many shards', async () => {
+  const path = newPath();
+  const tasks = tasksOf(1_000).map((task) => ({ ...task, topic: 'mail' }));
+  await withQueue(path, (queue) => queue.enqueueMany(tasks, { producer: { id: 'shop', sequence: 0 } }));
+  const { store } = await memoryKeyspace(systemRuntime, 256);
+  await copyInPieces(fileStore(path), store);
+  expect(await store.scan('producer', null, 1_000)).toHaveLength(256);
+});
+
+test('neither the copy nor its audit reads many large tasks at once', async () => {
+  const path = newPath();
+  const payload = 'x'.repeat(500_000);
+  const tasks = [...tasksOf(12, { payload }), ...tasksOf(12, { payload, delayMs: 3_600_000 })];
+  await withQueue(path, (queue) => Promise.all(tasks.map((task) => queue.enqueue('large', task))));
+  const { store } = await memoryKeyspace();
+  const readRange = store.readRange.bind(store);
+  let mostRows = 0;
+  store.readRange = async (table, from, limit) => {
+    const rows = await readRange(table, from, limit);
+    mostRows = Math.max(mostRows, rows.length);
+    return rows;
+  };
+  expect(await copyStore(fileStore(path), store)).toMatchObject({ entries: 24, found: 0 });
+  expect(await copyStore(store, fileStore(newPath()))).toMatchObject({ entries: 24, found: 0 });
+  expect(mostRows).toBe(Math.floor(STEP_BYTES / payload.length));
 });
 
 test('a copy does not go on after its source was unsealed, and a moved queue does not move twice', async () => {

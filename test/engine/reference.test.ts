@@ -1,11 +1,13 @@
 /**
  * A model-based test: makes the same random calls on the engine and on a reference queue, and compares the results. It also
- * restarts the engine, and audits the store.
+ * restarts the engine, copies the queue to another store, and audits the store.
  */
 import { expect, test } from 'vitest';
 import { LIST_ORDERS, TASK_STATES, type TaskInfo, type TaskInput } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';
+import { copyStore } from '../../src/copy/copy.ts';
 import type { QueueError } from '../../src/core/errors.ts';
+import { MemoryStore, MemoryTables } from '../../src/storage/memory.ts';
 import { Random } from '../simulation/random.ts';
 import { allPages } from '../support/pages.ts';
 import { Reference, SETTINGS, type Task } from './support/reference.ts';
@@ -46,6 +48,18 @@ class Comparison {
   async restart(): Promise<void> {
     await this.server.queue?.stop();
     await this.server.start(this.random.chance(0.5) ? { cacheBytes: 1, spareTopics: 0 } : {});
+  }
+
+  /** Moves the queue to a store that keeps large content in its tasks, as Cassandra does, and from there to new tables. */
+  async copy(): Promise<void> {
+    const { server } = this;
+    await server.queue.stop();
+    const storeOn = (tables: MemoryTables) => new MemoryStore(tables, server.clock.environment.now);
+    const inline = Object.assign(storeOn(new MemoryTables()), { largeBytes: Number.POSITIVE_INFINITY });
+    expect((await copyStore(storeOn(server.tables), inline)).rules).toEqual([]);
+    server.tables = new MemoryTables();
+    expect((await copyStore(inline, storeOn(server.tables))).rules).toEqual([]);
+    await server.start();
   }
 
   async enqueue(): Promise<void> {
@@ -180,7 +194,7 @@ test.each(Array.from({ length: SEEDS }, (_, seed) => seed))('seed %i', async (se
   for (let index = 0; index < CALLS; index++) {
     const call = comparison.random.weighted({
       ...{ enqueue: 20, lease: 20, settle: 18, cancel: 4, reschedule: 7, redrive: 6 },
-      ...{ purge: 1, pass: 12, restart: 3, compareTasks: 3 },
+      ...{ purge: 1, pass: 12, restart: 3, copy: 1, compareTasks: 3 },
     });
     await comparison[call]();
     await comparison.compareCounts();

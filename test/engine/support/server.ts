@@ -89,7 +89,7 @@ export class FaultyStore extends MemoryStore {
 
 export class Server {
   readonly clock: VirtualClock;
-  readonly tables: MemoryTables;
+  tables: MemoryTables;
   store!: FaultyStore;
   queue!: EngineQueue;
 
