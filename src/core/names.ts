@@ -53,12 +53,18 @@ export function checkTopic(name: unknown, path = '/topic'): string {
  */
 export function checkTopics(name: unknown, path = '/topic'): string {
   if (name !== '*') checkTopic(isPrefix(name) ? name.slice(0, -1) : name, path);
-  if (isPrefix(name) && name.split('/').length > PREFIX_DEPTH + 1) {
+  if (isPrefix(name) && !hasSums(name.slice(0, -1))) {
     const message = `${show(name)} is not a prefix with at most ${PREFIX_DEPTH} slashes; for example: "crawl/*"`;
     throw new QueueError('topic-invalid', `${path}: ${message}`, [{ path, message }]);
   }
   return name as string;
 }
+
+/**
+ * Whether the names that start with this text form a prefix, which has sums, settings and charts: the text is empty, or
+ * ends with one of its first `PREFIX_DEPTH` slashes.
+ */
+export const hasSums = (begin: string): boolean => isPrefix(`${begin}*`) && begin.split('/').length <= PREFIX_DEPTH + 1;
 
 export const isPrefix = (name: unknown): name is string =>
   typeof name === 'string' && (name === '*' || name.endsWith('/*'));

@@ -48,12 +48,17 @@ const SORT_KEYS: Readonly<Record<TopicSort, (topic: RankedTopic) => number>> = {
   paused: ({ counts }) => counts.ready,
 };
 
+export const sortTopics = (topics: readonly RankedTopic[], sort: TopicSort): readonly RankedTopic[] =>
+  topics.toSorted((a, b) => SORT_KEYS[sort](b) - SORT_KEYS[sort](a));
+
 export function mergeTopTopics(
   answers: readonly TopTopics[],
   { sort = 'ready', limit = 20 }: TopTopicsRequest,
 ): TopTopics {
-  const keyOf = SORT_KEYS[sort];
-  const topics = answers.flatMap(({ topics }) => topics).sort((a, b) => keyOf(b) - keyOf(a));
+  const topics = sortTopics(
+    answers.flatMap(({ topics }) => topics),
+    sort,
+  );
   return { ...mergeSums(answers), topics: topics.slice(0, limit) };
 }
 

@@ -1,20 +1,60 @@
-/** An overview has the rankings of all orders in one answer, so that the numbers on a page agree with each other. */
-import { type Overview, type OverviewRequest, TOPIC_SORTS, type TopicSort, type TopTopics } from '../../api/queue.ts';
+/** An overview has the rankings of all orders in one answer. All of its counts come from one moment. */
+import {
+  type Overview,
+  type OverviewRequest,
+  TOPIC_SORTS,
+  type TopicPrefix,
+  type TopicSort,
+  type TopTopics,
+} from '../../api/queue.ts';
+import { hasSums } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
+import { rangesOf } from '../parking/active-names.ts';
+import { sumOfShards } from '../state/prefixes.ts';
 import { mergeTopTopics } from './merge-answers.ts';
-import { topTopics } from './top-topics.ts';
+import { type Ranking, rankingBelow } from './rank-by-prefix.ts';
+import { checkLimit, describeFirst } from './top-topics.ts';
+import { readSums } from './topic-info.ts';
 
 export async function overview(
   engine: Engine,
-  request: OverviewRequest,
+  { prefix = '', limit }: OverviewRequest,
   only: readonly string[] | null,
 ): Promise<Overview> {
-  // Calls that begin together share one ranking, and read its topics in the same turn of the event loop.
-  const rankings = await Promise.all(TOPIC_SORTS.map((sort) => topTopics(engine, { ...request, sort }, only)));
-  const all = joinOrders((sort) => rankings[TOPIC_SORTS.indexOf(sort)]!);
-  // Prefers the live sums, because those of a cached ranking are older than the counts of its topics.
-  const { topics: _, ...counts } = engine.state.prefixes.sums;
-  return only === null && !request.prefix ? { ...all, counts } : all;
+  const shown = checkLimit(limit);
+  const ranking = await rankingBelow(engine, prefix, only);
+  const currentSums = await readCurrentSums(engine, ranking.sums, rangesOf(prefix, only));
+  // No `await` lies between the sums and the counts of the topics.
+  const sums = currentSums();
+  const lists = await Promise.all(TOPIC_SORTS.map((sort) => describeFirst(engine, ranking, sort, shown)));
+  return joinOrders((sort) => ({ ...sums, topics: lists[TOPIC_SORTS.indexOf(sort)]! }));
+}
+
+/**
+ * A cached ranking can be seconds older than the counts of its topics, so this replaces its sums where the server keeps
+ * running sums.
+ * @param ranges the beginnings of the names that the ranking covers
+ * @returns a function that gives the sums at the time of its call
+ */
+async function readCurrentSums(engine: Engine, cached: Ranking['sums'], ranges: readonly string[]) {
+  const { state, shards, owns } = engine;
+  const rowsInMemory = (begin: string) =>
+    state.prefixes
+      .in(`${begin}*`)
+      .filter((key) => owns('prefixCount', key))
+      .flatMap((key) => state.prefixes.find(key)?.toRow() ?? []);
+  const child = (one: TopicPrefix): TopicPrefix => {
+    const isCovered = ranges.some((begin) => one.prefix.startsWith(begin));
+    if (!shards.areAllLoaded || !isCovered || !hasSums(one.prefix)) return one;
+    const { topics, ...counts } = sumOfShards(rowsInMemory(one.prefix));
+    return { ...one, topics, counts, isLowerBound: false };
+  };
+  if (!ranges.every(hasSums)) return () => cached;
+  const readers = await Promise.all(ranges.map((begin) => readSums(engine, `${begin}*`)));
+  return (): Ranking['sums'] => {
+    const { topics: count, ...counts } = sumOfShards(readers.flatMap((rows) => rows()));
+    return { ...cached, count, counts, prefixes: cached.prefixes.map(child) };
+  };
 }
 
 export const mergeOverviews = (answers: readonly Overview[], request: OverviewRequest): Overview =>

@@ -4,10 +4,11 @@
  * recently. The sample of a small prefix has all its topics. Each answer that is built on a sample says so.
  */
 import { DEAD_TIER } from '../../core/bounds.ts';
+import { hasSums } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
 import { activeEntries, activeNames, rangesOf } from '../parking/active-names.ts';
 import { withTopics } from '../parking/with-topics.ts';
-import { prefixesOf, type Sums, sumOfShards } from '../state/prefixes.ts';
+import { type Sums, sumOfShards } from '../state/prefixes.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 import { readSums } from './topic-info.ts';
@@ -55,8 +56,7 @@ export async function sampleTopics(
 
 /** The exact sums of the names that start with `begin`. Null: the store has sums only for prefixes that end with a slash. */
 export async function storedSums(engine: Engine, begin: string): Promise<Sums | null> {
-  const name = `${begin}*`;
-  return prefixesOf(begin).includes(name) ? sumOfShards((await readSums(engine, name))()) : null;
+  return hasSums(begin) ? sumOfShards((await readSums(engine, `${begin}*`))()) : null;
 }
 
 /** Visits the sample of the names that start with `begin`, in order. @returns whether the sample had all topics */

@@ -1,13 +1,20 @@
 /** Lists the topics with the most tasks or the longest wait, and says what blocks each. */
 
-import { type RankedTopic, TOPIC_SORTS, type TopTopics, type TopTopicsRequest } from '../../api/queue.ts';
+import {
+  type RankedTopic,
+  TOPIC_SORTS,
+  type TopicSort,
+  type TopTopics,
+  type TopTopicsRequest,
+} from '../../api/queue.ts';
 import { invalid } from '../../core/errors.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
 import type { Topic } from '../state/topic.ts';
-import { RANKED, rankingBelow, stuckSince } from './rank-by-prefix.ts';
+import { longestWaits } from './longest-wait.ts';
+import { sortTopics } from './merge-answers.ts';
+import { RANKED, type Ranking, rankingBelow, stuckSince } from './rank-by-prefix.ts';
 import { areWorkersThere, summaryOf } from './topic-info.ts';
-import { readySince } from './topic-scan.ts';
 import { blockersOf } from './why.ts';
 
 export async function topTopics(
@@ -16,19 +23,35 @@ export async function topTopics(
   only: readonly string[] | null,
 ): Promise<TopTopics> {
   if (!TOPIC_SORTS.includes(sort)) throw invalid('/sort', sort, `one of ${TOPIC_SORTS.join(', ')}`, 'oldest');
-  const shown = optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
-  const { sums, first } = await rankingBelow(engine, prefix, only);
-  return { ...sums, topics: first[sort].slice(0, shown).map((topic) => describe(engine, topic)) };
+  const shown = checkLimit(limit);
+  const ranking = await rankingBelow(engine, prefix, only);
+  return { ...ranking.sums, topics: await describeFirst(engine, ranking, sort, shown) };
 }
 
-function describe(engine: Engine, topic: Topic): RankedTopic {
+export const checkLimit = (limit: number | undefined): number => optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
+
+/** Describes the first topics of an order, with their counts at the time of the call. */
+export async function describeFirst(
+  engine: Engine,
+  { first }: Ranking,
+  sort: TopicSort,
+  limit: number,
+): Promise<readonly RankedTopic[]> {
+  // The ranking knows only a bound of each wait, so any of its topics may have the longest.
+  const topics = sort === 'oldest' ? first[sort] : first[sort].slice(0, limit);
+  const described = topics.map((topic) => describe(engine, topic));
+  const waits = await longestWaits(engine, topics);
+  const all = described.map((one, index) => ({ ...one, oldestReadyMs: one.stuckMs === null ? null : waits[index]! }));
+  return sortTopics(all, sort).slice(0, limit);
+}
+
+function describe(engine: Engine, topic: Topic): Omit<RankedTopic, 'oldestReadyMs'> {
   const { env } = engine;
   const isReady = topic.hasReady(null);
   const [first] = isReady ? blockersOf(engine, topic) : [];
   return {
     ...summaryOf(topic),
     waitingBytes: topic.waitingBytes,
-    oldestReadyMs: isReady ? Math.max(0, env.now() - readySince(topic)) : null,
     stuckMs: isReady ? Math.max(0, env.now() - stuckSince(topic)) : null,
     hasWorkers: areWorkersThere(engine, topic),
     blocker: first === undefined ? null : { code: first.code, detail: first.detail, until: first.until },

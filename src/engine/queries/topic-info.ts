@@ -13,6 +13,7 @@ import { first } from '../scheduling/lease-index.ts';
 import { prefixesOf, sumOfShards } from '../state/prefixes.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Log, Topic } from '../state/topic.ts';
+import { frontOf, waitingSince } from './longest-wait.ts';
 
 /** The number of topics that `busiest` returns. */
 const BUSIEST = 20;
@@ -133,7 +134,8 @@ const rankOf = ({ tier }: Log): number => (tier === DEAD_TIER ? -1 : tier);
 
 function cursorsOf(engine: Engine, log: Log): PriorityCursors {
   const { nextId, scanCursor, completionCursor, trimmed, ready, leased } = log;
-  const oldest = taskAt(engine, log, log.scanCursor);
+  const front = frontOf(log);
+  const since = front && waitingSince(front, (key) => engine.state.get('task', key));
   const now = engine.env.now();
   const hasOpen = completionCursor < scanCursor && log.open !== null;
   const oldestOpen = hasOpen ? taskAt(engine, log, completionCursor) : null;
@@ -146,8 +148,7 @@ function cursorsOf(engine: Engine, log: Log): PriorityCursors {
     lag: scanCursor - completionCursor,
     ready,
     inFlight: leased,
-    oldestReadyMs:
-      ready === 0 || log.tier === DEAD_TIER || oldest === null ? null : Math.max(0, now - oldest.changedAt),
+    oldestReadyMs: since === null ? null : Math.max(0, now - since),
     segments: engine.scheduler.retention.segmentsOf(log),
     oldestUnsettled:
       oldestOpen === null

@@ -112,7 +112,7 @@ export class TopicScan {
 }
 
 /** When the oldest ready task of the topic became ready. Infinity: no task is ready. */
-export function readySince({ logs }: Topic): number {
+function readySince({ logs }: Topic): number {
   let first = Number.POSITIVE_INFINITY;
   for (const { tier, readySince } of logs) {
     if (readySince !== null && readySince < first && tier !== DEAD_TIER) first = readySince;

@@ -95,9 +95,10 @@ function trackSize(draft: CheckpointDraft, row: Task, id: number): void {
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // Moves `readySince` up to the arrival of the task that has just left. A log is sorted by arrival, so the other tasks
-  // came later.
-  else if (before !== null && isUntouched(before)) draft.readySince = Math.max(draft.readySince, before.changedAt);
+  // Moves `readySince` up to the arrival of the first waiting task when that task leaves. A log is sorted by arrival, so
+  // the other tasks came later.
+  else if (before?.id === draft.scanCursor && isUntouched(before))
+    draft.readySince = Math.max(draft.readySince, before.changedAt);
   if (before?.status === after.status) return;
   if (after.status === 'leased') draft.leasedAt = after.leasedAt;
   else if (before?.status === 'leased') draft.settledAt = after.changedAt;
