@@ -71,6 +71,18 @@ it('finds a short id in an old, small topic, which the quick search does not rea
   await page.getByText('There are no others.').waitFor();
 });
 
+it('offers nothing that the server refuses in a folder that is too deep for a prefix', async () => {
+  const prefix = 'a/b/c/d/e/f/g/h/i/';
+  await queue.enqueue(`${prefix}mail`, tasksOf(1));
+  await queue.settle({ nack: [{ leaseId: (await leaseOne(`${prefix}mail`)).leaseId, dead: true }] });
+  const { page, faults } = await openPage(browser, `${scene.url}/ui/#/topics?tab=charts&prefix=${prefix}`);
+  onTestFinished(() => page.context().close());
+  await page.getByRole('link', { name: `${prefix}mail` }).waitFor();
+  await page.goto(`${scene.url}/ui/#/dead?prefix=${prefix}`);
+  await page.getByRole('button', { name: 'Discard' }).waitFor();
+  expect([await page.getByRole('button', { name: 'Redrive' }).count(), faults]).toEqual([0, []]);
+});
+
 it('lists more tasks on demand', async () => {
   const page = await open('#/tasks?state=ready');
   await page.getByRole('button', { name: 'Look further' }).click();

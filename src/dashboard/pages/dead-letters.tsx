@@ -2,7 +2,7 @@
 import { CircleCheck, RotateCcw, Trash2 } from 'lucide-preact';
 import { useContext } from 'preact/hooks';
 import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
-import { isPrefix } from '../../core/names.ts';
+import { hasSums } from '../../core/names.ts';
 import { call, path, queryText, withQuery } from '../api.ts';
 import { atLeast, capitalized, count, counted } from '../format.ts';
 import { useLive } from '../live.ts';
@@ -15,6 +15,8 @@ import { MeContext, useCoversPrefix } from '../rights.ts';
 import { to, toTopic } from '../route.ts';
 
 const TOPICS_SHOWN = 2;
+/** A group's count and its list have one interval. */
+const EVERY_MS = 15_000;
 const titleOf = (reason: string): string => reason || 'No reason given';
 
 const lettersOf = (group: DeadLetterGroup, isAll: boolean): string =>
@@ -23,7 +25,7 @@ const lettersOf = (group: DeadLetterGroup, isAll: boolean): string =>
 export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);
   const prefix = query.get('prefix') ?? (prefixes?.length === 1 ? prefixes[0]! : '');
-  const live = useLive<DeadLetterSummary>(withQuery(path('admin', 'dead-letters'), { prefix }), 10_000);
+  const live = useLive<DeadLetterSummary>(withQuery(path('admin', 'dead-letters'), { prefix }), EVERY_MS);
   if (live.data === null || !live.isCurrent) return <Missing live={live} />;
   const { dead, read, groups, isLowerBound } = live.data;
   const isAll = read >= dead && !isLowerBound;
@@ -110,7 +112,7 @@ function Letters({ prefix, reason }: { readonly prefix: string; readonly reason:
     <Card>
       <FoundTaskList
         query={query}
-        everyMs={30_000}
+        everyMs={EVERY_MS}
         empty={<Empty icon={CircleCheck} title="No dead letter has this error" />}
       />
     </Card>
@@ -153,7 +155,7 @@ function Buttons({
   );
   return (
     <>
-      {useCoversPrefix(prefix) && isPrefix(below) && (
+      {useCoversPrefix(prefix) && hasSums(prefix) && (
         <Action
           run={() => redrive(below, { reason })}
           check={check('redrive')}

@@ -2,6 +2,7 @@
 import { OctagonAlert, Waves } from 'lucide-preact';
 import { useContext } from 'preact/hooks';
 import type { RankedTopic, Overview as Rankings, TopicSort } from '../../api/queue.ts';
+import { hasSums } from '../../core/names.ts';
 import { path, serverNow, withQuery } from '../api.ts';
 import { atLeast, brief, capitalized, count, counted, sampleOf } from '../format.ts';
 import { useLive } from '../live.ts';
@@ -44,8 +45,7 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
     isEmpty ? 'All is quiet.' : capitalized(`${atLeast(isLowerBound)}${are(active, 'topic')} active${noneStuck}.`),
     paused.length > 0 && `${listed(paused.length, sample)} paused.`,
   ];
-  const scope =
-    prefixes === null ? '*' : prefixes.length === 1 && prefixes[0]!.endsWith('/') ? `${prefixes[0]}*` : null;
+  const scope = prefixes === null ? '*' : prefixes.length === 1 && hasSums(prefixes[0]!) ? `${prefixes[0]}*` : null;
   return (
     <>
       <PageTitle title="Overview" about={summary.filter(Boolean).join(' ')} />

@@ -1,6 +1,7 @@
 /** The topics below a prefix: a list in several orders, charts, and settings. */
 import { Folder, Layers } from 'lucide-preact';
 import type { Overview, TopicInfo, TopicPage, TopicSort, TopicSummary } from '../../api/queue.ts';
+import { hasSums } from '../../core/names.ts';
 import { path, withQuery } from '../api.ts';
 import { atLeast, capitalized, count, counted, sampleOf } from '../format.ts';
 import { useLive } from '../live.ts';
@@ -45,14 +46,20 @@ export function Topics({ query }: Pick<Props, 'query'>) {
   );
 }
 
-function ByName({ prefix, query }: Props) {
+/** @param props.ranked topics from the answer that gave the page's sums. Their counts replace those of the list */
+function ByName({ prefix, query, ranked = [] }: Props & { readonly ranked?: readonly TopicSummary[] }) {
   const live = useLive<TopicPage>(withQuery(path('topics'), { prefix, after: query.get('after'), limit: LIMIT }));
   if (live.data === null) return <Missing live={live} />;
   const { topics, after } = live.data;
   if (topics.length === 0) return <Empty icon={Layers} title="No topic matches" />;
   return (
     <>
-      <TopicTable topics={topics} />
+      <TopicTable
+        topics={topics.map((one) => ({
+          ...one,
+          counts: (ranked.find(({ topic }) => topic === one.topic) ?? one).counts,
+        }))}
+      />
       {after !== undefined && (
         <footer>
           <a href={withParams({ after })}>Next page</a>
@@ -63,8 +70,9 @@ function ByName({ prefix, query }: Props) {
 }
 
 function Ranked({ prefix, query }: Props) {
-  const [sort, tab] = [query.get('sort') ?? 'ready', query.get('tab') ?? 'topics'];
-  const isPrefix = useCoversPrefix(prefix) && (prefix === '' || prefix.endsWith('/'));
+  const sort = query.get('sort') ?? 'ready';
+  const isPrefix = useCoversPrefix(prefix) && hasSums(prefix);
+  const tab = (isPrefix && query.get('tab')) || 'topics';
   const live = useLive<Overview>(withQuery(path('admin', 'overview'), { prefix, limit: LIMIT }));
   const info = useLive<TopicInfo>(isPrefix ? path('topics', `${prefix}*`) : null).data;
   // The ranking omits topics without ready tasks, so a healthy queue would leave the default list empty.
@@ -123,7 +131,7 @@ function Ranked({ prefix, query }: Props) {
           {!hasTopics ? (
             <Empty icon={Layers} title="No topic has tasks" command={FIRST_TASK} />
           ) : sort === 'name' ? (
-            <ByName prefix={prefix} query={query} />
+            <ByName prefix={prefix} query={query} ranked={Object.values(live.data.topics).flat()} />
           ) : topics.length > 0 ? (
             <TopicTable topics={topics} />
           ) : sample === null ? (
