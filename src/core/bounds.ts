@@ -92,6 +92,9 @@ export const KEY_TIME = {
   refusalDelayMs: 1_000,
   /** The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key. */
   bytesPerMs: 100_000,
+  /** A key starts no call while its enqueues have this many bytes uncommitted. Each task adds `taskBytes` for its rows. */
+  windowBytes: 256 * 1024,
+  taskBytes: 256,
 } as const;
 /** The quota of schedules for a key with prefixes. A second, lower quota applies to cron patterns with a seconds field. */
 export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;

@@ -25,7 +25,7 @@ function setUp() {
           },
         });
       });
-    return { call, stall: () => scheduler.chargeBytes(account, HUGE_BYTES) };
+    return { account, call, stall: () => scheduler.chargeBytes(account, HUGE_BYTES) };
   };
   return { begun, keyFor, evil: keyFor('evil', ['evil/']), good: keyFor('good', ['good/']) };
 }
@@ -61,6 +61,19 @@ it('paces the urgent calls of a paused key by their cost', async () => {
   await evil.call('costly', costly);
   await Promise.all([evil.call('paced', costly), good.call('other')]);
   expect(begun.slice(2)).toEqual(['costly', 'other', 'paced']);
+});
+
+it('holds back a key with a full window until its commits are done, but not its urgent calls', async () => {
+  const { begun, evil, good } = setUp();
+  evil.account.uncommittedBytes = KEY_TIME.windowBytes;
+  await evil.call('alone');
+  await good.call('first');
+  const held = evil.call('held');
+  await evil.call('urgent', { isUrgent: true });
+  await good.call('other');
+  evil.account.uncommittedBytes = 0;
+  expect(await held).toBe('served');
+  expect(begun).toEqual(['alone', 'first', 'urgent', 'other', 'held']);
 });
 
 it.each([

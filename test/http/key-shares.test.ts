@@ -1,6 +1,7 @@
 /** One API key cannot hold a whole budget, and the server releases everything that a call or a revoked key held (Q10). */
 import { EventEmitter, once } from 'node:events';
 import { expect, it } from 'vitest';
+import { KEY_TIME } from '../../src/core/bounds.ts';
 import { connectRaw, eventually, serverForTest, type TestServerOptions } from './support/server.ts';
 
 async function start(options: TestServerOptions) {
@@ -34,6 +35,22 @@ it("a worker of the same name in another tenant does not keep a dead worker's le
   await evil.stay('w');
   (await good.stay('w', 200)).socket.destroy();
   await eventually(() => queue.status().leased === 0);
+});
+
+it('large enqueues of a key reach the store one at a time while another tenant is active', async () => {
+  const { queue, evil, good } = await start({});
+  const enqueue = queue.enqueue.bind(queue);
+  let [running, most] = [0, 0];
+  // Each enqueue lasts until a call of the other tenant has passed, as it would on a slow store.
+  queue.enqueue = async (...args) => {
+    most = Math.max(most, ++running);
+    await good.call('/v1/leases', {});
+    return enqueue(...args).finally(() => running--);
+  };
+  await good.call('/v1/leases', {});
+  const tasks = [{ payload: 'x'.repeat(KEY_TIME.windowBytes) }];
+  const answers = await Promise.all([1, 2, 3, 4].map(() => evil.call('/v1/topics/evil%2Ft/tasks', { tasks })));
+  expect([answers.map(({ status }) => status), most]).toEqual([[201, 201, 201, 201], 1]);
 });
 
 it('a key holds half of the leases, and loses them when it is revoked', async () => {

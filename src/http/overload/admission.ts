@@ -1,4 +1,5 @@
 import type { ServerResponse } from 'node:http';
+import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { Budgets, MemoryPool } from './budgets.ts';
 import type { Account } from './key-accounts.ts';
@@ -47,6 +48,7 @@ export class Admission {
   #bodyBytes = 0;
   #answerBytes = 0;
   #enqueued = 0;
+  #uncommittedBytes = 0;
   #awaits = false;
   #isWorking = false;
   #isGone = false;
@@ -124,6 +126,7 @@ export class Admission {
 
   /** Raises the request's reservation to this total of tasks to enqueue. @throws QueueError `busy`, `body-too-large` */
   enqueues(tasks: number): void {
+    if (this.#isWorking) this.#setUncommitted(this.#bodyBytes + tasks * KEY_TIME.taskBytes);
     const more = tasks - this.#enqueued;
     if (more <= 0) return;
     this.#checkShare('enqueued', more, this.#enqueued);
@@ -205,7 +208,13 @@ export class Admission {
     if (!this.#budgets.fitsShare(this.#account, what, amount, own)) throw this.#budgets.overShare(what, this.#account);
   }
 
+  #setUncommitted(bytes: number): void {
+    this.#account.uncommittedBytes += bytes - this.#uncommittedBytes;
+    this.#uncommittedBytes = bytes;
+  }
+
   #releaseIfOver(): void {
+    if (!this.#isWorking) this.#setUncommitted(0);
     const isAbandoned = this.#isGone && this.#isWorking;
     this.#account.abandoned += Number(isAbandoned) - Number(this.#isAbandoned);
     this.#isAbandoned = isAbandoned;

@@ -7,6 +7,8 @@
  *   calling key. This applies only to a key with prefixes, and only while another tenant is active.
  * - **Pacing.** During a pause, the server still runs the key's urgent calls and refuses its other calls. Both cost time, so
  *   each of the two lanes rests after a call, in proportion to the cost of that call.
+ * - **Window.** Commits run in order, so a key's large enqueues would delay all later calls on a slow store. While another
+ *   tenant is active, a key with prefixes waits for its commits once they exceed a window of bytes.
  */
 import { setImmediate } from 'node:timers/promises';
 import { mayUse } from '../../core/api-key.ts';
@@ -14,7 +16,7 @@ import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { Account } from './key-accounts.ts';
 
-/** How often the scheduler checks the calls of paused keys. */
+/** How often the scheduler checks the calls of keys that are paused, or have a full window. */
 const TICK_MS = 10;
 /** A tenant counts as active for this time after a call. */
 const ACTIVE_MS = 10_000;
@@ -107,6 +109,10 @@ export class KeyScheduler {
     return false;
   }
 
+  #isWindowFull(account: Account, now: number): boolean {
+    return account.uncommittedBytes >= KEY_TIME.windowBytes && this.#isOtherTenantActive(account, now);
+  }
+
   async #run(): Promise<void> {
     if (this.#isRunning) return;
     this.#isRunning = true;
@@ -137,7 +143,7 @@ export class KeyScheduler {
     const pauseMs = key.paidAt - KEY_TIME.creditMs - begunAt;
     const isPaused = pauseMs > 0;
     const lane = [key.urgent, key.normal].find((lane) => (isPaused ? isRested(lane, begunAt) : lane.calls.size > 0));
-    if (lane === undefined) return false;
+    if (lane === undefined || (lane === key.normal && !isPaused && this.#isWindowFull(account, begunAt))) return false;
     const call = lane.calls.keys().next().value!;
     const isRefused = isPaused && !call.isUrgent;
     lane.calls.delete(call);
