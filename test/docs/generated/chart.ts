@@ -4,7 +4,7 @@ import { readPage } from '../support/markdown.ts';
 export const CHART = 'docs/peers.svg';
 
 /** The rows of the table that the chart shows. */
-const LOADS = ['work off 2,000 topics', 'enqueue in batches'];
+const LOADS = ['enqueue in batches', 'work off 2,000 topics'];
 const LABEL_WIDTH = 200;
 const PANEL_WIDTH = 275;
 const LONGEST_BAR = 195;
