@@ -39,17 +39,17 @@ it("a worker of the same name in another tenant does not keep a dead worker's le
 
 it('large enqueues of a key reach the store one at a time while another tenant is active', async () => {
   const { queue, evil, good } = await start({});
-  const enqueue = queue.enqueue.bind(queue);
+  const enqueue = queue.enqueueMany.bind(queue);
   let [running, most] = [0, 0];
   // Each enqueue lasts until a call of the other tenant has passed, as it would on a slow store.
-  queue.enqueue = async (...args) => {
+  queue.enqueueMany = async (...args) => {
     most = Math.max(most, ++running);
     await good.call('/v1/leases', {});
     return enqueue(...args).finally(() => running--);
   };
   await good.call('/v1/leases', {});
-  const tasks = [{ payload: 'x'.repeat(KEY_TIME.windowBytes) }];
-  const answers = await Promise.all([1, 2, 3, 4].map(() => evil.call('/v1/topics/evil%2Ft/tasks', { tasks })));
+  const tasks = [{ topic: 'evil/t', payload: 'x'.repeat(KEY_TIME.windowBytes) }];
+  const answers = await Promise.all([1, 2, 3, 4].map(() => evil.call('/v1/tasks', { tasks })));
   expect([answers.map(({ status }) => status), most]).toEqual([[201, 201, 201, 201], 1]);
 });
 
