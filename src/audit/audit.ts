@@ -5,6 +5,7 @@
  * No server may have the store open. An earlier crash does no harm, because each commit leaves the store consistent.
  */
 
+import { pMapIterable } from 'p-map';
 import { timetableOf } from '../api/cron.ts';
 import { DEAD_TIER } from '../core/bounds.ts';
 import { messageIdKey, uidKey } from '../core/message-keys.ts';
@@ -58,6 +59,8 @@ export interface AuditOptions {
 }
 
 const PAGE_ROWS = 1_000;
+/** The number of logs or message ids that the audit checks at once. Each check holds at most one page. */
+const CONCURRENCY = 16;
 
 /** The number of tasks in one read, from an id on. On Cassandra, a row includes its payload. */
 const pageRowsAt = (log: CheckpointRow, id: number): number => Math.min(PAGE_ROWS, rowsWithinBytes(log, id));
@@ -96,16 +99,25 @@ class StoreAudit {
     if (seal !== undefined && seal.state !== 'moved') throw new StoreSealedError(this.#store.description, seal);
     for await (const page of scanPages(this.#store, 'checkpoint')) {
       await this.#checkIndex(page);
-      for (const log of page) await (log.tier === DELAYED_TIER ? this.#checkDelayed(log) : this.#checkLog(log));
+      await this.#checkEach(page, (log) => (log.tier === DELAYED_TIER ? this.#checkDelayed(log) : this.#checkLog(log)));
     }
-    await this.#findMissingCheckpoints();
+    await this.#checkEach(this.#store.logsOfTasks(), ({ topic, tier }) => this.#checkCheckpointExists(topic, tier));
     await this.#checkSums();
-    for await (const page of scanPages(this.#store, 'message')) await this.#checkMessages(page);
+    for await (const page of scanPages(this.#store, 'message')) {
+      await this.#checkEach(page, (row) => this.#checkMessage(row));
+      this.#messages += page.length;
+      this.#options.progress?.(this.#entries + this.#messages);
+    }
     for await (const row of scanRows(this.#store, 'topic')) await this.#checkSettings('topic', row.topic, row);
     for await (const row of scanRows(this.#store, 'prefix')) await this.#checkSettings('prefix', row.prefix, row);
     for await (const page of pagesOf(this.#store, 'schedule')) for (const row of page) this.#checkSchedule(row);
     const { description } = this.#store;
     return { store: description, entries: this.#entries, messages: this.#messages, ...this.#findings.report() };
+  }
+
+  /** Runs checks concurrently, which hides the latency of a remote store. Repairs run one by one, because two may share a row. */
+  async #checkEach<T>(items: Iterable<T> | AsyncIterable<T>, check: (item: T) => Promise<void>): Promise<void> {
+    for await (const _ of pMapIterable(items, check, { concurrency: this.#options.repair ? 1 : CONCURRENCY }));
   }
 
   #checkSchedule({ name, topic, pattern, timeZone }: Rows['schedule']): void {
@@ -195,12 +207,8 @@ class StoreAudit {
     await this.#write(log, faults.length === 0 ? {} : tally, faults);
   }
 
-  /** Finds logs that have tasks, but no checkpoint. */
-  async #findMissingCheckpoints(): Promise<void> {
-    for await (const { topic, tier } of this.#store.logsOfTasks()) await this.#restoreCheckpoint(topic, tier);
-  }
-
-  async #restoreCheckpoint(topic: string, tier: number): Promise<void> {
+  /** Checks that a log with tasks has a checkpoint. */
+  async #checkCheckpointExists(topic: string, tier: number): Promise<void> {
     const [known] = await this.#store.read('checkpoint', [{ topic, tier }]);
     if (known !== null) return;
     const row: CheckpointRow = {
@@ -327,27 +335,19 @@ class StoreAudit {
     }
   }
 
-  /** Checks that each unsettled `message` row points to a task that exists and has not ended. */
-  async #checkMessages(rows: readonly MessageRow[]): Promise<void> {
-    this.#messages += rows.length;
-    this.#options.progress?.(this.#entries + this.#messages);
-    for (const row of rows) {
-      if (row.settledAt !== null) continue;
-      const { topic, key, uid } = row;
-      const place = parsePlace(row.place);
-      let task: AnyTask | null = null;
-      if (place !== null && 'tier' in place)
-        [task] = (await this.#store.read('task', [{ topic, ...place }])) as [AnyTask];
-      else if (place !== null) [task] = (await this.#store.read('delayed', [{ topic, uid, ...place }])) as [AnyTask];
-      if (task?.uid === uid && !isOver(task)) continue;
-      this.#report(
-        'taken-id',
-        { topic, uid, key },
-        `its task at ${row.place} ${task === null ? 'is gone' : 'has ended'}`,
-        null,
-      );
-      await this.#repair({ table: 'message', before: row, after: null });
-    }
+  /** Checks that an unsettled `message` row points to a task that exists and has not ended. */
+  async #checkMessage(row: MessageRow): Promise<void> {
+    if (row.settledAt !== null) return;
+    const { topic, key, uid } = row;
+    const place = parsePlace(row.place);
+    let task: AnyTask | null = null;
+    if (place !== null && 'tier' in place)
+      [task] = (await this.#store.read('task', [{ topic, ...place }])) as [AnyTask];
+    else if (place !== null) [task] = (await this.#store.read('delayed', [{ topic, uid, ...place }])) as [AnyTask];
+    if (task?.uid === uid && !isOver(task)) return;
+    const detail = `its task at ${row.place} ${task === null ? 'is gone' : 'has ended'}`;
+    this.#report('taken-id', { topic, uid, key }, detail, null);
+    await this.#repair({ table: 'message', before: row, after: null });
   }
 
   /** Records a finding. @param left the manual remedy, if the audit cannot repair the fault. Null: the audit rewrites the row */
