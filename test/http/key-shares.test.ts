@@ -50,7 +50,7 @@ it('large enqueues of a key reach the store one at a time while another tenant i
   await good.call('/v1/leases', {});
   const tasks = [{ topic: 'evil/t', payload: 'x'.repeat(KEY_TIME.windowBytes) }];
   const answers = await Promise.all([1, 2, 3, 4].map(() => evil.call('/v1/tasks', { tasks })));
-  expect([answers.map(({ status }) => status), most]).toEqual([[201, 201, 201, 201], 1]);
+  expect([answers.map(({ status }) => status), most]).toEqual([[200, 200, 200, 200], 1]);
 });
 
 it('a key holds half of the leases, and loses them when it is revoked', async () => {
