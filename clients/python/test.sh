@@ -29,4 +29,5 @@ ruff check --quiet .
 ruff format --check --quiet .
 mypy
 pyright
-exec pytest -q "$@"
+# Most tests wait for other processes, so more of them than cores run at once.
+exec pytest -q -n 3 "$@"
