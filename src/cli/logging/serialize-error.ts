@@ -1,6 +1,6 @@
 import { PeerUnreachableError } from '../../cluster/peer-client.ts';
 import { ERROR_CODES, QueueError } from '../../core/errors.ts';
-import { StoreSealedError } from '../../storage/seal.ts';
+import { StoreSealedError } from '../../open.ts';
 import { StoreDamagedError, StoreInUseError, StoreOutdatedError, StoreUnavailableError } from '../../storage/store.ts';
 
 /** An error, as the log shows it. */
