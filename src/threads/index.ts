@@ -12,7 +12,7 @@ import { LEASE_TASKS } from '../core/bounds.ts';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { optionalInteger } from '../core/numbers.ts';
-import type { IsolatedTask, Reply, Request } from './worker.ts';
+import type { Reply, Request, TaskData } from './worker.ts';
 
 export type { IsolatedTask } from './worker.ts';
 
@@ -75,6 +75,7 @@ export function isolated(module: URL | string, options: IsolatedOptions = {}): I
     const workers = await pool;
     const reply: Reply = await workers.run(request, { signal: task.signal });
     if ('result' in reply) return typeof reply.result === 'string' ? JSON.parse(reply.result) : reply.result;
+    if ('snooze' in reply) return task.snooze(...reply.snooze);
     // Node caches a failed import, so that worker would fail all later tasks too.
     if (!reply.isLoaded) await workers.recycleWorkers();
     throw errorOf(reply.nack);
@@ -93,7 +94,7 @@ function urlOf(module: URL | string): string {
   throw invalid('/module', module, 'a file: URL or an absolute path', "new URL('./resize.mjs', import.meta.url)");
 }
 
-function dataOf(task: Task): IsolatedTask {
+function dataOf(task: Task): TaskData {
   const { topic, id, messageId, payload, metadata, priority, attempt, maxAttempts, isLastAttempt } = task;
   const { progress, enqueuedAt } = task;
   return {

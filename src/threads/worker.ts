@@ -6,20 +6,29 @@ import { textOfError } from '../core/errors.ts';
 import { jsonText } from '../core/json.ts';
 
 /** The data of a task, without its signal and methods. */
-export type IsolatedTask<P = unknown> = Omit<
+export type TaskData<P = unknown> = Omit<
   Task<P>,
   'signal' | 'success' | 'fail' | 'release' | 'snooze' | 'saveProgress'
 >;
 
+/** What a handler in a thread or process gets. */
+export type IsolatedTask<P = unknown> = TaskData<P> & {
+  /** As `Task.snooze`, but it takes effect when the handler returns: `if (!isReady) return task.snooze('5m')`. */
+  snooze(...args: Snooze): void;
+};
+
+type Snooze = Parameters<Task['snooze']>;
+
 export interface Request {
   /** The module of the handler. */
   readonly url: string;
-  readonly task: IsolatedTask;
+  readonly task: TaskData;
 }
 
 /** A result travels as JSON text or as bytes, because a clone would lose its `toJSON`. */
 export type Reply =
   | { readonly result: string | Uint8Array | undefined }
+  | { readonly snooze: Snooze }
   | { readonly nack: Nack; readonly isLoaded: boolean };
 
 /** Kills this process when its parent has died. It runs in a thread, because the handler may block the event loop for ever. */
@@ -60,7 +69,12 @@ export default async function runTask({ url, task }: Request): Promise<Reply> {
       );
     }
     isLoaded = true;
-    return replyWith(await handler(task));
+    const snoozes: Snooze[] = [];
+    const given: IsolatedTask = { ...task, snooze: (...args) => void snoozes.push(args) };
+    const result: unknown = await handler(given);
+    const [snooze] = snoozes;
+    // The clone throws here, in place of the pool's transport, if the change holds a function.
+    return snooze === undefined ? replyWith(result) : { snooze: structuredClone(snooze) };
   } catch (error) {
     return { nack: nackOf(error), isLoaded };
   }

@@ -2,7 +2,8 @@ import { writeSync } from 'node:fs';
 import { threadId } from 'node:worker_threads';
 import { UnrecoverableError } from '../../../dist/client/errors.js';
 
-export default function handle({ payload, isLastAttempt }) {
+export default function handle({ payload, isLastAttempt, snooze }) {
+  if (payload === 'snooze') return snooze('10ms', { payload: 'url' });
   if (payload instanceof Uint8Array) return payload.reverse();
   if (payload === 'url') return { link: new URL('https://example.org/') };
   if (payload === 'map') return new Map();
