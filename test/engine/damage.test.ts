@@ -50,3 +50,16 @@ test.each(['{', 'null'])('the stored settings %s quarantine their topic, and pau
   await queue.resume('p/*');
   expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'p/c' }]);
 });
+
+test('a purge of a prefix goes on after a damaged topic, and then reports it', async () => {
+  const server = await started();
+  const others = Array.from({ length: 1_500 }, (_, index) => `b${index}`);
+  await server.queue.enqueue('a', { payload: 1 });
+  for (const part of [others.slice(0, 750), others.slice(750)])
+    await server.queue.enqueueMany(part.map((topic) => ({ topic, payload: 1 })));
+  const after = { topic: 'a', version: 1, settings: '{', generation: 0, era: 0, purging: 0 };
+  await server.store.commit([{ table: 'topic', before: null, after }], []);
+  const queue = await server.start();
+  await expect(queue.purge('*')).rejects.toMatchObject(damaged);
+  expect((await queue.topic('*')).counts.ready).toBe(1);
+});

@@ -27,6 +27,7 @@ import { changePrefix, changeTopic } from './configure.ts';
 /**
  * Purges a topic, or all topics of a prefix.
  * @param finishLater hands topics to the service that finishes interrupted purges
+ * @throws QueueError `topic-damaged`, after it has purged the other topics of the prefix
  */
 export async function purgeTopics(
   engine: Engine,
@@ -43,10 +44,16 @@ export async function purgeTopics(
     await finishPurge(engine, topic).catch(() => finishLater([topic]));
   };
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
+  let damage: QueueError | undefined;
+  const noteDamage = (error: unknown): void => {
+    if (!(error instanceof QueueError && error.code === 'topic-damaged')) throw error;
+    damage ??= error;
+  };
   for await (const names of activeNames(engine, { begin: name.slice(0, -1) })) {
     const topics = await withTopics(engine, names, (topics) => topics.filter(({ isIdle }) => !isIdle));
-    await Promise.all(topics.map((topic) => purgeTopic(topic.name, false)));
+    await Promise.all(topics.map((topic) => purgeTopic(topic.name, false).catch(noteDamage)));
   }
+  if (damage !== undefined) throw damage;
   // Frees the message ids last. Otherwise a new task could take a freed id, be purged, and leave that id taken.
   if (forget) await forgetBelow(engine, name);
 }
