@@ -90,7 +90,7 @@ export class Peers {
     if (code === undefined || !Object.hasOwn(ERROR_CODES, code)) {
       throw new PeerUnreachableError(`${address} answered with status ${status}`, true);
     }
-    if (code === 'forbidden' || code === 'not-found') {
+    if (code === 'unauthenticated' || code === 'not-found') {
       throw new PeerUnreachableError(`${address} belongs to another server`, false);
     }
     throw new QueueError(code as ErrorCode, detail, errors);

@@ -60,7 +60,7 @@ export async function respond(
 ): Promise<PeerResponse & { unsent(): void }> {
   try {
     if (method === null) throw new QueueError('not-found');
-    if (!queue.knows(secret)) throw new QueueError('forbidden');
+    if (!queue.knows(secret)) throw new QueueError('unauthenticated');
     return { status: 200, ...(await queue.answer(method, await readBody(), signal)) };
   } catch (error) {
     const { code, detail, issues } = error instanceof QueueError ? error : new QueueError('internal');

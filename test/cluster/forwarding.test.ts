@@ -75,6 +75,6 @@ test("a caller without the peers' secret cannot charge a call to a key", async (
   const { queue, budgets, url } = servers[0]!;
   const { id } = await queue.keys.createKey({ name: 'victim', roles: ['produce'] });
   const headers = { authorization: 'Bearer guess', [PEER_KEY_HEADER]: id };
-  expect((await fetch(`${url}${PEER_PATH}/enqueue`, { method: 'POST', headers })).status).toBe(403);
+  expect((await fetch(`${url}${PEER_PATH}/enqueue`, { method: 'POST', headers })).status).toBe(401);
   expect(budgets.accounts.list()).toEqual([]);
 });

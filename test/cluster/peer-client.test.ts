@@ -23,7 +23,7 @@ test('an invalid certificate is logged once, and the next connection uses a rene
     present: [],
     knows: (secret: string) => secret === 'theirs',
     answer: async (method: string, body: Uint8Array) => {
-      if (method === 'refuse') throw new QueueError('topic-not-found', 'none');
+      if (method === 'refuse') throw new QueueError('forbidden', 'over its quota');
       return { body: toWire([method, fromWire(body)]), unsent: () => {} };
     },
   };
@@ -50,8 +50,8 @@ test('an invalid certificate is logged once, and the next connection uses a rene
   await expect(call()).resolves.toEqual(['look', [1]]);
 
   await expect(calls.call(peer, 'refuse', [], 30_000)).rejects.toMatchObject({
-    code: 'topic-not-found',
-    detail: 'none',
+    code: 'forbidden',
+    detail: 'over its quota',
   });
   const stranger = calls.call({ ...peer, secret: 'guess' }, 'look', [], 30_000);
   await expect(stranger).rejects.toMatchObject({ name: 'PeerUnreachableError', wasSent: false });

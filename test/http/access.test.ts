@@ -275,14 +275,14 @@ describe('access control', () => {
     const { key } = await peers.newKey();
     for (const authorization of ['', `Bearer ${key}`]) {
       const answer = await fetch(`${url}/internal/peers/look`, { method: 'POST', headers: { authorization } });
-      expect(answer.status).toBe(403);
+      expect(answer.status).toBe(401);
     }
     // The server also refuses before it reads the body.
     const raw = await connectRaw(Number(new URL(url).port));
     onTestFinished(() => void raw.socket.destroy());
     const head = 'POST /internal/peers/look HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n';
     raw.socket.write(`${head}Content-Length: 1000\r\n\r\n`);
-    await raw.until(/^HTTP\/1\.1 403 /);
+    await raw.until(/^HTTP\/1\.1 401 /);
   });
 
   it('a route that does not declare who can call it keeps the server from starting', async () => {
@@ -319,7 +319,7 @@ describe('access control', () => {
       ['/v1/topics/mine', 405],
       ['/docs', 405],
       ['/v1/leases', 401],
-      ['/internal/peers/look', 403],
+      ['/internal/peers/look', 401],
     ] as const) {
       const raw = await connectRaw(port);
       raw.socket.write(rawPost(path, '[', 8_000_000));

@@ -16,7 +16,7 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
         onRequest: ({ headers: { authorization } }, _reply, done) => {
           const isServer = authorization?.startsWith('Bearer ') && peers.knows(authorization.slice('Bearer '.length));
           if (isServer) done();
-          else done(new QueueError('forbidden', 'Only other servers on the same store can use this address'));
+          else done(new QueueError('unauthenticated', 'Only other servers on the same store can use this address'));
         },
         // A forwarded call takes its key's turn. Other calls, such as pings, never wait.
         preHandler: ({ caller, admission }, _reply, done) =>
