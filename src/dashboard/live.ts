@@ -1,6 +1,7 @@
 /** Hooks that poll the HTTP API. */
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { type CallError, request, serverNow } from './api.ts';
+import { joinRounds, repeat, type Show } from './rounds.ts';
 
 /** A poll loads at most this much on average, 50 KB a second. So a page with a large payload is read less often. */
 const CHARACTERS_PER_MS = 50;
@@ -18,11 +19,12 @@ export interface Live<T> {
 }
 
 /**
- * Reads a path repeatedly: again after each answer, with some jitter, and never while the tab is hidden. When the path changes, the
- * old data stay until the first answer arrives.
+ * Reads a path at once, and again in the page's rounds. When the path changes, the old data stay until the first answer
+ * arrives.
  * @param path null: read nothing
+ * @param everyMs the interval of a costly read. Default: each round
  */
-export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
+export function useLive<T>(path: string | null, everyMs = 0): Live<T> {
   const [live, setLive] = useState<Omit<Live<T>, 'isCurrent'> & { readonly of?: string; readonly errorOf?: string }>({
     data: null,
     error: null,
@@ -31,42 +33,38 @@ export function useLive<T>(path: string | null, everyMs = 5_000): Live<T> {
   useEffect(() => {
     if (path === null) return;
     const stop = new AbortController();
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    let [isLoading, isStale] = [false, false];
-    const load = async (): Promise<void> => {
-      isStale = isLoading;
-      if (isLoading || document.hidden) return;
-      clearTimeout(timer);
-      isLoading = true;
-      let pauseMs = everyMs;
+    let [isLoading, isStale, restsUntil] = [false, false, 0];
+    const read = async (): Promise<Show> => {
       try {
         const { answer: data, length } = await request<T>('GET', path, undefined, stop.signal);
-        pauseMs = Math.max(everyMs, length / CHARACTERS_PER_MS);
-        setLive({ data, error: null, at: serverNow(), of: path });
-      } catch (error) {
-        if (stop.signal.aborted) return;
-        const { code } = error as CallError;
+        const at = serverNow();
+        restsUntil = performance.now() + length / CHARACTERS_PER_MS;
+        return () => setLive({ data, error: null, at, of: path });
+      } catch (thrown) {
+        const error = thrown as CallError;
         // The page stops showing a task or topic that no longer exists.
-        setLive((old) => ({
-          ...old,
-          data: code.endsWith('-found') ? null : old.data,
-          error: error as CallError,
-          errorOf: path,
-        }));
+        const isGone = error.code.endsWith('-found');
+        return () => setLive((old) => ({ ...old, data: isGone ? null : old.data, error, errorOf: path }));
       }
-      isLoading = false;
-      if (stop.signal.aborted) return;
-      if (isStale) void load();
-      else timer = setTimeout(load, pauseMs * (0.8 + 0.4 * Math.random()));
     };
-    void load();
-    window.addEventListener('refresh', load);
-    document.addEventListener('visibilitychange', load);
+    const load = async (isUrgent: boolean): Promise<Show> => {
+      isStale ||= isLoading && isUrgent;
+      if (isLoading || (!isUrgent && performance.now() < restsUntil)) return () => {};
+      [isLoading, isStale] = [true, false];
+      const show = await read();
+      return () => {
+        isLoading = false;
+        if (stop.signal.aborted) return;
+        show();
+        if (isStale) repeat(poll);
+      };
+    };
+    if (!document.hidden) void load(true).then((show) => show());
+    const poll = { everyMs, load };
+    const leave = joinRounds(poll);
     return () => {
       stop.abort();
-      clearTimeout(timer);
-      window.removeEventListener('refresh', load);
-      document.removeEventListener('visibilitychange', load);
+      leave();
     };
   }, [path, everyMs]);
   const error = live.errorOf === path ? live.error : null;

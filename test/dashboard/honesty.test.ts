@@ -71,6 +71,32 @@ it('finds a short id in an old, small topic, which the quick search does not rea
   await page.getByText('There are no others.').waitFor();
 });
 
+it('shows new figures only together with the new table below them', async () => {
+  await queue.enqueue('together', [{ payload: 'first' }]);
+  const page = await open('#/topics/together');
+  await page.getByText('"first"').waitFor();
+  const pending = new Set<unknown>();
+  page.on('request', (request) => pending.add(request));
+  page.on('requestfinished', (request) => pending.delete(request));
+  await page.clock.pauseAt(Date.now() + 10_000);
+  const tile = page.getByRole('link', { name: 'waiting for a worker' });
+  const snapshot = '**/v1/admin/topics/together';
+  await page.evaluate(`{
+    const main = document.querySelector('main');
+    window.seen = new Set();
+    const note = () => seen.add(/Ready\\s*2\\s*waiting/.test(main.textContent) === main.textContent.includes('second'));
+    new MutationObserver(note).observe(main, { subtree: true, childList: true, characterData: true });
+  }`);
+  await expect.poll(() => pending.size, { timeout: 20_000 }).toBe(0);
+  await queue.enqueue('together', [{ payload: 'second' }]);
+  const figures = page.waitForResponse(snapshot).then((response) => response.finished());
+  await page.route('**/together/tasks?*', (route) => figures.then(() => route.continue()));
+  await poll(page);
+  await page.getByText('"second"').waitFor();
+  await tile.getByText('2').waitFor();
+  expect(await page.evaluate('[...seen]')).toEqual([true]);
+});
+
 it('offers nothing that the server refuses in a folder that is too deep for a prefix', async () => {
   const prefix = 'a/b/c/d/e/f/g/h/i/';
   await queue.enqueue(`${prefix}mail`, tasksOf(1));

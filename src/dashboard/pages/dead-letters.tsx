@@ -15,7 +15,7 @@ import { MeContext, useCoversPrefix } from '../rights.ts';
 import { to, toTopic } from '../route.ts';
 
 const TOPICS_SHOWN = 2;
-/** A group's count and its list have one interval. */
+/** A group's count and its list have one interval, so they change together. */
 const EVERY_MS = 15_000;
 const titleOf = (reason: string): string => reason || 'No reason given';
 

@@ -20,7 +20,7 @@ const CHANGERS = ['produce', 'admin'] as const;
 
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
   const at = path('topics', topic, 'tasks', id);
-  const live = useLive<WireTask>(at, 2_000);
+  const live = useLive<WireTask>(at);
   const info = useLive<TopicInfo>(path('topics', topic)).data;
   if (live.data === null) return <Missing live={live} />;
   const task = live.data;

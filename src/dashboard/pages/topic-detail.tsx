@@ -17,10 +17,7 @@ import { toTopic } from '../route.ts';
 
 export function TopicPage({ topic, query }: { readonly topic: string; readonly query: URLSearchParams }) {
   const mayObserve = useMayObserve();
-  const live = useLive<TopicSnapshot | TopicInfo>(
-    mayObserve ? path('admin', 'topics', topic) : path('topics', topic),
-    2_000,
-  );
+  const live = useLive<TopicSnapshot | TopicInfo>(mayObserve ? path('admin', 'topics', topic) : path('topics', topic));
   if (live.data === null) return <Missing live={live} />;
   const [snapshot, info] = 'info' in live.data ? [live.data, live.data.info] : [null, live.data];
   const { counts, settings, sources } = info;

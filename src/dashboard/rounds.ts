@@ -1,0 +1,77 @@
+/**
+ * In a round, the polls of a page send their calls together, and show their answers together. So a table does not lag
+ * behind the figures above it. No round starts while the tab is hidden.
+ */
+
+/** The pause between two rounds, before jitter. */
+const ROUND_MS = 3_000;
+/** A round waits this long for its slowest answer. A later answer appears by itself, so a hanging call blocks no other. */
+const PATIENCE_MS = 1_000;
+
+/** Puts an answer on the page. */
+export type Show = () => void;
+
+interface Poll {
+  /** Polls with the same interval take part in the same rounds. 0: each round. */
+  readonly everyMs: number;
+  /** Never rejects. @param isUrgent whether the data are known to be outdated */
+  load(isUrgent: boolean): Promise<Show>;
+}
+
+const polls = new Set<Poll>();
+let timer: ReturnType<typeof setTimeout> | undefined;
+let rounds = 0;
+
+/** @returns the function that removes the poll */
+export function joinRounds(poll: Poll): () => void {
+  polls.add(poll);
+  if (timer === undefined) scheduleRound();
+  return () => void polls.delete(poll);
+}
+
+const outdated = new Set<Poll>();
+
+/** Runs a poll again, because a change has overtaken its answer. The polls of one round repeat together. */
+export function repeat(poll: Poll): void {
+  if (outdated.add(poll).size > 1) return;
+  void Promise.resolve().then(() => {
+    runRound((one) => outdated.has(one), true);
+    outdated.clear();
+  });
+}
+
+function scheduleRound(): void {
+  clearTimeout(timer);
+  const next = (): void => {
+    rounds++;
+    runRound(({ everyMs }) => rounds % Math.max(1, Math.round(everyMs / ROUND_MS)) === 0, false);
+  };
+  timer = setTimeout(next, ROUND_MS * (0.8 + 0.4 * Math.random()));
+}
+
+function runRound(isDue: (poll: Poll) => boolean, isUrgent: boolean): void {
+  if (document.hidden) return;
+  scheduleRound();
+  const answers = [...polls].filter(isDue).map((poll) => poll.load(isUrgent));
+  const arrived: Show[] = [];
+  let isOver = false;
+  const end = (): void => {
+    isOver = true;
+    clearTimeout(patience);
+    for (const show of arrived.splice(0)) show();
+  };
+  const patience = setTimeout(end, PATIENCE_MS);
+  void Promise.all(
+    answers.map(async (answer) => {
+      const show = await answer;
+      if (isOver) show();
+      else arrived.push(show);
+    }),
+  ).then(end);
+}
+
+const readAll = (): void => runRound(() => true, true);
+window.addEventListener('refresh', readAll);
+document.addEventListener('visibilitychange', readAll);
+// Another tab of the page loads its table at once, so the figures that stay must not be older.
+window.addEventListener('hashchange', () => runRound(({ everyMs }) => everyMs === 0, false));
