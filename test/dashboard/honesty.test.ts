@@ -109,6 +109,20 @@ it('offers nothing that the server refuses in a folder that is too deep for a pr
   expect([await page.getByRole('button', { name: 'Redrive' }).count(), faults]).toEqual([0, []]);
 });
 
+it('does not cancel a ticked dead letter that runs again by now', async () => {
+  await queue.enqueue('ticked', [{ payload: 1, messageId: 'invoice-7' }]);
+  await queue.settle({ nack: [{ leaseId: (await leaseOne('ticked')).leaseId, dead: true }] });
+  const page = await open('#/topics/ticked');
+  await page.getByLabel('Select invoice-7').check();
+  await queue.redrive('ticked', {});
+  const { leaseId } = await leaseOne('ticked');
+  await page.getByRole('button', { name: 'Cancel 1' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Cancel 1' }).click();
+  await page.getByText('Cancelled 0 of 1 task. Refused: invoice-7 is leased now, and no longer dead.').waitFor();
+  expect((await queue.topic('ticked')).counts.leased).toBe(1);
+  await queue.settle({ ack: [{ leaseId }] });
+});
+
 it('lists more tasks on demand', async () => {
   const page = await open('#/tasks?state=ready');
   await page.getByRole('button', { name: 'Look further' }).click();

@@ -2,7 +2,7 @@
 import { ArrowUpDown, Ban, RotateCcw } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { RedriveResult, TaskState } from '../../api/queue.ts';
-import { type CallError, call, path, type WireTask, withQuery } from '../api.ts';
+import { CallError, call, path, type WireTask, withQuery } from '../api.ts';
 import { counted, taskName } from '../format.ts';
 import { checkOrder } from '../order-checks.ts';
 import { useMay } from '../rights.ts';
@@ -109,6 +109,13 @@ const since = ({ state, settledAt, dueAt, attempts, enqueuedAt }: WireTask): num
 
 const pathOf = ({ topic, id }: WireTask): string => path('topics', topic, 'tasks', id);
 
+/** The rows of a selection can be minutes old. @throws CallError if the task has left the state that its row shows */
+async function checkUnchanged(task: WireTask): Promise<void> {
+  const { state } = await call<WireTask>('GET', pathOf(task));
+  if (state !== task.state)
+    throw new CallError('state-changed', `${taskName(task)} is ${state} now, and no longer ${task.state}.`);
+}
+
 /** Makes a dead or a delayed task ready. @throws if the server refuses */
 export async function retry(task: WireTask): Promise<void> {
   if (task.state !== 'dead') return call('PATCH', pathOf(task), { delayMs: 0 });
@@ -137,10 +144,13 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
       let changed = 0;
       // One call at a time, the oldest task first, so that retried tasks keep their order.
       for (const task of some.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
-        await change(task, fields).then(
-          () => changed++,
-          (error: CallError) => failures.push(error),
-        );
+        try {
+          await checkUnchanged(task);
+          await change(task, fields);
+          changed++;
+        } catch (error) {
+          failures.push(error as CallError);
+        }
         if (failures.some(isUnknown)) break;
       }
       onDone();
