@@ -7,8 +7,10 @@ import { useLive } from '../live.ts';
 import { toScope } from '../route.ts';
 import { Badge, Card, NumberCell, Table } from './basics.tsx';
 
-/** A duration counts as slower from this factor on. Smaller changes, short durations and few tasks are noise. */
-const SLOWER = { factor: 1.5, ms: 50, attempts: 10 };
+/** A duration counts as slower from this factor and this difference on. Smaller changes are noise. */
+const SLOWER = { factor: 1.5, ms: 50 };
+/** The percentile of fewer attempts varies more, so it needs a larger change. */
+const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
 const SHOWN = 6;
 
@@ -16,14 +18,14 @@ export function Slower() {
   const trends = useLive<Trends>(path('admin', 'trends'), 60_000).data?.trends;
   if (trends === undefined) return null;
   const slower = trends
-    .filter(({ recent }) => recent.completed + recent.failed >= SLOWER.attempts)
     .flatMap(({ scope, recent, yesterday }) =>
       (['runMs', 'waitMs'] as const).map((measure) => {
         const [now, before] = [recent[measure] ?? 0, yesterday[measure] ?? Number.POSITIVE_INFINITY];
-        return { scope, measure, now, before, factor: now / Math.max(1, before) };
+        const least = recent.completed + recent.failed < FEW.attempts ? FEW : SLOWER;
+        return { scope, measure, now, before, least, factor: now / Math.max(1, before) };
       }),
     )
-    .filter(({ now, before, factor }) => factor >= SLOWER.factor && now - before >= SLOWER.ms)
+    .filter(({ now, before, factor, least }) => factor >= least.factor && now - before >= least.ms)
     .sort((a, b) => b.factor - a.factor);
   // A slow topic explains its prefixes.
   const causes = slower.filter(
@@ -35,12 +37,13 @@ export function Slower() {
     <Card
       title="Slower than yesterday"
       aside={<small>95th percentile: the last 1–2 hours against 24–48 hours ago</small>}
+      note={causes.length > SHOWN && `These are the ${SHOWN} largest of ${causes.length} changes.`}
     >
       {slower.length === 0 ? (
         <p class="padded quiet">
           {trends.length === 0
             ? 'There is nothing to compare yet: no topic was busy both yesterday and today.'
-            : 'Among the 20 busiest topics, none waits or runs much longer than yesterday.'}
+            : 'Among the busiest topics that ended tasks on both days, none waits or runs much longer.'}
         </p>
       ) : (
         <Table heads={['Topic', 'Measure', 'Yesterday#', 'Now#', 'Change#']}>
