@@ -2,19 +2,39 @@
 
 import { parseHistory } from './attempt-history.ts';
 
-/** Matches a URL, a mail address, a host name, or a quoted value. The look-behinds keep its cost linear. */
+/**
+ * Matches a URL, a mail address, a host name, or a quoted value other than a status such as `'404 Not Found'`. The
+ * look-behinds keep its cost linear.
+ */
 const NAMES =
-  /\b[a-z][a-z0-9+]{0,15}:\/\/\S+|(?<![\w.+-])[\w.+-]{1,64}@[\w.-]+|(?<![\w.-])(?:[a-z0-9-]{1,63}\.){1,8}[a-z]{2,24}(?::\d+)?(?![\w(])|"[^"]{1,200}"|(?<!\w)'[^']{1,200}'(?!\w)/g;
+  /\b[a-z][a-z0-9+]{0,15}:\/\/\S+|(?<![\w.+-])[\w.+-]{1,64}@[\w.-]+|(?<![\w.-])(?:[a-z0-9-]{1,63}\.){1,8}[a-z]{2,24}(?::\d+)?(?![\w(])|"[^"]{1,200}"|(?<!\w)'(?![45]\d\d [A-Z])[^']{1,200}'(?!\w)/g;
 /** Matches numbers, addresses and ids. Group 1 captures an HTTP or SMTP status code, but no duration such as `451 ms`. */
 const NUMBERS = /(\b[45]\d\d\b(?!\.\d| ?m?s\b))|\b[0-9a-f]{8}[0-9a-f-]*\b|\d+(?:[.:]\d+)*/gi;
+/** Matches the text before an id that looks like a status code, as in `order 404`, `#404` or `/orders/404`. */
+const BEFORE_ID = /(?:[a-z] |[#/-])$/i;
+/** Matches the words that announce a status code, as in `HTTP 404` or `responded with 404`. */
+const BEFORE_STATUS = /(?:http|smtp|status|code|error|response|ed|\b(?:got|with|is|was|an?))s? $/i;
+/** The phrase of a status code starts with a capital, as in `upstream 502 Bad Gateway`. */
+const PHRASE = /^ [A-Z][a-z]/;
+/** The number of characters before a number that decide whether it is a status code. */
+const CONTEXT = 12;
+
+function isStatus(text: string, at: number): boolean {
+  const before = text.slice(Math.max(0, at - CONTEXT), at);
+  return !BEFORE_ID.test(before) || BEFORE_STATUS.test(before) || PHRASE.test(text.slice(at + 3, at + 6));
+}
 
 /** Masks the parts of a failure reason that differ between tasks: `550 mailbox 7 is full` becomes `550 mailbox … is full`. */
-const masked = (reason: string): string =>
-  reason.replace(NAMES, '…').replace(NUMBERS, (_, status?: string) => status ?? '…');
+function masked(reason: string): string {
+  const text = reason.replace(NAMES, '…');
+  return text.replace(NUMBERS, (_, status: string | undefined, at: number) =>
+    status !== undefined && isStatus(text, at) ? status : '…',
+  );
+}
 
 /**
  * Returns the kind of a dead letter's last failure. With a stack, that is the class, the code or status, and the place:
- * `HttpError 503 at hooks.js:12`. Otherwise it is the masked reason.
+ * `HttpError 503 at /app/hooks.js:12`. Otherwise it is the masked reason.
  */
 export function failureKind(task: { readonly reason: string | null; readonly history: string | null }): string {
   const error = parseHistory(task.history).at(-1)?.error;
@@ -25,16 +45,27 @@ export function failureKind(task: { readonly reason: string | null; readonly his
   return `${error.name}${code === undefined ? '' : ` ${code}`} at ${place}`;
 }
 
-const JAVASCRIPT_FRAME = /^ +at (?:.*\()?([^(]+):(\d+):\d+\)?(?: \{)?$/;
+const JAVASCRIPT_FRAME = /^ +at (?:[^(]* \(|async )?(.+):(\d+):(\d+)\)?(?: \{)?$/;
 const PYTHON_FRAME = /^ +File "([^"]+)", line (\d+)/;
 const LIBRARY = /^node:|node_modules|(?:site|dist)-packages|[\\/]lib[\\/]python\d/;
+/** A hash or a time in a path, such as that of a release. It would split a group at each deployment. */
+const RELEASE = /\b[0-9a-f]{8,}\b/g;
+/** A line that reaches this column is minified, and holds many places. */
+const MINIFIED_COLUMN = 200;
+const PATH_LENGTH = 200;
 
-/** The innermost frame of a stack that is not in a library, as `FILE:LINE`. Null: the stack has no such frame. */
+/**
+ * The innermost frame of a stack that is not in a library, as `PATH:LINE`, and in minified code as `PATH:LINE:COLUMN`.
+ * The whole path counts, because many files are named `index.js`. Null: the stack has no such frame.
+ */
 function placeIn(stack: string): string | null {
   const framesOf = (pattern: RegExp) =>
     stack.split('\n').flatMap((line) => [pattern.exec(line)].filter((one) => one !== null));
   // Python lists the innermost frame last.
   const frames = [...framesOf(JAVASCRIPT_FRAME), ...framesOf(PYTHON_FRAME).reverse()];
   const frame = frames.find(([, file]) => !LIBRARY.test(file!));
-  return frame === undefined ? null : `${frame[1]!.split(/[\\/]/).at(-1)}:${frame[2]}`;
+  if (frame === undefined) return null;
+  const [, file, line, column] = frame;
+  const path = [...file!.replace('file://', '').replace(RELEASE, '…')].slice(-PATH_LENGTH).join('');
+  return Number(column) >= MINIFIED_COLUMN ? `${path}:${line}:${column}` : `${path}:${line}`;
 }

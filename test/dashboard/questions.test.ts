@@ -12,10 +12,11 @@ let scene: Awaited<ReturnType<typeof startFilled>>;
 let browser: Browser;
 beforeAll(async () => {
   const fill: Parameters<typeof startFilled>[0] = async (queue, skip) => {
-    // Thumbnails took a tenth of a second yesterday, and take five seconds today.
+    // Thumbnails took a tenth of a second yesterday, and take five seconds today. So do the two daily reports.
     for (const runMs of [100, 5_000]) {
       await queue.enqueue('thumbnails', tasksOf(20));
-      const leased = await queue.lease({ topics: ['thumbnails'], max: 20 });
+      await queue.enqueue('reports', tasksOf(2));
+      const leased = await queue.lease({ topics: ['thumbnails', 'reports'], max: 22 });
       await skip(runMs);
       await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
       await skip(20_000);
@@ -60,8 +61,13 @@ it('why did the mail to this customer not go out? The message id leads to the er
 });
 
 it('what got slower since yesterday? The overview names it, and its chart has a value under the pointer', async () => {
-  expect((await scene.queue.trends()).trends).toMatchObject([{ scope: '*' }, { scope: 'thumbnails' }]);
+  expect((await scene.queue.trends()).trends).toMatchObject([
+    { scope: '*' },
+    { scope: 'thumbnails' },
+    { scope: 'reports' },
+  ]);
   const page = await open('#/');
+  await page.getByRole('row', { name: 'reports Running time' }).waitFor();
   await page.getByRole('row', { name: 'thumbnails Running time' }).getByRole('link').click();
   await page.getByRole('heading', { name: 'thumbnails' }).waitFor();
   const chart = page.locator('figure', { hasText: 'Running time' });
@@ -79,7 +85,7 @@ it('did the schedule work? Its last run leads to the dead task', async () => {
 
 it('opens a group of dead letters, retries a ticked one, and discards the rest', async () => {
   const page = await open('#/dead');
-  await page.getByRole('link', { name: 'MailError at mailer.js:87' }).click();
+  await page.getByRole('link', { name: 'MailError at /app/mailer.js:87' }).click();
   await page.getByLabel('Select welcome-ada').check();
   await page.getByRole('button', { name: 'Retry 1 now' }).click();
   await page.getByText('Retried 1 task.').waitFor();

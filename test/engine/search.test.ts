@@ -77,14 +77,23 @@ const PYTHON = `Traceback (most recent call last):
   File "/app/main.py", line 3, in run
   File "/app/hooks.py", line 12, in deliver
   File "/venv/lib/python3.12/site-packages/httpx/_api.py", line 7, in post`;
+const thrownAt = (frame: string) => ({ name: 'Error', stack: `Error: x\n    at ${frame}` });
 
 test.each([
   ['550 <ada@example.org> unknown', undefined, '550 <…> unknown'],
   ['connect ETIMEDOUT smtp.example.org:25', undefined, 'connect ETIMEDOUT …'],
   ['no tenant "acme"', { name: 'Error' }, 'no tenant …'],
   ["can't find 'acme', won't retry", undefined, "can't find …, won't retry"],
-  ['acme answered 503', { name: 'HttpError', stack: JAVASCRIPT }, 'HttpError 503 at hooks.js:12'],
-  ['acme is gone', { name: 'OSError', code: 'EPIPE', stack: PYTHON }, 'OSError EPIPE at hooks.py:12'],
+  ['acme answered 503', { name: 'HttpError', stack: JAVASCRIPT }, 'HttpError 503 at /app/src/hooks.js:12'],
+  ['acme is gone', { name: 'OSError', code: 'EPIPE', stack: PYTHON }, 'OSError EPIPE at /app/hooks.py:12'],
+  ['order 404 not found in /orders/512', undefined, 'order … not found in /orders/…'],
+  ['invoice 450: upstream 502 Bad Gateway', undefined, 'invoice …: upstream 502 Bad Gateway'],
+  ['order 404 failed with status code 503', thrownAt('h (/app/a.js:1:1)'), 'Error 503 at /app/a.js:1'],
+  ["Client error '429 Too Many Requests' for 'acme'", undefined, "Client error '429 Too Many Requests' for …"],
+  ['in a folder', thrownAt('h (/app/(shop)/index.js:12:3)'), 'Error at /app/(shop)/index.js:12'],
+  ['without a function', thrownAt('async file:///app/mail/index.js:12:3'), 'Error at /app/mail/index.js:12'],
+  ['in a bundle', thrownAt('a (/app/main.js:1:77000)'), 'Error at /app/main.js:1:77000'],
+  ['in a release', thrownAt('h (/releases/20260101120000/a.js:5:7)'), 'Error at /releases/…/a.js:5'],
 ])('the kind of the failure %s', (reason, error, kind) => {
   expect(failureKind({ reason, history: JSON.stringify([{ error }]) })).toBe(kind);
 });
