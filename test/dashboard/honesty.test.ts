@@ -123,6 +123,32 @@ it('does not cancel a ticked dead letter that runs again by now', async () => {
   await queue.settle({ ack: [{ leaseId }] });
 });
 
+it('spares the dead letters and the attempt that came while a question was open', async () => {
+  const fail = async (topic: string) => {
+    await queue.enqueue(topic, tasksOf(1));
+    await queue.settle({ nack: [{ leaseId: (await leaseOne(topic)).leaseId, dead: true }] });
+  };
+  const confirmAfter = async (name: string, meanwhile: () => Promise<unknown>) => {
+    await page.getByRole('button', { name }).click();
+    await page.getByRole('dialog').waitFor();
+    await meanwhile();
+    await page.getByRole('dialog').getByRole('button', { name }).click();
+  };
+  await fail('late/a');
+  const page = await open('#/dead?prefix=late/');
+  await confirmAfter('Discard', () => fail('late/b'));
+  await page.getByText('Discarded 1 task.').waitFor();
+
+  await queue.enqueue('late/c', tasksOf(1));
+  const { id, leaseId } = await leaseOne('late/c');
+  await page.goto(`${scene.url}/ui/#/topics/late%2Fc/${id}`);
+  await confirmAfter('End this attempt', () =>
+    queue.settle({ nack: [{ leaseId, delayMs: 0 }] }).then(() => leaseOne('late/c')),
+  );
+  await page.getByText('That attempt has ended already.').waitFor();
+  expect((await queue.topic('late/*')).counts).toMatchObject({ dead: 1, leased: 1 });
+});
+
 it('lists more tasks on demand', async () => {
   const page = await open('#/tasks?state=ready');
   await page.getByRole('button', { name: 'Look further' }).click();

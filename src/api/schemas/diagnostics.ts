@@ -135,6 +135,7 @@ export const DiscardRequest = Strict(
   {
     prefix: PrefixFilter,
     reason: Text('The reason of a group, as `deadLetterSummary` reports it.', { maxLength: 10_000 }),
+    until: Optional(Time('Spares the tasks that became dead letters after this time, such as `last.at` of the group.')),
   },
   undefined,
   { examples: [{ prefix: 'mail/', reason: '550 mailbox … is full' }] },

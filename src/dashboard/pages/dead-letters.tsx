@@ -141,6 +141,8 @@ function Buttons({
     const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), {
       prefix,
       reason,
+      // The question has named an exact number, so later letters must stay.
+      ...(isAll && { until: group.last.at }),
     });
     return `Discarded ${counted(discarded, 'task')}.`;
   };

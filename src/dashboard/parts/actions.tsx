@@ -3,7 +3,7 @@ import { Ban, CircleStop, Pause as PauseIcon, Play, RotateCcw, Timer, Trash2 } f
 import type { ComponentChildren } from 'preact';
 import type { RedriveResult, SettingsPatch, TopicCounts, TopicInfo } from '../../api/queue.ts';
 import type { SettingName } from '../../core/settings.ts';
-import { call, path, withQuery } from '../api.ts';
+import { call, path, type WireTask, withQuery } from '../api.ts';
 import { atLeast, count, counted } from '../format.ts';
 import { checkOrder, checkRedrive } from '../order-checks.ts';
 import { Action } from './action-button.tsx';
@@ -125,10 +125,20 @@ export function Cancel({ topic, id, title }: OfTask & { readonly title: string }
 }
 
 export function EndAttempt({ topic, id }: OfTask) {
-  const run = () =>
-    call('POST', path('topics', topic, 'tasks', id, 'end-attempt'), { reason: 'ended on the dashboard' }).then(
-      () => 'Ended the attempt.',
-    );
+  const at = path('topics', topic, 'tasks', id);
+  const readStart = async () => (await call<WireTask>('GET', at)).attempts.at(-1)?.leasedAt;
+  // The next attempt can start while the question is open.
+  let askedAbout: number | undefined;
+  const check = async () => {
+    askedAbout = await readStart().catch(() => undefined);
+    return checkOrder('endAttempt', [topic]);
+  };
+  const run = async (): Promise<string> => {
+    if (askedAbout !== undefined && askedAbout !== (await readStart()))
+      return 'That attempt has ended already. The next one goes on.';
+    await call('POST', `${at}/end-attempt`, { reason: 'ended on the dashboard' });
+    return 'Ended the attempt.';
+  };
   const ask = (
     <p>
       The worker is told to stop, and the attempt counts as failed. The task runs again, unless this was its last
@@ -136,7 +146,7 @@ export function EndAttempt({ topic, id }: OfTask) {
     </p>
   );
   return (
-    <Action run={run} ask={ask} check={() => checkOrder('endAttempt', [topic])} icon={CircleStop}>
+    <Action run={run} ask={ask} check={check} icon={CircleStop}>
       End this attempt…
     </Action>
   );

@@ -2,6 +2,7 @@
 
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
+import { optionalInteger } from '../../core/numbers.ts';
 import { failureKind } from '../../core/reason.ts';
 import type { Engine } from '../engine.ts';
 import { topicsWithDeadLetters } from '../parking/active-names.ts';
@@ -12,11 +13,12 @@ import { end, isPastRetention, stateOf } from '../state/transitions.ts';
 /** @param only the prefixes of the caller's API key. Null: all topics */
 export async function discardDeadLetters(
   engine: Engine,
-  { prefix = '', reason }: { readonly prefix?: string; readonly reason: string },
+  { prefix = '', reason, until }: { readonly prefix?: string; readonly reason: string; readonly until?: number },
   only: readonly string[] | null,
 ): Promise<{ readonly discarded: number }> {
   if (typeof reason !== 'string')
     throw invalid('/reason', reason, 'the reason of a group of dead letters', '"timeout"');
+  const latest = optionalInteger(until, '/until', 0, Number.MAX_SAFE_INTEGER) ?? Number.POSITIVE_INFINITY;
   const { state, env } = engine;
   let discarded = 0;
   for await (const name of topicsWithDeadLetters(engine, prefix, only)) {
@@ -26,7 +28,7 @@ export async function discardDeadLetters(
         const letters = state
           .all('task', places)
           .filter((task) => stateOf(state.topic(name), task, now) === 'dead' && !isPastRetention(task, now))
-          .filter((task) => failureKind(task) === reason);
+          .filter((task) => task.changedAt <= latest && failureKind(task) === reason);
         forAll(letters, (task) => end(state, task, 'cancelled', { reason: 'discarded', leaseId: null }, now));
         return letters.length;
       });

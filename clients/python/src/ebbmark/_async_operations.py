@@ -478,6 +478,7 @@ class AsyncOperations(ABC):
         *,
         prefix: str | None = None,
         reason: str,
+        until: datetime | None = None,
     ) -> models.DiscardResult:
         """Cancel all dead letters of one reason, over all topics or those with a prefix. See
         `Client.discard_dead_letters`.
@@ -488,6 +489,7 @@ class AsyncOperations(ABC):
             body={
                 "prefix": prefix,
                 "reason": reason,
+                "until": until,
             },
             is_bulk=True,
         )

@@ -640,6 +640,7 @@ class Operations(ABC):
         *,
         prefix: str | None = None,
         reason: str,
+        until: datetime | None = None,
     ) -> models.DiscardResult:
         """Cancel all dead letters of one reason, over all topics or those with a prefix.
 
@@ -647,6 +648,7 @@ class Operations(ABC):
 
         prefix: Selects only topics whose names begin with this text.
         reason: The reason of a group, as `dead_letter_summary` reports it.
+        until: Spares the tasks that became dead letters after this time, such as `last.at` of the group.
         """
         call = Call(
             "POST",
@@ -654,6 +656,7 @@ class Operations(ABC):
             body={
                 "prefix": prefix,
                 "reason": reason,
+                "until": until,
             },
             is_bulk=True,
         )
