@@ -16,6 +16,11 @@ import { withTopics } from './with-topics.ts';
 
 /** The maximum number of topics for which `enter` waits for the warm-up. A longer warm-up runs in the background. */
 const FEW_TOPICS = 1_000;
+/**
+ * The number of topics that a warm-up in the background reads at once from a remote store. Each read and commit of a caller
+ * queues behind those reads in the database, just when the callers of a dead server come back.
+ */
+const BACKGROUND_TOPICS = 8;
 
 interface Context extends ParkingContext {
   readonly loader: Loader;
@@ -42,7 +47,7 @@ export class Shards {
 
   /** Begins to serve shards that this server has taken over. @returns the shards whose `TimerReader.step` must run again */
   async enter(shards: readonly number[]): Promise<readonly number[]> {
-    const { state, loader, timerReader, scheduler } = this.#engine;
+    const { state, loader, timerReader, scheduler, commits } = this.#engine;
     await Promise.all(shards.map((shard) => loader.loadRoot(shard)));
     const roots = shards.flatMap((shard) => state.prefixes.rootOf(shard) ?? []);
     const entered = roots.map(({ key }) => key.shard);
@@ -53,8 +58,10 @@ export class Shards {
     const { topics } = state.prefixes.sums;
     if (topics * TYPICAL_TOPIC_BYTES <= state.residents.limits.topicBytes) {
       // A warm-up only saves reads. If it fails, the feeder finds the topics.
-      const warmUp = this.#warmUp(entered).catch(() => {});
-      if (topics <= FEW_TOPICS) await warmUp;
+      const isAwaited = topics <= FEW_TOPICS;
+      const pageTopics = isAwaited || !commits.isRemote ? KNOBS.indexPageTopics : BACKGROUND_TOPICS;
+      const warmUp = this.#warmUp(entered, pageTopics).catch(() => {});
+      if (isAwaited) await warmUp;
     }
     scheduler.waiters.wakeAll();
     // Reads the first timers. A failure, such as a full disk, must not prevent a start: the service retries the step,
@@ -77,12 +84,12 @@ export class Shards {
     this.#warming.delete(topic.shard);
   }
 
-  async #warmUp(shards: readonly number[]): Promise<void> {
+  async #warmUp(shards: readonly number[], pageTopics: number): Promise<void> {
     const engine = this.#engine;
     const { scheduler } = engine;
     for (const shard of shards) this.#warming.add(shard);
     const ready: Topic[] = [];
-    for await (const names of activeNames(engine, { begin: '', shards })) {
+    for await (const names of activeNames(engine, { begin: '', shards, pageTopics })) {
       if (scheduler.waiters.isStopped || !shards.some((shard) => this.#warming.has(shard))) return;
       const topics = await withTopics(engine, names, (topics) => {
         engine.state.undo.afterDecision(() => topics.forEach(scheduler.admit, scheduler));
