@@ -277,10 +277,10 @@ describe('access control', () => {
       const answer = await fetch(`${url}/internal/peers/look`, { method: 'POST', headers: { authorization } });
       expect(answer.status).toBe(401);
     }
-    // The server also refuses before it reads the body.
+    // The server also refuses before it reads the body, and whatever name the caller has for it.
     const raw = await connectRaw(Number(new URL(url).port));
     onTestFinished(() => void raw.socket.destroy());
-    const head = 'POST /internal/peers/look HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n';
+    const head = 'POST /internal/peers/look HTTP/1.1\r\nHost: b.example\r\nContent-Type: application/json\r\n';
     raw.socket.write(`${head}Content-Length: 1000\r\n\r\n`);
     await raw.until(/^HTTP\/1\.1 401 /);
   });

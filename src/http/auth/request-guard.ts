@@ -21,6 +21,8 @@ export interface HostRules {
 export function guardRequests(app: App, { isStopping }: Pick<RouteContext, 'isStopping'>, hosts: HostRules): void {
   app.addHook('onRequest', (request, reply, done) => {
     const { headers } = request;
+    // A peer may know this server by any name. Its secret protects the route.
+    const isForPeers = request.routeOptions.config.access === 'servers';
     reply.headers(SECURITY_HEADERS);
     if (headers.host === undefined && request.raw.httpVersion === '1.1') {
       done(
@@ -29,7 +31,7 @@ export function guardRequests(app: App, { isStopping }: Pick<RouteContext, 'isSt
           'The request has no Host header, which HTTP/1.1 requires (RFC 9112, section 3.2)',
         ),
       );
-    } else if (headers.host !== undefined && !acceptsHost(hosts, headers.host)) {
+    } else if (headers.host !== undefined && !isForPeers && !acceptsHost(hosts, headers.host)) {
       done(new QueueError('forbidden', FOREIGN_HOST));
     } else if (!isSafe(request.method) && isCrossOrigin(headers)) {
       // Prevents CSRF: any web page can make a browser send a bodiless POST to this server, without a CORS preflight.
