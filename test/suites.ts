@@ -63,7 +63,7 @@ export const SUITES: readonly Suite[] = [
   },
   {
     name: 'slow',
-    minutes: 5,
+    minutes: 6,
     short: `vitest run --project slow ${SLOW_IN_CI.join(' ')}`,
     full: 'vitest run --project slow',
   },

@@ -7,7 +7,6 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -23,28 +22,20 @@ SUITES = {
 """Where our file goes, how many tests it has, and options of pytest."""
 
 
-@pytest.fixture(scope="module")
-def runs(server: Server) -> Iterator[dict[str, subprocess.Popen[str]]]:
-    """All suites at the same time: they sleep a lot."""
-    runs: dict[str, subprocess.Popen[str]] = {}
-    for project, (path, _, options) in SUITES.items():
-        (source,) = SOURCES.glob(f"{project}-*/")
-        shutil.copy(Path(__file__).parent / f"foreign/{project}_tests.py", source / path)
-        runs[project] = subprocess.Popen(
-            [sys.executable, "-m", "pytest", "-q", *options, path],
-            cwd=source,
-            env={**os.environ, "EBBMARK_URL": server.url},
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-    yield runs
-    for run in runs.values():
-        run.kill()
-        run.communicate()
-
-
 @pytest.mark.parametrize("project", SUITES)
-def test_suite(project: str, runs: dict[str, subprocess.Popen[str]]) -> None:
-    output = runs[project].communicate(timeout=3 * PATIENCE)[0]
-    assert runs[project].returncode == 0, output
-    assert re.search(rf"^{SUITES[project][1]} passed in ", output, re.MULTILINE), output
+def test_suite(project: str, server: Server) -> None:
+    path, count, options = SUITES[project]
+    (source,) = SOURCES.glob(f"{project}-*/")
+    shutil.copy(Path(__file__).parent / f"foreign/{project}_tests.py", source / path)
+    # Scrapy's tests make no certificates if they take themselves for a worker of pytest-xdist.
+    env = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    run = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", *options, path],
+        cwd=source,
+        env={**env, "EBBMARK_URL": server.url},
+        stdout=subprocess.PIPE,
+        text=True,
+        timeout=3 * PATIENCE,
+    )
+    assert run.returncode == 0, run.stdout
+    assert re.search(rf"^{count} passed in ", run.stdout, re.MULTILINE), run.stdout
