@@ -17,8 +17,6 @@ export interface NameRange {
   readonly lanes?: number;
   /** The shards to read. Default: all that this server serves. */
   readonly shards?: readonly number[];
-  /** The maximum number of topics in one page. Default: `KNOBS.indexPageTopics`. */
-  readonly pageTopics?: number;
 }
 
 /**
@@ -30,10 +28,11 @@ export async function* activeNames(engine: ParkingContext, range: NameRange): As
 }
 
 /** Like `activeNames`, but yields the entries of the index. */
-export async function* activeEntries(engine: ParkingContext, range: NameRange): AsyncGenerator<readonly ActiveEntry[]> {
+export async function* activeEntries(
+  engine: ParkingContext,
+  { begin, first, after = '', lanes = -1, shards = [...engine.shards.served] }: NameRange,
+): AsyncGenerator<readonly ActiveEntry[]> {
   const { store, state, commits, topicScan } = engine;
-  const { begin, first, after = '', lanes = -1, shards = [...engine.shards.served] } = range;
-  const { pageTopics = KNOBS.indexPageTopics } = range;
   const limit = Math.max(Math.ceil(KNOBS.indexPageTopics / 10), Math.ceil(KNOBS.indexPageTopics / shards.length));
   let from: string | null = first ?? (compareNames(after, begin) < 0 ? begin : afterName(after));
   commits.flush();
@@ -43,9 +42,7 @@ export async function* activeEntries(engine: ParkingContext, range: NameRange): 
       store.readActive(shard, lanesIn(lanes & (state.prefixes.rootOf(shard)?.lanes ?? 0)), start, limit);
     const { entries, next }: ActivePage = mergeActivePages(await Promise.all(shards.map(read)));
     const inRange: readonly ActiveEntry[] = entries.filter(({ topic }) => topic.startsWith(begin));
-    const page = inRange.slice(0, KNOBS.indexPageTopics);
-    do yield page.splice(0, pageTopics);
-    while (page.length > 0);
+    yield inRange.slice(0, KNOBS.indexPageTopics);
     from = inRange[KNOBS.indexPageTopics]?.topic ?? next;
     if (from?.startsWith(begin)) await topicScan.pause();
   }

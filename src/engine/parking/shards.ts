@@ -89,7 +89,7 @@ export class Shards {
     const { scheduler } = engine;
     for (const shard of shards) this.#warming.add(shard);
     const ready: Topic[] = [];
-    for await (const names of activeNames(engine, { begin: '', shards, pageTopics })) {
+    for await (const names of splitPages(activeNames(engine, { begin: '', shards }), pageTopics)) {
       if (scheduler.waiters.isStopped || !shards.some((shard) => this.#warming.has(shard))) return;
       const topics = await withTopics(engine, names, (topics) => {
         engine.state.undo.afterDecision(() => topics.forEach(scheduler.admit, scheduler));
@@ -113,5 +113,12 @@ export class Shards {
       if (topic.readyTrees !== 0) scheduler.readyTopics.moveToBack(topic);
       if (index % KNOBS.evictionsPerTurn === KNOBS.evictionsPerTurn - 1) await topicScan.pause();
     }
+  }
+}
+
+/** Splits each page into pages of at most `size` names. An empty page stays, so that the caller can stop there. */
+async function* splitPages(pages: AsyncIterable<readonly string[]>, size: number): AsyncGenerator<readonly string[]> {
+  for await (const names of pages) {
+    for (let at = 0; at === 0 || at < names.length; at += size) yield names.slice(at, at + size);
   }
 }
