@@ -134,10 +134,16 @@ export function controlAccess(
   });
 }
 
+/** Whether a request carries the secret of the servers on this store. */
+export const isFromPeer = ({ headers: { authorization } }: FastifyRequest, peers: PeerAnswers | undefined): boolean =>
+  peers !== undefined &&
+  authorization?.startsWith('Bearer ') === true &&
+  peers.knows(authorization.slice('Bearer '.length));
+
 /** The API key whose call a peer forwards. The peer has checked the key, so this server only charges the call to it (Q10). */
-function forwardedKey({ headers }: FastifyRequest, keys: Keyring, peers: PeerAnswers | undefined): KeyRow | null {
-  const id = headers[PEER_KEY_HEADER];
-  return typeof id === 'string' && peers?.knows(bearerOf(headers.authorization)) ? keys.cached(id) : null;
+function forwardedKey(request: FastifyRequest, keys: Keyring, peers: PeerAnswers | undefined): KeyRow | null {
+  const id = request.headers[PEER_KEY_HEADER];
+  return typeof id === 'string' && isFromPeer(request, peers) ? keys.cached(id) : null;
 }
 
 /** Returns the access rule of a request's route. Unknown paths need no key, because the documentation is public anyway. */

@@ -1,6 +1,7 @@
 import { QueueError } from '../../core/errors.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
 import type { App, RouteContext } from '../app.ts';
+import { isFromPeer } from '../auth/access.ts';
 import { readsBytes } from '../parsing/body.ts';
 
 /** The route for peers, the other servers on the same keyspace. */
@@ -13,9 +14,8 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
         schema: { hide: true },
         config: { access: 'servers' },
         // Checks the secret before the server reads the body.
-        onRequest: ({ headers: { authorization } }, _reply, done) => {
-          const isServer = authorization?.startsWith('Bearer ') && peers.knows(authorization.slice('Bearer '.length));
-          if (isServer) done();
+        onRequest: (request, _reply, done) => {
+          if (isFromPeer(request, peers)) done();
           else done(new QueueError('unauthenticated', 'Only other servers on the same store can use this address'));
         },
         // A forwarded call takes its key's turn. Other calls, such as pings, never wait.
