@@ -15,7 +15,7 @@ const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
 /** The number of feeds that each addition tries to evict. With two, an overfull cache shrinks. */
 const EVICTION_TRIES = 2;
 
-interface KeyShare {
+interface KeyFeeds {
   readonly key: string;
   /** The key's feeds, the least recently used first. */
   readonly feeds: Set<Feed>;
@@ -26,14 +26,14 @@ export class FeedCache {
   /** The feeds by name, the least recently used first. */
   readonly #feeds = new Map<string, Feed>();
   readonly #byPrefix = new PrefixIndex<Feed>();
-  readonly #byKey = new Map<string, KeyShare>();
+  readonly #byKey = new Map<string, KeyFeeds>();
   /**
    * Maps each feed to its key's share. An evicted feed stays in this map, because it may still be reading for a waiting
    * call.
    */
-  readonly #shareOf = new WeakMap<Feed, KeyShare>();
+  readonly #shareOf = new WeakMap<Feed, KeyFeeds>();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
-  #largest: KeyShare | null = null;
+  #largest: KeyFeeds | null = null;
 
   all(): Iterable<Feed> {
     return this.#feeds.values();
