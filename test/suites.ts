@@ -48,22 +48,22 @@ const MUTANTS_IN_CI = [
 
 /** CI runs the same tests each time: lists and seeds are fixed. To add a suite, add a line. A command that exits with 77 counts as skipped. */
 export const SUITES: readonly Suite[] = [
-  { name: 'check', minutes: 2, short: 'npm run check' },
+  { name: 'check', minutes: 1.5, short: 'npm run check' },
   {
     name: 'fast',
-    minutes: 9,
+    minutes: 10.5,
     short: `vitest run ${FAST} --project aws --project dashboard`,
     full: `vitest run ${FAST} --project aws --project dashboard --project cli`,
   },
   {
     name: 'node-24',
-    minutes: 3,
+    minutes: 3.5,
     short: `test/node-24.sh ${FAST} --project cli ${ON_NODE_24_IN_CI.join(' ')}`,
     full: 'test/node-24.sh --project fast --project fast-isolated --project cli',
   },
   {
     name: 'slow',
-    minutes: 6,
+    minutes: 6.5,
     short: `vitest run --project slow ${SLOW_IN_CI.join(' ')}`,
     full: 'vitest run --project slow',
   },
@@ -71,7 +71,7 @@ export const SUITES: readonly Suite[] = [
   { name: 'package', minutes: 5, short: 'vitest run --project package' },
   {
     name: 'simulator',
-    minutes: 3,
+    minutes: 2,
     short: 'npm run sim -- --store sqlite --seeds 150 && npm run sim -- --store cassandra --seeds 60',
     full: 'npm run sim -- --seeds 1000000 --seconds 600',
   },
@@ -83,7 +83,7 @@ export const SUITES: readonly Suite[] = [
   },
   {
     name: 'mutants',
-    minutes: 3,
+    minutes: 1,
     short: `npm run sim:mutants -- --only ${MUTANTS_IN_CI.join(',')}`,
     full: 'npm run sim:mutants',
   },
