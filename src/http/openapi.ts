@@ -1,4 +1,5 @@
 /** Builds the OpenAPI document from the routes, and adds each route's error answers and security requirements. */
+import { createHash } from 'node:crypto';
 import swagger from '@fastify/swagger';
 import swaggerUi from '@fastify/swagger-ui';
 import { ERROR_CODES, type ErrorCode } from '../core/errors.ts';
@@ -21,18 +22,21 @@ const ANY_QUEUE_CALL: readonly ErrorCode[] = ['store-unavailable', 'busy'];
 const ANY_KEYED_CALL: readonly ErrorCode[] = ['unauthenticated', 'forbidden', 'rate-limited'];
 const ANY_BODY: readonly ErrorCode[] = ['body-too-large', 'unsupported-media-type', 'unsupported-encoding'];
 
+/** The only inline style of Swagger UI. It belongs to the logo that the page shows until ours replaces it. */
+const LOGO_STYLE = '.logo_small_svg__cls-2{fill:#fff}.logo_small_svg__cls-3{fill:#85ea2d}';
+
 /**
  * The content security policy of /docs. The package's default has `upgrade-insecure-requests`, which breaks the page on a
  * plain HTTP address other than loopback.
  */
-const DOCS_CSP =
-  "default-src 'self'; base-uri 'self'; frame-ancestors 'self'; img-src 'self' data:; object-src 'none'; script-src-attr 'none'; style-src 'self'";
+const DOCS_CSP = `default-src 'self'; base-uri 'self'; frame-ancestors 'self'; img-src 'self' data:; object-src 'none'; script-src-attr 'none'; style-src 'self' 'sha256-${createHash('sha256').update(LOGO_STYLE).digest('base64')}'`;
 
 /**
  * Serves the OpenAPI document at /docs/json, and a page to read and try it at /docs. Register before the routes.
  * @param needsKeys whether the server asks for keys
+ * @param basePath the path under which a proxy serves the page
  */
-export async function describeApi(app: App, needsKeys: boolean): Promise<void> {
+export async function describeApi(app: App, needsKeys: boolean, basePath: string): Promise<void> {
   const optionalBodies = new Set<unknown>();
   await app.register(swagger, {
     openapi: {
@@ -44,6 +48,7 @@ export async function describeApi(app: App, needsKeys: boolean): Promise<void> {
           'A priority task queue for millions of topics. Times are milliseconds since 1970, and durations are milliseconds. Errors are problem documents (RFC 9457) with a stable `code`.',
         license: { name: 'Apache-2.0', identifier: 'Apache-2.0' },
       },
+      ...(basePath !== '' && { servers: [{ url: basePath }] }),
       tags: [
         { name: 'tasks', description: 'Enqueue, read, list, cancel and reschedule tasks' },
         { name: 'leases', description: 'Lease tasks, and settle them' },
@@ -91,6 +96,7 @@ export async function describeApi(app: App, needsKeys: boolean): Promise<void> {
   });
   await app.register(swaggerUi, {
     routePrefix: '/docs',
+    indexPrefix: basePath,
     staticCSP: DOCS_CSP,
     logo: { type: 'image/svg+xml', content: Buffer.from(LOGO) },
     theme: {

@@ -171,7 +171,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   admitRequests(app, context, maxBodyBytes);
   if (log?.level === 'debug' || log?.level === 'trace') logRequests(app, log);
   if (log !== null) logOperators(app, log);
-  await describeApi(app, keys !== null);
+  await describeApi(app, keys !== null, basePath);
   operationRoutes(app, context, handlersOf(app, context, queue, keys));
   backupRoute(app, context, queue);
   serviceRoutes(app, context);
