@@ -24,6 +24,7 @@ export const ERROR_CODES = {
   'task-settled': 'The task is already settled.',
   'task-leased': 'A worker holds a lease on the task.',
   'task-not-leased': 'No worker holds a lease on the task.',
+  'task-changed': 'The task no longer meets the precondition of the call (ifState, ifLeasedAt).',
   'idempotency-key-reused': 'The Idempotency-Key was used before, for a call with other payloads.',
   'sequence-reused': 'The producer has used this sequence number before, for another task or an earlier call.',
   'task-replaced': 'Another task has taken over the message id.',

@@ -161,7 +161,7 @@ test.each([
   await promoteDelayed(engine, TOPIC);
   await redrive(engine, TOPIC, {});
   await reschedule(engine, TOPIC, ids[7]!, { priority: 9 });
-  await cancel(engine, TOPIC, ids[5]!, undefined);
+  await cancel(engine, TOPIC, ids[5]!, {});
   await pass(10);
   await settle(engine, { ack: await take() });
   await purge(engine, TOPIC, true);

@@ -84,6 +84,28 @@ test('an operator ends only a running attempt', async () => {
   await expect(queue.endAttempt('t', id)).rejects.toMatchObject({ code: 'task-not-leased' });
 });
 
+test('a change with a precondition spares a task that has moved on', async () => {
+  const { queue, env } = await testQueue();
+  await queue.enqueue('t', { payload: 1 });
+  const { id, leaseId } = await leaseOne(queue);
+  const runningSince = async () => (await queue.task('t', id)).attempts.at(-1)!.leasedAt;
+  const ifLeasedAt = await runningSince();
+  const expectRefused = (change: Promise<unknown>, code = 'task-changed') =>
+    expect(change).rejects.toMatchObject({ code });
+  await queue.settle({ release: [{ leaseId }] });
+  await expectRefused(queue.cancel('t', id, { ifLeasedAt }));
+  await expectRefused(queue.reschedule('t', id, { priority: 9, ifState: 'delayed' }));
+  await expectRefused(queue.cancel('t', id, { ifState: 'waiting' as never }), 'invalid-input');
+  expect(await queue.reschedule('t', id, { priority: 9, ifState: 'ready' })).toMatchObject({ priority: 9 });
+  await env.advance(1);
+  // A release uses no attempt, so only the time tells the two leases apart.
+  expect(await leaseOne(queue)).toMatchObject({ attempt: 1 });
+  await expectRefused(queue.cancel('t', id, { ifState: 'ready' }));
+  await expectRefused(queue.endAttempt('t', id, { ifLeasedAt }));
+  expect(await queue.endAttempt('t', id, { ifLeasedAt: await runningSince() })).toMatchObject({ state: 'delayed' });
+  expect(await queue.cancel('t', id, { ifState: 'delayed' })).toMatchObject({ state: 'cancelled' });
+});
+
 test.each([60_000, 2 * HOUR_MS])('a snooze of %d ms uses no attempt, and survives a restart', async (delayMs) => {
   const world = await testQueue({ path: `${tempDir()}/queue.db` });
   await world.queue.enqueue('t', { payload: 1, maxAttempts: 1 });

@@ -38,6 +38,10 @@ def test_the_life_of_a_task(client: Client, topic: str) -> None:
     assert not client.drained(topic, timeout=0)
     assert not client.why(topic).servable
     assert client.reschedule(topic, task.id, delay=0, priority=9).priority == 9
+    with pytest.raises(QueueError, match="task-changed"):
+        client.cancel(topic, task.id, if_state="delayed")
+    with pytest.raises(QueueError, match="task-changed"):
+        client.end_attempt(topic, task.id, if_leased_at=LATER)
     client.subscriber(topic).next_task().fail(UnrecoverableError("no"))
     assert client.drained(topic)
     assert client.dead_letter_summary(prefix=topic).dead >= 1

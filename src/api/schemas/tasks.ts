@@ -311,11 +311,19 @@ export const TaskQuery = Strict({
   ),
 });
 
-export const CancelQuery = Strict({
+const precondition = {
+  ifState: Optional(OneOf(TASK_STATES, 'Fails with `task-changed`, unless the task is in this state.')),
+  ifLeasedAt: Optional(Time('Fails with `task-changed`, unless the attempt with this `leasedAt` is still running.')),
+};
+export const TaskPrecondition = Strict(precondition);
+
+const cancelReason = {
   reason: Optional(
     Text('Why the task is cancelled, for people to read.', { maxLength: 1024, examples: ['no longer wanted'] }),
   ),
-});
+};
+export const CancelQuery = Strict({ ...cancelReason, ...precondition });
+export const CancelTasksQuery = Strict(cancelReason);
 
 export const EndAttemptBody = Strict({
   reason: Optional(Text('Why the attempt is ended, for people to read.', { maxLength: 1024, examples: ['it hangs'] })),

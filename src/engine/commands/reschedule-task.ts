@@ -8,9 +8,10 @@ import { priorityFault } from '../../core/priority.ts';
 import { time } from '../../core/text.ts';
 import type { Engine } from '../engine.ts';
 import { describe } from '../queries/get-task.ts';
-import { find, move, stateOf, tierIn } from '../state/transitions.ts';
+import { move, stateOf, tierIn } from '../state/transitions.ts';
+import { findIf } from './precondition.ts';
 
-/** @throws QueueError `task-not-found`, `task-settled`, `task-leased`, `invalid-input` */
+/** @throws QueueError `task-not-found`, `task-changed`, `task-settled`, `task-leased`, `invalid-input` */
 export function reschedule(
   engine: Engine,
   name: string,
@@ -31,7 +32,7 @@ export function reschedule(
     if (fault !== null) throw invalid('/priority', priority, fault, '9');
     const now = env.now();
     const due = checkDue(change, askedAt, '');
-    const task = find(state, topic, id, now);
+    const task = findIf(state, topic, id, change, now);
     const shown = stateOf(topic, task, now);
     if (shown === 'leased') throw new QueueError('task-leased');
     if (shown !== 'ready' && shown !== 'delayed') throw new QueueError('task-settled');

@@ -17,6 +17,7 @@ export const STATUS_OF: Readonly<Record<ErrorCode, number>> = {
   'task-settled': 409,
   'task-leased': 409,
   'task-not-leased': 409,
+  'task-changed': 409,
   'task-replaced': 409,
   'sequence-reused': 409,
   'lease-lost': 409,

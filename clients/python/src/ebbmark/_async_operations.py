@@ -76,6 +76,8 @@ class AsyncOperations(ABC):
         id: str,
         *,
         reason: str | None = None,
+        if_state: Literal["ready", "delayed", "leased", "done", "dead", "expired", "cancelled"] | None = None,
+        if_leased_at: datetime | None = None,
     ) -> models.TaskInfo:
         """Cancel a task; its worker loses the lease. See `Client.cancel`."""
         call = Call(
@@ -84,6 +86,8 @@ class AsyncOperations(ABC):
             params=[topic, id],
             query={
                 "reason": reason,
+                "ifState": if_state,
+                "ifLeasedAt": if_leased_at,
             },
             is_repeatable=False,
         )
@@ -115,6 +119,8 @@ class AsyncOperations(ABC):
         topic: AnyTopic,
         id: str,
         *,
+        if_state: Literal["ready", "delayed", "leased", "done", "dead", "expired", "cancelled"] | None = None,
+        if_leased_at: datetime | None = None,
         reason: str | None = None,
     ) -> models.TaskInfo:
         """End the running attempt of a task; it counts as failed. See `Client.end_attempt`."""
@@ -122,6 +128,10 @@ class AsyncOperations(ABC):
             "POST",
             "/v1/topics/{}/tasks/{}/end-attempt",
             params=[topic, id],
+            query={
+                "ifState": if_state,
+                "ifLeasedAt": if_leased_at,
+            },
             body={
                 "reason": reason,
             },
@@ -134,6 +144,8 @@ class AsyncOperations(ABC):
         topic: AnyTopic,
         id: str,
         *,
+        if_state: Literal["ready", "delayed", "leased", "done", "dead", "expired", "cancelled"] | None = None,
+        if_leased_at: datetime | None = None,
         priority: int | None = None,
         delay: Duration | None = None,
         run_at: datetime | None = None,
@@ -143,11 +155,16 @@ class AsyncOperations(ABC):
             "PATCH",
             "/v1/topics/{}/tasks/{}",
             params=[topic, id],
+            query={
+                "ifState": if_state,
+                "ifLeasedAt": if_leased_at,
+            },
             body={
                 "priority": priority,
                 "delayMs": delay,
                 "runAt": run_at,
             },
+            is_repeatable=False,
         )
         return await self._call(call, models.TaskInfo)
 

@@ -94,12 +94,16 @@ class Operations(ABC):
         id: str,
         *,
         reason: str | None = None,
+        if_state: Literal["ready", "delayed", "leased", "done", "dead", "expired", "cancelled"] | None = None,
+        if_leased_at: datetime | None = None,
     ) -> models.TaskInfo:
         """Cancel a task; its worker loses the lease.
 
-        Raises QueueError: `topic-invalid`, `task-not-found`, `task-settled`, `outcome-unknown`.
+        Raises QueueError: `topic-invalid`, `task-not-found`, `task-settled`, `task-changed`, `outcome-unknown`.
 
         reason: Why the task is cancelled, for people to read.
+        if_state: Fails with `task-changed`, unless the task is in this state.
+        if_leased_at: Fails with `task-changed`, unless the attempt with this `leased_at` is still running.
         """
         call = Call(
             "DELETE",
@@ -107,6 +111,8 @@ class Operations(ABC):
             params=[topic, id],
             query={
                 "reason": reason,
+                "ifState": if_state,
+                "ifLeasedAt": if_leased_at,
             },
             is_repeatable=False,
         )
@@ -146,6 +152,8 @@ class Operations(ABC):
         topic: AnyTopic,
         id: str,
         *,
+        if_state: Literal["ready", "delayed", "leased", "done", "dead", "expired", "cancelled"] | None = None,
+        if_leased_at: datetime | None = None,
         reason: str | None = None,
     ) -> models.TaskInfo:
         """End the running attempt of a task; it counts as failed.
@@ -153,14 +161,20 @@ class Operations(ABC):
         The worker loses its lease. The task is retried after its back-off, or becomes a dead letter if no attempt is
         left.
 
-        Raises QueueError: `topic-invalid`, `task-not-found`, `task-not-leased`, `outcome-unknown`.
+        Raises QueueError: `topic-invalid`, `task-not-found`, `task-not-leased`, `task-changed`, `outcome-unknown`.
 
+        if_state: Fails with `task-changed`, unless the task is in this state.
+        if_leased_at: Fails with `task-changed`, unless the attempt with this `leased_at` is still running.
         reason: Why the attempt is ended, for people to read.
         """
         call = Call(
             "POST",
             "/v1/topics/{}/tasks/{}/end-attempt",
             params=[topic, id],
+            query={
+                "ifState": if_state,
+                "ifLeasedAt": if_leased_at,
+            },
             body={
                 "reason": reason,
             },
@@ -173,14 +187,19 @@ class Operations(ABC):
         topic: AnyTopic,
         id: str,
         *,
+        if_state: Literal["ready", "delayed", "leased", "done", "dead", "expired", "cancelled"] | None = None,
+        if_leased_at: datetime | None = None,
         priority: int | None = None,
         delay: Duration | None = None,
         run_at: datetime | None = None,
     ) -> models.TaskInfo:
         """Change the priority or the due time of a waiting task.
 
-        Raises QueueError: `topic-invalid`, `task-not-found`, `task-settled`, `task-leased`, `outcome-unknown`.
+        Raises QueueError: `topic-invalid`, `task-not-found`, `task-settled`, `task-leased`, `task-changed`,
+        `outcome-unknown`.
 
+        if_state: Fails with `task-changed`, unless the task is in this state.
+        if_leased_at: Fails with `task-changed`, unless the attempt with this `leased_at` is still running.
         priority: 0 to 9; 9 is the most urgent. Any integer, if the topic has `bands`.
         delay: Delays the task by this long.
         run_at: Delays the task until this time; at most 366 days ahead. Excludes `delay`.
@@ -189,11 +208,16 @@ class Operations(ABC):
             "PATCH",
             "/v1/topics/{}/tasks/{}",
             params=[topic, id],
+            query={
+                "ifState": if_state,
+                "ifLeasedAt": if_leased_at,
+            },
             body={
                 "priority": priority,
                 "delayMs": delay,
                 "runAt": run_at,
             },
+            is_repeatable=False,
         )
         return self._call(call, models.TaskInfo)
 
