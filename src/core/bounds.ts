@@ -102,6 +102,8 @@ export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
 export const REDRIVE_TASKS = 1_000_000_000;
 /** The maximum number of disconnected workers for which a server keeps a reconnection timer. */
 export const ABSENT_WORKERS = 10_000;
+/** The most workers in the answer of `workers`. */
+export const LISTED_WORKERS = 1_000;
 /** A revoked or expired key stays in the list for this time. */
 export const KEY_KEPT_MS = 30 * 86_400_000;
 

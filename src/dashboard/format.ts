@@ -30,6 +30,9 @@ export const brief = (ms: number): string => duration(ms < 1000 ? ms : Math.floo
 /** Formats a duration in whole minutes from the first minute on, for columns of times. */
 export const roughly = (ms: number): string => brief(ms < 60_000 ? ms : ms - (ms % 60_000));
 
+/** `17:03:12`. */
+export const timeOfDay = (at: number): string => new Date(at).toLocaleTimeString('en-GB');
+
 /** `0.04`, `0.4`, `17`, `1,204`. */
 export const rate = (value: number): string =>
   value.toLocaleString('en-US', value < 10 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 0 });

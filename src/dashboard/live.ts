@@ -14,22 +14,18 @@ export interface Live<T> {
   readonly error: CallError | null;
   /** The time of the last successful read, in milliseconds since 1970. */
   readonly at: number;
-  /** False: the data are those of an earlier path. */
-  readonly isCurrent: boolean;
 }
 
+const NOTHING: Live<never> = { data: null, error: null, at: 0 };
+
 /**
- * Reads a path at once, and again in the page's rounds. When the path changes, the old data stay until the first answer
- * arrives.
+ * Reads a path at once, and again in the page's rounds. It never returns the data of an earlier path, so no page can show
+ * them under the name of another topic or task.
  * @param path null: read nothing
- * @param everyMs the interval of a costly read. Default: each round
+ * @param everyMs the interval of a costly read. Default: each round. Such a read lags behind the others, so show its time
  */
 export function useLive<T>(path: string | null, everyMs = 0): Live<T> {
-  const [live, setLive] = useState<Omit<Live<T>, 'isCurrent'> & { readonly of?: string; readonly errorOf?: string }>({
-    data: null,
-    error: null,
-    at: 0,
-  });
+  const [last, setLast] = useState<Live<T> & { readonly path?: string }>(NOTHING);
   useEffect(() => {
     if (path === null) return;
     const stop = new AbortController();
@@ -39,12 +35,12 @@ export function useLive<T>(path: string | null, everyMs = 0): Live<T> {
         const { answer: data, length } = await request<T>('GET', path, undefined, stop.signal);
         const at = serverNow();
         restsUntil = performance.now() + length / CHARACTERS_PER_MS;
-        return () => setLive({ data, error: null, at, of: path });
+        return () => setLast({ data, error: null, at, path });
       } catch (thrown) {
         const error = thrown as CallError;
         // The page stops showing a task or topic that no longer exists.
         const isGone = error.code.endsWith('-found');
-        return () => setLive((old) => ({ ...old, data: isGone ? null : old.data, error, errorOf: path }));
+        return () => setLast((old) => ({ ...(isGone || old.path !== path ? NOTHING : old), error, path }));
       }
     };
     const load = async (isUrgent: boolean): Promise<Show> => {
@@ -67,9 +63,9 @@ export function useLive<T>(path: string | null, everyMs = 0): Live<T> {
       leave();
     };
   }, [path, everyMs]);
-  const error = live.errorOf === path ? live.error : null;
-  useReportIfStale(live.at, live.data === null ? null : error);
-  return { ...live, error, isCurrent: live.of === path };
+  const live = last.path === path ? last : NOTHING;
+  useReportIfStale(live.at, live.data === null ? null : live.error);
+  return live;
 }
 
 interface Stale {

@@ -16,6 +16,7 @@ import { type ComponentType, render } from 'preact';
 import { useContext, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Readiness } from '../api/queue.ts';
 import { isRefused, path, storedKey, storeKey } from './api.ts';
+import { timeOfDay } from './format.ts';
 import { useLive, useStale } from './live.ts';
 import { DeadLetters } from './pages/dead-letters.tsx';
 import { Keys } from './pages/keys.tsx';
@@ -28,6 +29,7 @@ import { Tasks } from './pages/tasks.tsx';
 import { TopicPage } from './pages/topic-detail.tsx';
 import { Topics } from './pages/topic-list.tsx';
 import { Workers } from './pages/workers.tsx';
+import { Questions } from './parts/action-button.tsx';
 import { Icon, Missing } from './parts/basics.tsx';
 import { Toasts } from './parts/toast.tsx';
 import { hasRole, type Me, MeContext, NOBODY, useMayObserve } from './rights.ts';
@@ -121,7 +123,7 @@ function Frame({ route }: { readonly route: Route }) {
               </a>
             ))}
           </nav>
-          <a href="../docs">
+          <a href="../docs/">
             <Icon of={BookOpen} />
             HTTP API
           </a>
@@ -131,6 +133,7 @@ function Frame({ route }: { readonly route: Route }) {
           <Page route={route} />
         </main>
       </div>
+      <Questions />
       <Toasts />
     </MeContext.Provider>
   );
@@ -140,7 +143,7 @@ function Frame({ route }: { readonly route: Route }) {
 function Health() {
   const { data, error } = useLive<Readiness>('readyz');
   const stale = useStale();
-  const since = stale && new Date(stale.at).toLocaleTimeString('en-GB');
+  const since = stale && timeOfDay(stale.at);
   const news =
     error !== null
       ? `This server does not answer.${since ? ` All numbers are from ${since}.` : ''}`
@@ -158,7 +161,7 @@ function Page({ route }: { readonly route: Route }) {
   const [page = '', topic, task] = route.path;
   const me = useContext(MeContext);
   useLayoutEffect(() => {
-    const title = PAGES.find(({ name }) => name === page)?.title;
+    const title = PAGES.find(({ name }) => name === page)?.title ?? 'Not found';
     document.title = `${task === undefined ? (topic ?? title) : `Task of ${topic}`} · Ebbmark`;
   }, [page, topic, task]);
   if (page === 'topics' && task !== undefined) return <TaskPage key={task} topic={topic!} id={task} />;

@@ -1,7 +1,7 @@
 /** Finds out whether an action breaks the order of an ordered topic, so that its button can warn first. */
-import type { TopicInfo, TopTopics } from '../api/queue.ts';
+import type { TaskInfo, TopicInfo, TopTopics } from '../api/queue.ts';
 import { call, path, withQuery } from './api.ts';
-import { count } from './format.ts';
+import { count, counted } from './format.ts';
 
 /** Each topic costs a call, so a check reads only this many. */
 const CHECKED = 20;
@@ -54,6 +54,18 @@ export async function checkOrder(action: keyof typeof RISKS, topics: readonly st
       ? ` and ${count(others.length)} more`
       : '';
   return warning(first + rest);
+}
+
+/** Checks a retry of dead and delayed tasks. A debounced task without a due time waits for a running one. */
+export async function checkRetry(tasks: readonly TaskInfo[]): Promise<string | null> {
+  const dead = tasks.filter(({ state }) => state === 'dead').map(({ topic }) => topic);
+  const unstarted = tasks.filter(({ state, attempts }) => state === 'delayed' && attempts.length === 0);
+  const warnings = [
+    await checkOrder('redrive', dead),
+    unstarted.length > 0 && `This starts ${counted(unstarted.length, 'delayed task')} early that did not run before.`,
+    unstarted.some(({ dueAt }) => dueAt === null) && 'A debounced task may then run beside the one that it waits for.',
+  ];
+  return warnings.filter(Boolean).join(' ') || null;
 }
 
 /** Checks a redrive of all dead letters of a topic, or of a prefix such as `crawl/*`. */

@@ -15,9 +15,14 @@ const decoded = (text: string): string => {
   }
 };
 
+export const withoutStar = (prefix: string): string => prefix.replace(/\*$/, '');
+
 function currentRoute(): Route {
   const [path = '', query = ''] = location.hash.slice(2).split('?');
-  return { path: path.split('/').map(decoded), query: new URLSearchParams(query) };
+  const params = new URLSearchParams(query);
+  // Users write a prefix as `mail/*`, but filters take `mail/`, and would find nothing.
+  if (params.has('prefix')) params.set('prefix', withoutStar(params.get('prefix')!));
+  return { path: path.split('/').map(decoded), query: params };
 }
 
 export const to = (path: readonly string[], query: Query = {}): string =>

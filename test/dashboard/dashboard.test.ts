@@ -114,7 +114,7 @@ describe('an operator', () => {
     const page = await open('#/topics/old');
     await page.getByRole('button', { name: 'Purge…' }).click();
     const dialog = page.getByRole('dialog');
-    expect(await dialog.textContent()).toContain('Cancel 1,001 waiting tasks of old?');
+    expect(await dialog.textContent()).toContain('Cancel 1,001 waiting tasks of old? This includes any that arrive');
     const purge = dialog.getByRole('button', { name: 'Purge' });
     expect(await purge.isDisabled()).toBe(true);
     await dialog.getByRole('textbox').fill('old');
@@ -135,7 +135,9 @@ describe('an operator', () => {
     const page = await open('#/dead');
     await page.getByRole('row', { name: 'teapot' }).getByRole('button', { name: 'Redrive' }).click();
     const dialog = page.getByRole('dialog');
-    expect(await dialog.textContent()).toContain('Give 1 task of broken another try');
+    expect(await dialog.textContent()).toContain(
+      'Give 1 task of broken another try, with new attempts? This includes any',
+    );
     expect(await dialog.evaluate((box) => box.scrollWidth - box.clientWidth), 'hidden width').toBe(0);
     await dialog.getByRole('button', { name: 'Redrive' }).click();
     await page.getByText('Redrove 1 dead letter.').waitFor();
@@ -365,6 +367,19 @@ it.each([['observe'], ['produce'], ['consume', 'admin']] as const)(
     expect(faults).toEqual([]);
   },
 );
+
+it('the page of the HTTP API wears the mark, keeps its policy, and stays below the base path', async () => {
+  const server = await serverForTest({ basePath: '/queue' });
+  const { page, faults } = await openPage(browser, 'about:blank');
+  onTestFinished(() => page.context().close());
+  page.on('request', (request) => /^data:|\/queue\//.test(request.url()) || faults.push(request.url()));
+  await page.goto(`${server.url}/queue/docs`);
+  await page.locator('.topbar img').waitFor();
+  await page.getByText('List active topics by name').click();
+  await page.getByRole('button', { name: 'Try it out' }).click();
+  await Promise.all([page.waitForResponse('**/v1/topics?*'), page.getByRole('button', { name: 'Execute' }).click()]);
+  expect(faults).toEqual([]);
+});
 
 it('works below a path of a proxy that rewrites the host', async () => {
   const { port } = new URL(scene.url);

@@ -68,7 +68,7 @@ it('finds a short id in an old, small topic, which the quick search does not rea
   expect(await queue.findTasks({ contains: text })).toMatchObject({ tasks: [], isComplete: false });
   const page = await open(`#/search?q=${text}`);
   await page.getByText('"forgotten"').waitFor();
-  await page.getByText('There are no others.').waitFor();
+  await page.getByText(/There are no others. As of \d\d:\d\d:\d\d/).waitFor();
 });
 
 it('shows new figures only together with the new table below them', async () => {
@@ -114,11 +114,16 @@ it('does not cancel a ticked dead letter that runs again by now', async () => {
   await queue.settle({ nack: [{ leaseId: (await leaseOne('ticked')).leaseId, dead: true }] });
   const page = await open('#/topics/ticked');
   await page.getByLabel('Select invoice-7').check();
-  await queue.redrive('ticked', {});
-  const { leaseId } = await leaseOne('ticked');
+  // The task moves on while the call is under way.
+  let leaseId = '';
+  await page.route('**/ticked/tasks/*', async (route) => {
+    await queue.redrive('ticked', {});
+    ({ leaseId } = await leaseOne('ticked'));
+    await route.continue();
+  });
   await page.getByRole('button', { name: 'Cancel 1' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Cancel 1' }).click();
-  await page.getByText('Cancelled 0 of 1 task. Refused: invoice-7 is leased now, and no longer dead.').waitFor();
+  await page.getByText('Cancelled 0 of 1 task. invoice-7: Refused: The task is leased now, not dead.').waitFor();
   expect((await queue.topic('ticked')).counts.leased).toBe(1);
   await queue.settle({ ack: [{ leaseId }] });
 });
@@ -147,6 +152,53 @@ it('spares the dead letters and the attempt that came while a question was open'
   );
   await page.getByText('That attempt has ended already.').waitFor();
   expect((await queue.topic('late/*')).counts).toMatchObject({ dead: 1, leased: 1 });
+});
+
+it('warns before a retry starts a delayed task that has never run', async () => {
+  const debounced = { payload: 1, messageId: 'sync', onDuplicate: 'debounce' } as const;
+  await queue.enqueue('early', debounced);
+  await leaseOne('early');
+  const [held] = await queue.enqueue('early', [debounced, { payload: 2, delayMs: HOUR }]);
+  const page = await open('#/topics/early?state=delayed');
+  await page.getByLabel('Select all tasks').check();
+  await page.getByRole('button', { name: 'Retry 2 now' }).click();
+  await page.getByRole('dialog').getByText('This starts 2 delayed tasks early').waitFor();
+  await page.goto(`${scene.url}/ui/#/topics/early/${held!.id}`);
+  await page.getByText('waits for a running task with its message id').waitFor();
+  await page.getByRole('button', { name: 'Run now' }).click();
+  await page.getByRole('dialog').getByText('may then run beside the one that it waits for').waitFor();
+});
+
+it('ends the backlog chart with the figures above it, and shows no chart under the name of another span', async () => {
+  const page = await open('#/');
+  const backlog = page.locator('figure', { hasText: 'Backlog' });
+  await backlog.waitFor();
+  await queue.enqueue('burst', tasksOf(7));
+  const ready = (await queue.topic('*')).counts.ready.toLocaleString('en-US');
+  await page.route('**/history?*', () => {});
+  await poll(page);
+  await page.locator('.tile.ready').getByText(ready).waitFor();
+  expect(await backlog.locator('.key.ready b').textContent()).toBe(ready);
+  await page.getByRole('link', { name: 'Week' }).click();
+  await backlog.waitFor({ state: 'detached' });
+});
+
+it('takes a prefix with a star in filters and in the search', async () => {
+  await queue.enqueue('starred/a', tasksOf(1));
+  const page = await open('#/tasks?prefix=starred/*');
+  await page.getByRole('link', { name: 'starred/a' }).waitFor();
+  await page.goto(`${scene.url}/ui/#/search?q=starred/*`);
+  await page.getByText('Searched the names').waitFor();
+  await page.getByRole('rowheader', { name: 'starred/a' }).waitFor();
+});
+
+it('does not claim to have resumed a topic that a prefix still pauses', async () => {
+  await queue.enqueue('twice/in/a', tasksOf(1));
+  for (const scope of ['twice/*', 'twice/in/*']) await queue.pause(scope);
+  const page = await open('#/topics/twice%2Fin%2Fa');
+  const resume = page.getByRole('button', { name: 'Resume twice/' }).first();
+  await resume.click();
+  await page.getByText('twice/in/* stays paused, because twice/* is paused too.').waitFor();
 });
 
 it('lists more tasks on demand', async () => {
@@ -184,15 +236,14 @@ it('a question keeps its task, although another one has taken its place meanwhil
   const page = await open('#/topics/steps');
   await page.getByRole('button', { name: 'Cancel the first task…' }).click();
   await page.getByRole('dialog').waitFor();
-  // No poll may see the moment between the two leases, because the question would close.
-  await page.evaluate("Object.defineProperty(document, 'hidden', { value: true, configurable: true })");
   await queue.settle({ ack: [{ leaseId: first.leaseId }] });
+  await poll(page);
+  await page.locator('.callout button').first().waitFor({ state: 'detached' });
   const second = await leaseOne('steps');
-  await page.evaluate('delete document.hidden');
   await poll(page);
   await page.locator('.callout a', { hasText: shortIdOf(second.id) }).waitFor();
   await page.getByRole('dialog').getByRole('button', { name: 'Cancel the first task' }).click();
-  await page.locator('.toast').waitFor();
+  await page.getByText('The task is done now, not leased.').waitFor();
   expect(await queue.task('steps', second.id)).toMatchObject({ state: 'leased' });
 });
 

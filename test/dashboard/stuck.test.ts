@@ -109,6 +109,15 @@ const CASES: Readonly<Record<string, Case>> = {
     says: 'failed: timeout',
     button: 'Try it again now',
   },
+  'a worker has snoozed the first task of an ordered topic': {
+    happens: async (queue, topic) => {
+      await queue.configure(topic, { ordered: true });
+      const { leaseId } = await leaseOne(queue, topic);
+      await queue.settle({ release: [{ leaseId, delayMs: 2 * HOUR }] });
+    },
+    says: 'worker-7 gave',
+    button: 'Try it again now',
+  },
 };
 
 describe('a topic is stuck', () => {

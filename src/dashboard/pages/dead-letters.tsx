@@ -4,11 +4,11 @@ import { useContext } from 'preact/hooks';
 import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
 import { hasSums } from '../../core/names.ts';
 import { call, path, queryText, withQuery } from '../api.ts';
-import { atLeast, capitalized, count, counted } from '../format.ts';
+import { atLeast, capitalized, count, counted, timeOfDay } from '../format.ts';
 import { useLive } from '../live.ts';
 import { checkOrder } from '../order-checks.ts';
 import { Action } from '../parts/action-button.tsx';
-import { MANY, redrive } from '../parts/actions.tsx';
+import { LATER_TASKS, MANY, redrive } from '../parts/actions.tsx';
 import { Ago, Card, Empty, Missing, NumberCell, PageTitle, Table } from '../parts/basics.tsx';
 import { FoundTaskList } from '../parts/found-tasks.tsx';
 import { MeContext, useCoversPrefix } from '../rights.ts';
@@ -26,7 +26,7 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);
   const prefix = query.get('prefix') ?? (prefixes?.length === 1 ? prefixes[0]! : '');
   const live = useLive<DeadLetterSummary>(withQuery(path('admin', 'dead-letters'), { prefix }), EVERY_MS);
-  if (live.data === null || !live.isCurrent) return <Missing live={live} />;
+  if (live.data === null) return <Missing live={live} />;
   const { dead, read, groups, isLowerBound } = live.data;
   const isAll = read >= dead && !isLowerBound;
   const grouped = groups.reduce((sum, group) => sum + group.count, 0);
@@ -58,7 +58,12 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
     <>
       <PageTitle
         title={prefix === '' ? 'Dead letters' : `Dead letters of ${prefix}`}
-        about={dead > 0 && capitalized(`${atLeast(isLowerBound)}${counted(dead, 'task')} failed for good.${coverage}`)}
+        about={
+          dead > 0 &&
+          capitalized(
+            `${atLeast(isLowerBound)}${counted(dead, 'task')} failed for good, as of ${timeOfDay(live.at)}.${coverage}`,
+          )
+        }
       />
       <Card>
         {groups.length === 0 ? (
@@ -163,7 +168,7 @@ function Buttons({
           check={check('redrive')}
           icon={RotateCcw}
           typed={typed}
-          ask={ask(`Give ${letters} another try, with new attempts?`)}
+          ask={ask(`Give ${letters} another try, with new attempts? ${LATER_TASKS}`)}
         >
           Redrive…
         </Action>
@@ -174,7 +179,7 @@ function Buttons({
         icon={Trash2}
         kind="danger"
         typed={typed}
-        ask={ask(`Discard ${letters}? They do not come back.`)}
+        ask={ask(`Discard ${letters}? ${isAll ? '' : `${LATER_TASKS} `}They do not come back.`)}
       >
         Discard…
       </Action>

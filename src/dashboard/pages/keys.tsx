@@ -73,7 +73,7 @@ function Renew({ of, onMade }: { readonly of: ApiKey; readonly onMade: OnMade })
   const run = async (): Promise<string> => {
     const set = Object.entries({ description, prefixes, rate }).filter(([, value]) => value !== null);
     onMade((await create({ name, roles, ...Object.fromEntries(set) })).key);
-    return `Created a new key ${name}.`;
+    return `Created a new key ${name}. It never expires.`;
   };
   return <Action run={run}>Replace</Action>;
 }

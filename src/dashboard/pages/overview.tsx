@@ -64,7 +64,7 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
           linkTo={(state) => (state === 'dead' ? to(['dead']) : to(['tasks'], { state }))}
         />
       )}
-      {scope !== null && <Charts scope={scope} query={query} />}
+      {scope !== null && <Charts scope={scope} figures={{ counts, at: live.at }} query={query} />}
       <Slower />
       {sample !== null && <p class="quiet">These lists rank {sample}.</p>}
       <div class="columns">

@@ -3,13 +3,13 @@ import { Search as SearchIcon, SearchX } from 'lucide-preact';
 import type { SearchResult, TopicPage } from '../../api/queue.ts';
 import { TOPIC_BYTES } from '../../core/bounds.ts';
 import { path, queryText, withQuery } from '../api.ts';
-import { atLeast, count, counted, sampleOf } from '../format.ts';
+import { atLeast, count, counted, sampleOf, timeOfDay } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Card, Empty, Filter, Missing, PageTitle } from '../parts/basics.tsx';
 import { FoundTaskList } from '../parts/found-tasks.tsx';
 import { TaskTable } from '../parts/task-table.tsx';
 import { TopicTable } from '../parts/topic-table.tsx';
-import { to, withParams } from '../route.ts';
+import { to, withoutStar, withParams } from '../route.ts';
 
 /** A search is costly, so it is seldom repeated. */
 const REPEAT_MS = 300_000;
@@ -38,17 +38,21 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
     text === '' ? null : withQuery(path('admin', 'search'), { text, prefix }),
     REPEAT_MS,
   );
-  const found = byId.isCurrent ? byId.data : null;
+  const found = byId.data;
   // The index answers this at once, while the search of a million names takes a moment.
-  const isName = text !== '' && prefix === '' && text.length <= TOPIC_BYTES;
-  const byStart = useLive<TopicPage>(isName ? withQuery(path('topics'), { prefix: text, limit: 20 }) : null, REPEAT_MS);
-  const topics = found?.topics ?? (byStart.isCurrent ? (byStart.data?.topics ?? []) : []);
+  const start = withoutStar(text);
+  const isName = text !== '' && prefix === '' && start.length <= TOPIC_BYTES;
+  const byStart = useLive<TopicPage>(
+    isName ? withQuery(path('topics'), { prefix: start, limit: 20 }) : null,
+    REPEAT_MS,
+  );
+  const topics = found?.topics.length ? found.topics : (byStart.data?.topics ?? []);
   const topicCard = topics.length > 0 && (
     <Card
       key="topics"
       title="Topics"
       aside={
-        found && (
+        topics === found?.topics && (
           <small>
             {count(topics.length)} of {atLeast(found.isSampled) + count(found.matchingTopics)}
           </small>
@@ -76,7 +80,9 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
         </>
       ) : (
         <>
-          <p class="quiet">{coverage(found)}</p>
+          <p class="quiet">
+            {coverage(found)} As of {timeOfDay(byId.at)}.
+          </p>
           {found.tasks.length > 0 && (
             <Card title="Tasks with this id">
               <TaskTable key={text} tasks={found.tasks} showsTopics />

@@ -2,31 +2,29 @@
 import { ArrowUpDown, CircleCheck, Clock, Hourglass, OctagonAlert, Play, RotateCcw } from 'lucide-preact';
 import type { Explanation, TaskPayload, TopicInfo } from '../../api/queue.ts';
 import { shortIdOf } from '../../core/short-id.ts';
-import { call, path, serverNow, type WireTask, withQuery } from '../api.ts';
+import { path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, counted, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
-import { checkOrder } from '../order-checks.ts';
+import { checkOrder, checkRetry } from '../order-checks.ts';
 import { Action } from '../parts/action-button.tsx';
 import { admin, Cancel, EndAttempt, SetTimeout } from '../parts/actions.tsx';
 import { Attempts } from '../parts/attempts.tsx';
 import { Ago, Callout, Card, CopyButton, Facts, Missing, PageTitle, State, TopicLink } from '../parts/basics.tsx';
 import { Blockers, SLOW_MS } from '../parts/blockers.tsx';
-import { PriorityField, retry } from '../parts/task-table.tsx';
+import { PriorityField } from '../parts/task-table.tsx';
 import { useMayObserve } from '../rights.ts';
+import { prioritize, retry } from '../task-changes.ts';
 
 /** A browser needs seconds to lay out some megabytes of text. */
 const SHOWN_CHARACTERS = 50_000;
 const CHANGERS = ['produce', 'admin'] as const;
 
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
-  const at = path('topics', topic, 'tasks', id);
-  const live = useLive<WireTask>(at);
+  const live = useLive<WireTask>(path('topics', topic, 'tasks', id));
   const info = useLive<TopicInfo>(path('topics', topic)).data;
   if (live.data === null) return <Missing live={live} />;
   const task = live.data;
   const { state } = task;
-  const prioritize = (fields: FormData) =>
-    call('PATCH', at, { priority: Number(fields.get('priority')) }).then(() => 'Changed the priority.');
   const runAgain = () => retry(task).then(() => 'The task is ready now.');
   const title = (
     <>
@@ -44,14 +42,14 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
         }
       >
         {state === 'delayed' && (
-          <Action roles={CHANGERS} run={runAgain} icon={Play}>
+          <Action roles={CHANGERS} run={runAgain} check={() => checkRetry([task])} icon={Play}>
             Run now
           </Action>
         )}
         {(state === 'ready' || state === 'delayed') && (
           <Action
             roles={CHANGERS}
-            run={prioritize}
+            run={(fields) => prioritize(task, fields).then(() => 'Changed the priority.')}
             icon={ArrowUpDown}
             check={() => checkOrder('prioritize', [topic])}
             ask={<PriorityField value={task.priority} />}
@@ -60,11 +58,11 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
           </Action>
         )}
         {state === 'dead' && (
-          <Action run={runAgain} check={() => checkOrder('redrive', [topic])} kind="main" icon={RotateCcw}>
+          <Action run={runAgain} check={() => checkRetry([task])} kind="main" icon={RotateCcw}>
             Redrive
           </Action>
         )}
-        {(task.settledAt === null || state === 'dead') && <Cancel topic={topic} id={id} title="Cancel…" />}
+        {(task.settledAt === null || state === 'dead') && <Cancel task={task} title="Cancel…" />}
       </PageTitle>
       {info !== null && <Diagnosis task={task} info={info} />}
       <div class="split">
@@ -104,7 +102,7 @@ function Diagnosis({ task, info }: Props) {
       >
         {task.maxRunMs === null && <p>It has no time-out, so a handler that hangs keeps it for ever.</p>}
         <div class="buttons">
-          <EndAttempt topic={task.topic} id={task.id} />
+          <EndAttempt task={task} />
           <SetTimeout info={info} />
         </div>
       </Callout>

@@ -6,7 +6,7 @@ import { brief, capitalized, count } from '../format.ts';
 import { useLive } from '../live.ts';
 import { EndAttempt, Pause, Purge, Redrive, Resume, SetTimeout } from '../parts/actions.tsx';
 import { Breadcrumbs, Callout, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';
-import { Blockers, BlockingTask, isSoon, useIsSlow } from '../parts/blockers.tsx';
+import { Blockers, BlockingTask, isSlow, isSoon, useOpenTask } from '../parts/blockers.tsx';
 import { Cursors } from '../parts/cursors.tsx';
 import { EndedKeys } from '../parts/ended-keys.tsx';
 import { Charts } from '../parts/history.tsx';
@@ -45,7 +45,7 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
       <Tabs label="Section" tabs={tabs} />
       {tab === 'tasks' && snapshot !== null && <Cursors cursors={snapshot.cursors} />}
       {tab === 'tasks' && <TopicTasks topic={topic} counts={counts} query={query} />}
-      {tab === 'charts' && mayObserve && <Charts scope={topic} query={query} />}
+      {tab === 'charts' && mayObserve && <Charts scope={topic} figures={{ counts, at: live.at }} query={query} />}
       {tab === 'settings' && <Settings info={info} />}
     </>
   );
@@ -58,9 +58,9 @@ function Diagnosis({ info, why, cursors }: TopicSnapshot) {
   // Running tasks block a topic only if they take long. Otherwise its limit or its order works as intended.
   const oldest = cursors.priorities.find(({ oldestUnsettled }) => oldestUnsettled?.leaseUntil)?.oldestUnsettled?.task;
   const running = blockers.flatMap(({ leases }) => leases)[0]?.id ?? oldest;
-  const isSlow = useIsSlow(topic, running);
+  const task = useOpenTask(topic, running);
   if (blockers.length > 0) {
-    const isBlocked = counts.ready > 0 && blockers.some((one) => (one.leases.length > 0 ? isSlow : !isSoon(one)));
+    const isBlocked = counts.ready > 0 && blockers.some((one) => (one.leases.length > 0 ? isSlow(task) : !isSoon(one)));
     const title = isBlocked
       ? 'Workers get no tasks'
       : counts.ready === 0
@@ -73,13 +73,13 @@ function Diagnosis({ info, why, cursors }: TopicSnapshot) {
     );
   }
   const hasNoWorker = why.servable && why.hasWorkers === false;
-  if (isSlow) {
+  if (isSlow(task)) {
     return (
       <Callout tone="leased" icon={Hourglass} title="A task takes long">
-        <BlockingTask topic={topic} id={running!} />
+        <BlockingTask task={task} />
         {hasNoWorker && <p>No worker has asked for more tasks within the last minute: all are busy or gone.</p>}
         <div class="buttons">
-          <EndAttempt topic={topic} id={running!} />
+          <EndAttempt task={task!} />
           <SetTimeout info={info} />
         </div>
       </Callout>

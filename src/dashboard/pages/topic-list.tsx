@@ -118,7 +118,7 @@ function Ranked({ prefix, query }: Props) {
         linkTo={(state) => (state === 'dead' ? to(['dead'], { prefix }) : to(['tasks'], { prefix, state }))}
       />
       {isPrefix && <Tabs label="Section" tabs={sections} />}
-      {tab === 'charts' && isPrefix && <Charts scope={`${prefix}*`} query={query} />}
+      {tab === 'charts' && isPrefix && <Charts scope={`${prefix}*`} figures={{ counts, at: live.at }} query={query} />}
       {tab === 'settings' && info !== null && <Settings info={info} topics={active} />}
       {tab === 'topics' && prefixes.length > 0 && prefixes[0]!.prefix !== prefix && (
         <Folders prefix={prefix} prefixes={prefixes} isSampled={sample !== null} />

@@ -1,6 +1,7 @@
 /** The workers, with their topics, rates and failures, and the attempts that have run longest. */
 import { Cpu } from 'lucide-preact';
 import type { LeaseInfo, WorkerList } from '../../api/queue.ts';
+import { LISTED_WORKERS } from '../../core/bounds.ts';
 import { path, serverNow } from '../api.ts';
 import { brief, count, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
@@ -18,7 +19,11 @@ export function Workers() {
   return (
     <>
       <PageTitle title="Workers" about="Who works on what. The rates cover the last minute." />
-      <Card>
+      <Card
+        note={
+          workers.length === LISTED_WORKERS && `These are the ${count(LISTED_WORKERS)} workers with the most tasks.`
+        }
+      >
         {workers.length === 0 ? (
           <Empty
             icon={Cpu}
@@ -89,7 +94,9 @@ const Longest = ({ leases }: { readonly leases: readonly LeaseInfo[] }) => (
             </td>
             <NumberCell label="Attempt" of={attempt} />
             <NumberCell label="Running for" of={brief(runMs)} />
-            <td class="actions">{runMs > SLOW_MS && <EndAttempt topic={topic} id={id} />}</td>
+            <td class="actions">
+              {runMs > SLOW_MS && <EndAttempt task={{ ...lease, state: 'leased', attempts: [lease] }} />}
+            </td>
           </tr>
         );
       })}

@@ -25,62 +25,68 @@ interface Props {
   readonly kind?: 'main' | 'danger' | undefined;
 }
 
-/** A question keeps the action of the click. Otherwise a poll could swap its target while the user reads. */
-interface Asked extends Pick<Props, 'children' | 'run' | 'ask'> {
+/** A question keeps the text and the action of the click, so they stay together whatever the polls bring. */
+interface Asked extends Props {
   readonly warning: string | null;
+  readonly confirm: (fields: FormData) => void;
 }
 
 export function Action(props: Props) {
   const { children, icon, roles = ['admin'], run, ask, check, kind } = props;
-  const [stage, setStage] = useState<'idle' | 'running' | Asked>('idle');
-  const act = async (run: () => Promise<Outcome>): Promise<void> => {
-    setStage('running');
-    say(await outcomeOf(run));
-    setStage('idle');
+  const [isBusy, setBusy] = useState(false);
+  const confirm = async (fields: FormData): Promise<void> => {
+    setBusy(true);
+    say(await outcomeOf(() => run(fields)));
+    setBusy(false);
     refresh();
   };
   const click = async (): Promise<void> => {
-    if (check) setStage('running');
+    const { hash } = location;
+    setBusy(true);
     const warning = (await check?.()) ?? null;
-    if (ask || warning !== null) setStage({ children, run, ask, warning });
-    else await act(() => run(new FormData()));
+    if (!ask && warning === null) return confirm(new FormData());
+    setBusy(false);
+    if (location.hash === hash)
+      window.dispatchEvent(new CustomEvent<Asked>('ask', { detail: { ...props, warning, confirm } }));
   };
   if (!useMay(...roles)) return null;
   return (
-    <>
-      <button
-        type="button"
-        class={kind}
-        aria-disabled={stage === 'running'}
-        onClick={stage === 'running' ? undefined : click}
-      >
-        {icon && <Icon of={icon} />}
-        {children}
-      </button>
-      {typeof stage === 'object' && (
-        <Question
-          {...props}
-          {...stage}
-          onAnswer={(fields) => (fields === null ? setStage('idle') : act(() => stage.run(fields)))}
-        />
-      )}
-    </>
+    <button type="button" class={kind} aria-disabled={isBusy} onClick={isBusy ? undefined : click}>
+      {icon && <Icon of={icon} />}
+      {children}
+    </button>
   );
 }
 
-function Question(props: Props & Asked & { readonly onAnswer: (fields: FormData | null) => unknown }) {
-  const { children, ask, warning, typed, kind, onAnswer } = props;
+/** Shows the open question. It outlives its button, which a poll may remove, but it closes with its page. */
+export function Questions() {
+  const [asked, setAsked] = useState<Asked | null>(null);
+  const close = (): void => setAsked(null);
+  useLayoutEffect(() => {
+    // The slow check of another button must not replace a question that the user is reading.
+    const open = (event: Event): void => setAsked((first) => first ?? (event as CustomEvent<Asked>).detail);
+    window.addEventListener('ask', open);
+    window.addEventListener('hashchange', close);
+    return () => {
+      window.removeEventListener('ask', open);
+      window.removeEventListener('hashchange', close);
+    };
+  }, []);
+  return asked && <Question {...asked} onClose={close} />;
+}
+
+function Question(props: Asked & { readonly onClose: () => void }) {
+  const { children, ask, warning, typed, kind, confirm, onClose } = props;
   const dialog = useRef<HTMLDialogElement>(null);
-  const answer = useRef<FormData | null>(null);
   const [text, setText] = useState('');
   useLayoutEffect(() => dialog.current!.showModal(), []);
   const title = children.replace(/…$/, '');
   return (
-    <dialog ref={dialog} onClose={() => onAnswer(answer.current)} aria-label={title}>
+    <dialog ref={dialog} onClose={onClose} aria-label={title}>
       <form
         onSubmit={(event) => {
           event.preventDefault();
-          answer.current = new FormData(event.currentTarget);
+          confirm(new FormData(event.currentTarget));
           dialog.current!.close();
         }}
       >

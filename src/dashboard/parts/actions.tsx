@@ -3,9 +3,10 @@ import { Ban, CircleStop, Pause as PauseIcon, Play, RotateCcw, Timer, Trash2 } f
 import type { ComponentChildren } from 'preact';
 import type { RedriveResult, SettingsPatch, TopicCounts, TopicInfo } from '../../api/queue.ts';
 import type { SettingName } from '../../core/settings.ts';
-import { call, path, type WireTask, withQuery } from '../api.ts';
-import { atLeast, count, counted } from '../format.ts';
+import { call, path } from '../api.ts';
+import { atLeast, count, counted, taskName } from '../format.ts';
 import { checkOrder, checkRedrive } from '../order-checks.ts';
+import { cancel, endAttempt, type ShownTask } from '../task-changes.ts';
 import { Action } from './action-button.tsx';
 import type { Outcome } from './toast.tsx';
 
@@ -13,7 +14,9 @@ export const admin = (topic: string, verb: string): string => path('admin', 'top
 
 /** The user must type the name of the topic to purge or redrive more tasks than this. */
 export const MANY = 1_000;
-export const CANCEL_REASON = { reason: 'cancelled on the dashboard' };
+
+/** Each question names a count, but a purge or a redrive takes all tasks that it finds. */
+export const LATER_TASKS = 'This includes any that arrive while this question is open.';
 
 export function Pause({ topic, ask }: { readonly topic: string; readonly ask?: ComponentChildren }) {
   const run = () => call('POST', admin(topic, 'pause')).then(() => `Paused ${topic}.`);
@@ -25,7 +28,10 @@ export function Pause({ topic, ask }: { readonly topic: string; readonly ask?: C
 }
 
 export function Resume({ topic }: { readonly topic: string }) {
-  const run = () => call('POST', admin(topic, 'resume')).then(() => `Resumed ${topic}.`);
+  const run = async (): Promise<string> => {
+    const { settings, sources } = await call<TopicInfo>('POST', admin(topic, 'resume'));
+    return settings.paused ? `${topic} stays paused, because ${sources?.paused} is paused too.` : `Resumed ${topic}.`;
+  };
   return (
     <Action run={run} kind="main" icon={Play}>
       {topic.endsWith('*') ? `Resume ${topic}` : 'Resume'}
@@ -53,7 +59,7 @@ export function Redrive({ topic, dead, isLowerBound = false }: OfTopics & { read
   const run = () => redrive(topic, {});
   const ask = (
     <p>
-      Give {atLeast(isLowerBound) + letters(dead)} of <b>{topic}</b> another try, with new attempts?
+      Give {atLeast(isLowerBound) + letters(dead)} of <b>{topic}</b> another try, with new attempts? {LATER_TASKS}
     </p>
   );
   return (
@@ -80,8 +86,8 @@ export function Purge(props: OfTopics & { readonly counts: TopicCounts; readonly
   ];
   const ask = (
     <p>
-      Cancel <b>{atLeast(isLowerBound) + new Intl.ListFormat('en-GB').format(parts)}</b> of <b>{of}</b>? They do not
-      come back.
+      Cancel <b>{atLeast(isLowerBound) + new Intl.ListFormat('en-GB').format(parts)}</b> of <b>{of}</b>? {LATER_TASKS}{' '}
+      They do not come back.
     </p>
   );
   return (
@@ -97,17 +103,12 @@ export function Purge(props: OfTopics & { readonly counts: TopicCounts; readonly
   );
 }
 
-interface OfTask {
-  readonly topic: string;
-  readonly id: string;
-}
-
-export function Cancel({ topic, id, title }: OfTask & { readonly title: string }) {
-  const run = () =>
-    call('DELETE', withQuery(path('topics', topic, 'tasks', id), CANCEL_REASON)).then(() => 'Cancelled the task.');
+export function Cancel({ task, title }: { readonly task: ShownTask; readonly title: string }) {
+  const { topic, state } = task;
+  const run = () => cancel(task).then(() => 'Cancelled the task.');
   const ask = (
     <p>
-      Cancel this task of <b>{topic}</b>? It does not come back.
+      Cancel the {state} task <b>{taskName(task)}</b> of <b>{topic}</b>? It does not come back.
     </p>
   );
   return (
@@ -124,29 +125,16 @@ export function Cancel({ topic, id, title }: OfTask & { readonly title: string }
   );
 }
 
-export function EndAttempt({ topic, id }: OfTask) {
-  const at = path('topics', topic, 'tasks', id);
-  const readStart = async () => (await call<WireTask>('GET', at)).attempts.at(-1)?.leasedAt;
-  // The next attempt can start while the question is open.
-  let askedAbout: number | undefined;
-  const check = async () => {
-    askedAbout = await readStart().catch(() => undefined);
-    return checkOrder('endAttempt', [topic]);
-  };
-  const run = async (): Promise<string> => {
-    if (askedAbout !== undefined && askedAbout !== (await readStart()))
-      return 'That attempt has ended already. The next one goes on.';
-    await call('POST', `${at}/end-attempt`, { reason: 'ended on the dashboard' });
-    return 'Ended the attempt.';
-  };
+export function EndAttempt({ task }: { readonly task: ShownTask }) {
+  const run = () => endAttempt(task).then(() => 'Ended the attempt.');
   const ask = (
     <p>
-      The worker is told to stop, and the attempt counts as failed. The task runs again, unless this was its last
-      attempt.
+      The worker of <b>{taskName(task)}</b> is told to stop, and the attempt counts as failed. The task runs again,
+      unless this was its last attempt.
     </p>
   );
   return (
-    <Action run={run} ask={ask} check={check} icon={CircleStop}>
+    <Action run={run} ask={ask} check={() => checkOrder('endAttempt', [task.topic])} icon={CircleStop}>
       End this attempt…
     </Action>
   );
@@ -158,7 +146,8 @@ export function SetTimeout({ info }: { readonly info: TopicInfo }) {
   const ask = (
     <>
       <p>
-        An attempt in <b>{info.topic}</b> that runs longer fails, and its task is retried.
+        An attempt in <b>{info.topic}</b> that runs longer fails, and its task is retried. A task with a time-out of its
+        own keeps it.
       </p>
       <p>
         A running attempt gets the time-out only when its worker next extends the lease. To stop it now, use “End this

@@ -1,9 +1,10 @@
 /** Lists the blockers of a topic or a task, each with its remedy. */
-import type { Blocker, SettingsPatch, TopicCursors, TopicInfo } from '../../api/queue.ts';
-import { call, path, serverNow, type WireTask, withQuery } from '../api.ts';
+import type { Blocker, SettingsPatch, TaskPage, TopicCursors, TopicInfo } from '../../api/queue.ts';
+import { path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
 import { toTask } from '../route.ts';
+import { retry } from '../task-changes.ts';
 import { Action } from './action-button.tsx';
 import { admin, Cancel, changeSettings, EndAttempt, Redrive, Resume, SetTimeout } from './actions.tsx';
 import { Ago } from './basics.tsx';
@@ -18,53 +19,88 @@ const LEASES_SHOWN = 3;
 /** An attempt that has run this long may hang. */
 export const SLOW_MS = 60_000;
 
+interface Props {
+  readonly info: TopicInfo;
+  readonly blocker: Blocker;
+}
+
 export const Blockers = ({ info, blockers }: { readonly info: TopicInfo; readonly blockers: readonly Blocker[] }) => (
   <>
     {blockers.map((one) => (
-      <div key={one.code} class="stack">
-        <p>
-          {one.detail}{' '}
-          {one.until !== null && (
-            <>
-              This ends <Ago at={one.until} />.
-            </>
-          )}
-        </p>
-        {one.leases.slice(0, LEASES_SHOWN).map(({ id }) => (
-          <BlockingTask key={id} topic={info.topic} id={id} />
-        ))}
-        {one.code === 'in-order' &&
-          one.leases.length === 0 &&
-          (one.until === null ? <DeadBlocker topic={info.topic} /> : <RetriedBlocker topic={info.topic} />)}
-        <div class="buttons">
-          {one.leases[0] !== undefined && <EndIfSlow topic={info.topic} id={one.leases[0].id} />}
-          <Remedy info={info} blocker={one} />
-        </div>
-      </div>
+      <Cause key={one.code} info={info} blocker={one} />
     ))}
   </>
 );
 
-/** Whether a worker has been running a task for so long that its handler may hang. */
-export function useIsSlow(topic: string, id: string | undefined): boolean {
-  const { data, isCurrent } = useLive<WireTask>(id === undefined ? null : path('topics', topic, 'tasks', id));
-  return isCurrent && data?.state === 'leased' && serverNow() - data.attempts.at(-1)!.leasedAt > SLOW_MS;
+/** One read gives both the text about the blocking task and the target of the buttons. */
+function Cause({ info, blocker }: Props) {
+  const { detail, until, leases } = blocker;
+  const task = useOpenTask(info.topic, useBlockingId(info.topic, blocker));
+  return (
+    <div class="stack">
+      <p>
+        {detail}{' '}
+        {until !== null && (
+          <>
+            This ends <Ago at={until} />.
+          </>
+        )}
+      </p>
+      <BlockingTask task={task} />
+      {leases.slice(1, LEASES_SHOWN).map(({ id }) => (
+        <OtherLease key={id} topic={info.topic} id={id} />
+      ))}
+      <div class="buttons">
+        {isSlow(task) && <EndAttempt task={task!} />}
+        <Remedy info={info} blocker={blocker} task={task} />
+      </div>
+    </div>
+  );
 }
 
-const EndIfSlow = ({ topic, id }: { readonly topic: string; readonly id: string }) =>
-  useIsSlow(topic, id) ? <EndAttempt topic={topic} id={id} /> : null;
+const OtherLease = ({ topic, id }: { readonly topic: string; readonly id: string }) => (
+  <BlockingTask task={useOpenTask(topic, id)} />
+);
 
-/** A task that keeps other tasks waiting: how long its worker has had it, or why it failed. */
-export function BlockingTask({ topic, id }: { readonly topic: string; readonly id: string }) {
-  const task = useLive<WireTask>(path('topics', topic, 'tasks', id)).data;
+/** The id of the task behind a blocker: its first lease, or the dead letter or the retry that an ordered topic waits for. */
+function useBlockingId(topic: string, { code, until, leases }: Blocker): string | undefined {
+  const waitsFor = code !== 'in-order' || leases.length > 0 ? 'lease' : until === null ? 'dead' : 'retry';
+  const newest = withQuery(path('topics', topic, 'tasks'), {
+    state: 'dead',
+    order: 'newest',
+    limit: 1,
+    preview: 'true',
+  });
+  const dead = useLive<TaskPage>(waitsFor === 'dead' ? newest : null).data;
+  const cursors = useLive<TopicCursors>(waitsFor === 'retry' ? admin(topic, 'cursors') : null).data;
+  const retried = cursors?.priorities.find(({ oldestUnsettled }) => oldestUnsettled?.leaseUntil === null);
+  return leases[0]?.id ?? dead?.tasks[0]?.id ?? retried?.oldestUnsettled?.task;
+}
+
+/** Reads a task. Null: it has not arrived yet, or it has ended and blocks nothing any more. */
+export function useOpenTask(topic: string, id: string | undefined): WireTask | null {
+  const task = useLive<WireTask>(id === undefined ? null : path('topics', topic, 'tasks', id)).data;
+  return task?.settledAt === null || task?.state === 'dead' ? task : null;
+}
+
+/** Whether a worker has been running a task for so long that its handler may hang. */
+export const isSlow = (task: WireTask | null): boolean =>
+  task?.state === 'leased' && serverNow() - task.attempts.at(-1)!.leasedAt > SLOW_MS;
+
+/** A task that keeps other tasks waiting: how long its worker has had it, or how its last attempt ended. */
+export function BlockingTask({ task }: { readonly task: WireTask | null }) {
   const last = task?.attempts.at(-1);
-  if (task === null || last === undefined || task.state === 'done') return null;
-  const link = <a href={toTask(topic, id)}>{taskName(task)}</a>;
-  const runMs = serverNow() - last.leasedAt;
+  if (task === null || last === undefined) return null;
+  const link = <a href={toTask(task.topic, task.id)}>{taskName(task)}</a>;
+  const worker = <b>{last.worker ?? 'A worker'}</b>;
   return task.state === 'leased' ? (
     <p>
-      <b>{last.worker ?? 'A worker'}</b> has been running {link} for <b>{brief(runMs)}</b>.
-      {runMs > SLOW_MS && ' The handler may be hanging.'}
+      {worker} has been running {link} for <b>{brief(serverNow() - last.leasedAt)}</b>.
+      {isSlow(task) && ' The handler may be hanging.'}
+    </p>
+  ) : last.outcome === 'released' ? (
+    <p>
+      {worker} gave {link} back.
     </p>
   ) : (
     <p>
@@ -73,29 +109,9 @@ export function BlockingTask({ topic, id }: { readonly topic: string; readonly i
   );
 }
 
-function DeadBlocker({ topic }: { readonly topic: string }) {
-  const newest = withQuery(path('topics', topic, 'tasks'), {
-    state: 'dead',
-    order: 'newest',
-    limit: 1,
-    preview: 'true',
-  });
-  const id = useLive<{ readonly tasks: readonly WireTask[] }>(newest).data?.tasks[0]?.id;
-  return id === undefined ? null : <BlockingTask topic={topic} id={id} />;
-}
-
-function RetriedBlocker({ topic }: { readonly topic: string }) {
-  const id = retriedTask(useLive<TopicCursors>(admin(topic, 'cursors')).data);
-  return id === undefined ? null : <BlockingTask topic={topic} id={id} />;
-}
-
-/** The id of the task whose next attempt an ordered topic waits for. */
-const retriedTask = (cursors: TopicCursors | null): string | undefined =>
-  cursors?.priorities.find(({ oldestUnsettled }) => oldestUnsettled?.leaseUntil === null)?.oldestUnsettled?.task;
-
 const LIMITS = { interval: 'minIntervalMs', cooldown: 'cooldownMs', rate: 'rate' } as const;
 
-function Remedy({ info, blocker }: { readonly info: TopicInfo; readonly blocker: Blocker }) {
+function Remedy({ info, blocker, task }: Props & { readonly task: WireTask | null }) {
   const { topic, counts, settings, sources } = info;
   const { code, until, leases, remedy } = blocker;
   switch (code) {
@@ -124,10 +140,10 @@ function Remedy({ info, blocker }: { readonly info: TopicInfo; readonly blocker:
         return (
           <>
             <SetTimeout info={info} />
-            <Cancel topic={topic} id={leases[0]!.id} title="Cancel the first task…" />
+            {task !== null && <Cancel task={task} title="Cancel the first task…" />}
           </>
         );
-      if (until !== null) return <TryNow topic={topic} />;
+      if (until !== null) return task?.state === 'delayed' ? <TryNow task={task} /> : null;
       return (
         <>
           <Redrive topic={topic} dead={counts.dead} />
@@ -157,15 +173,8 @@ const Change = ({
 );
 
 /** A button that retries the task at the head of an ordered topic at once. */
-function TryNow({ topic }: { readonly topic: string }) {
-  const run = async (): Promise<string> => {
-    const id = retriedTask(await call<TopicCursors>('GET', admin(topic, 'cursors')));
-    if (id !== undefined) await call('PATCH', path('topics', topic, 'tasks', id), { delayMs: 0 });
-    return 'The task is ready now.';
-  };
-  return (
-    <Action roles={['produce', 'admin']} run={run}>
-      Try it again now
-    </Action>
-  );
-}
+const TryNow = ({ task }: { readonly task: WireTask }) => (
+  <Action roles={['produce', 'admin']} run={() => retry(task).then(() => 'The task is ready now.')}>
+    Try it again now
+  </Action>
+);

@@ -3,7 +3,7 @@ import { ScanSearch } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { PriorityCursors, TopicCursors } from '../../api/queue.ts';
 import { scannerText } from '../../core/scanner-text.ts';
-import { brief, counted } from '../format.ts';
+import { brief, counted, timeOfDay } from '../format.ts';
 import { toTask } from '../route.ts';
 import { Card, Icon, NumberCell, Table } from './basics.tsx';
 
@@ -32,10 +32,7 @@ export function Cursors({ cursors: { topic, priorities, scanner } }: { readonly 
   const note = (
     <>
       <Icon of={ScanSearch} />
-      <span>
-        Tasks before ▼ have ended, and tasks before ▲ were handed out.{' '}
-        {scannerText(scanner, (at) => new Date(at).toLocaleTimeString('en-GB'))}
-      </span>
+      <span>Tasks before ▼ have ended, and tasks before ▲ were handed out. {scannerText(scanner, timeOfDay)}</span>
     </>
   );
   return (

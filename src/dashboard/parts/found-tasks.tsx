@@ -3,8 +3,8 @@ import { ScanSearch } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { FoundTasks, ScannedTasks, TaskInfo } from '../../api/queue.ts';
-import { type CallError, call, path } from '../api.ts';
-import { atLeast, count, counted } from '../format.ts';
+import { type CallError, call, path, serverNow } from '../api.ts';
+import { atLeast, count, counted, timeOfDay } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Empty, Missing, Problem } from './basics.tsx';
 import { TaskTable } from './task-table.tsx';
@@ -19,6 +19,8 @@ interface Scan {
   readonly stage: 'idle' | 'running' | 'paused' | 'done';
   readonly tasks: readonly TaskInfo[];
   readonly searchedTasks: number;
+  /** When the scan has started. It does not read its tasks again. */
+  readonly at?: number;
   readonly after?: string | undefined;
   readonly error?: CallError | undefined;
 }
@@ -44,7 +46,7 @@ function useScan(query: string) {
     running.current = new AbortController();
     const { signal } = running.current;
     const ids = new Set(shown.map(({ id }) => id));
-    let next: Scan = { ...scan, stage: 'running', error: undefined };
+    let next: Scan = { at: serverNow(), ...scan, stage: 'running', error: undefined };
     for (let page = 1; next.stage === 'running'; page++) {
       setScan(next);
       const cursor = next.after === undefined ? '' : `&after=${encodeURIComponent(next.after)}`;
@@ -58,6 +60,7 @@ function useScan(query: string) {
         for (const { id } of tasks) ids.add(id);
         const isEnough = page === pages || ids.size >= shown.length + STEP;
         next = {
+          ...next,
           stage: after === undefined ? 'done' : isEnough ? 'paused' : 'running',
           tasks: [...next.tasks, ...tasks],
           searchedTasks: next.searchedTasks + searchedTasks,
@@ -113,7 +116,9 @@ function List({ query, everyMs, empty, isEager = true }: Props) {
       {scan.error && <Problem error={scan.error} />}
       {(quick.matchingTopics > 0 || !quick.isComplete) && (
         <footer>
-          <span>{coverage(quick, scan)}</span>
+          <span>
+            {coverage(quick, scan)} As of {timeOfDay((!quick.isComplete && scan.at) || live.at)}.
+          </span>
           {isComplete ? null : scan.stage === 'running' ? (
             <button type="button" onClick={pause}>
               Stop

@@ -1,6 +1,6 @@
 /** The charts of all topics, of a prefix, or of one topic. */
 import { ChartLine } from 'lucide-preact';
-import type { History, HistorySpan } from '../../api/queue.ts';
+import type { History, HistorySpan, TopicCounts } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
 import { withQuery } from '../api.ts';
 import { count, rate } from '../format.ts';
@@ -12,7 +12,13 @@ import { Chart, type Line } from './chart.tsx';
 
 const SPANS: Readonly<Record<HistorySpan, string>> = { '5m': '5 min', '1h': 'Hour', '1d': 'Day', '7d': 'Week' };
 
-export function Charts({ scope, query }: { readonly scope: string; readonly query: URLSearchParams }) {
+interface Props {
+  readonly scope: string;
+  /** The counts that the page shows above the charts, and their time. The backlog ends with them, so both agree. */
+  readonly figures: { readonly counts: TopicCounts; readonly at: number };
+}
+
+export function Charts({ scope, figures, query }: Props & { readonly query: URLSearchParams }) {
   const asked = query.get('span') ?? '';
   const span = Object.hasOwn(SPANS, asked) ? asked : '1h';
   const live = useLive<History>(
@@ -30,18 +36,18 @@ export function Charts({ scope, query }: { readonly scope: string; readonly quer
         <h2>Activity</h2>
         <Tabs label="Time span" kind="segments" tabs={tabs} />
       </div>
-      {live.data === null ? <Missing live={live} /> : <Grid history={live.data} isAll={scope === '*'} />}
+      {live.data === null ? <Missing live={live} /> : <Grid history={live.data} scope={scope} figures={figures} />}
     </>
   );
 }
 
-function Grid({ history, isAll }: { readonly history: History; readonly isAll: boolean }) {
+function Grid({ history, scope, figures }: Props & { readonly history: History }) {
   const { at, stepMs, until } = history;
   if (history.ready.every((value) => value === null)) {
     return (
       <Card>
         <Empty icon={ChartLine} title="Nothing was recorded in this time">
-          {isAll
+          {scope === '*'
             ? 'The first values appear within half a minute.'
             : 'The server keeps charts for its 20 busiest topics and prefixes.'}
         </Empty>
@@ -59,10 +65,12 @@ function Grid({ history, isAll }: { readonly history: History; readonly isAll: b
     { name: 'Completed', tone: 'done', values: per(1_000, history.completed) },
     { name: 'Enqueued', tone: 'ready', values: per(1_000, history.enqueued) },
   ];
+  // A count belongs to the end of its step.
+  const countedAt = [...at.slice(1), until, Math.max(until + 1, figures.at)];
   const backlog: readonly Line[] = [
-    { name: 'Ready', tone: 'ready', values: history.ready },
-    { name: 'Delayed', tone: 'delayed', values: history.delayed },
-    { name: 'Leased', tone: 'leased', values: history.leased },
+    { name: 'Ready', tone: 'ready', values: [...history.ready, figures.counts.ready] },
+    { name: 'Delayed', tone: 'delayed', values: [...history.delayed, figures.counts.delayed] },
+    { name: 'Leased', tone: 'leased', values: [...history.leased, figures.counts.leased] },
   ];
   const failures: readonly Line[] = [
     { name: 'Failed attempts', tone: 'leased', values: per(60_000, history.failed) },
@@ -71,7 +79,7 @@ function Grid({ history, isAll }: { readonly history: History; readonly isAll: b
   return (
     <div class="charts">
       <Chart title="Tasks per second" at={at} lines={throughput} show={rate} axis="rate" />
-      <Chart title="Backlog" at={at} lines={backlog} show={count} axis="count" />
+      <Chart title="Backlog" at={countedAt} lines={backlog} show={count} axis="count" />
       <Chart title="Waiting time" at={at} lines={percentiles(history.waitMs)} show={duration} axis="duration" />
       <Chart title="Running time" at={at} lines={percentiles(history.runMs)} show={duration} axis="duration" />
       <Chart title="Failures per minute" at={at} lines={failures} show={rate} axis="rate" hasBars />

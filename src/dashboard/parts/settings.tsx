@@ -100,7 +100,8 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
   const question = (patch: SettingsPatch) => (
     <>
       <p>
-        Change the settings of <b>{topic}</b>?{topics !== undefined && ` This concerns ${topics}, each by itself.`}
+        Change the settings of <b>{topic}</b>?
+        {topics !== undefined && ` This concerns ${topics}, each by itself, unless it overrides the setting.`}
       </p>
       <Consequences info={info} patch={patch} />
     </>

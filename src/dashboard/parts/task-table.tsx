@@ -1,14 +1,14 @@
 /** A table of tasks, with tick boxes to retry, cancel or reprioritise several at once. */
 import { ArrowUpDown, Ban, RotateCcw } from 'lucide-preact';
 import { useState } from 'preact/hooks';
-import type { RedriveResult, TaskState } from '../../api/queue.ts';
-import { CallError, call, path, type WireTask, withQuery } from '../api.ts';
+import type { TaskState } from '../../api/queue.ts';
+import type { CallError, WireTask } from '../api.ts';
 import { counted, taskName } from '../format.ts';
-import { checkOrder } from '../order-checks.ts';
+import { checkOrder, checkRetry } from '../order-checks.ts';
 import { useMay } from '../rights.ts';
 import { toTask, toTopic } from '../route.ts';
+import { cancel, prioritize, retry } from '../task-changes.ts';
 import { Action } from './action-button.tsx';
-import { admin, CANCEL_REASON } from './actions.tsx';
 import { Ago, NumberCell, State, Table } from './basics.tsx';
 import { failureText, isUnknown, type Outcome } from './toast.tsx';
 
@@ -107,22 +107,6 @@ export function TaskTable({
 const since = ({ state, settledAt, dueAt, attempts, enqueuedAt }: WireTask): number =>
   settledAt ?? dueAt ?? (state === 'leased' ? attempts.at(-1)!.leasedAt : enqueuedAt);
 
-const pathOf = ({ topic, id }: WireTask): string => path('topics', topic, 'tasks', id);
-
-/** The rows of a selection can be minutes old. @throws CallError if the task has left the state that its row shows */
-async function checkUnchanged(task: WireTask): Promise<void> {
-  const { state } = await call<WireTask>('GET', pathOf(task));
-  if (state !== task.state)
-    throw new CallError('state-changed', `${taskName(task)} is ${state} now, and no longer ${task.state}.`);
-}
-
-/** Makes a dead or a delayed task ready. @throws if the server refuses */
-export async function retry(task: WireTask): Promise<void> {
-  if (task.state !== 'dead') return call('PATCH', pathOf(task), { delayMs: 0 });
-  const { refused } = await call<RedriveResult>('POST', admin(task.topic, 'redrive'), { ids: [task.id] });
-  if (refused[0] !== undefined) throw new Error(refused[0].detail);
-}
-
 export const PriorityField = ({ value }: { readonly value: number }) => (
   <label>
     New priority (higher comes first)
@@ -140,39 +124,36 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
   const forEach =
     (some: readonly WireTask[], verb: string, change: (task: WireTask, fields: FormData) => Promise<unknown>) =>
     async (fields: FormData): Promise<Outcome> => {
-      const failures: CallError[] = [];
+      let failure = '';
       let changed = 0;
       // One call at a time, the oldest task first, so that retried tasks keep their order.
       for (const task of some.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
         try {
-          await checkUnchanged(task);
           await change(task, fields);
           changed++;
         } catch (error) {
-          failures.push(error as CallError);
+          failure = `${taskName(task)}: ${failureText(error as CallError)}`;
+          if (isUnknown(error as CallError)) break;
         }
-        if (failures.some(isUnknown)) break;
       }
       onDone();
-      if (failures.length === 0) return `${verb} ${counted(changed, 'task')}.`;
+      if (failure === '') return `${verb} ${counted(changed, 'task')}.`;
       return {
-        text: `${verb} ${changed} of ${counted(some.length, 'task')}. ${failureText(failures.at(-1)!)}`,
+        text: `${verb} ${changed} of ${counted(some.length, 'task')}. ${failure}`,
         isFailure: true,
       };
     };
   const topicsOf = (some: readonly WireTask[]) => some.map(({ topic }) => topic);
-  const prioritize = (task: WireTask, fields: FormData) =>
-    call('PATCH', pathOf(task), { priority: Number(fields.get('priority')) });
-  const cancel = (task: WireTask) => call('DELETE', withQuery(pathOf(task), CANCEL_REASON));
   return (
     <div class="dock">
       <b>{tasks.length} selected</b>
+      <small>The list is frozen.</small>
       {retriable.length > 0 && (
         <Action
           icon={RotateCcw}
           kind="main"
           run={forEach(retriable, 'Retried', retry)}
-          check={() => checkOrder('redrive', topicsOf(inState('dead')))}
+          check={() => checkRetry(retriable)}
         >
           {`Retry ${retriable.length} now`}
         </Action>

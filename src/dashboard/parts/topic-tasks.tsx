@@ -40,7 +40,7 @@ export function TopicTasks(props: {
   });
   const live = useLive<Page>(list);
   const byId = useLive<Page>(find === null ? null : withQuery(base, { messageId: find }));
-  const exact = byId.isCurrent ? (byId.data?.tasks ?? []) : [];
+  const exact = byId.data?.tasks ?? [];
   const tasks = [...exact, ...(live.data?.tasks ?? []).filter(({ id }) => exact[0]?.id !== id)];
   const after = live.data?.after;
   const tabs = STATES.map((one) => ({
@@ -64,7 +64,7 @@ export function TopicTasks(props: {
           to={(find) => withParams({ find, state: null, after: null })}
         />
       </div>
-      {!live.isCurrent ? (
+      {live.data === null ? (
         <Missing live={live} />
       ) : tasks.length > 0 ? (
         <TaskTable key={list} tasks={tasks} />

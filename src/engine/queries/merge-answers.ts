@@ -16,12 +16,12 @@ import type {
   WorkerList,
 } from '../../api/queue.ts';
 
+import { LISTED_WORKERS } from '../../core/bounds.ts';
 import { compareNames } from '../../core/names.ts';
 import { TOPICS_OF_WORKER } from '../history/activity.ts';
 
 export const SEARCH_RESULTS = 20;
 const PREFIXES = 100;
-const WORKERS = 1_000;
 const LEASES = 100;
 
 export const sumOf = (all: readonly TopicCounts[]): TopicCounts => {
@@ -98,7 +98,9 @@ export function mergeWorkers(answers: readonly WorkerList[]): WorkerList {
     });
   }
   return {
-    workers: [...workers.values()].sort((a, b) => b.leases - a.leases || b.waiting - a.waiting).slice(0, WORKERS),
+    workers: [...workers.values()]
+      .sort((a, b) => b.leases - a.leases || b.waiting - a.waiting)
+      .slice(0, LISTED_WORKERS),
     leases: answers
       .flatMap(({ leases }) => leases)
       .sort((a, b) => a.leasedAt - b.leasedAt)

@@ -76,7 +76,7 @@ function orderBlockers(engine: Engine, topic: Topic, namesTasks: boolean): reado
   }
   const waiting = namesTasks ? firstRetry(engine, topic) : undefined;
   const remedy = runNow(topic.name, waiting === undefined ? 'ID' : taskIdOf(waiting));
-  return blocker('a task that failed waits for its next attempt', remedy, { until: waiting?.dueAt ?? null });
+  return blocker('an earlier task waits for its next attempt', remedy, { until: waiting?.dueAt ?? null });
 }
 
 const runNow = (topic: string, id: string): string =>
@@ -199,7 +199,9 @@ function stateBlocker({ name }: Topic, task: TaskInfo, refusal: string | null): 
     return { ...blocker('leased', detail, remedy, leaseUntil), leases: [{ id, worker, until: leaseUntil! }] };
   }
   if (state === 'delayed') {
-    return blocker('not-due', 'It is to run later.', runNow(name, id), dueAt);
+    const detail =
+      dueAt === null ? 'It is debounced, and waits for a running task with its message id.' : 'It is to run later.';
+    return blocker('not-due', detail, runNow(name, id), dueAt);
   }
   if (state === 'dead') {
     const detail = `It is a dead letter after ${attempt} of ${maxAttempts} attempts${reason}.`;
