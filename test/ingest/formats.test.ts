@@ -70,6 +70,11 @@ describe('any file, resumed anywhere', () => {
       expect([found.records, found.refusal]).toEqual([all, null]);
     }));
 
+  test('json: any text', () =>
+    forAll(textOf('{"a":1}', '{', '}', '[', ']', '"', ',', ':', '1', 'x', ' ', '\n'), async (text, store, size) => {
+      expect((await readEverywhere(json(), store(text), size)).refusal).toBeNull();
+    }));
+
   test.each([true, 'Records'] as const)('json: the arrays of %s, with a character removed or not', (array) =>
     forAll(
       fc.tuple(fc.array(values, { maxLength: 2 }), fc.option(fc.nat(), { freq: 2 })),
@@ -202,6 +207,9 @@ describe('a bad record is reported with its place, and reading goes on after it'
       'a\n1\n\xe9\n3',
       'byte 4 cannot be read: it is not UTF-8',
     ],
+    ['a quote that is not closed before a quoted field', csv(), 'a,b\n1,2\n3,"4\n5,"6"\n', 'Invalid Closing Quote'],
+    ['a stray quote in the first line of a field', csv(), 'a,b\n1,2\n3,"say "hi\nAda, thanks\nbye"\n5,6', 'byte 8'],
+    ['a stray quote in its last line', csv(), 'a,b\n1,2\n3,"Dear ""Ada""\nAda, thanks\na "b" c"\n5,6', 'byte 8'],
     ['two values for one name', csv(), 'a,,\n1,,\n2,x,y\n3,,', 'two columns have the name ""'],
   ] as const)('%s', async (_, format, text, message) => {
     const { records, errors, refusal } = await readEverywhere(format, latin1(text));
@@ -217,6 +225,24 @@ describe('a bad record is reported with its place, and reading goes on after it'
     expect([small.records, small.errors]).toEqual([[1, BAD], [expect.stringContaining('the rest of the file')]]);
     const { records, refusal } = await read(json(), `1 {"a":${`["${'x'.repeat(2 ** 20)}"]`.repeat(17)}`);
     expect([records, refusal]).toEqual([[1], expect.stringContaining('the rest of the file')]);
+  });
+
+  test.each([
+    ['lacks its beginning', '"user":{"id":2},"tags":["a"],"n":5}'],
+    ['begins with an inner object', '{"id":2},"n":5}'],
+    ['has a quote too many', '{"size":"5" disk}","user":{"id":2},"note":"7" disk"}'],
+    ['is a line of text', 'request 42 took 17 ms\n'],
+    ['is indented', '{\n  "a": 1 },\n  "user":\n  {"id": 2}\n}'],
+  ])('no part of a JSON value becomes a record, if the value %s', async (_, damaged) => {
+    for (const space of ['', '\n']) {
+      const found = await readEverywhere(json(), ['{"id":1}', damaged, '{"id":3}'].join(space));
+      expect([found.records, found.refusal]).toEqual([[{ id: 1 }, BAD, { id: 3 }], null]);
+    }
+  });
+
+  test('a damaged JSON value does not make a reject drop the records after it', async () => {
+    const { records, refusal } = await read(json(), `1 {a} ${`["${'x'.repeat(2 ** 20)}"]`.repeat(17)}`);
+    expect([records, refusal]).toEqual([[1], expect.stringContaining('it is damaged')]);
   });
 
   test('a record that is too long', async () => {

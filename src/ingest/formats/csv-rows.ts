@@ -18,15 +18,18 @@ export interface Row {
 export type Dialect = Options & {
   readonly encoding: Encoding;
   readonly comment?: string;
+  readonly delimiter?: string;
   readonly quote?: string | false;
 };
 
 const TOO_LONG = `it has more than ${RECORD_BYTES} bytes`;
+/** How far the end of a quoted field is looked for, in a row with a syntax error. */
+const LOOK_AHEAD_BYTES = 65_536;
 
 const [NEWLINE, RETURN] = [10, 13];
 const isLineEnd = (byte: number): boolean => byte === NEWLINE || byte === RETURN;
 
-/** Yields the rows from an offset on. After a syntax error, it goes on with the next line. */
+/** Yields the rows from an offset on. After a syntax error, it goes on with the next row. */
 export async function* rowsOf(content: Content, from: number, dialect: Dialect): AsyncGenerator<readonly Row[]> {
   let splitter: RowSplitter | null = null;
   for await (const chunk of content.bytes(from)) {
@@ -78,7 +81,7 @@ class RowSplitter {
       const chunk = this.#pending.subarray(from, from + CHUNK_BYTES);
       this.#parsedTo += chunk.length;
       if (this.#error === null) this.#parser.write(chunk);
-      if (this.#hasFailed()) this.#skipLine(isLast);
+      if (this.#hasFailed()) this.#skipRow(isLast);
       yield this.#rows.splice(0);
     } while (this.#parsedTo < this.#at + this.#pending.length);
   }
@@ -91,9 +94,11 @@ class RowSplitter {
     return this.#error !== null;
   }
 
-  /** Makes a bad row of the first pending line, and restarts the parser after it. Does nothing until the line's end has arrived. */
-  #skipLine(isLast: boolean): void {
-    const end = this.#endOfLine(this.#startOfRow());
+  /** Makes a bad row of the first pending one, and restarts the parser after it. Does nothing until the row's end is known. */
+  #skipRow(isLast: boolean): void {
+    const start = this.#startOfRow();
+    if (!isLast && this.#pending.length <= start + LOOK_AHEAD_BYTES) return;
+    const end = this.#endOfBadRow(start);
     // A CR at the end of the pending bytes may be the first half of CR LF.
     if (!isLast && end === this.#pending.length && this.#pending.at(-1) !== NEWLINE) return;
     if (end > RECORD_BYTES) throw unreadable(this.#at, TOO_LONG);
@@ -102,6 +107,27 @@ class RowSplitter {
     this.#parser.destroy();
     this.#parser = this.#start();
     this.#parsedTo = this.#at;
+  }
+
+  /**
+   * Guesses the index after a row with a syntax error. The further lines of a quoted field belong to it, or they would look like
+   * rows. Only quotes at the edge of a field count. If the next one opens a field, the row's own quote is never closed.
+   */
+  #endOfBadRow(start: number): number {
+    const { quote = '"', delimiter = ',', encoding } = this.#dialect;
+    let end = this.#endOfLine(start);
+    if (!quote) return end;
+    const bytes = this.#pending.subarray(0, start + LOOK_AHEAD_BYTES);
+    const [mark, edges] = [Buffer.from(quote, encoding)[0]!, Buffer.from(`${delimiter}\r\n`, encoding)];
+    const isEdge = (at: number): boolean => at < start || at === this.#pending.length || edges.includes(this.#pending[at]!);
+    let isOpen = false;
+    for (let at = bytes.indexOf(mark, start); at !== -1 && (isOpen || at < end); at = bytes.indexOf(mark, at + 1)) {
+      if (!isOpen) isOpen = isEdge(at - 1);
+      else if (bytes[at + 1] === mark) at++;
+      else if (isEdge(at + 1)) [isOpen, end] = [false, at < end ? end : this.#endOfLine(at)];
+      else if (at >= end && isEdge(at - 1)) break;
+    }
+    return end;
   }
 
   /** The index after the pending line that begins at `start`, with its line end. */

@@ -16,6 +16,8 @@ export interface Framing<R> {
    * @throws BadRecord
    */
   parse(bytes: () => Buffer, at: number): R | undefined;
+  /** True if `parse` has found that the frame has not ended after all. `end` then scans on. */
+  readonly goesOn?: boolean;
 }
 
 /** Divides content into frames, and parses them. It skips a byte order mark at the start. */
@@ -32,13 +34,14 @@ export async function* framed<R>(
     parts.push(part);
     if (length > RECORD_BYTES) parts = [Buffer.concat(parts, KEPT_BYTES)];
   };
-  const close = (): void => {
+  const close = (isLast: boolean): void => {
     const bytes = parts.length === 1 ? parts[0]! : Buffer.concat(parts);
     const whole = (): Buffer => {
       if (length > RECORD_BYTES) throw new BadRecord(`it has ${length} bytes; at most ${RECORD_BYTES} are allowed`);
       return bytes;
     };
     const step = stepOf(content, { bytes, at, end: at + length }, () => framing.parse(whole, at));
+    if (framing.goesOn && !isLast) return;
     if (step !== undefined) steps.push(step);
     [at, parts, length] = [at + length, [], 0];
   };
@@ -50,14 +53,14 @@ export async function* framed<R>(
         const end = framing.end(chunk, from);
         add(chunk.subarray(from, end === -1 ? chunk.length : end));
         if (end === -1) break;
-        close();
+        close(false);
         from = end;
       }
       const full = steps;
       steps = [];
       yield full;
     }
-    if (length > 0) close();
+    if (length > 0) close(true);
   } catch (error) {
     // Yields the records before the failure first, so that they are committed.
     yield steps;

@@ -4,6 +4,7 @@ import { invalid, show, textOfError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { BadRecord, checkUtf8, type Format, unreadable } from './format.ts';
 import { type Framing, framed } from './frames.ts';
+import { byteSet, PUNCTUATION, Scanner } from './json-scanner.ts';
 import { jsonParser, type NumberOptions } from './json-values.ts';
 
 export interface JsonOptions extends NumberOptions {
@@ -27,17 +28,8 @@ export function json<R = unknown>(options: JsonOptions = {}): Format<R> {
     return parseJson(bytes.toString()) as R;
   };
   return async function* (content) {
-    const scanner = new Scanner();
-    if (array === undefined) {
-      return yield* framed(content, {
-        end: (chunk, from) => scanner.end(chunk, from, true),
-        parse(bytes, at) {
-          if (scanner.isOpen) refuseUnclosed(bytes, at);
-          return scanner.isSpace ? undefined : parse(bytes());
-        },
-      });
-    }
-    const elements = new Elements(scanner, array, parse, content.from > 0);
+    if (array === undefined) return yield* framed(content, new Values(parse));
+    const elements = new Elements(array, parse, content.from > 0);
     yield* framed(content, elements);
     if (!elements.isComplete) throw new UnrecoverableError(`The file cannot be read to its end: ${CUT_OFF}`);
   };
@@ -46,72 +38,80 @@ export function json<R = unknown>(options: JsonOptions = {}): Format<R> {
 const CUT_OFF = 'the JSON ends too early; an array or an object is not closed';
 const UNCLOSED = 'it is not closed, so it includes the rest of the file';
 
-/** A value without an end may include good records. It can be a reject only if the reject keeps all its bytes. */
-function refuseUnclosed(bytes: () => Buffer, at: number): never {
-  try {
-    bytes();
-  } catch (error) {
-    throw unreadable(at, `${UNCLOSED}, and ${textOfError(error)}`);
-  }
-  throw new BadRecord(UNCLOSED);
-}
+/** Bytes that follow a value only inside an array or an object. */
+const SEPARATORS = byteSet(',:]}');
+/** Two bytes between which a record begins, even in damaged JSON: a bracket at the start of a line, or `}{`. */
+const BOUNDARY = /^(?:[\r\n][[{]|\}\{)$/;
 
-const [QUOTE, BACKSLASH] = [0x22, 0x5c];
-const byteSet = (characters: string): ReadonlySet<number> => new Set(Buffer.from(characters));
-const [SPACE, OPENING, CLOSING, PUNCTUATION] = [byteSet(' \t\r\n'), byteSet('[{'), byteSet(']}'), byteSet('[]{}:,')];
+/**
+ * Values one after the other. After a syntax error, brackets and quotes no longer show where a value ends, and its fields would
+ * look like records. So a damaged value extends to the next BOUNDARY.
+ */
+class Values<R> implements Framing<R> {
+  readonly #scanner = new Scanner();
+  readonly #parse: (bytes: Buffer) => R;
+  #at: 'token' | 'end of token' | 'damage' = 'token';
+  #isDamaged = false;
+  /** The last byte of the previous chunk. */
+  #lastByte = 0;
 
-/** Finds the end of the next token: white space, a punctuation mark, or a whole value. It does not validate. */
-class Scanner {
-  /** Whether the latest token is white space. */
-  isSpace = false;
-  #inside: 'nothing' | 'space' | 'word' | 'value' = 'nothing';
-  #depth = 0;
-  #isInString = false;
-  #isEscaped = false;
-
-  /** Whether the latest token is a value that has not ended. */
-  get isOpen(): boolean {
-    return this.#inside === 'value';
+  constructor(parse: (bytes: Buffer) => R) {
+    this.#parse = parse;
   }
 
-  /** Whether the latest token may go on. At the end of a file, `23` can be the beginning of `234`. */
-  get isUnfinished(): boolean {
-    return this.#inside !== 'nothing';
+  get goesOn(): boolean {
+    return this.#at === 'damage';
   }
 
-  /** @param isValue whether a bracket begins a value, instead of being a token by itself */
-  end(chunk: Buffer, from: number, isValue: boolean): number {
-    if (this.#inside === 'nothing') {
-      const first = chunk[from]!;
-      this.isSpace = SPACE.has(first);
-      if (first === QUOTE || (isValue && OPENING.has(first))) this.#inside = 'value';
-      else if (PUNCTUATION.has(first)) return from + 1;
-      else this.#inside = this.isSpace ? 'space' : 'word';
-    }
-    const end = this.#inside === 'value' ? this.#endOfValue(chunk, from) : this.#endOfRun(chunk, from);
-    if (end !== -1) this.#inside = 'nothing';
+  end(chunk: Buffer, from: number): number {
+    const end = this.#findEnd(chunk, from);
+    if (end === -1) this.#lastByte = chunk.at(-1)!;
+    else this.#at = 'token';
     return end;
   }
 
-  #endOfRun(chunk: Buffer, from: number): number {
-    for (let at = from; at < chunk.length; at++) {
-      const byte = chunk[at]!;
-      if (SPACE.has(byte) !== this.isSpace || byte === QUOTE || PUNCTUATION.has(byte)) return at;
+  parse(frame: () => Buffer, at: number): R | undefined {
+    if (this.#scanner.isSpace) return undefined;
+    if (this.#scanner.isOpen) {
+      wholeFrame(frame, at, UNCLOSED);
+      throw new BadRecord(UNCLOSED);
+    }
+    if (this.#isDamaged) {
+      this.#isDamaged = false;
+      return this.#parse(wholeFrame(frame, at, 'it is damaged up to the next line that begins with a bracket'));
+    }
+    const bytes = frame();
+    try {
+      return this.#parse(bytes);
+    } catch (error) {
+      [this.#at, this.#isDamaged] = ['damage', true];
+      throw error;
+    }
+  }
+
+  #findEnd(chunk: Buffer, from: number): number {
+    let at = from;
+    if (this.#at === 'token') {
+      at = this.#scanner.end(chunk, from, true);
+      if (at === -1 || this.#scanner.isSpace) return at;
+      this.#at = 'end of token';
+    }
+    if (at === chunk.length) return -1;
+    if (this.#at === 'end of token' && !SEPARATORS.has(chunk[at]!)) return at;
+    [this.#at, this.#isDamaged] = ['damage', true];
+    for (; at < chunk.length; at++) {
+      if (BOUNDARY.test(String.fromCharCode(chunk[at - 1] ?? this.#lastByte, chunk[at]!))) return at;
     }
     return -1;
   }
+}
 
-  #endOfValue(chunk: Buffer, from: number): number {
-    for (let at = from; at < chunk.length; at++) {
-      const byte = chunk[at]!;
-      if (this.#isEscaped) this.#isEscaped = false;
-      else if (byte === QUOTE) this.#isInString = !this.#isInString;
-      else if (this.#isInString) this.#isEscaped = byte === BACKSLASH;
-      else if (OPENING.has(byte)) this.#depth++;
-      else if (CLOSING.has(byte)) this.#depth--;
-      if (this.#depth === 0 && !this.#isInString) return at + 1;
-    }
-    return -1;
+/** The bytes of a frame that may include good records. It can be a reject only if the reject keeps all of them. */
+function wholeFrame(frame: () => Buffer, at: number, reason: string): Buffer {
+  try {
+    return frame();
+  } catch (error) {
+    throw unreadable(at, `${reason}, and ${textOfError(error)}`);
   }
 }
 
@@ -120,7 +120,7 @@ type Expected = '{' | 'a name' | ':' | 'a value' | ', or }' | '[' | 'a record or
 
 /** Walks through the JSON around the records. Each position lies after a record, so a reader resumes at `, or ]`. */
 class Elements<R> implements Framing<R> {
-  readonly #scanner: Scanner;
+  readonly #scanner = new Scanner();
   readonly #field: string | true;
   readonly #parse: (bytes: Buffer) => R;
   readonly #start: Expected;
@@ -129,8 +129,7 @@ class Elements<R> implements Framing<R> {
   /** Whether the current object has the field. */
   #hasField: boolean;
 
-  constructor(scanner: Scanner, field: string | true, parse: (bytes: Buffer) => R, isResumed: boolean) {
-    this.#scanner = scanner;
+  constructor(field: string | true, parse: (bytes: Buffer) => R, isResumed: boolean) {
     this.#field = field;
     this.#parse = parse;
     this.#start = field === true ? '[' : '{';
