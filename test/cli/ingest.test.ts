@@ -1,5 +1,8 @@
 /** `ebbmark ingest` as a process, between a real server and real databases. */
+import { once } from 'node:events';
 import { writeFile } from 'node:fs/promises';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import Database from 'better-sqlite3';
@@ -122,6 +125,30 @@ test.skipIf(noPostgres !== null)(
   },
   90_000,
 );
+
+test('a backfill that a signal stops in its listing does not report success', async () => {
+  const silent = createServer().listen(0, '127.0.0.1');
+  onTestFinished(() => void silent.close().closeAllConnections());
+  await once(silent, 'listening');
+  const path = join(directory, 'stopped.db');
+  new Database(path).exec('CREATE TABLE logs (line TEXT)').close();
+  const settings = await file(
+    'stopped.yaml',
+    `name: logs\nfrom: { topics: in }\nmessages: s3-notification\nformat: ndjson\ninto: { database: "sqlite:${path}", table: logs }`,
+  );
+  const running = start(['ingest', settings, '--backfill', 's3://logs/'], {
+    env: {
+      AWS_ENDPOINT_URL: `http://127.0.0.1:${(silent.address() as AddressInfo).port}`,
+      AWS_REGION: 'us-east-1',
+      AWS_ACCESS_KEY_ID: 'test',
+      AWS_SECRET_ACCESS_KEY: 'test',
+    },
+  });
+  onTestFinished(() => void running.child.kill('SIGKILL'));
+  await once(silent, 'request');
+  running.child.kill('SIGTERM');
+  expect(await running.ended).toMatchObject({ code: 1, err: expect.stringContaining('Stopped early') });
+}, 90_000);
 
 test('SQLite: a column that is added while the command runs takes its field', async () => {
   const database = new Database(join(directory, 'altered.db'));

@@ -25,6 +25,6 @@ The smallest file:
   from: { topics: ["orders/*"] }
   into: { database: "sqlite:shop.db", table: orders }
 
-docs/ingest-command.md lists all settings. Ctrl-C or SIGTERM stores what was read, and exits with 0.`,
+docs/ingest-command.md lists all settings. Ctrl-C or SIGTERM stores what was read, and exits.`,
   );
 }

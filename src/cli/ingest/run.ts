@@ -50,9 +50,14 @@ export async function ingest(path: string, flags: IngestFlags, env: Environment)
       write: table.write,
       log: textLogger(note),
     });
-    for (const signal of SIGNALS) process.once(signal, () => void pipeline.drain());
-    if (listing !== null) report(await pipeline.backfill(listing));
-    else if (flags.redrive) report(await pipeline.redrive());
+    let isStopped = false;
+    const stop = (): void => {
+      isStopped = true;
+      void pipeline.drain();
+    };
+    for (const signal of SIGNALS) process.once(signal, stop);
+    if (listing !== null) report(await pipeline.backfill(listing), isStopped);
+    else if (flags.redrive) report(await pipeline.redrive(), isStopped);
     else {
       process.stdout.write(`Loading into the table ${settings.table}. Ctrl-C stops.\n`);
       await pipeline.run();
@@ -68,9 +73,11 @@ export async function ingest(path: string, flags: IngestFlags, env: Environment)
   }
 }
 
-function report({ done, dead, open }: Ingested): void {
+/** @param isStopped whether a signal has ended the work. The counts then lack the inputs that were not listed yet */
+function report({ done, dead, open }: Ingested, isStopped: boolean): void {
   process.stdout.write(`Inputs done: ${count(done)}. Dead: ${count(dead)}. Unfinished: ${count(open)}.\n`);
-  if (dead + open > 0) process.exitCode = EXIT.failed;
+  if (isStopped) note('Stopped early, so further inputs may be left. To continue, run the same command again.');
+  if (isStopped || dead + open > 0) process.exitCode = EXIT.failed;
 }
 
 function listingOf(address: string): S3Listing {
