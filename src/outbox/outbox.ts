@@ -104,9 +104,11 @@ export class Outbox<T, W = unknown> {
         const given = Array.isArray(task) ? 'a batch' : task;
         throw invalid('task', given, 'one task with its topic and id', 'subscriber.run(outbox.once(…)), not runBatch');
       }
+      // Drops the message id behind the `~`. A long one would not fit into an index of PostgreSQL.
+      const key = `${task.topic} ${task.id.split('~', 1)[0]}`;
       let result = 'null';
       try {
-        result = await this.#database.once(`${task.topic} ${task.id}`, timeoutMs, async (transaction) => {
+        result = await this.#database.once(key, timeoutMs, async (transaction) => {
           const answer = await attempt(task, (watched) => handler(watched, transaction));
           return answer === undefined ? 'null' : jsonText(answer, '/result');
         });

@@ -1,4 +1,5 @@
 /** The conformance suite of the outbox, for all databases. */
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { Client, type Task } from '../../src/client/index.ts';
@@ -133,7 +134,8 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
 
   test('the effects of a handler happen once', async () => {
     const { outbox, queue, note, notes } = await start();
-    await queue.enqueue('orders', { payload: 1 });
+    // The longest message id, which PostgreSQL cannot compress.
+    await queue.enqueue('orders', { payload: 1, messageId: randomBytes(1_536).toString('base64url') });
     const [task] = await queue.lease();
     const handler = outbox.once(async ({ id }: LeasedTask, open) => {
       await note(open, id);
