@@ -129,7 +129,7 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     ['receive', 'modifyDeadlines', 'acknowledge', 'release'],
     'topic(queue, "uploads/*")',
   );
-  checkCalls(into, 'options/into', ['prepare', 'open', 'commit', 'prune', 'list', 'unfinished'], 'postgres(pool)');
+  checkCalls(into, 'options/into', ['prepare', 'open', 'commit', 'prune', 'list', 'partlyStored'], 'postgres(pool)');
   if (typeof write !== 'function') {
     throw invalid('options/write', write, 'a function', 'async write(records, transaction) { … }');
   }

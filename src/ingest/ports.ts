@@ -278,8 +278,8 @@ export interface SinkPort<T> {
   prune(pipeline: string, keep: Keep, limit: number): Promise<number>;
   /** Lists inputs by key, after the key `after`. */
   list(pipeline: string, request: ListInputs): Promise<readonly InputInfo[]>;
-  /** Lists up to 1,000 inputs that have one of these names and committed records, and are not done. */
-  unfinished(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]>;
+  /** Lists up to 1,000 inputs that have one of these names and committed records, and are not done or have rejects. */
+  partlyStored(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]>;
 }
 
 /** The retention of finished inputs; see `SinkPort.prune`. */

@@ -101,7 +101,7 @@ function timedSink<R, T>({ sink, environment, callTimeoutMs }: Context<R, T>, gi
     commit: (...args) => call(callTimeoutMs, () => sink.commit(...args)),
     prune: (...args) => call(slowMs, () => sink.prune(...args)),
     list: (...args) => call(slowMs, () => sink.list(...args)),
-    unfinished: (...args) => call(callTimeoutMs, () => sink.unfinished(...args)),
+    partlyStored: (...args) => call(callTimeoutMs, () => sink.partlyStored(...args)),
   };
 }
 

@@ -3,24 +3,27 @@ import type { Settings } from './context.ts';
 import type { SinkPort } from './ports.ts';
 
 /**
- * Warns of new inputs that have the name of a partly stored one. That is how a corrected file arrives, and its beginning
- * is then stored twice. The pipeline cannot tell it from a file with other records, so it still reads it.
+ * Warns of new inputs that have the name of a partly stored one. That is how a corrected file arrives, and its good records
+ * are then stored twice. The pipeline cannot tell it from a file with other records, so it still reads it.
  */
 export async function warnOfEarlierVersions(
-  { sink, name: pipeline, log }: Settings & { readonly sink: Pick<SinkPort<never>, 'unfinished'> },
+  { sink, name: pipeline, log }: Settings & { readonly sink: Pick<SinkPort<never>, 'partlyStored'> },
   inputs: readonly ActiveInput[],
 ): Promise<void> {
   if (inputs.length === 0) return;
   const keys = new Set(inputs.map(({ key }) => key));
   try {
-    for (const { id, name, records } of await sink.unfinished(
+    for (const { id, name, state, records } of await sink.partlyStored(
       pipeline,
       inputs.map(({ input }) => input.name),
     )) {
       if (keys.has(id)) continue;
       const reason =
-        `the first ${records} records of an earlier version are stored. If the new version repeats them, delete them once. ` +
-        `Then delete the row '${id}' of ebbmark_inputs. To pass a bad record without a new version, redrive with badRecords: 'reject'`;
+        state === 'done'
+          ? `${records} records of an earlier version are stored, all but its rejects. If the new version repeats them, delete them once. ` +
+            `Then delete the rows of ebbmark_rejects with the input_id '${id}'. Send corrected records in a file of their own`
+          : `the first ${records} records of an earlier version are stored. If the new version repeats them, delete them once. ` +
+            `Then delete the row '${id}' of ebbmark_inputs. To pass a bad record without a new version, redrive with badRecords: 'reject'`;
       log.warn({ pipeline, input: name, reason }, 'reading a new version of a partly stored input from its start');
     }
   } catch (error) {

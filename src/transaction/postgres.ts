@@ -1,4 +1,5 @@
 /** Statements and transactions on the user's PostgreSQL database. Each has a time-out, even if the server falls silent. */
+import { invalid } from '../core/errors.ts';
 import { checkStatement, checkText, intercepted, transactionEnded, within } from './handle.ts';
 
 /** The methods that Ebbmark needs of a client of `pg`. */
@@ -48,6 +49,18 @@ export class Postgres<C extends PostgresClient> {
     this.#isolation = isolation === undefined ? '' : `ISOLATION LEVEL ${isolation}`;
     // Without a listener, a broken idle connection would end the process. The pool replaces it by itself.
     if (pool.listenerCount('error') === 0) pool.on('error', () => {});
+  }
+
+  /**
+   * Refuses a database that cannot hold every character. It could not store the error of a bad record or task, which would then be
+   * retried for ever. SQL_ASCII stores any bytes.
+   * @throws QueueError `invalid-input`
+   */
+  async checkEncoding(timeoutMs: number): Promise<void> {
+    const { rows } = await this.query<{ readonly server_encoding: string }>(timeoutMs, 'SHOW server_encoding', []);
+    const encoding = rows[0]!.server_encoding;
+    if (encoding === 'UTF8' || encoding === 'SQL_ASCII') return;
+    throw invalid("the database's encoding", encoding, 'UTF8', "CREATE DATABASE shop ENCODING 'UTF8'");
   }
 
   /**

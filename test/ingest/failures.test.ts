@@ -384,4 +384,13 @@ describe('a file with a bad line', () => {
     await eventually(() => pipeline.counts.done === 1);
     expect(warnings.at(-1)).toMatch(/the first 1 records of an earlier version are stored.*delete them once/);
   });
+
+  test('gets that warning also if its bad line was rejected', async () => {
+    const { path, publish, pipeline, warnings } = await deadFile('rejected and corrected');
+    await pipeline.redrive(undefined, { badRecords: 'reject' });
+    await writeFile(path, '"a"\n"b"\n"c"\n');
+    await publish(path);
+    await eventually(() => pipeline.counts.done === 2);
+    expect(warnings.at(-1)).toMatch(/2 records of an earlier version are stored, all but its rejects/);
+  });
 });

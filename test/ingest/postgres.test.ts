@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 import { openQueue } from '../../src/index.ts';
 import { Pipeline, type PipelineOptions, topic } from '../../src/ingest/index.ts';
 import { postgres } from '../../src/ingest/postgres/index.ts';
+import { postgres as outboxIn } from '../../src/outbox/index.ts';
 import { Postgres } from '../../src/transaction/postgres.ts';
 import { eventually } from '../http/support/server.ts';
 import { noPostgres, type PostgresServer, startPostgres } from '../support/postgres.ts';
@@ -108,6 +109,14 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
       }),
     );
     expect(await answers).toEqual([[{ n: 1 }], expect.stringContaining('is not allowed')]);
+  });
+
+  test('a database that cannot hold every character is refused at the start', async () => {
+    await pool.query(`CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0`);
+    const latin = new pg.Pool({ ...pool.options, database: 'latin' });
+    onTestFinished(() => latin.end());
+    await expect(postgres(latin).prepare('numbers')).rejects.toThrow('"LATIN1" is not UTF8');
+    await expect(outboxIn(latin).prepare()).rejects.toThrow('"LATIN1" is not UTF8');
   });
 
   test('a batch with too many parameters is stored in halves', async () => {

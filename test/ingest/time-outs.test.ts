@@ -23,7 +23,7 @@ describe('a call that gets no answer', () => {
     expect(texts()).toEqual(range('a', 9));
   });
 
-  const CALLS = ['receive', 'acknowledge', 'open', 'commit', 'unfinished', 'identify'] as const;
+  const CALLS = ['receive', 'acknowledge', 'open', 'commit', 'partlyStored', 'identify'] as const;
 
   /** A pipeline in which one call gets no answer, `times` times. */
   async function silent(call: (typeof CALLS)[number], times: number, commitTimeoutMs: number) {

@@ -35,6 +35,7 @@ class PostgresSink implements SinkPort<PoolClient> {
   }
 
   async prepare(pipeline: string): Promise<void> {
+    await this.#postgres.checkEncoding(CALL_MS);
     const there = await this.#query(`SELECT 1 WHERE to_regclass('ebbmark_inputs_open') IS NOT NULL`, []);
     // Skips the DDL if the tables exist, so that a role without the right to create tables works.
     if (there.length === 0) {
@@ -116,8 +117,8 @@ class PostgresSink implements SinkPort<PoolClient> {
     return this.#inputs(SQL.list, [pipeline, after ?? '', state ?? null, limit]);
   }
 
-  unfinished(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]> {
-    return this.#inputs(SQL.unfinished, [pipeline, names.map(clean)]);
+  partlyStored(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]> {
+    return this.#inputs(SQL.partlyStored, [pipeline, names.map(clean)]);
   }
 
   async #inputs(text: string, values: readonly unknown[]): Promise<readonly InputInfo[]> {

@@ -37,6 +37,8 @@ export const TABLES = /* sql */ `
   COMMENT ON COLUMN ebbmark_inputs.owner IS 'the token of the last worker';
   COMMENT ON COLUMN ebbmark_inputs.position IS 'records are stored up to this position. Null: none';
   COMMENT ON COLUMN ebbmark_inputs.input IS 'the input as JSON. Null: it is done';
+  -- A B-tree cannot hold a long name, and a hash index is slow with many equal ones.
+  CREATE INDEX IF NOT EXISTS ebbmark_rejects_name ON ebbmark_rejects (left(name, 500));
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_done ON ebbmark_inputs (pipeline, updated_at) WHERE state = 'done';
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_name ON ebbmark_inputs USING hash (name) WHERE state <> 'done';
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_open ON ebbmark_inputs (pipeline, state, id) WHERE state <> 'done';`;
@@ -100,8 +102,12 @@ export const SQL = {
     SELECT count(*)::float8 AS n, max(updated_at) AS last FROM deleted`,
   list: `SELECT ${COLUMNS} FROM ebbmark_inputs
     WHERE pipeline = $1 AND id > $2 AND ($3::text IS NULL OR state = $3) ORDER BY id LIMIT $4`,
-  unfinished: `SELECT ${COLUMNS} FROM ebbmark_inputs
-    WHERE pipeline = $1 AND name = ANY ($2) AND state <> 'done' AND records > 0 LIMIT 1000`,
+  partlyStored: `SELECT ${COLUMNS} FROM ebbmark_inputs
+    WHERE pipeline = $1 AND name = ANY ($2) AND state <> 'done' AND records > 0
+    UNION ALL SELECT ${COLUMNS} FROM ebbmark_inputs WHERE pipeline = $1 AND state = 'done' AND records > 0
+      AND id = ANY (ARRAY(SELECT DISTINCT input_id FROM ebbmark_rejects WHERE pipeline = $1 AND left(name, 500) = ANY (
+        ARRAY(SELECT left(name, 500) FROM unnest($2::text[]) name)) AND name = ANY ($2)))
+    LIMIT 1000`,
   reject: `INSERT INTO ebbmark_rejects (pipeline, input_id, name, position, error, data)
     SELECT $1, $2, $3, * FROM unnest($4::text[], $5::text[], $6::bytea[])`,
 };

@@ -109,8 +109,9 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     });
   }
 
-  unfinished(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]> {
-    return serialized(this.#database, () => this.#sql.unfinished.all(pipeline, JSON.stringify(names)).map(infoOf));
+  partlyStored(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]> {
+    const values = [pipeline, JSON.stringify(names)];
+    return serialized(this.#database, () => this.#sql.partlyStored.all(...values, pipeline, ...values).map(infoOf));
   }
 
   /** Looks up inputs, and takes over the free ones. @returns null if that needs a write, and `mayWrite` is false */

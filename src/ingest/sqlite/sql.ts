@@ -29,6 +29,7 @@ export const TABLES = /* sql */ `
     data BLOB NOT NULL,     -- the bytes of the record
     rejected_at INTEGER NOT NULL
   ) STRICT;
+  CREATE INDEX IF NOT EXISTS ebbmark_rejects_name ON ebbmark_rejects (pipeline, name, input_id);
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_name ON ebbmark_inputs (pipeline, name) WHERE state <> 'done';
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_done ON ebbmark_inputs (pipeline, updated_at) WHERE state = 'done';
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_open ON ebbmark_inputs (pipeline, state, id) WHERE state <> 'done';`;
@@ -67,8 +68,11 @@ export function statementsOf(database: SqliteDatabase) {
       ORDER BY updated_at, id LIMIT ?)`),
     reject: sql(`INSERT INTO ebbmark_rejects (pipeline, input_id, name, position, error, data, rejected_at)
       VALUES (?, ?, ?, ?, ?, ?, ?)`),
-    unfinished: sql(`SELECT ${COLUMNS} FROM ebbmark_inputs INDEXED BY ebbmark_inputs_name
-      WHERE pipeline = ? AND name IN (SELECT value FROM json_each(?)) AND state <> 'done' AND records > 0 LIMIT 1000`),
+    partlyStored: sql(`SELECT ${COLUMNS} FROM ebbmark_inputs INDEXED BY ebbmark_inputs_name
+      WHERE pipeline = ? AND name IN (SELECT value FROM json_each(?)) AND state <> 'done' AND records > 0
+      UNION ALL SELECT ${COLUMNS} FROM ebbmark_inputs WHERE pipeline = ? AND +state = 'done' AND records > 0 AND id IN (
+        SELECT input_id FROM ebbmark_rejects WHERE pipeline = ? AND name IN (SELECT value FROM json_each(?)))
+      LIMIT 1000`),
     list: sql(`SELECT ${COLUMNS} FROM ebbmark_inputs WHERE pipeline = ? AND id > ? ORDER BY id LIMIT ?`),
     listOf: sql(`SELECT ${COLUMNS} FROM ebbmark_inputs
       WHERE pipeline = ? AND id > ? AND state = ? ORDER BY id LIMIT ?`),

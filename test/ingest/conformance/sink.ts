@@ -267,9 +267,14 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
           send(inputOf(name), await readable(owner('one'), inputOf(name)), '1', state, unique(records)),
         ]);
       }
-      expect(await under.sink.unfinished(pipeline, [long, 'done', 'empty'])).toMatchObject([
+      const rejected = inputOf(`${long} with a reject`);
+      const sent = send(rejected, await readable(owner('one'), rejected), '3', 'done', unique(2));
+      sent.move = { ...sent.move, rejects: [{ error: 'it is bad', data: Buffer.from('x'), next: '1' }] };
+      await commit(owner('one'), [sent]);
+      expect(await under.sink.partlyStored(pipeline, [long, 'done', 'empty'])).toMatchObject([
         { name: long, records: 1 },
       ]);
+      expect(await under.sink.partlyStored(pipeline, [rejected.name])).toMatchObject([{ state: 'done', records: 2 }]);
     });
 
     test('write is not called when nothing passed', async () => {

@@ -76,7 +76,7 @@ export class SimulatedDatabase {
       open: (owner, keys, revive) => call(() => this.#open(owner, keys, revive)),
       commit: (owner, moves, write) => this.#commitFrom(host, owner, moves, write),
       prune: (pipeline: string, keep: Keep, limit) => call(() => this.#sink.prune(pipeline, keep, limit)),
-      unfinished: (pipeline, names) => call(() => this.#sink.unfinished(pipeline, names)),
+      partlyStored: (pipeline, names) => call(() => this.#sink.partlyStored(pipeline, names)),
       list: (pipeline: string, request: ListInputs) => call(() => this.#sink.list(pipeline, request)),
     };
   }
