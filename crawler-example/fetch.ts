@@ -83,10 +83,9 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
           waitMs,
         );
       }
-      const location =
-        !isSuccess && status < 400 && headers.location
-          ? normaliseUrl(escapeBytes(String(headers.location)), url)
-          : null;
+      // A server and its proxy may both send the header.
+      const [target] = [headers.location].flat();
+      const location = !isSuccess && status < 400 && target ? normaliseUrl(escapeBytes(target), url) : null;
       const encoding = String(headers['content-encoding'] || 'identity').toLowerCase();
       const bytes = isSuccess ? await read(body, encoding, maxBytes + 1) : Buffer.alloc(0);
       return { status, headers, location, body: bytes.subarray(0, maxBytes), isTruncated: bytes.length > maxBytes };

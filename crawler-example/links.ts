@@ -39,9 +39,9 @@ export function readLinks(
   const unzipped = unzipStart(body);
   const start = (unzipped ?? body).toString('latin1', 0, PROLOG_BYTES);
   // Browsers also take a response without a type as HTML, if it begins with a tag.
-  const type = String(headers['content-type'] || (/^(\xef\xbb\xbf)?\s*</.test(start) ? 'text/html' : ''));
+  const type = [headers['content-type']].flat().at(-1) || (/^(\xef\xbb\xbf)?\s*</.test(start) ? 'text/html' : '');
   // Servers send sitemaps with all kinds of names and content types, so the root element decides.
-  const sniffed = start.replace(/<!--[\s\S]*?(?:-->|$)/g, '').slice(0, SNIFFED_BYTES);
+  const sniffed = start.replace(/<!--[\s\S]*?(?:-->|$)|<html[\s>][\s\S]*/gi, '').slice(0, SNIFFED_BYTES);
   const readSitemap = sitemapReader(sniffed, isNamedSitemap);
   const isSitemap = readSitemap !== null;
   const bytes = isSitemap && unzipped ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;
@@ -89,6 +89,6 @@ function sitemapReader(start: string, isNamed: boolean): ((text: string) => stri
 }
 
 function textsOf(element: string, xml: string): string[] {
-  const locations = xml.matchAll(new RegExp(String.raw`<${element}>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))`, 'g'));
+  const locations = xml.matchAll(new RegExp(String.raw`<${element}\s*>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))`, 'g'));
   return Array.from(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim());
 }

@@ -25,6 +25,9 @@ export async function visit(link: Link, get: Get, onPage: PageHook | undefined, 
   const { url, via, namedBy } = link;
   const answer = await get(url, { signal: lost });
   if (answer.status >= 400 && !MISSING.includes(answer.status)) throw new PageError(`status ${answer.status}`, 'none');
+  if (answer.status >= 300 && answer.status < 400 && !hasTarget(answer, url)) {
+    throw new PageError(`status ${answer.status} without a valid Location`, 'none');
+  }
   // The queue would drop the target as a duplicate, and the page would be missing without a failure.
   if (answer.location !== null && [url, ...via].includes(answer.location)) {
     throw new PageError('redirects in a loop; the site may want cookies', 'none');
@@ -40,6 +43,10 @@ export async function visit(link: Link, get: Get, onPage: PageHook | undefined, 
     throw new PageError(String(error), 'retry');
   }
 }
+
+/** Whether a redirect leads anywhere. The crawler need not follow it: the target can be a `mailto:` address. */
+const hasTarget = ({ location, headers }: Answer, url: string): boolean =>
+  location !== null || (Boolean(headers.location) && URL.canParse(String(headers.location), url));
 
 async function callHook(onPage: PageHook, page: Page, lost: AbortSignal): Promise<void> {
   const timeout = new AbortController();

@@ -23,7 +23,13 @@ describe('readLinks', () => {
     ]);
   });
 
+  it('takes the last of several content types, as browsers do', () => {
+    expect(parse('<a href=x>', { 'content-type': ['text/plain', 'text/html'] }).links).toHaveLength(1);
+  });
+
   it.each([
+    '<html><meta name=description content="The <urlset> element"><a href=x>',
+    '<urlset><url><loc >x</loc></url></urlset>',
     '<area href=x>',
     '<frameset><frame src=x></frameset>',
     '<iframe src=x></iframe>',

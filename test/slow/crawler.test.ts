@@ -75,7 +75,11 @@ describe('a crawl', () => {
     const { run } = await newCrawl(
       site({
         '/robots.txt': { body: 'User-agent: *\nDisallow: /no' },
-        '/': links('/old', '/ping', '/out'),
+        '/': links('/old', '/ping', '/out', '/twice', '/choices', '/broken', '/mail'),
+        '/twice': { status: 302, headers: { location: ['/old', '/old'] } },
+        '/choices': { status: 300 },
+        '/broken': moved('http://['),
+        '/mail': moved('mailto:ada@example.org'),
         '/old': moved('/no'),
         '/ping': moved('/pong'),
         '/pong': moved('/ping'),
@@ -89,6 +93,10 @@ describe('a crawl', () => {
       '/ping': 302,
       '/pong': 'redirects in a loop; the site may want cookies',
       '/out': 302,
+      '/twice': 302,
+      '/choices': 'status 300 without a valid Location',
+      '/broken': 'status 302 without a valid Location',
+      '/mail': 302,
     });
   });
 
