@@ -87,6 +87,18 @@ def test_the_example() -> None:
         assert ended.stdout == "report for acme and report for globex\n"
 
 
+def test_a_forked_process_publishes_on_the_connection_of_its_parent(server: Server, topic: str) -> None:
+    publish(
+        f"work.apply_async(['before'], queue='{topic}/parent')",
+        "if os.fork() == 0:",
+        f"    work.apply_async(['child'], queue='{topic}/child').state",
+        "    os._exit(0)",
+        "assert os.wait()[1] == 0",
+        f"work.apply_async(['after'], queue='{topic}/parent')",
+    )
+    assert [len(server.tasks(f"{topic}/{name}")) for name in ("parent", "child")] == [2, 1]
+
+
 def test_turns_and_delays(topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     publish(
         "for queue in 'abc':",

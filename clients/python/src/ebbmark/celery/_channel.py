@@ -24,7 +24,7 @@ from .._tagged_json import reason_of
 from ._message_ids import message_id_of
 from ._messages import Message, is_in_worker, message_of, payload_of, timing_of
 from ._queues import count_waiting, purge
-from ._routing import bind_task_queues
+from ._routing import bind_task_queues, matches, no_broadcasts
 
 if TYPE_CHECKING:
     from ._transport import Transport
@@ -46,20 +46,28 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def __init__(self, connection: Transport, **arguments: Any) -> None:
         super().__init__(connection, **arguments)
-        self._core: Core = connection.ebbmark._use()
+        self._client = connection.ebbmark
+        self._arrived: queue.SimpleQueue[Channel] = connection.arrived
+        self._consumers_by_queue: dict[str, Callable[[Any], object]] = {}
+        self._unacknowledged: set[str] = set()
+        """Queues whose consumers want no acknowledgements."""
+        self.forget_leases()
+
+    @property
+    def _core(self) -> Core:
+        """Never cache this: a forked process has a core of its own, and calls of the parent's core would hang."""
+        return self._client._use()
+
+    def forget_leases(self) -> None:
         self._changing = Lock()
         """Celery acknowledges on other threads than it receives."""
         self._leasing: Leasing | None = None
         self._takers: set[Future[Lease]] = set()
-        self._arrived: queue.SimpleQueue[Channel] = connection.arrived
         self._arriving: list[Leased | BaseException] = []
         """Messages of the answer that the client's thread is reading."""
         self._ready: deque[Leased | BaseException] = deque()
         self._held: dict[str, Leased] = {}
         """Messages that were delivered, by their lease."""
-        self._consumers_by_queue: dict[str, Callable[[Any], object]] = {}
-        self._unacknowledged: set[str] = set()
-        """Queues whose consumers want no acknowledgements."""
 
     # ── sending ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -86,14 +94,14 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def _put_fanout(self, exchange: str, message: dict[str, Any], *_: Any, **__: Any) -> None:
         if not exchange.endswith(".pidbox"):
-            raise _no_broadcasts(exchange)
+            raise no_broadcasts(exchange)
         self.connection.revocations.run_command(self.Message(message, channel=self))
 
     def _queue_bind(self, exchange: str, *_: Any) -> None:
         """Kombu calls this for each binding."""
         # Celery's events go to queues that only their monitors know.
         if self.typeof(exchange).type == "fanout" or exchange == "celeryev":
-            raise _no_broadcasts(exchange)
+            raise no_broadcasts(exchange)
 
     def encode_body(self, body: Any, encoding: str | None = None) -> tuple[Any, str | None]:
         """Leaves text as it is, so that people can read it in the queue."""
@@ -153,7 +161,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             if isinstance(leased, BaseException):
                 raise leased
             topic = leased[1].task["topic"]
-            name = next((name for name in self._consumers_by_queue if _matches(name, topic)), None)
+            name = next((name for name in self._consumers_by_queue if matches(name, topic)), None)
             if name is None:
                 self._settle(leased, "release")
             elif message := self._open(leased, name in self._unacknowledged):
@@ -281,14 +289,6 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def _purge(self, queue: str) -> int:
         return purge(self._core, queue)
-
-
-def _matches(queue: str, topic: str) -> bool:
-    return queue == topic or (queue.endswith("*") and topic.startswith(queue[:-1]))
-
-
-def _no_broadcasts(exchange: str) -> NotImplementedError:
-    return NotImplementedError(f"{exchange} needs broadcasts, which Ebbmark does not have; use a queue for each worker")
 
 
 def _report(answer: Future[None]) -> None:

@@ -24,3 +24,11 @@ def bind_task_queues(channel: Any, exchange: str, routing_key: str) -> None:
             f"no queue is bound to the exchange {exchange} with the routing key {routing_key}; "
             'add one to task_queues, or name it: apply_async(queue="reports")'
         )
+
+
+def matches(queue: str, topic: str) -> bool:
+    return queue == topic or (queue.endswith("*") and topic.startswith(queue[:-1]))
+
+
+def no_broadcasts(exchange: str) -> NotImplementedError:
+    return NotImplementedError(f"{exchange} needs broadcasts, which Ebbmark does not have; use a queue for each worker")

@@ -7,8 +7,10 @@ A queue is a topic, and a message is a task. Kombu's classes for brokers without
 
 from __future__ import annotations
 
+import os
 import queue
 from typing import Any
+from weakref import WeakSet
 
 from kombu.transport import virtual
 from kombu.utils.url import maybe_sanitize_url
@@ -44,6 +46,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         """Channels that have messages to deliver."""
         self.ebbmark: Client
         self.revocations: Revocations
+        _transports.add(self)
         protect_pool()
 
     def establish_connection(self) -> Any:
@@ -81,3 +84,17 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         from importlib.metadata import version
 
         return version("ebbmark")
+
+
+_transports: WeakSet[Transport] = WeakSet()
+
+
+def _leave_leases_to_parent() -> None:
+    """A forked process keeps kombu's connections, for example under `gunicorn --preload`."""
+    for transport in _transports:
+        for channel in transport.channels or ():
+            channel.forget_leases()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_leave_leases_to_parent)
