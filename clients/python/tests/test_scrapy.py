@@ -337,6 +337,26 @@ def test_start_requests_are_not_duplicates_of_each_other_and_have_the_session(to
         assert site.cookies == {"/": None, "/1": "session=1"}
 
 
+def test_a_crawler_whose_key_cannot_lease_stops(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    create = ["node", "dist/cli.js", "keys", "create", "crawler", "--role", "admin", "--role", "produce"]
+    key = subprocess.check_output([*create, "--store", f"sqlite:{folder / 'queue.db'}"], cwd=REPOSITORY, text=True)
+    monkeypatch.setenv("EBBMARK_KEY", key.strip())
+    server = Server(folder, EBBMARK_REQUIRE_KEYS="on")
+    try:
+        with site_of({"/": []}), crawling("refused", f"EBBMARK_URL={server.url}") as crawler:
+            log = crawler.communicate(timeout=PATIENCE)[1]
+    finally:
+        server.stop(kill=True)
+    assert "the role consume" in log and "'finish_reason': 'lease_refused'" in log
+
+
+def test_a_crawler_without_a_limit_of_concurrency_gets_requests(topic: str) -> None:
+    with site_of({"/": ["/1"], "/1": []}) as site:
+        with crawling(topic, "DOWNLOAD_DELAY=0", "CONCURRENT_REQUESTS=0") as crawler:
+            log_of(crawler)
+        assert [path for path, _, _ in site.fetched] == ["/", "/1"]
+
+
 def test_the_shell_works_without_the_queue() -> None:
     with site_of({"/": []}) as site:
         settings = ["-s", "SCHEDULER=ebbmark.scrapy.Scheduler", "-s", "EBBMARK_URL=http://127.0.0.1:1"]

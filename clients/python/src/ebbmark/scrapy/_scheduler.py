@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 _PRIORITIES = (-99, -9, -2, -1, 0, 1, 2, 10, 100)
 """The lowest priority of Scrapy for each of Ebbmark's from 1 to 9."""
 _END_SECONDS = 60.0
+_AHEAD_WITHOUT_LIMIT = 16
+"""Requests that are leased ahead if `CONCURRENT_REQUESTS` is 0, which means no limit."""
 
 
 class Scheduler(BaseScheduler):
@@ -84,7 +86,7 @@ class Scheduler(BaseScheduler):
         subscriber = self._client.subscriber(
             f"{self._frontier.prefix}*", lease_time=settings.getfloat("EBBMARK_LEASE_TIME", 30.0)
         )
-        ahead = settings.getint("CONCURRENT_REQUESTS")
+        ahead = settings.getint("CONCURRENT_REQUESTS") or _AHEAD_WITHOUT_LIMIT
         self._prefetcher = Prefetcher(self._frontier, subscriber, ahead, self._wake, self._submit)
         return self._deferred(self._begin())
 
@@ -172,7 +174,8 @@ class Scheduler(BaseScheduler):
             self._working[request] = lease
             return request
         if self._prefetcher.error is not None:
-            raise self._prefetcher.error
+            # Scrapy would only log an exception, and call again for ever.
+            self._stop("lease_refused", f"failed to lease requests: {self._prefetcher.error}")
         return None
 
     def has_pending_requests(self) -> bool:
