@@ -217,6 +217,25 @@ test('a page that Crawlee gives up becomes a dead letter, and one that succeeds 
   expect(await Promise.all(states)).toEqual(['dead', 'done']);
 });
 
+test('a request that Crawlee abandons after a critical error comes back while its process lives', async () => {
+  const server = await serverForTest();
+  const program = await project.write(
+    'critical.mjs',
+    `import { BasicCrawler, CriticalError } from 'crawlee';
+     import { EbbmarkRequestManager } from 'ebbmark-crawlee';
+     const requestQueue = new EbbmarkRequestManager({ name: 'critical', url: '${server.url}', leaseMs: 1500 });
+     const requestHandler = () => Promise.reject(new CriticalError('stop'));
+     await new BasicCrawler({ requestQueue, requestHandler }).run(['http://a/']).catch(() => {});
+     process.stdin.resume();`,
+  );
+  const child = spawn(process.execPath, [program], { cwd: project.path, stdio: ['pipe', 'ignore', 'ignore'] });
+  onTestFinished(() => void child.kill('SIGKILL'));
+  const failed = { attempts: [{ reason: 'the crawler stopped with an error' }] };
+  await vi.waitFor(async () => expect((await server.queue.tasks('critical/a')).tasks).toMatchObject([failed]), {
+    timeout: 60_000,
+  });
+});
+
 test('requests are added even if they exceed the largest body together', async () => {
   const server = await serverForTest();
   const program = await project.write(

@@ -1,3 +1,4 @@
+import { type Request, RequestState } from '@crawlee/core';
 import type { HttpQueue } from 'ebbmark/client';
 import { retry } from './retry.ts';
 
@@ -5,6 +6,7 @@ import { retry } from './retry.ts';
 export const MAX_BATCH = 1_000;
 
 type LeasedTask = Awaited<ReturnType<HttpQueue['lease']>>[number];
+type ActiveTask = LeasedTask & { readonly request: Request };
 type SettleRequest = Parameters<HttpQueue['settle']>[0];
 
 /**
@@ -13,7 +15,7 @@ type SettleRequest = Parameters<HttpQueue['settle']>[0];
  */
 export class Leases {
   /** The tasks that the crawler works on, by their id. Requests for different hosts can have the same unique key. */
-  readonly active = new Map<string, LeasedTask>();
+  readonly active = new Map<string, ActiveTask>();
   readonly #queue: HttpQueue;
   readonly #prefix: string;
   readonly #leaseMs: number;
@@ -77,6 +79,11 @@ export class Leases {
     const unwanted = this.#hasPolled ? [] : this.#prefetched.splice(0);
     this.#hasPolled = false;
     this.#inBatches(unwanted, (release) => ({ release })).catch(() => {});
+    // After a CriticalError, or an error in an error handler, Crawlee leaves a request in this state without settling it.
+    const abandoned = [...this.active.values()].filter(({ request }) => request.state === RequestState.ERROR);
+    for (const task of abandoned) this.forget(task);
+    const reason = 'the crawler stopped with an error';
+    this.#inBatches(abandoned, (leases) => ({ nack: leases.map((lease) => ({ ...lease, reason })) })).catch(() => {});
     const tasks = [...this.active.values(), ...this.#prefetched];
     if (tasks.length === 0 && this.#timer !== null) {
       clearInterval(this.#timer);

@@ -128,7 +128,7 @@ export class EbbmarkRequestManager {
       return this.fetchNextRequest();
     }
     request.id = task.id;
-    this.#leases.active.set(task.id, task);
+    this.#leases.active.set(task.id, { ...task, request });
     return request as R;
   }
 

@@ -34,6 +34,7 @@ _BACK = 1
 """The priority of requests at the end of the queue. Those in front have a higher one."""
 _FRONT = 9
 _LONGEST_KEY = 1500
+_WATCH_SECONDS = 1.0
 _BACKGROUND_ADD = "request_queue_process_remaining_batches_task"
 """Crawlee adds the first 1,000 requests of a call at once, and the others in a task with this name."""
 _JSON = TaggedJson()
@@ -123,7 +124,20 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
             await self._settle(lease, "nack", encode_fields(dead=True, reason=reason_of(error)))
             return None
         self._in_progress[request.unique_key, request.url] = _InProgress(lease, _background_adds())
+        self._leasing.core.engine.submit(self._watch, request, lease)
         return request
+
+    def _watch(self, request: Request, lease: Lease) -> None:
+        """Fails a request that Crawlee has abandoned, as it does if an error handler raises.
+
+        Its lease would be extended for as long as the process lives. This runs on the client's thread.
+        """
+        if not lease.is_open:
+            return
+        if request.state == RequestState.ERROR and self._take(request) is not None:
+            self._leasing.drop(lease, "the crawler stopped with an error")
+        else:
+            self._leasing.core.loop.call_later(_WATCH_SECONDS, self._watch, request, lease)
 
     async def mark_request_as_handled(self, request: Request) -> ProcessedRequest | None:
         entry = self._in_progress.get((request.unique_key, request.url))
@@ -193,7 +207,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
 
     async def get_request(self, unique_key: str) -> Request | None:
         """Finds a request with a key of its own only while this process works on it: other keys hold the address."""
-        for (key, _), entry in self._in_progress.items():
+        for (key, _), entry in list(self._in_progress.items()):
             if key == unique_key:
                 return _request_of(entry.lease.task)
         path = self._frontier.path_of(_host_of(unique_key[max(0, unique_key.find("http")) :]))
