@@ -64,7 +64,7 @@ describe('any file, resumed anywhere', () => {
   test('json: values one after the other', () =>
     forAll(fc.tuple(values, fc.constantFrom('', ' ', '\r', '\r\n')), async ([all, space], store, size) => {
       const text = all
-        .map((value) => JSON.stringify(value, null, space) + (/^["[{]/.test(JSON.stringify(value)) ? space : ' '))
+        .map((value) => JSON.stringify(value, null, space) + (/^[[{]/.test(JSON.stringify(value)) ? space : ' '))
         .join('');
       const found = await readEverywhere(json(), store(text), size);
       expect([found.records, found.refusal]).toEqual([all, null]);
@@ -229,6 +229,7 @@ describe('a bad record is reported with its place, and reading goes on after it'
 
   test.each([
     ['lacks its beginning', '"user":{"id":2},"tags":["a"],"n":5}'],
+    ['begins inside a name', '":2,"user":{"id":2}}'],
     ['begins with an inner object', '{"id":2},"n":5}'],
     ['has a quote too many', '{"size":"5" disk}","user":{"id":2},"note":"7" disk"}'],
     ['is a line of text', 'request 42 took 17 ms\n'],
@@ -238,6 +239,11 @@ describe('a bad record is reported with its place, and reading goes on after it'
       const found = await readEverywhere(json(), ['{"id":1}', damaged, '{"id":3}'].join(space));
       expect([found.records, found.refusal]).toEqual([[{ id: 1 }, BAD, { id: 3 }], null]);
     }
+  });
+
+  test('no name becomes a record, if an element of an array lacks its brace', async () => {
+    const { records, refusal } = await readEverywhere(json({ array: true }), '[{"id":1},"id":2},{"id":3}]');
+    expect([records, refusal]).toEqual([[{ id: 1 }], expect.stringContaining('a part of a damaged record')]);
   });
 
   test('a damaged JSON value does not make a reject drop the records after it', async () => {

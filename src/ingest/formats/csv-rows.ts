@@ -119,7 +119,8 @@ class RowSplitter {
     if (!quote) return end;
     const bytes = this.#pending.subarray(0, start + LOOK_AHEAD_BYTES);
     const [mark, edges] = [Buffer.from(quote, encoding)[0]!, Buffer.from(`${delimiter}\r\n`, encoding)];
-    const isEdge = (at: number): boolean => at < start || at === this.#pending.length || edges.includes(this.#pending[at]!);
+    const isEdge = (at: number): boolean =>
+      at < start || at === this.#pending.length || edges.includes(this.#pending[at]!);
     let isOpen = false;
     for (let at = bytes.indexOf(mark, start); at !== -1 && (isOpen || at < end); at = bytes.indexOf(mark, at + 1)) {
       if (!isOpen) isOpen = isEdge(at - 1);

@@ -7,6 +7,10 @@ export const PUNCTUATION = byteSet('[]{}:,');
 export class Scanner {
   /** Whether the latest token is white space. */
   isSpace = false;
+  /** The byte after the latest token. Undefined at the end of the file. */
+  following: number | undefined;
+  /** Whether a token has ended with its chunk. */
+  #awaitsFollowing = false;
   #inside: 'nothing' | 'space' | 'word' | 'value' = 'nothing';
   #depth = 0;
   #isInString = false;
@@ -24,6 +28,13 @@ export class Scanner {
 
   /** @param isValue whether a bracket begins a value, instead of being a token by itself */
   end(chunk: Buffer, from: number, isValue: boolean): number {
+    const end = this.#awaitsFollowing ? from : this.#endOfToken(chunk, from, isValue);
+    this.#awaitsFollowing = end === chunk.length;
+    this.following = chunk[end];
+    return this.#awaitsFollowing ? -1 : end;
+  }
+
+  #endOfToken(chunk: Buffer, from: number, isValue: boolean): number {
     if (this.#inside === 'nothing') {
       const first = chunk[from]!;
       this.isSpace = SPACE.has(first);

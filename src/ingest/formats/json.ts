@@ -36,10 +36,11 @@ export function json<R = unknown>(options: JsonOptions = {}): Format<R> {
 }
 
 const CUT_OFF = 'the JSON ends too early; an array or an object is not closed';
+const FRAGMENT = 'it is a part of a damaged record';
 const UNCLOSED = 'it is not closed, so it includes the rest of the file';
 
-/** Bytes that follow a value only inside an array or an object. */
-const SEPARATORS = byteSet(',:]}');
+/** The bytes that may follow a record. Any other byte shows that the value is a part of a damaged record. */
+const [AFTER_VALUE, AFTER_ELEMENT] = [byteSet(' \t\r\n{["'), byteSet(' \t\r\n,]')];
 /** Two bytes between which a record begins, even in damaged JSON: a bracket at the start of a line, or `}{`. */
 const BOUNDARY = /^(?:[\r\n][[{]|\}\{)$/;
 
@@ -50,7 +51,8 @@ const BOUNDARY = /^(?:[\r\n][[{]|\}\{)$/;
 class Values<R> implements Framing<R> {
   readonly #scanner = new Scanner();
   readonly #parse: (bytes: Buffer) => R;
-  #at: 'token' | 'end of token' | 'damage' = 'token';
+  /** True while the end of a damaged value is looked for. */
+  goesOn = false;
   #isDamaged = false;
   /** The last byte of the previous chunk. */
   #lastByte = 0;
@@ -59,20 +61,17 @@ class Values<R> implements Framing<R> {
     this.#parse = parse;
   }
 
-  get goesOn(): boolean {
-    return this.#at === 'damage';
-  }
-
   end(chunk: Buffer, from: number): number {
-    const end = this.#findEnd(chunk, from);
+    const end = this.goesOn ? this.#endOfDamage(chunk, from) : this.#scanner.end(chunk, from, true);
     if (end === -1) this.#lastByte = chunk.at(-1)!;
-    else this.#at = 'token';
+    else this.goesOn = false;
     return end;
   }
 
   parse(frame: () => Buffer, at: number): R | undefined {
-    if (this.#scanner.isSpace) return undefined;
-    if (this.#scanner.isOpen) {
+    const { isSpace, isOpen, following } = this.#scanner;
+    if (isSpace) return undefined;
+    if (isOpen) {
       wholeFrame(frame, at, UNCLOSED);
       throw new BadRecord(UNCLOSED);
     }
@@ -82,24 +81,19 @@ class Values<R> implements Framing<R> {
     }
     const bytes = frame();
     try {
-      return this.#parse(bytes);
+      const record = this.#parse(bytes);
+      if (following === undefined || AFTER_VALUE.has(following)) return record;
+      // A number or a word may follow a bracket without a space.
+      if (PUNCTUATION.has(bytes[0]!) && !PUNCTUATION.has(following)) return record;
+      throw new BadRecord(FRAGMENT);
     } catch (error) {
-      [this.#at, this.#isDamaged] = ['damage', true];
+      [this.goesOn, this.#isDamaged] = [true, true];
       throw error;
     }
   }
 
-  #findEnd(chunk: Buffer, from: number): number {
-    let at = from;
-    if (this.#at === 'token') {
-      at = this.#scanner.end(chunk, from, true);
-      if (at === -1 || this.#scanner.isSpace) return at;
-      this.#at = 'end of token';
-    }
-    if (at === chunk.length) return -1;
-    if (this.#at === 'end of token' && !SEPARATORS.has(chunk[at]!)) return at;
-    [this.#at, this.#isDamaged] = ['damage', true];
-    for (; at < chunk.length; at++) {
+  #endOfDamage(chunk: Buffer, from: number): number {
+    for (let at = from; at < chunk.length; at++) {
       if (BOUNDARY.test(String.fromCharCode(chunk[at - 1] ?? this.#lastByte, chunk[at]!))) return at;
     }
     return -1;
@@ -153,7 +147,11 @@ class Elements<R> implements Framing<R> {
     if (expected.startsWith('a record')) {
       this.#expected = ', or ]';
       const bytes = frame();
-      if (bytes.length > 1 || !PUNCTUATION.has(bytes[0]!)) return this.#parse(bytes);
+      if (bytes.length > 1 || !PUNCTUATION.has(bytes[0]!)) {
+        const { following } = this.#scanner;
+        if (following !== undefined && !AFTER_ELEMENT.has(following)) throw unreadable(at, FRAGMENT);
+        return this.#parse(bytes);
+      }
       this.#expected = expected;
     }
     // An error outside a record ends the input, because no position could resume there.
