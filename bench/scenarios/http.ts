@@ -17,8 +17,8 @@ const BATCHES = [1, 200] as const;
 const EMPTY_ROUTE = '/empty/bench/tasks';
 
 /**
- * Targets for batches of one, as ratios to the empty route. Draining a task takes two requests, so 0.2 means 0.4 for
- * each request.
+ * The minimum throughput for batches of one, relative to the empty route. A drain takes two requests for each task, so
+ * its bound is about half as high.
  */
 const TARGETS: Readonly<Record<'enqueue' | 'drain', Target>> = {
   enqueue: { of: 'ratio', is: 'at least', bound: 0.5 },

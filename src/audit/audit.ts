@@ -73,8 +73,9 @@ type Tally = {
   readonly counts: Counts;
   /** The id after the last task. */
   readonly end: number;
-  /** The id of the first task that was never leased. `unsettled` is that of the first unsettled task. Null: there is none. */
+  /** The id of the first task that was never leased. Null: there is none. */
   readonly untouched: number | null;
+  /** The id of the first unsettled task. Null: there is none. */
   readonly unsettled: number | null;
   readonly gap: Gap | null;
 };
@@ -95,7 +96,7 @@ class StoreAudit {
 
   async run(): Promise<AuditReport> {
     const [seal] = this.#options.repair ? await this.#store.scan('seal', null, 1) : [];
-    // An incomplete copy relies on both of its stores staying as they are.
+    // Refuses to repair either store of an unfinished copy. The copy can resume only if both are unchanged.
     if (seal !== undefined && seal.state !== 'moved') throw new StoreSealedError(this.#store.description, seal);
     for await (const page of scanPages(this.#store, 'checkpoint')) {
       await this.#checkIndex(page);
@@ -125,7 +126,10 @@ class StoreAudit {
     if (fault !== null) this.#report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
   }
 
-  /** Checks the settings of a topic or prefix. A repair replaces unreadable ones, because a quarantined topic accepts none. */
+  /**
+   * Checks the settings of a topic or prefix. Only a repair can replace unreadable settings, because a quarantined
+   * topic refuses `configure`.
+   */
   async #checkSettings<T extends 'topic' | 'prefix'>(table: T, name: string, before: Rows[T]): Promise<void> {
     if (parseSettings(before.settings) !== null) return;
     this.#report('unreadable-settings', { topic: name }, 'a repair pauses it; then set its settings again', null);
@@ -133,7 +137,7 @@ class StoreAudit {
     await this.#repair({ table, before, after } as Change);
   }
 
-  /** Checks that each active log has an index entry. A later repair of a checkpoint updates the index by itself. */
+  /** Checks that the indexes have the entries that each active checkpoint names. */
   async #checkIndex(logs: readonly CheckpointRow[]): Promise<void> {
     const { checkpoints } = this.#store;
     for (const { topic, tier } of await checkpoints.unindexed(logs.filter(isActive))) {
@@ -142,7 +146,7 @@ class StoreAudit {
     }
   }
 
-  /** Checks the sums of prefixes. They follow from the checkpoints, so the check waits until those are right. */
+  /** Checks the sums of prefixes against the checkpoints. Skips the check while any checkpoint is wrong. */
   async #checkSums(): Promise<void> {
     if (!this.#areCheckpointsRight) return;
     for await (const { before, after } of wrongSums(this.#store)) {
@@ -270,7 +274,7 @@ class StoreAudit {
     for (const [rule, detail] of faults) this.#report(rule, { topic, tier }, detail, null);
     if (ofEntries !== null) this.#report('unlisted-log', { topic, tier }, ofEntries, null);
     const row = { ...log, ...patch, openRanges: null, version: log.version + 1 };
-    // The timer makes the next owner load the topic at once, which corrects its entries.
+    // Sets the timer to now. So the next owner loads the topic at once, and corrects its index entries.
     const now = isActive(row) ? this.#store.now() : null;
     await this.#repair({
       table: 'checkpoint',
@@ -279,7 +283,9 @@ class StoreAudit {
     });
   }
 
-  /** Checks that each unsettled task with a message id, or that has moved, has a `message` row that points to it. */
+  /**
+   * Checks that a `message` row points to each unsettled task that needs one: tasks with a message id, and moved tasks.
+   */
   async #checkTasks(tasks: readonly AnyTask[]): Promise<void> {
     this.#entries += tasks.length;
     this.#options.progress?.(this.#entries + this.#messages);

@@ -1,8 +1,9 @@
 /**
- * A gap is a range of ids without rows in a log. It is a loss unless the retention can have caused it.
+ * A gap is a range of ids without rows in a log. It means lost tasks, unless the log trimmer may have deleted them.
  *
- * The retention deletes all ids below `trimmed`. Above it, it deletes only in segments that lie below the scan cursor and have no
- * unsettled task. It deletes such a segment from its start, perhaps in several commits, and never does so with segment 0.
+ * The trimmer deletes all ids below `trimmed`. It also deletes later segments (runs of ids) that lie below the scan
+ * cursor and have only settled tasks. Segment 0 is never one of them. The deletion of a segment begins at its first id,
+ * and may be incomplete.
  */
 import { isSettled } from '../engine/state/task-row.ts';
 import type { CheckpointRow, TaskRow } from '../storage/tables.ts';
@@ -17,7 +18,7 @@ export class GapFinder {
   readonly #log: CheckpointRow;
   readonly #segmentSize: number;
   #lost: Gap | null = null;
-  /** The latest gap that the retention can have caused, provided that its last segment has no unsettled task. */
+  /** The latest gap that looks like a trim. It becomes a loss if an unsettled task follows in the same segment. */
   #doubtful: Gap | null = null;
 
   constructor(log: CheckpointRow, segmentSize: number) {

@@ -22,8 +22,9 @@ export const emptySums = (prefix: string, shard: number): Draft => ({
 });
 
 /**
- * Yields each row that disagrees with the checkpoints, and its correction. The caller may commit the correction meanwhile.
- * @param part with `parts`, selects the prefixes of this pass by a hash of their names
+ * Yields each row that disagrees with the checkpoints, and its correction. The caller may commit the correction
+ * meanwhile.
+ * @param part this pass checks only the prefixes whose names hash to bucket `part` of `parts`
  */
 export async function* wrongSums(store: AuditableStore, part = 0, parts = 1): AsyncGenerator<WrongSums> {
   const isSelected = (prefix: string): boolean => bucketOf(prefix, parts) === part;
@@ -43,7 +44,10 @@ export async function* wrongSums(store: AuditableStore, part = 0, parts = 1): As
   for (const row of computed.values()) yield { before: null, after: { ...row, version: 1 } };
 }
 
-/** @returns null if the stored row is right. Its `lanes` may have more bits, and its `timersFrom` may be earlier */
+/**
+ * Returns the correction of a stored row, or null if it needs none. Extra bits in `lanes` and an early `timersFrom` are
+ * harmless, so they stay.
+ */
 function corrected(stored: PrefixCountRow, computed: PrefixCountRow): PrefixCountRow | null {
   const lanes = stored.lanes | computed.lanes;
   const timersFrom = earlier(stored.timersFrom, computed.timersFrom);

@@ -32,8 +32,8 @@ export async function connect(flags: Flags, env: Environment): Promise<Connectio
   if (address.kind === 'sqlite' && !existsSync(address.path)) throw noStore(address);
   // A lazy import, so that commands to a running server start faster.
   const { openLocalQueue } = await import('../open.ts');
-  // Only a SQLite file may be migrated here, because other servers may be using a keyspace.
   const { tls } = readCallerTls(readSettings(CALL_SETTINGS, flags, env), flags);
+  // Creates a missing SQLite file, but never a keyspace. That is left to `ebbmark migrate` and to servers.
   const queue = await openLocalQueue({ ...options, migrate: address.kind === 'sqlite', tls }).catch(
     (error: unknown) => {
       throw storeFailure(error, address, 'calls');

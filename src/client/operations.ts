@@ -40,7 +40,7 @@ export const CLIENT_OPERATIONS = [
 ] as readonly ClientOperation[];
 
 type Loose<List extends readonly unknown[]> = { [I in keyof List]: WithUnits<List[I]> };
-/** The client declares these itself, with the types of its topics. */
+/** The operations that `Client` declares by hand, because their result types depend on the topic. */
 type Typed = 'task' | 'taskByMessageId';
 type OfQueue = Pick<QueueMethods, Exclude<ClientOperation & keyof QueueMethods, Typed>>;
 

@@ -42,7 +42,10 @@ export class PoolShares {
     }
   }
 
-  /** A key's only call may exceed its share. Otherwise many busy keys could lock a further one out. */
+  /**
+   * Takes a connection if the key's share has room. A key's first connection is always allowed, so busy keys cannot
+   * lock it out.
+   */
   #tryTake(holder: Holder): boolean {
     const { share, connections } = holder;
     if (connections > 0 && roomInShare({ limit: this.#limit, share }, connections, this.#total) <= 0) return false;

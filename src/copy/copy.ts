@@ -55,7 +55,7 @@ export async function copyStore(
   const [from, to] = [await Seal.of(source), await Seal.of(target)];
   await sealBoth(from, to);
   await fill(source, to, options);
-  // The audit needs the seal: servers that wait for the target start as soon as it is gone.
+  // Audits the target while it is still sealed. Waiting servers would open it as soon as the seal is gone.
   const report = await auditStore(target, { progress: (rows) => options.progress?.('audited', rows) });
   await from.markMoved();
   await to.remove();
@@ -84,7 +84,8 @@ async function sealBoth(from: Seal, to: Seal): Promise<void> {
     if (to.row.state === 'target' && to.row.id === from.row?.id) return;
     throw to.row.state === 'target' ? unusable(target, 'has a part of another copy') : unusable(target, 'is not empty');
   }
-  // An equal address does not prove that the target has the queue: it may have been deleted and created again.
+  // Refuses a source that has already moved, even to this address. The target may have been deleted and recreated
+  // since.
   if (from.row?.state === 'moved') throw from.error();
   if (!(await isEmpty(target))) throw unusable(target, 'is not empty');
   const seal = { id: ulid(), version: 1, startedAt: target.now() };

@@ -87,7 +87,8 @@ async function* itemsOfLog(
     if (page.next === null) break;
     page = await readTasks(route.source, log, page.next);
   }
-  // A server reads the timer index hour by hour, so the timers of an old backup would make it read years of them.
+  // Moves past timers up to the start of the copy. A server reads the timer index hour by hour, and an old backup could
+  // make it read years of empty hours.
   const timerAt = log.timerAt === null ? null : Math.max(log.timerAt, route.startedAt);
   yield {
     rows: [{ table: 'checkpoint', row: { ...log, largeBytes, largeUntil, timerAt } }],

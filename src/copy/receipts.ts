@@ -6,8 +6,8 @@ import type { Route } from './logs.ts';
 const entriesOf = ({ value }: ProducerRow): readonly (readonly [sequence: number])[] => JSON.parse(value);
 
 /**
- * A receipt does not name the topics of its tasks. So each shard of the target gets the producer's whole last call, and a retry
- * of that call stores nothing twice (Q6).
+ * Merges the receipts of one producer, and copies the result to every shard of the target. A receipt does not name its
+ * topics, so any shard may get the retry (Q6).
  */
 export function reshardReceipts(
   all: readonly ProducerRow[],

@@ -56,7 +56,10 @@ export class Seal {
     this.row = after;
   }
 
-  /** A scan first writes all commits to the tables. A starting server looks for the seal there, and not in a journal. */
+  /**
+   * Flushes the journal to the tables, as a side effect of a scan. A starting server reads the seal only from its
+   * table.
+   */
   async #flush(): Promise<void> {
     [this.row = null] = await this.store.scan('seal', null, 1);
   }

@@ -12,13 +12,18 @@ import { cellsOf, type Item, keyOf, type Position, type TableRow } from './items
 import { logItems, type Route } from './logs.ts';
 import { reshardReceipts } from './receipts.ts';
 
-/** Converts the rows of one name in all shards of the source to those of the target. */
+/**
+ * The converters for tables whose key has a shard. Each gets all source rows of one producer or prefix, and returns the
+ * target's rows.
+ */
 const RESHARD: { readonly [T in Table]?: (rows: readonly Rows[T][], route: Route) => readonly Rows[T][] } = {
   producer: reshardReceipts,
   prefixCount: mergeCounts,
 };
 
-/** These tables are read with their checkpoints, or belong to the copy itself. */
+/**
+ * The tables that need no scan. `logs.ts` reads tasks and their content log by log, and each store keeps its own seal.
+ */
 const NOT_SCANNED: readonly Table[] = ['task', 'delayed', 'content', 'seal'];
 
 const isOfShard = (table: Table): boolean => (TABLES[table].key as readonly string[]).includes('shard');
@@ -57,7 +62,10 @@ async function* rowsOf({ source }: Route, table: Scanned, from: object | null): 
   }
 }
 
-/** Yields an item for each row of the target. All rows of one name can be too large for a commit: 70 KB for each shard. */
+/**
+ * Yields each converted row as an item of its own. A receipt takes up to 70 KB in each shard, so all its copies may not
+ * fit into one commit.
+ */
 async function* reshardedItems(route: Route, table: Scanned, from: Position): AsyncGenerator<Item> {
   let { after } = from;
   const isWritten = (row: object): boolean =>

@@ -82,7 +82,9 @@ export const KNOBS = {
   batchRows: 100,
   /** The maximum number of concurrent batches. */
   concurrentBatches: 32,
-  /** The maximum number of concurrent reads of tables. A commit may have to wait for all of them in the queue of a node. */
+  /**
+   * The maximum number of concurrent reads of tables. It bounds how many reads can queue ahead of a commit in a node.
+   */
   concurrentReads: 256,
   /** The page size for reads of tasks. Kept low, because each row can hold a chunk of large content. */
   pageRows: 100,

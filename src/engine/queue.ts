@@ -198,8 +198,8 @@ export class EngineQueue extends QueueBase implements Queue {
   leaseUntil(request: LeaseRequest, interrupt: AbortSignal | undefined): Promise<readonly LeasedTask[]> {
     return this.#run(async () => {
       const tasks = await leaseOrWait(this.#engine, checkLease(request), interrupt);
-      // Fails if the engine has stopped or is fenced. It no longer waits then, so an empty answer would make the caller
-      // spin.
+      // A stopped or fenced engine does not wait for tasks. It fails the call, because empty answers would make the
+      // caller spin.
       if (tasks.length === 0 && this.#engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
       return readLarge(this.#engine, tasks);
     });

@@ -58,7 +58,7 @@ export interface Sending<T> {
   readonly tasks: readonly T[];
   /** Whether the caller passed a list. */
   readonly isBatch: boolean;
-  /** The span's kind if every task already has a trace context: CLIENT for a call to another process. */
+  /** The kind of the span if all tasks bring their own trace context. It is CLIENT for a call to another process. */
   readonly kindOtherwise: SpanKind;
 }
 

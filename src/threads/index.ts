@@ -35,7 +35,7 @@ export interface IsolatedHandler {
 
 const OPTIONS: ReadonlySet<string> = new Set<keyof IsolatedOptions>(['runtime', 'size']);
 const RUNTIMES = { thread: 'worker_threads', process: 'child_process' } as const;
-/** Resolves to the built file also from the sources, because a thread loads no TypeScript. */
+/** The built entry point of the pool. The sources use it too, because a thread cannot load TypeScript. */
 const WORKER = new URL('../../dist/threads/worker.js', import.meta.url).href;
 
 /**
@@ -65,7 +65,7 @@ export function isolated(module: URL | string, options: IsolatedOptions = {}): I
     // With atomics, an idle thread would block, and stall the timers and sockets of its module.
     const transport = { serialization: 'advanced', useAtomics: false } as const;
     const workers = new Tinypool({ filename: WORKER, runtime: RUNTIMES[runtime], ...sizes, ...transport });
-    // A worker has crashed between two tasks. The pool replaces it.
+    // Only warns if a worker crashes between two tasks, because the pool replaces it.
     workers.on('error', (error: Error) => process.emitWarning(error));
     return workers;
   };
@@ -76,7 +76,7 @@ export function isolated(module: URL | string, options: IsolatedOptions = {}): I
     const reply: Reply = await workers.run(request, { signal: task.signal });
     if ('result' in reply) return typeof reply.result === 'string' ? JSON.parse(reply.result) : reply.result;
     if ('snooze' in reply) return task.snooze(...reply.snooze);
-    // Node caches a failed import, so that worker would fail all later tasks too.
+    // Replaces the workers after a failed import. Node caches the failure, so all later tasks would fail too.
     if (!reply.isLoaded) await workers.recycleWorkers();
     throw errorOf(reply.nack);
   };
@@ -112,7 +112,10 @@ function dataOf(task: Task): TaskData {
   };
 }
 
-/** Rebuilds a handler's error for `onError`. It carries the nack that the thread has made of the original. */
+/**
+ * Rebuilds a handler's error from the worker's nack, for `onError`. The nack stays attached, so the queue gets it
+ * unchanged.
+ */
 function errorOf(nack: Nack): Error {
   const { name = 'Error', code, stack = '' } = nack.error ?? {};
   const fields = { name, ...(code !== undefined && { code }), stack: `${name}: ${nack.reason}\n${stack}` };

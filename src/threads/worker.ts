@@ -1,4 +1,7 @@
-/** The entry point of a pool's threads and processes. It replies with a nack, because a cloned error loses its class and code. */
+/**
+ * The entry point of a pool's threads and processes. It reports a handler's error as a nack, because a cloned error
+ * loses its class and code.
+ */
 import { isMainThread, Worker } from 'node:worker_threads';
 import { type Nack, nackOf } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
@@ -42,7 +45,8 @@ if (isMainThread) {
   const { exit } = process;
   // The pool does not notice that a thread has exited, and would wait for its reply for ever.
   process.exit = (code) => {
-    // Node itself calls this after an uncaught exception, which the pool does notice. A throw there would abort the process.
+    // Lets Node's own exit after an uncaught exception pass. The pool notices that exit, and throwing here would abort
+    // the process.
     if (Reflect.get(process, '_exiting') === true) exit(code);
     throw new Error(`The handler called process.exit(${code ?? ''})`);
   };
@@ -73,7 +77,7 @@ export default async function runTask({ url, task }: Request): Promise<Reply> {
     const given: IsolatedTask = { ...task, snooze: (...args) => void snoozes.push(args) };
     const result: unknown = await handler(given);
     const [snooze] = snoozes;
-    // The clone throws here, in place of the pool's transport, if the change holds a function.
+    // Clones the snooze here, so that a function in it fails this attempt. Otherwise the pool's transport would throw.
     return snooze === undefined ? replyWith(result) : { snooze: structuredClone(snooze) };
   } catch (error) {
     return { nack: nackOf(error), isLoaded };

@@ -33,7 +33,10 @@ export const transactionEnded = (): Error =>
   );
 
 const CONTROL_WORD = /\b(?:BEGIN|START|COMMIT|END|ABORT|ROLLBACK|PREPARE)\b/i;
-/** Comments, quoted names, and texts, also those of PostgreSQL with escapes or between dollar signs. */
+/**
+ * Matches the parts of SQL that cannot hold keywords: comments, quoted names, and string literals, including
+ * PostgreSQL's `E'…'` and `$tag$…$tag$`.
+ */
 const NO_KEYWORDS =
   /--[^\r\n]*|\/\*[\s\S]*?(?:\*\/|$)|"[^"]*"?|\bE'[^'\\]*(?:(?:\\[\s\S]|'')[^'\\]*)*'?|'[^']*'?|(?<![\w$])(\$(?:[a-z_]\w*)?\$)[\s\S]*?(?:\1|$)/gi;
 const CONTROL = /(?:^|;)\s*(?:BEGIN|START|COMMIT|ABORT|PREPARE\s+TRANSACTION|ROLLBACK(?!\s+(?:\w+\s+)?TO\b))\b/i;
@@ -47,7 +50,7 @@ function controlsTransaction(sql: string): boolean {
 
 /** Refuses SQL with a statement that begins or ends a transaction. It would commit a part of the work. */
 export function checkStatement(sql: unknown): void {
-  // Some query builders put values into the text.
+  // Checks the SQL text like a value, because some query builders inline their values.
   checkText(sql);
   if (typeof sql !== 'string' || !controlsTransaction(sql)) return;
   throw new Error(`${show(sql)} is not allowed, because the transaction is already open; for example: SAVEPOINT part`);

@@ -64,8 +64,8 @@ export class Postgres<C extends PostgresClient> {
   }
 
   /**
-   * Runs one statement. It gets a transaction for the sake of the server's time-out. A session that waits for a lock does not
-   * notice that its client has gone, so each retry would use up one more connection of the database.
+   * Runs one statement, in a transaction so that the server enforces the time-out. With only the client's time-out, a
+   * session would keep waiting for its lock, and each retry would use up another connection.
    */
   query<R>(timeoutMs: number, text: string, values: readonly unknown[]): Promise<Result<R>> {
     return this.transaction(timeoutMs, (client) => client.query(text, [...values]));
@@ -166,7 +166,8 @@ async function lend<C extends PostgresClient, A>(
   });
   try {
     const answer = await work(handle);
-    // The code after such a statement would be refused, so a commit would store only a part of the work.
+    // Refuses to commit while statements still run. The handle would refuse the statements after them, so only a part
+    // of the work would be stored.
     if (running > 0) throw new Error('the function returned before its statements had ended; await each of them');
     return answer;
   } finally {

@@ -49,8 +49,8 @@ export function transaction<R>(database: SqliteDatabase, work: () => R | Promise
 }
 
 /**
- * Makes a connection read-only while the code that has its transaction waits for I/O. Other code runs meanwhile. Its writes
- * would join the transaction, seem committed, and be lost in a rollback.
+ * Makes a connection read-only while its open transaction waits for I/O. Otherwise unrelated code could write into that
+ * transaction, and a rollback would lose those writes.
  */
 class WriteLock {
   readonly #database: SqliteDatabase;

@@ -1,6 +1,6 @@
 /**
- * Validates a method's options at run time. An in-process call from plain JavaScript passes no compiler and no HTTP
- * schema.
+ * Validates a method's options at run time. Neither the compiler nor an HTTP schema checks a call from plain
+ * JavaScript.
  */
 import { invalid } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';

@@ -54,7 +54,7 @@ export const OldestReadyMs = Nullable(
   Count('How long the oldest ready task has waited, in milliseconds. Null: no task is ready.'),
 );
 
-/** Makes the schema of an `isLowerBound` flag, which says that `fields` count only a sample of the topics. */
+/** Makes the schema of an `isLowerBound` flag. @param fields the counts that may be too low, for the description */
 export const lowerBound = (fields: string) =>
   Flag(
     `True: only a sample is counted in ${fields}. That happens among many topics, unless the prefix ends with a slash.`,

@@ -99,8 +99,7 @@ export async function schedules(
 
 export async function deleteSchedule(engine: Engine, name: string): Promise<void> {
   await engine.execute(() => engine.state.put('schedule', existingSchedule(engine, name), null));
-  // This cannot clear the timer of a schedule that a later call recreates, because that call sets its timer again
-  // afterwards.
+  // Safe even if a later call has recreated the schedule: that call sets its timer after this line has run.
   engine.schedules.clear(name);
 }
 

@@ -116,8 +116,8 @@ function load({ state }: Engine, items: readonly Item[], name: string | null, no
 }
 
 /**
- * Returns the payload of an invalid task for its checksum, serialized like a valid one. So a retry still matches if new
- * settings have made the task valid.
+ * Serializes the payload of an invalid task as if it were valid. So its checksum stays the same if new settings make a
+ * retry valid.
  */
 function textOf({ payload }: TaskInput): Payload {
   try {

@@ -141,8 +141,8 @@ function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker
 }
 
 /**
- * Returns the leases of an ordered topic, or none if it has more than `LEASE_TASKS`. Such leases predate the setting
- * `ordered`, and comparing them at each failure would take quadratic time (Q10).
+ * Returns the leases of an ordered topic. Returns none if there are more than `LEASE_TASKS`, because comparing them at
+ * each failure would take quadratic time (Q10). So many leases exist only if they began before `ordered` was set.
  */
 const leasesInOrder = ({ leases }: Engine, topic: Topic): readonly Lease[] =>
   topic.counts().leased > LEASE_TASKS ? [] : [...leases.of(topic)];

@@ -17,8 +17,8 @@ export const RINGS: Readonly<Record<HistorySpan, { readonly stepMs: number; read
 export const HEARTBEAT_MS = 300_000;
 
 /**
- * The number of rows in a ring. The extra rows reach back to the last heartbeat before the span, which gives its
- * initial counts.
+ * The number of rows in a ring: one for each step of the span, and a few more. The extra rows keep the last heartbeat
+ * before the span, which has the counts at its start.
  */
 export const slotsOf = (span: HistorySpan): number =>
   RINGS[span].steps + Math.ceil(HEARTBEAT_MS / RINGS[span].stepMs) + 1;

@@ -222,7 +222,8 @@ export class Feeder {
   }
 
   /**
-   * Returns the first `count` topics of a line that a selection can use. It drops topics that are no longer leasable.
+   * Returns the first `count` queued topics of a feed that a selection can use. Drops topics that are no longer
+   * leasable.
    */
   #frontOf(feed: Feed, selection: Selection, count: number): readonly Topic[] {
     const { state, scheduler } = this.#engine;

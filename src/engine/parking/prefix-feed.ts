@@ -164,8 +164,8 @@ export class Feed {
       this.#advance(round, next);
     };
     await withTopics(engine, names, (topics) => {
-      // Stores the position now and then while the feed finds nothing. Normally a topic's turn stores it; without
-      // turns, each restart would scan the same range again.
+      // Stores the position every few empty steps. Otherwise only a lease stores it, and each restart would scan the
+      // same empty range again.
       const isLongStretch = this.line.size === 0 && this.emptySteps % STEPS_PER_POSITION === STEPS_PER_POSITION - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);
       state.undo.afterDecision(() => addToLine(topics));

@@ -20,8 +20,11 @@ import { topics as listTopics } from './topic-info.ts';
 type Only = readonly string[] | null;
 
 /**
- * The number of topics that one call reads. `findTasks` reads `recent` recently changed topics, and the `filter` (with
- * a filter) or `list` (without) largest ones. `scanTasks` reads `scan` topics.
+ * How many topics one call reads.
+ * - `recent`: recently changed topics, in each `findTasks`
+ * - `filter`: the largest topics, in a `findTasks` with a filter
+ * - `list`: the largest topics, in a `findTasks` without a filter
+ * - `scan`: topics in one page of `scanTasks`
  */
 const TOPICS = { recent: 50, filter: 200, list: 50, scan: 500 };
 /** The number of rows, and of bytes, that one call reads. */

@@ -31,7 +31,7 @@ export async function overview(
 }
 
 /**
- * A cached ranking can be seconds older than the counts of its topics, so this replaces its sums where the server keeps
+ * Reads current sums for a cached ranking, whose own sums can be seconds old. That works only for prefixes that have
  * running sums.
  * @param ranges the beginnings of the names that the ranking covers
  * @returns a function that gives the sums at the time of its call

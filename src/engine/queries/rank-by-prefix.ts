@@ -91,8 +91,8 @@ async function sumUpRange(
   if (child.topics > 0) children.add(child, child.topics);
   const exact = async (sampled: TopicPrefix): Promise<TopicPrefix> => {
     if (isWhole) return sampled;
-    // A child prefix that is shorter than `begin` includes topics that the API key may not see, so `begin` is summed
-    // instead.
+    // Sums up only `begin`, the API key's own prefix, if the child prefix is wider. The key may not see the other
+    // topics.
     const stored = await storedSums(engine, sampled.prefix.startsWith(begin) ? sampled.prefix : begin);
     if (stored === null) return { ...sampled, isLowerBound: true };
     const { topics, ...counts } = stored;

@@ -10,8 +10,8 @@ import { TopK } from '../util/top-k.ts';
 /** The number of topics in one slice. That is 0.02 to 2 ms of work. */
 const SLICE = { min: 50, max: 5_000 };
 /**
- * Sizes a slice on a busy server: this many topics for each millisecond of other work. So a scan gets about a tenth of the
- * time.
+ * On a busy server, a slice has this many topics for each millisecond of other work. So a scan takes about a tenth of
+ * the server's time.
  */
 const TOPICS_PER_BUSY_MS = 250;
 /** Up to this many active topics, `readySince` computes an exact value at each call. */

@@ -49,8 +49,8 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       return decide(item, index);
     } catch (error) {
       if (error instanceof CacheMiss) requests.push(...error.requests);
-      // Drops an error that follows a cache miss, because the half-done item of that miss may have caused it. A real
-      // error recurs in the next run.
+      // Ignores errors after the first cache miss, because the item that missed may have left half-done changes. A real
+      // error is thrown again when the decision reruns.
       else if (requests.length === 0) throw error;
       return undefined as never;
     }

@@ -105,8 +105,8 @@ export class RowCache {
       if (!isSameRow(stored, row)) changes.push({ table, before: stored, after: row } as Change);
       cached.stored = row;
       cached.isDirty = false;
-      // Puts the row under the pins of all reads in flight. Such a read may return the old row, which would be cached
-      // if the new row were evicted.
+      // Protects the row from eviction until all reads in flight have ended. Otherwise such a read could put the old
+      // version back into the cache.
       cached.sequence = this.#writes;
       if (this.#pins.size === 0 && !this.#isNeededSoon(cached)) this.#delete(cached);
       else if (!cached.isEvicted) this.#order.push(cached);
@@ -116,8 +116,8 @@ export class RowCache {
   }
 
   /**
-   * Marks the rows that a rollback has restored as clean. Otherwise the next commit would list them in the reverse
-   * order of the rollback.
+   * Marks the rows that a rollback has restored as clean. The rollback has put them on the dirty list in reverse order,
+   * and a later commit must not inherit that order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

@@ -306,8 +306,8 @@ function runChecked<A>(decide: () => A, { snapshots, topics }: Decision): A {
 
 /**
  * Undoes the changes to a log or prefix.
- * @param stored the map from which to remove the target, so that the next commit skips it. Null: an earlier decision
- * has changed the target too
+ * @param stored the logs and prefixes that the next commit will write. The target is removed from them. Null: the
+ * target must stay there, because an earlier decision has changed it too
  */
 function restoreSnapshot(target: Log | Prefix, before: Snapshot['before'], stored: StoredRows | null): void {
   target.restore(before as never);

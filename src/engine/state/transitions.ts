@@ -103,8 +103,8 @@ export function move(
     state.put('delayed', task, row);
     return row;
   }
-  // Keeps the `UID.PLACE` id valid if the task has no message id, or was ever leased. Log lines name failed tasks by
-  // that id.
+  // Decides whether the task's `UID.PLACE` id must survive the move. A task without a message id has no other id. A
+  // task that was leased may appear under this id in the server's log.
   const isNamedByPlace = task.messageId === null || task.leasedAt !== null;
   const taskId = isNamedByPlace ? placeIdOf(task) : task.taskId;
   const content = { ...task, reason: null, keepUntil: null, taskId, ...patch, changedAt: now };

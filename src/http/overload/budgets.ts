@@ -32,7 +32,7 @@ export interface BudgetUsage {
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
 const ENQUEUES_OF_TASKS = 1 / 4;
-/** Enqueues may always reserve this many tasks in total, even if the task budget is small or lease calls lack capacity. */
+/** The minimum number of tasks that all enqueues together may reserve. It holds even while enqueues are throttled. */
 const ENQUEUES_AT_LEAST = 16;
 
 /** How long enqueues are throttled after a lease call lacked capacity. The throttle expires because that worker may stop. */

@@ -66,7 +66,10 @@ export class ShardTable {
   readonly #commit: () => Promise<void>;
   /** Maps each shard that this server owns to the version (`since`) of its row. */
   readonly #owned = new Map<number, number>();
-  /** The latest `since` of each shard that this server has released. It detects stale reads that still name this server. */
+  /**
+   * The row version (`since`) at which this server released each shard. It exposes a stale read that still names this
+   * server as the owner.
+   */
   readonly #given = new Map<number, number>();
   /** The last read of the whole table. */
   #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;

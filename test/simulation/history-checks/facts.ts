@@ -242,7 +242,10 @@ export const mayBeRecalled = (facts: Facts, { topic, call, task }: Delivery): bo
 /** The minimum time after which a server retries a call to a peer. */
 const REPEAT_MS = 50;
 
-/** True if a server may have sent this call to the owner twice. The answer then names the call's own tasks as duplicates. */
+/**
+ * Whether a server may have forwarded this enqueue twice. The second delivery reports the call's own tasks as
+ * duplicates.
+ */
 export const mayBeRepeated = ({ history }: Facts, { began, ended }: Call<'enqueue'>): boolean =>
   history.servers > 1 && !history.calm && ended!.at - began.at >= REPEAT_MS;
 
