@@ -35,5 +35,6 @@ export interface Symptom {
    * The values that identify this occurrence. Two examinations have seen the same symptom if all values are identical.
    */
   readonly evidence: readonly unknown[];
+  /** @returns false if the symptom cannot be repaired */
   repair(): unknown;
 }

@@ -17,10 +17,10 @@ export interface CheckpointWalk {
    */
   page(slice: number, after: string | null, limit: number): Promise<CheckpointPage>;
   /**
-   * Returns the logs whose index entries are missing. Only the owner of a log gets a reliable answer: other servers
-   * cannot tell a missing entry from an unwritten one.
+   * Returns the checkpoints whose index entries are missing. Only the owner of a log gets a reliable answer: other
+   * servers cannot tell a missing entry from an unwritten one.
    */
-  unindexed(logs: readonly KeyOf<'checkpoint'>[]): Promise<readonly KeyOf<'checkpoint'>[]>;
+  unindexed(logs: readonly KeyOf<'checkpoint'>[]): Promise<readonly CheckpointRow[]>;
   /** Writes the index entries of a log again. Only the owner of the log may call this. */
   reindex(log: KeyOf<'checkpoint'>): Promise<void>;
 }

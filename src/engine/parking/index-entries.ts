@@ -149,8 +149,8 @@ export class IndexEntries {
   #updateLane(log: Log, now: number, isExact: boolean): void {
     const { state } = this.#engine;
     const lane = laneOf(log, log.topic.settings.ordered);
-    if (lane === log.lane || !(isExact || this.isMisplaced(log))) return;
-    Object.assign(state.edit(log), { lane, listedAt: lane === null ? null : now });
+    if (!(isExact || this.isMisplaced(log))) return;
+    if (lane !== log.lane) Object.assign(state.edit(log), { lane, listedAt: lane === null ? null : now });
     const { root } = log.topic.prefix;
     if (lane !== null && (root.lanes & (1 << lane)) === 0) state.editRoot(root).lanes |= 1 << lane;
   }

@@ -32,6 +32,7 @@ export async function withTopics<A>(
   }
 }
 
-function ignoreDamage(error: unknown): void {
+/** A `catch` callback that ignores damaged rows, and rethrows any other error. */
+export function ignoreDamage(error: unknown): void {
   if (!(error instanceof StoreDamagedError)) throw error;
 }

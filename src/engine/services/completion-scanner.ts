@@ -30,6 +30,8 @@ const START_DELAY_MS = 10_000;
 /** The maximum number of reads between the cursors of one log in one pass. So a long log cannot hold up the pass. */
 const READS_PER_LOG = 5;
 
+type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck'>;
+
 export class CompletionScanner implements Service {
   readonly #context: ServiceContext;
   readonly #options: Required<ScannerOptions>;
@@ -121,12 +123,23 @@ export class CompletionScanner implements Service {
     for (const log of logs) {
       const { topic, tier } = log;
       const isUnindexed = unindexed.some((key) => key.topic === topic && key.tier === tier);
-      suspects.push({ topic, tier, isUnindexed, ...(await this.#walkBetweenCursors(log)) });
+      const findings = await this.#walkBetweenCursors(log).catch((error: unknown) => this.#skipDamaged(log, error));
+      suspects.push({ topic, tier, isUnindexed, ...findings });
     }
     return suspects;
   }
 
-  async #walkBetweenCursors(log: CheckpointRow): Promise<Pick<Suspect, 'stalledIds' | 'isCursorStuck'>> {
+  /** Lets the pass go on after a log whose tasks cannot be read. Rethrows any other error. */
+  #skipDamaged(log: CheckpointRow, error: unknown): Findings {
+    if (!(error instanceof StoreDamagedError)) throw error;
+    const { engine, warn } = this.#context;
+    // Only the owner can be sure. To another server, content that the owner has just deleted looks like damage.
+    if (engine.owns('checkpoint', log))
+      warn({ err: error, topic: log.topic }, 'failed to scan a damaged topic; skipped it');
+    return { stalledIds: [], isCursorStuck: false };
+  }
+
+  async #walkBetweenCursors(log: CheckpointRow): Promise<Findings> {
     const stalledIds: number[] = [];
     let isCursorStuck = log.completionCursor < log.scanCursor;
     for await (const task of this.#openTasksOf(log)) {
@@ -141,12 +154,7 @@ export class CompletionScanner implements Service {
   async *#openTasksOf(log: CheckpointRow): AsyncGenerator<TaskRow> {
     const { engine } = this.#context;
     for (const { from, to } of rangesToRead(log, engine.env.random)) {
-      const { rows } = await engine.loader.readTasks(log, from, to - from).catch((error: unknown) => {
-        // Ignores missing content in another server's log. Its owner may have deleted the content during the read,
-        // which looks like damage.
-        if (error instanceof StoreDamagedError && !engine.owns('checkpoint', log)) return { rows: [] };
-        throw error;
-      });
+      const { rows } = await engine.loader.readTasks(log, from, to - from);
       yield* rows.filter(isOpen);
       await this.#spend(Math.ceil((to - from) * Math.max(1, largeBytesAt(log, from) / LARGE_ROW_BYTES)));
     }

@@ -20,7 +20,10 @@ export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]
   const isLost = (row: CheckpointRow): boolean => {
     const shard = shardOfRow('checkpoint', row, store.shards);
     const isTimerLost = isOverdue(row.timerAt, env.now()) && timerReader.hasPassed(shard, row.timerAt!);
-    return isActive(row) && (shards.loaded.has(shard) || isTimerLost || entryFault(row) !== null);
+    // Readers of the active index skip the lanes that the shard's root prefix does not list.
+    const root = state.prefixes.rootOf(shard);
+    const isLaneSkipped = root !== undefined && row.lane !== null && (root.lanes & (1 << row.lane)) === 0;
+    return isActive(row) && (shards.loaded.has(shard) || isTimerLost || isLaneSkipped || entryFault(row) !== null);
   };
   const rows = stored.filter((row) => row !== null);
   // Whether a checkpoint is outdated without a bug, so that its correction is no repair. Either the clock was ahead, or
@@ -33,16 +36,25 @@ export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]
   const outdated = rows.filter(isOutdated).map(({ topic }) => topic);
   await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
   const lost = rows.filter((row) => !state.topics.has(row.topic) && isLost(row));
-  return [...lost, ...unindexed].map((log) => ({
-    ...{ kind: 'indexEntries', topic: log.topic, what: `the index entries of tier ${log.tier}` },
-    evidence: ['version' in log ? log.version : null],
-    repair: async () => {
-      for (const missing of await store.checkpoints.unindexed([log])) await store.checkpoints.reindex(missing);
-      await withTopics(engine, [log.topic], ([topic]) => {
-        if (topic === undefined) return;
-        engine.indexEntries.correct(topic);
-        state.undo.afterDecision(() => engine.scheduler.admit(topic));
-      });
-    },
-  }));
+  return [
+    ...lost.map((log) => symptomOf(engine, log, [log.version])),
+    // The evidence is the entries, not the version. A busy topic changes its version, but does not rewrite its entries.
+    ...unindexed.map((log) => symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt])),
+  ];
+}
+
+function symptomOf(engine: Engine, log: CheckpointRow, evidence: readonly unknown[]): Symptom {
+  const { state, store } = engine;
+  const repair = async (): Promise<boolean> => {
+    const missing = await store.checkpoints.unindexed([log]);
+    for (const row of missing) await store.checkpoints.reindex(row);
+    const isLoaded = await withTopics(engine, [log.topic], ([topic]) => {
+      if (topic === undefined) return false;
+      engine.indexEntries.correct(topic);
+      state.undo.afterDecision(() => engine.scheduler.admit(topic));
+      return true;
+    });
+    return isLoaded || missing.length > 0;
+  };
+  return { kind: 'indexEntries', topic: log.topic, what: `the index entries of tier ${log.tier}`, evidence, repair };
 }

@@ -6,7 +6,7 @@
  * server logs and counts each repair, and the simulator treats a repair as a failure.
  */
 import { DELAYED_TIER, shardOfRow, type TaskRow } from '../../storage/tables.ts';
-import { withTopics } from '../parking/with-topics.ts';
+import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
 import { inSteps } from '../state/steps.ts';
 import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
@@ -43,7 +43,7 @@ export class Rescuer {
     await sleep(CONFIRM_MS);
     for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects)) {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
-      await repair();
+      if ((await repair()) === false) continue;
       repairs[kind]++;
       engine.counters.repairs++;
       warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
@@ -58,8 +58,11 @@ export class Rescuer {
     const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isEntered(suspect));
     const symptoms = await indexSymptoms(engine, owned);
     // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory.
+    // A topic with an index symptom waits for its repair: a load would hide the fault before it is counted.
     const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);
-    await withTopics(engine, [...new Set(suspicious.map(({ topic }) => topic))], () => {});
+    const toLoad = new Set(suspicious.map(({ topic }) => topic));
+    for (const { topic } of symptoms) toLoad.delete(topic);
+    await withTopics(engine, [...toLoad], () => {}).catch(ignoreDamage);
     // Skips these checks while the store is down or prefix settings change, because services are expected to lag then.
     for (const suspect of engine.commits.isLate || engine.topicScan.isRescheduling ? [] : owned) {
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);

@@ -38,7 +38,7 @@ export class TokenRangeWalk implements CheckpointWalk {
     return { rows: rows.filter(({ tier }) => tier !== SETTINGS_TIER), next };
   }
 
-  unindexed(logs: readonly Key[]): Promise<readonly Key[]> {
+  unindexed(logs: readonly Key[]): Promise<readonly CheckpointRow[]> {
     return this.#buffer.during(async () => {
       const rows = (await this.#store.read('checkpoint', logs)).filter((row) => row !== null);
       const missing = await this.#keyspace.indexes.missing(rows.filter((row) => this.#isWritten(row)));

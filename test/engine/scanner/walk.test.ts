@@ -1,7 +1,9 @@
-import { expect, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { NO_REPAIRS } from '../../../src/engine/suspect.ts';
-import { Server } from '../support/server.ts';
+import { StoreDamagedError } from '../../../src/storage/store.ts';
+import { NO_ROOM } from '../support/parking.ts';
+import { FaultyStore, Server } from '../support/server.ts';
 
 const SCANNER = { rowsPerSecond: 100, intervalMs: 60_000 };
 
@@ -92,4 +94,72 @@ test('a log with many leased tasks costs a pass a bounded number of rows', async
   await server.pass(30_000);
   expect((await queue.cursors('t/0')).scanner.lastPass).not.toBeNull();
   expect(queue.status().scannedRows).toBe(2 + 1_000);
+});
+
+test('the scanner counts a lost index entry, although loading its topic would return the stalled task', async () => {
+  const server = await serverWith(1);
+  await server.queue.lease({ leaseMs: 1_000 });
+  await server.queue.stop();
+  const pages = (['active', 'timers'] as const).map((index) =>
+    vi.spyOn(server.tables, index).mockReturnValue({ entries: [], next: null }),
+  );
+  const queue = await server.start({ scanner: SCANNER });
+  for (const page of pages) page.mockRestore();
+  await server.pass(30_000);
+  expect((await queue.cursors('t/0')).scanner.repairs).toEqual({ ...NO_REPAIRS, indexEntries: 1 });
+  expect(await queue.lease()).toMatchObject([{ attempt: 2 }]);
+});
+
+test('the scanner restores the index entry of a topic that keeps changing', async () => {
+  const server = await serverWith(1);
+  const { queue, store } = server;
+  let isMissing = true;
+  store.checkpoints.unindexed = async (logs) =>
+    isMissing ? (await store.read('checkpoint', logs)).filter((row) => row !== null) : [];
+  store.checkpoints.reindex = async () => {
+    isMissing = false;
+  };
+  for (let second = 0; second < 20; second++) {
+    await queue.enqueue('t/0', { payload: 2 });
+    await server.pass(1_000);
+  }
+  expect({ isMissing, repairs: queue.status().repairs }).toEqual({ isMissing: false, repairs: 1 });
+});
+
+test('topics with unreadable tasks neither stop a pass nor count as repaired', async () => {
+  const server = await serverWith(3);
+  await server.queue.lease({ topics: ['t/0', 't/1'], max: 2, leaseMs: 1_000 });
+  await server.queue.stop();
+  const { readRange } = FaultyStore.prototype;
+  const read = vi.spyOn(FaultyStore.prototype, 'readRange');
+  onTestFinished(() => read.mockRestore());
+  read.mockImplementation(async function (this: FaultyStore, table, from, limit) {
+    if (table === 'task' && from.topic !== 't/2') throw new StoreDamagedError('the payload of a task is missing');
+    return readRange.call(this, table, from, limit);
+  });
+  const queue = await server.start({ scanner: SCANNER });
+  // A readable topic with a due timer lets the timer reader pass the timers of the unreadable ones.
+  await queue.lease({ topics: ['t/2'], leaseMs: 1_000 });
+  await server.pass(30_000);
+  expect((await queue.cursors('t/2')).scanner).toMatchObject({
+    lastPass: { startedAt: expect.any(Number) },
+    repairs: NO_REPAIRS,
+  });
+});
+
+test("the scanner finds a topic whose lane is missing from its shard's list of lanes", async () => {
+  const server = await serverWith(1);
+  await server.queue.stop();
+  const store = new FaultyStore(server.tables, server.clock.environment.now);
+  const key = { prefix: '*', shard: 0 };
+  const before = (await store.read('prefixCount', [key]))[0]!;
+  await store.commit(
+    [{ table: 'prefixCount', before, after: { ...before, lanes: 0, version: before.version + 1 } }],
+    [],
+  );
+  const queue = await server.start({ ...NO_ROOM, scanner: SCANNER });
+  await server.pass(150_000);
+  expect(await server.store.read('prefixCount', [key])).toMatchObject([{ lanes: before.lanes }]);
+  expect(queue.status().repairs).toBe(1);
+  expect(await queue.lease()).toHaveLength(1);
 });

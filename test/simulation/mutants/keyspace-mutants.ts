@@ -93,14 +93,14 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     {
       edits: [
         {
-          find: 'unindexed(logs: readonly Key[]): Promise<readonly Key[]> {',
+          find: 'unindexed(logs: readonly Key[]): Promise<readonly CheckpointRow[]> {',
           replace: `async tidy(shard, isResident) {
             const { indexes, clock } = this.#keyspace;
             for (const { topic } of (await indexes.active(shard, 5, '', 100)).entries) {
               if (!isResident(topic)) await indexes.write({ kind: 'unlisted', cells: { topic, tier: 5, lane: 5 }, time: clock.now() * 1000 });
             }
           }
-          unindexed(logs: readonly Key[]): Promise<readonly Key[]> {`,
+          unindexed(logs: readonly Key[]): Promise<readonly CheckpointRow[]> {`,
         },
       ],
     },
