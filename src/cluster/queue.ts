@@ -10,7 +10,7 @@ import { groupBy } from '../core/group-by.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Counters } from '../engine/counters.ts';
-import type { Suspect } from '../engine/suspect.ts';
+import type { Suspect } from '../engine/scanner-messages.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { LeaseFanOut, type LeaseHere } from './lease-fan-out.ts';
 import { Membership, type ServerContext } from './membership.ts';

@@ -29,6 +29,7 @@ import { Shards } from './parking/shards.ts';
 import { TimerReader } from './parking/timer-reader.ts';
 import { QueryCache } from './queries/query-cache.ts';
 import { TopicScan } from './queries/topic-scan.ts';
+import type { Repairs, Suspect } from './scanner-messages.ts';
 import { LeaseIndex } from './scheduling/lease-index.ts';
 import { Retention } from './scheduling/retention.ts';
 import { type Listeners, Scheduler } from './scheduling/scheduler.ts';
@@ -40,7 +41,6 @@ import { DecisionTooLargeError, MIN_RESERVED_BYTES } from './state/read-budget.t
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
 import { STEP_BYTES } from './state/steps.ts';
-import type { Repairs, Suspect } from './suspect.ts';
 import { timedStore } from './timed-store.ts';
 
 /**

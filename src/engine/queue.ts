@@ -36,6 +36,7 @@ import { settle } from './commands/settle.ts';
 import { Engine, type EngineOptions } from './engine.ts';
 import { busiest } from './queries/topic-info.ts';
 import { endLeasesOfKeys } from './queries/workers.ts';
+import type { Repairs, Suspect } from './scanner-messages.ts';
 import { EventWaits } from './scheduling/event-waits.ts';
 import { createServices, type Services } from './services/create-services.ts';
 import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
@@ -44,7 +45,6 @@ import { readLarge } from './state/task-content.ts';
 import { placeIdOf } from './state/task-id.ts';
 import type { Topic } from './state/topic.ts';
 import { reasonOf, toQueueError } from './store-errors.ts';
-import type { Repairs, Suspect } from './suspect.ts';
 import { deferred } from './util/deferred.ts';
 
 export class EngineQueue extends QueueBase implements Queue {

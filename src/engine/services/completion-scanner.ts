@@ -17,11 +17,11 @@ import { KNOBS } from '../../core/knobs.ts';
 import { StoreDamagedError } from '../../storage/store.ts';
 import { type CheckpointRow, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../scanner-messages.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
 import { LARGE_ROW_BYTES, largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
 import { toQueueError } from '../store-errors.ts';
-import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../suspect.ts';
 import { PeriodicJob } from './periodic-job.ts';
 import type { Service, ServiceContext } from './service.ts';
 

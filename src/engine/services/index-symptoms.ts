@@ -3,8 +3,8 @@ import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.t
 import type { Engine } from '../engine.ts';
 import { entryFault, laneOf } from '../parking/index-entries.ts';
 import { withTopics } from '../parking/with-topics.ts';
+import { isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
-import { isOverdue, type Suspect, type Symptom } from '../suspect.ts';
 
 /**
  * Finds logs that the indexes lack, so that no server would find their work.

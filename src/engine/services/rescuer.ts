@@ -7,11 +7,11 @@
  */
 import { DELAYED_TIER, shardOfRow, type TaskRow } from '../../storage/tables.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
+import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, type Symptom } from '../scanner-messages.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
 import { inSteps } from '../state/steps.ts';
 import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
-import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, type Symptom } from '../suspect.ts';
 import { indexSymptoms } from './index-symptoms.ts';
 import type { KeyedJob } from './keyed-job.ts';
 import { handleDeadline } from './lease-reaper.ts';

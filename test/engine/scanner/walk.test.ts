@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { NO_REPAIRS } from '../../../src/engine/scanner-messages.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
-import { NO_REPAIRS } from '../../../src/engine/suspect.ts';
 import { StoreDamagedError } from '../../../src/storage/store.ts';
 import { NO_ROOM } from '../support/parking.ts';
 import { FaultyStore, Server } from '../support/server.ts';

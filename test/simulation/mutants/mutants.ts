@@ -60,20 +60,20 @@ export const MUTANTS: readonly Mutant[] = [
     '!this',
   ),
   one(
-    'forgotten-while-read',
+    'evicted-while-read',
     'a changed row is evicted while a read of its older version is in flight',
     'if (!cached.isDirty && cached.sequence >= pinnedFrom) return;',
     '',
   ),
   one(
-    'topic-forgotten-early',
+    'topic-evicted-early',
     'a topic is evicted while its commits are in flight',
     'this.cache.commits - commitsInFlight',
     'this.cache.commits + 1',
     { profile: 'unavailable', seeds: 600 },
   ),
   one(
-    'topics-never-forgotten',
+    'topics-never-evicted',
     'an idle topic is never evicted',
     'this.#evictFrom(spare, upTo, () => this.isOverBudget);',
     '',
