@@ -23,8 +23,7 @@ export function cursorsGrow(facts: Facts): readonly string[] {
       }
       const earlier = readings.get(log) ?? [];
       for (const reading of earlier) {
-        const fault =
-          reading.call.ended!.at <= call.began.at ? decrease(reading, { call, at }, facts.history.servers) : null;
+        const fault = reading.call.ended!.at <= call.began.at ? decrease(reading.at, at) : null;
         if (fault !== null) violations.push(`Q4: ${log} fell: ${fault} (${name(reading.call)}, ${name(call)})`);
       }
       readings.set(log, [...earlier, { call, at }]);
@@ -33,18 +32,9 @@ export function cursorsGrow(facts: Facts): readonly string[] {
   return violations;
 }
 
-/**
- * Describes a cursor that decreased between two readings. The completion cursor and the trim position are compared only
- * within one server process.
- */
-function decrease(before: Reading, after: Reading, servers: number): string | null {
-  const sameServer = servers === 1 && before.call.server === after.call.server;
-  const fields: readonly (keyof PriorityCursors)[] =
-    before.at.priority === 'dead' ? ['nextId'] : ['nextId', 'scanCursor'];
-  for (const field of sameServer ? [...fields, 'completionCursor' as const, 'trimmed' as const] : fields) {
-    if ((after.at[field] as number) < (before.at[field] as number)) {
-      return `${field} from ${before.at[field] as number} to ${after.at[field] as number}`;
-    }
-  }
-  return null;
+/** Describes a cursor that decreased between two readings. */
+function decrease(before: PriorityCursors, after: PriorityCursors): string | null {
+  const fields = ['nextId', 'scanCursor', 'completionCursor', 'trimmed'] as const;
+  const field = fields.find((field) => after[field] < before[field]);
+  return field === undefined ? null : `${field} from ${before[field]} to ${after[field]}`;
 }

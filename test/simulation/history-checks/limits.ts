@@ -61,9 +61,6 @@ const isEverSet = (facts: Facts, topic: string, key: Limit): boolean =>
   Boolean(facts.settings(topic)[key]) ||
   facts.calls('configure').some(({ args }) => args.topic === topic && Boolean(args.patch[key]));
 
-/** The maximum age of the settings that a server caches for another server's topic. */
-const SETTINGS_KNOWN_MS = 10_000;
-
 /** The maximum drift of a clock, as a fraction of elapsed time. */
 const MAX_DRIFT = 0.01;
 
@@ -166,9 +163,7 @@ function cooldowns(facts: Facts, topic: string, deliveries: readonly Delivery[])
       if (settled.ended!.at >= call.began.at) continue;
       const elapsed = maxElapsed(facts, settled, settled.began.clock, delivery);
       if (elapsed === null) continue;
-      // With several servers, a new cooldown may take some seconds to reach the server that handles the settlement.
-      const since = settled.began.at - (facts.history.servers > 1 ? SETTINGS_KNOWN_MS : 0);
-      const least = loosest(valuesOf(facts, topic, 'cooldownMs', since, call.ended!.at), Math.min);
+      const least = loosest(valuesOf(facts, topic, 'cooldownMs', settled.began.at, call.ended!.at), Math.min);
       if (least === null || elapsed > least) continue;
       return [
         `Q9: ${name(call)} got a task of ${topic} less than ${elapsed} ms after ${name(settled)}; the cooldown is ${least} ms`,
