@@ -142,6 +142,7 @@ export class Membership {
       ...{ store, env: this.env, peers: this.peers, log: this.#log },
       enter: (shards) => queue.loadShards(shards),
       leave: (release) => queue.releaseShards(release),
+      heartbeat: (idleMs) => queue.heartbeat(idleMs),
       onOwnersChanged: this.#onOwnersChanged,
       onFenced: () => void this.#rejoin(members),
     });

@@ -38,6 +38,8 @@ const JOIN_FAILED =
 export interface ShardManagerContext extends ShardMoverContext {
   readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random' | 'token'>;
   readonly peers: Peers;
+  /** Makes the engine commit, if it has not for `idleMs`. */
+  heartbeat(idleMs: number): Promise<void>;
   /** Runs when a shard has a new owner, or a suspect peer has recovered. */
   onOwnersChanged(): void;
   /** Runs when a peer has closed this server's journal. */
@@ -87,7 +89,7 @@ export class ShardManager {
         this.#fail((fields as { err: unknown }).err, line),
       );
     this.#services = {
-      heartbeat: every(HEARTBEAT_MS, 'commit a heartbeat', () => store.heartbeat(HEARTBEAT_MS)),
+      heartbeat: every(HEARTBEAT_MS, 'commit a heartbeat', () => context.heartbeat(HEARTBEAT_MS)),
       // The step does not wait for the answers, so a frozen peer does not delay the pings to the others.
       pinger: every(PING_MS, 'ping the peers', async () => void this.links.pingAll()),
       journalCleaner: every(KNOBS.journalCleanerMs, 'delete the journals of former servers', () =>

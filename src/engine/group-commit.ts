@@ -49,6 +49,7 @@ export class GroupCommit {
   #nextBytes = 0;
   /** The commits that are not durable yet, the oldest first. */
   readonly #sent: SentCommit[] = [];
+  #lastSentAt = Number.NEGATIVE_INFINITY;
 
   constructor(store: Store, state: State, env: CommitEnvironment, on: CommitEvents) {
     this.isRemote = store.shards > 1;
@@ -85,6 +86,14 @@ export class GroupCommit {
     return promise;
   }
 
+  /**
+   * Makes an empty commit, unless one is in flight or was sent in the last `idleMs`. So `isLate` also detects an outage
+   * on a server that nobody calls.
+   */
+  async heartbeat(idleMs: number): Promise<void> {
+    if (this.inFlight === 0 && this.#env.monotonic() - this.#lastSentAt >= idleMs) await this.join();
+  }
+
   /** Sends all changes now, so that a direct read of the store sees them. */
   flush(): void {
     if (this.#state.hasChanges) void this.join();
@@ -101,6 +110,7 @@ export class GroupCommit {
     this.#nextBytes = 0;
     const sent = { commit: this.#state.takeCommit(), sentAt: this.#env.monotonic(), durable };
     this.#sent.push(sent);
+    this.#lastSentAt = sent.sentAt;
     const timeOut = (): void => durable.reject(new QueueError('outcome-unknown'));
     const cancelTimer = this.isRemote ? this.#env.timer(CALLER_TIMEOUT_MS, timeOut) : null;
     this.#store.commit(sent.commit.changes, sent.commit.trimmed).then(

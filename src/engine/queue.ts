@@ -127,6 +127,11 @@ export class EngineQueue extends QueueBase implements Queue {
     if (shards.includes(0)) await setScheduleTimers(this.#engine);
   }
 
+  /** Commits if nothing else has for `idleMs`. The commit shows the peers that this server is alive. */
+  heartbeat(idleMs: number): Promise<void> {
+    return this.#engine.commits.heartbeat(idleMs);
+  }
+
   /** Reads the settings of a prefix. Only the owner of shard 0 can answer. */
   prefix(name: string): Promise<PrefixRow | null> {
     return this.#run(() => this.#engine.execute(() => this.#engine.state.get('prefix', { prefix: name })));

@@ -21,6 +21,7 @@ async function start() {
   const manager = new ShardManager({
     ...{ store, env, log: silentLogger, peers: new Peers(env, new HttpTransport({}, silentLogger)) },
     ...{ enter: async () => {}, leave: (release) => release(), onOwnersChanged() {}, onFenced() {} },
+    heartbeat: () => store.commit([], []),
   });
   onTestFinished(() => {
     manager.stop();

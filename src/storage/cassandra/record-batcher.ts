@@ -38,8 +38,6 @@ interface Waiter {
 export class RecordBatcher {
   /** Resolves when no commit waits. Null: none waits now. */
   running: Promise<void> | null = null;
-  /** When the last record began, by the monotonic clock. */
-  startedAt = Number.NEGATIVE_INFINITY;
   /** Set after another server has closed the journal. No commit can succeed then. */
   fenced: FencedError | null = null;
   readonly #runtime: Runtime;
@@ -71,7 +69,6 @@ export class RecordBatcher {
       const group = this.#takeGroup();
       const commits = group.map(({ commit }) => commit);
       const time = this.#journal.nextTime();
-      this.startedAt = this.#runtime.monotonic();
       let draft: Draft;
       try {
         draft = await this.#append(commits, time);

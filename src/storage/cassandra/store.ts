@@ -229,15 +229,6 @@ export class CassandraStore implements AuditableStore {
   readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null =>
     this.#large.writeAhead(changes, () => this.#journal.nextTime());
 
-  /**
-   * Makes an empty commit if no commit has begun for `idleMs`. It uses the monotonic clock, because the journal's
-   * timestamps can be ahead of the database's clock.
-   */
-  async heartbeat(idleMs: number): Promise<void> {
-    const { running, startedAt } = this.#commits;
-    if (running === null && this.#keyspace.runtime.monotonic() - startedAt >= idleMs) await this.commit([], []);
-  }
-
   /** Reads the seal from the tables, where a copy puts it before it reads the first row. @throws StoreSealedError */
   assertUnsealed(): Promise<void> {
     return assertUnsealed(this.description, this.#keyspace.reader);

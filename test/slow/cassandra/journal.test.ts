@@ -20,20 +20,15 @@ describe.skipIf(database === null)('the journal', () => {
   }
 
   it.each([HOUR_MS, -HOUR_MS])(
-    'gets heartbeats by the monotonic clock, with timestamps %i ms off',
+    'raises its revision at an empty commit, with timestamps %i ms off',
     async (offsetMs) => {
       const { keyspace, revisionOf } = await connect();
       const journal = await Journal.open(keyspace, () => keyspace.clock.now() + offsetMs);
       const store = new CassandraStore(keyspace, journal);
       onTestFinished(() => store.close());
-      await store.commit([], []);
       const revision = await revisionOf(journal.name);
-      await store.heartbeat(HOUR_MS / 2);
-      expect(await revisionOf(journal.name)).toBe(revision);
-      await until(20_000, async () => {
-        await store.heartbeat(1);
-        expect(await revisionOf(journal.name)).toBeGreaterThan(revision);
-      });
+      await store.commit([], []);
+      expect(await revisionOf(journal.name)).toBeGreaterThan(revision);
     },
   );
 

@@ -1,0 +1,59 @@
+/** One server whose database in memory stops answering, on a clock that the test moves. */
+import { expect, onTestFinished, test } from 'vitest';
+import { silentLogger } from '../../src/api/logger.ts';
+import { HttpTransport } from '../../src/cluster/http-transport.ts';
+import { ClusterQueue } from '../../src/cluster/queue.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
+import type { WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
+import { connectTo } from '../cassandra/memory-keyspace.ts';
+import { MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
+import { manualEnvironment } from '../support/manual-environment.ts';
+
+const LEASE_MS = 20_000;
+
+/** Starts an otherwise idle server, and leases a task. No call of a client is in flight when the outage begins. */
+async function leaseOnIdleServer() {
+  const env = { ...manualEnvironment(), soon: setImmediate };
+  const direct = connectTo(new MemoryDatabase(env.now));
+  let outage = Promise.resolve();
+  const database: WideColumnDatabase = {
+    ...direct,
+    read: (query) => outage.then(() => direct.read(query)),
+    readRange: (query) => outage.then(() => direct.readRange(query)),
+    scan: (query) => outage.then(() => direct.scan(query)),
+    writeIf: (mutations) => outage.then(() => direct.writeIf(mutations)),
+    readClocks: async () => [{ theirs: env.now(), sentAt: env.monotonic(), answeredAt: env.monotonic() }],
+  };
+  const format = { shards: 2, consistency: 'global', isNew: true } as const;
+  const open = () => startKeyspace({ database, runtime: env, log: silentLogger }, format);
+  const transport = new HttpTransport({}, silentLogger);
+  const settled = async <T>(call: Promise<T>): Promise<T> => (await Promise.all([call, env.advance(1_000)]))[0];
+  const queue = await settled(ClusterQueue.start(open, { env, log: silentLogger, transport }));
+  onTestFinished(() => settled(queue.stop()));
+  await settled(queue.enqueue('mail', { payload: 1 }));
+  const [task] = await settled(queue.lease({ leaseMs: LEASE_MS }));
+  await env.advance(LEASE_MS / 2);
+  return {
+    env,
+    async outageOf(ms: number): Promise<void> {
+      const { promise, resolve: end } = deferred<void>();
+      outage = promise;
+      await env.advance(ms);
+      end();
+    },
+    state: async () => (await settled(queue.task('mail', task!.id))).state,
+  };
+}
+
+test.each([
+  ['during the outage', 2 * LEASE_MS],
+  ['right after the outage', LEASE_MS / 2 - 2_000],
+])('a lease that would run out %s lasts until its worker could have extended it', async (_, outageMs) => {
+  const { env, outageOf, state } = await leaseOnIdleServer();
+  await outageOf(outageMs);
+  await env.advance(5_000);
+  expect(await state()).toBe('leased');
+  await env.advance(10_000);
+  expect(await state()).toBe('ready');
+});
