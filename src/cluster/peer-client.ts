@@ -52,6 +52,7 @@ export interface PeerTransport {
 export class Peers {
   readonly #env: Pick<Environment, 'timer'>;
   readonly #transport: PeerTransport;
+  #isClosed = false;
 
   constructor(env: Pick<Environment, 'timer'>, transport: PeerTransport) {
     this.#env = env;
@@ -73,6 +74,7 @@ export class Peers {
   ): Promise<unknown> {
     const { address } = peer;
     if (address === null) throw new PeerUnreachableError('the server has no address', false);
+    if (this.#isClosed) throw new PeerUnreachableError('this server has stopped', false);
     const ending = new AbortController();
     const pool = method === 'share' ? String(args[0]) : method;
     const request = { peer: { ...peer, address }, method, pool, key, body: toWire(args), signal: ending.signal };
@@ -103,7 +105,9 @@ export class Peers {
     this.#transport.disconnect(name);
   }
 
+  /** Aborts all RPCs, and refuses later ones. A late RPC of a background job would keep the process alive. */
   close(): Promise<void> {
+    this.#isClosed = true;
     return this.#transport.close();
   }
 }

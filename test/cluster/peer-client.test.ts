@@ -73,6 +73,19 @@ test('a call to a peer that never answers ends at its time-out, with an unknown 
   expect(await ended).toMatchObject({ name: 'PeerUnreachableError', wasSent: true });
 });
 
+test('closing ends a call that is still connecting, and refuses later calls', async () => {
+  const silent = listen((socket) => onTestFinished(() => void socket.destroy())).listen(0, '127.0.0.1');
+  await once(silent, 'listening');
+  onTestFinished(() => void silent.close());
+  const calls = new Peers(manualEnvironment(), new HttpTransport({}, silentLogger));
+  const peer = { name: 'frozen', address: `https://127.0.0.1:${(silent.address() as AddressInfo).port}`, secret: '' };
+  const ended = calls.call(peer, 'rescue', [], 3_600_000).catch((error: unknown) => error);
+  await once(silent, 'connection');
+  await calls.close();
+  expect(await ended).toBeInstanceOf(PeerUnreachableError);
+  await expect(calls.call(peer, 'purge', [], 3_600_000)).rejects.toMatchObject({ wasSent: false });
+});
+
 test('aborted long polls open no further connections, and an answered one keeps its connection', async () => {
   const POLLS = 20;
   const seen = { connections: 0, requests: 0, closed: 0 };

@@ -25,7 +25,8 @@ interface Listener {
 /** One RPC that has not ended for its caller. */
 interface Exchange {
   readonly from: ServerProcess;
-  readonly to: ServerProcess;
+  /** Null: the caller is still connecting to a dead machine. */
+  readonly to: ServerProcess | null;
   readonly peer: string;
   /** Breaks the connection. */
   reset(): void;
@@ -93,11 +94,17 @@ export class Network {
           reject(new PeerUnreachableError(`${peer.address} gave no answer`, wasSent)),
         );
       const listener = this.#listeners.get(peer.address);
-      if (listener === undefined) return this.#blackHoles.has(peer.address) ? undefined : fail(false);
+      if (listener === undefined) {
+        if (!this.#blackHoles.has(peer.address)) return fail(false);
+        const reset = (): void => void (this.#exchanges.delete(connecting) && fail(true));
+        const connecting: Exchange = { from, to: null, peer: peer.name, reset };
+        this.#exchanges.add(connecting);
+        return signal.addEventListener('abort', reset);
+      }
       const { process: to, answers } = listener;
       if (this.#faults.get(linkOf(from, to)) === 'refused') return fail(false);
       const closed = new AbortController();
-      const exchange: Exchange = {
+      const exchange = {
         ...{ from, to, peer: peer.name },
         reset: () => {
           if (!this.#exchanges.delete(exchange)) return;
@@ -118,7 +125,7 @@ export class Network {
   }
 
   /** Delivers one message of an exchange to one of its two ends, unless the link drops it. */
-  #carry(exchange: Exchange, receiver: ServerProcess, deliver: () => unknown): void {
+  #carry(exchange: Record<'from' | 'to', ServerProcess>, receiver: ServerProcess, deliver: () => unknown): void {
     const { from, to } = exchange;
     const fault = this.#faults.get(linkOf(from, to));
     if (fault === 'silent') {
