@@ -1,6 +1,7 @@
 /**
- * Lists tasks across topics. `findTasks` reads only the recently changed and the largest topics, and `scanTasks` reads
- * every task, page by page. Each call has the same budget (Q10). See docs/adr/0018-history-and-search.md.
+ * Lists tasks across topics. `findTasks` reads only the recently changed and the largest topics. `scanTasks` reads
+ * every task, page by page. A call of either reads a bounded number of rows and bytes (Q10). See
+ * docs/adr/0018-history-and-search.md.
  */
 import type { FindTasksRequest, FoundTasks, ScannedTasks, ScanTasksRequest, TaskInfo } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
@@ -17,26 +18,26 @@ import { changedAt, mergeFoundTasks, mergeTopicPages, splitScanCursor } from './
 import { largestTopics } from './search.ts';
 import { topics as listTopics } from './topic-info.ts';
 
-type Only = readonly string[] | null;
+type KeyPrefixes = readonly string[] | null;
 
 /**
  * How many topics one call reads.
  * - `recent`: recently changed topics, in each `findTasks`
- * - `filter`: the largest topics, in a `findTasks` with a filter
- * - `list`: the largest topics, in a `findTasks` without a filter
+ * - `filtered`: the largest topics, in a `findTasks` with a filter
+ * - `unfiltered`: the largest topics, in a `findTasks` without a filter
  * - `scan`: topics in one page of `scanTasks`
  */
-const TOPICS = { recent: 50, filter: 200, list: 50, scan: 500 };
+const MAX_TOPICS = { recent: 50, filtered: 200, unfiltered: 50, scan: 500 };
 /** The number of rows, and of bytes, that one call reads. */
-const ROWS = 20_000;
-const BYTES = 4 * ANSWER_BYTES;
+const MAX_ROWS = 20_000;
+const MAX_BYTES = 4 * ANSWER_BYTES;
 
 /** Reads pages of many topics within one budget, and collects their tasks. */
 class Collector {
   readonly tasks = new Map<string, TaskInfo>();
   readonly limit: number;
-  rows = 0;
-  #bytes = 0;
+  readRows = 0;
+  #readBytes = 0;
   readonly #engine: Engine;
   readonly #filters: Pick<FindTasksRequest, 'state' | 'contains' | 'reason'>;
 
@@ -47,16 +48,16 @@ class Collector {
     this.#filters = { contains, ...(state !== undefined && { state }), ...(reason !== undefined && { reason }) };
   }
 
-  get isSpent(): boolean {
-    return this.rows >= ROWS || this.#bytes >= BYTES;
+  get isOverBudget(): boolean {
+    return this.readRows >= MAX_ROWS || this.#readBytes >= MAX_BYTES;
   }
 
   async read(topic: Topic, part: { limit: number; tier?: number }, maxRows: number, after: string | undefined) {
     const request = { ...this.#filters, ...part, order: 'newest', preview: true } as const;
     const page = await readPage(this.#engine, topic, request, maxRows, readCursor(after));
     for (const task of page.tasks) this.tasks.set(task.id, task);
-    this.rows += page.readRows;
-    this.#bytes += page.readBytes;
+    this.readRows += page.readRows;
+    this.#readBytes += page.readBytes;
     await this.#engine.topicScan.pause();
     return page;
   }
@@ -67,10 +68,10 @@ class Collector {
   }
 }
 
-const isInScope = (name: string, prefix: string, only: Only): boolean =>
+const isInScope = (name: string, prefix: string, only: KeyPrefixes): boolean =>
   name.startsWith(prefix) && (only === null || mayUse(only, name));
 
-interface OpenLog {
+interface LogCursor {
   readonly topic: Topic;
   readonly tier: number;
   readonly after?: string;
@@ -78,9 +79,9 @@ interface OpenLog {
   readonly reachedAt?: number;
 }
 
-export async function findTasks(engine: Engine, request: FindTasksRequest, only: Only): Promise<FoundTasks> {
+export async function findTasks(engine: Engine, request: FindTasksRequest, only: KeyPrefixes): Promise<FoundTasks> {
   const { prefix = '', state, contains = '', reason } = request;
-  const found = new Collector(engine, request);
+  const collector = new Collector(engine, request);
   const isFiltered = contains !== '' || reason !== undefined;
   const largest = await largestTopics(engine, prefix, only, state);
   const recent = engine.activity
@@ -88,75 +89,85 @@ export async function findTasks(engine: Engine, request: FindTasksRequest, only:
     .filter((name) => isInScope(name, prefix, only))
     .flatMap((name) => engine.state.topics.get(name) ?? [])
     .filter(({ logs }) => logs.some((log) => mayHave(log, state)))
-    .slice(0, TOPICS.recent);
-  const topics = [...new Set([...recent, ...largest.topics.slice(0, isFiltered ? TOPICS.filter : TOPICS.list)])];
-  // `execute` waits for earlier commits, so the answer is as new as any earlier one.
+    .slice(0, MAX_TOPICS.recent);
+  const topics = [
+    ...new Set([...recent, ...largest.topics.slice(0, isFiltered ? MAX_TOPICS.filtered : MAX_TOPICS.unfiltered)]),
+  ];
+  // Waits until all earlier changes are in the store, because the reads below bypass the cache.
   await engine.execute(() => null);
-  let open: readonly OpenLog[] = topics.flatMap((topic) =>
+  let logsToRead: readonly LogCursor[] = topics.flatMap((topic) =>
     topic.logs.filter((log) => mayHave(log, state)).map(({ tier }) => ({ topic, tier })),
   );
-  const unread = new Set(open.map(({ topic }) => topic));
+  const unreadTopics = new Set(logsToRead.map(({ topic }) => topic));
   let isComplete = true;
   // Each round gives each log a share of the remaining budget, so that a long log cannot hide the others.
-  while (open.length > 0) {
-    const maxRows = Math.max(KNOBS.stepRows, Math.floor((ROWS - found.rows) / open.length));
-    const limit = Math.min(found.limit, Math.ceil(((isFiltered ? open.length : 4) * found.limit) / open.length));
-    const unfinished: OpenLog[] = [];
-    for (const { topic, tier, after } of open) {
-      if (found.isSpent || topic.isHandedOver) {
+  while (logsToRead.length > 0) {
+    const maxRows = Math.max(KNOBS.stepRows, Math.floor((MAX_ROWS - collector.readRows) / logsToRead.length));
+    const limit = Math.min(
+      collector.limit,
+      Math.ceil(((isFiltered ? logsToRead.length : 4) * collector.limit) / logsToRead.length),
+    );
+    const logsWithMore: LogCursor[] = [];
+    for (const { topic, tier, after } of logsToRead) {
+      if (collector.isOverBudget || topic.isHandedOver) {
         isComplete = false;
         continue;
       }
-      const page = await found.read(topic, { tier, limit }, maxRows, after);
-      unread.delete(topic);
+      const page = await collector.read(topic, { tier, limit }, maxRows, after);
+      unreadTopics.delete(topic);
       const last = page.tasks.at(-1);
       if (page.after !== undefined)
-        unfinished.push({ topic, tier, after: page.after, ...(last && { reachedAt: changedAt(last) }) });
+        logsWithMore.push({ topic, tier, after: page.after, ...(last && { reachedAt: changedAt(last) }) });
     }
-    const cutoff = found.cutoff();
-    open = unfinished.filter(({ reachedAt = 0 }) => cutoff === null || reachedAt > cutoff);
-    isComplete &&= open.length === unfinished.length;
+    const cutoff = collector.cutoff();
+    logsToRead = logsWithMore.filter(({ reachedAt = 0 }) => cutoff === null || reachedAt > cutoff);
+    isComplete &&= logsToRead.length === logsWithMore.length;
   }
-  const searchedTopics = topics.length - unread.size;
+  const searchedTopics = topics.length - unreadTopics.size;
   isComplete &&=
     !largest.isSampled &&
     largest.count === largest.topics.length &&
     largest.topics.every((topic) => topics.includes(topic));
   const matchingTopics = Math.max(largest.count, searchedTopics);
-  const tasks = [...found.tasks.values()];
-  const coverage = { matchingTopics, searchedTopics, searchedTasks: found.rows, isSampled: largest.isSampled };
-  return mergeFoundTasks([{ tasks, ...coverage, isComplete }], found);
+  const tasks = [...collector.tasks.values()];
+  const coverage = { matchingTopics, searchedTopics, searchedTasks: collector.readRows, isSampled: largest.isSampled };
+  return mergeFoundTasks([{ tasks, ...coverage, isComplete }], collector);
 }
 
-export async function scanTasks(engine: Engine, request: ScanTasksRequest, only: Only): Promise<ScannedTasks> {
+export async function scanTasks(engine: Engine, request: ScanTasksRequest, only: KeyPrefixes): Promise<ScannedTasks> {
   const { prefix = '', state, after = '~' } = request;
-  const found = new Collector(engine, request);
+  const collector = new Collector(engine, request);
   if (typeof after !== 'string' || !after.includes('~')) throw invalidCursor(after);
   const start = splitScanCursor(after);
-  const limit = TOPICS.scan;
+  const limit = MAX_TOPICS.scan;
   const begins = rangesOf(prefix, only);
   const pages = await Promise.all(begins.map((prefix) => listTopics(engine, { prefix, after: start.topic, limit })));
-  const next = mergeTopicPages(pages, { limit });
+  const topicPage = mergeTopicPages(pages, { limit });
   const isResumed =
     start.position !== undefined && isInScope(start.topic, prefix, only) && engine.owns('task', { topic: start.topic });
   const names = [
     ...(isResumed ? [start.topic] : []),
-    ...next.topics
+    ...topicPage.topics
       .filter(({ counts }) => state === undefined || (counts as Counts)[state] !== 0)
       .map(({ topic }) => topic),
   ];
   const answer = (after?: string): ScannedTasks => ({
-    tasks: [...found.tasks.values()],
-    searchedTasks: found.rows,
+    tasks: [...collector.tasks.values()],
+    searchedTasks: collector.readRows,
     ...(after !== undefined && { after }),
   });
   for (const topic of await engine.execute(() => forAll(names, (name) => engine.state.topic(name)))) {
     const from = topic.name === start.topic ? start.position : undefined;
-    const page = await found.read(topic, { limit: found.limit - found.tasks.size }, ROWS - found.rows, from);
-    if (page.after !== undefined || found.isSpent || found.tasks.size === found.limit)
+    const page = await collector.read(
+      topic,
+      { limit: collector.limit - collector.tasks.size },
+      MAX_ROWS - collector.readRows,
+      from,
+    );
+    if (page.after !== undefined || collector.isOverBudget || collector.tasks.size === collector.limit)
       return answer(`${page.after ?? ''}~${topic.name}`);
   }
-  return answer(next.after && `~${next.after}`);
+  return answer(topicPage.after && `~${topicPage.after}`);
 }
 
 /** The counts of a topic by state. States of settled tasks have no count. */

@@ -1,6 +1,6 @@
 /**
- * Finds tasks across topics. The store has no index over all topics, so a search reads a bounded number of them, the largest
- * first, and reports what it has covered. See docs/adr/0018-history-and-search.md.
+ * Finds tasks across topics. The store has no index over all topics, so a search reads a bounded number of them, the
+ * largest first, and reports what it has covered. See docs/adr/0018-history-and-search.md.
  */
 import type { SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
 import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
@@ -17,29 +17,32 @@ import { SEARCH_RESULTS } from './merge-answers.ts';
 import { sampleTopics } from './sample-topics.ts';
 import { summaryOf } from './topic-info.ts';
 
-type Only = readonly string[] | null;
+type KeyPrefixes = readonly string[] | null;
 
-/** The number of topics that one call reads: to look up an id, and to filter their tasks. */
-const TOPICS = { lookUp: 5_000, filter: 200 };
-/** Up to this many active topics, a scan is so short that its result is not cached. */
-const FEW_TOPICS = 1_000;
+/** The maximum number of topics that `largestTopics` returns: for tasks in any state, and for tasks in one state. */
+const MAX_LARGEST = { anyState: 5_000, oneState: 200 };
+/** With at most this many active topics, a scan is so short that its result is not cached. */
+const MAX_UNCACHED_TOPICS = 1_000;
 /**
  * A search for an id looks only in the topics with the most tasks. In that ranking, each dead letter adds this many
  * tasks, because people often look for a task that has failed.
  */
 const DEAD_WEIGHT = 1_000;
 
-const shared = <T extends { readonly topics: readonly Topic[] }>(
+const cachedScan = <T extends { readonly topics: readonly Topic[] }>(
   { state, queryCache }: Engine,
   query: readonly unknown[],
-  only: Only,
+  only: KeyPrefixes,
   scan: () => Promise<T>,
 ) =>
-  state.prefixes.sums.topics <= FEW_TOPICS
+  state.prefixes.sums.topics <= MAX_UNCACHED_TOPICS
     ? scan()
     : queryCache.share(JSON.stringify(query), scan, only, ({ topics }) => topics.length);
 
-/** An upper bound for the number of a topic's tasks in a state. @param state undefined: any state */
+/**
+ * Ranks a topic by its number of tasks in a state. For settled states, that number is an upper bound.
+ * @param state undefined: all states, with extra weight for dead letters
+ */
 function weightOf(topic: Topic, state: TaskState | undefined): number {
   const counts = topic.counts();
   if (state !== undefined && state in counts) return counts[state as keyof typeof counts];
@@ -50,9 +53,9 @@ function weightOf(topic: Topic, state: TaskState | undefined): number {
 }
 
 /** The topics with the most tasks in a state, and the number of sampled topics with such tasks. */
-export const largestTopics = (engine: Engine, prefix: string, only: Only, state: TaskState | undefined) =>
-  shared(engine, ['largest', prefix, state], only, async () => {
-    const best = new TopK<Topic>(state === undefined ? TOPICS.lookUp : TOPICS.filter);
+export const largestTopics = (engine: Engine, prefix: string, only: KeyPrefixes, state: TaskState | undefined) =>
+  cachedScan(engine, ['largest', prefix, state], only, async () => {
+    const best = new TopK<Topic>(state === undefined ? MAX_LARGEST.anyState : MAX_LARGEST.oneState);
     let count = 0;
     const { isSampled } = await sampleTopics(engine, prefix, only, (topic) => {
       const weight = weightOf(topic, state);
@@ -64,10 +67,10 @@ export const largestTopics = (engine: Engine, prefix: string, only: Only, state:
   });
 
 /**
- * The topics whose names contain a text. Names that begin with the text come from the index, so sampling cannot miss
- * them.
+ * Finds the topics whose names contain a text. Names that begin with the text are looked up in the active index, so
+ * they are found even outside the sample.
  */
-async function topicsNamed(engine: Engine, prefix: string, only: Only, text: string) {
+async function matchTopicNames(engine: Engine, prefix: string, only: KeyPrefixes, text: string) {
   const topics: Topic[] = [];
   const keep = (topic: Topic): void => {
     if (topics.length < SEARCH_RESULTS) topics.push(topic);
@@ -75,9 +78,14 @@ async function topicsNamed(engine: Engine, prefix: string, only: Only, text: str
   const begin = text.startsWith(prefix) ? text : prefix + text;
   const usesIndex = text !== '' && !engine.shards.areAllLoaded;
   let count = usesIndex ? (await sampleTopics(engine, begin, only, keep)).activeTopics : 0;
-  const part = text.toLowerCase();
+  const lowerCaseText = text.toLowerCase();
   const coverage = await sampleTopics(engine, prefix, only, (topic) => {
-    if (part === '' || !topic.name.toLowerCase().includes(part) || (usesIndex && topic.name.startsWith(begin))) return;
+    if (
+      lowerCaseText === '' ||
+      !topic.name.toLowerCase().includes(lowerCaseText) ||
+      (usesIndex && topic.name.startsWith(begin))
+    )
+      return;
     count++;
     keep(topic);
   });
@@ -87,48 +95,44 @@ async function topicsNamed(engine: Engine, prefix: string, only: Only, text: str
 export async function search(
   engine: Engine,
   { text = '', prefix = '' }: { readonly text?: string; readonly prefix?: string },
-  only: Only,
+  only: KeyPrefixes,
 ): Promise<SearchResult> {
-  const named = await shared(engine, ['named', prefix, text], only, () =>
-    topicsNamed(engine, prefix, only, String(text)),
+  const nameMatches = await cachedScan(engine, ['named', prefix, text], only, () =>
+    matchTopicNames(engine, prefix, only, String(text)),
   );
   const largest = await largestTopics(engine, prefix, only, undefined);
-  // `execute` waits for earlier commits, so the answer is as new as any earlier one.
+  // Waits until all earlier changes are in the store, because the reads below bypass the cache.
   await engine.execute(() => null);
   const tasks: TaskInfo[] = [];
   let searchedTopics = 0;
   while (text !== '' && searchedTopics < largest.topics.length && tasks.length < SEARCH_RESULTS) {
-    const some = largest.topics.slice(searchedTopics, searchedTopics + KNOBS.stepRows);
-    const hits = await topicsWithId(
+    const batch = largest.topics.slice(searchedTopics, searchedTopics + KNOBS.stepRows);
+    const hits = await locateId(
       engine,
-      some.filter(({ isHandedOver }) => !isHandedOver),
+      batch.filter(({ isHandedOver }) => !isHandedOver),
       String(text),
     );
     for (const name of hits.slice(0, SEARCH_RESULTS - tasks.length))
-      tasks.push(...(await taskWithId(engine, name, String(text))));
-    searchedTopics += some.length;
+      tasks.push(...(await previewTask(engine, name, String(text))));
+    searchedTopics += batch.length;
     await engine.topicScan.pause();
   }
-  const topics = named.topics.map(summaryOf);
-  return { tasks, topics, matchingTopics: named.count, ...named.coverage, searchedTopics };
+  const topics = nameMatches.topics.map(summaryOf);
+  return { tasks, topics, matchingTopics: nameMatches.count, ...nameMatches.coverage, searchedTopics };
 }
 
 /** The topics that have a row for a task id or a message id. It bypasses the cache, so that a search evicts no rows. */
-async function topicsWithId(
-  { store, loader }: Engine,
-  topics: readonly Topic[],
-  text: string,
-): Promise<readonly string[]> {
+async function locateId({ store, loader }: Engine, topics: readonly Topic[], text: string): Promise<readonly string[]> {
   const id = parseTaskId(text);
   const messageId = id === null ? text : 'messageId' in id ? id.messageId : null;
-  const names = [
+  const pointerKeys = [
     ...(messageId === null || messageId.length > MESSAGE_ID_BYTES ? [] : [messageIdKey(messageId)]),
     ...(id === null ? [] : [uidKey(id.uid)]),
   ];
-  const topicsOf = (rows: readonly (Pick<AnyTask, 'topic' | 'uid'> | null)[]) =>
+  const topicNamesOf = (rows: readonly (Pick<AnyTask, 'topic' | 'uid'> | null)[]) =>
     rows.flatMap((row) => (row !== null && (id === null || row.uid === id.uid) ? [row.topic] : []));
-  const keys = topics.flatMap(({ name }) => names.map((key) => ({ topic: name, key })));
-  const pointedTo = topicsOf(await store.read('message', keys));
+  const keys = topics.flatMap(({ name }) => pointerKeys.map((key) => ({ topic: name, key })));
+  const pointedTo = topicNamesOf(await store.read('message', keys));
   if (id === null || !('place' in id)) return pointedTo;
   // A task that has never moved has no row in the table `message`.
   const { uid, place } = id;
@@ -136,16 +140,16 @@ async function topicsWithId(
     if ('dueAt' in place)
       return topic.counts().delayed === 0
         ? []
-        : topicsOf(await store.read('delayed', [{ topic: topic.name, uid, ...place }]));
+        : topicNamesOf(await store.read('delayed', [{ topic: topic.name, uid, ...place }]));
     const log = topic.find(place.tier);
     if (log === undefined || place.id < log.trimmed || place.id >= log.nextId) return [];
-    return topicsOf((await loader.readTasks(log.toRow(), place.id, 1)).rows);
+    return topicNamesOf((await loader.readTasks(log.toRow(), place.id, 1)).rows);
   };
   return [...new Set([...pointedTo, ...(await Promise.all(topics.map(atPlace))).flat()])];
 }
 
 /** A preview of the topic's task with this task id or message id. Empty: the task has gone meanwhile. */
-function taskWithId(engine: Engine, name: string, text: string): Promise<readonly TaskInfo[]> {
+function previewTask(engine: Engine, name: string, text: string): Promise<readonly TaskInfo[]> {
   const { state, env } = engine;
   return engine.execute(() => {
     const [topic, now] = [state.topic(name), env.now()];
