@@ -1,6 +1,6 @@
 /**
- * An audit compares the tables of a store with each other. The task rows are the source of truth, and checkpoints and message
- * rows must agree with them. So a repair rewrites those rows, and never changes a task.
+ * An audit compares the tables of a store with each other. The task rows are the source of truth, and checkpoints and
+ * message rows must agree with them. So a repair rewrites checkpoints and message rows, but never a task.
  *
  * No server may have the store open. An earlier crash does no harm, because each commit leaves the store consistent.
  */
@@ -96,7 +96,8 @@ class StoreAudit {
 
   async run(): Promise<AuditReport> {
     const [seal] = this.#options.repair ? await this.#store.scan('seal', null, 1) : [];
-    // Refuses to repair either store of an unfinished copy. The copy can resume only if both are unchanged.
+    // Refuses to repair the source or the target of an unfinished `ebbmark copy`. The copy can resume only if both are
+    // unchanged.
     if (seal !== undefined && seal.state !== 'moved') throw new StoreSealedError(this.#store.description, seal);
     for await (const page of scanPages(this.#store, 'checkpoint')) {
       await this.#checkIndex(page);
@@ -116,7 +117,10 @@ class StoreAudit {
     return { store: description, entries: this.#entries, messages: this.#messages, ...this.#findings.report() };
   }
 
-  /** Runs checks concurrently, which hides the latency of a remote store. Repairs run one by one, because two may share a row. */
+  /**
+   * Runs checks concurrently, which hides the latency of a remote store. With `repair`, they run one by one, because
+   * two repairs may change the same row.
+   */
   async #checkEach<T>(items: Iterable<T> | AsyncIterable<T>, check: (item: T) => Promise<void>): Promise<void> {
     for await (const _ of pMapIterable(items, check, { concurrency: this.#options.repair ? 1 : CONCURRENCY }));
   }
@@ -127,8 +131,8 @@ class StoreAudit {
   }
 
   /**
-   * Checks the settings of a topic or prefix. Only a repair can replace unreadable settings, because a quarantined
-   * topic refuses `configure`.
+   * Checks the settings of a topic or prefix. Unreadable settings quarantine a topic, which then refuses `configure`.
+   * So only the audit can replace them.
    */
   async #checkSettings<T extends 'topic' | 'prefix'>(table: T, name: string, before: Rows[T]): Promise<void> {
     if (parseSettings(before.settings) !== null) return;
@@ -256,7 +260,7 @@ class StoreAudit {
     }
   }
 
-  /** Returns those tasks of one topic that a purge has yet to cancel. */
+  /** Returns the tasks that were purged, but are not cancelled yet. @param tasks all of one topic */
   async #purgedAmong(tasks: readonly AnyTask[]): Promise<readonly AnyTask[]> {
     const waiting = tasks.find(({ status }) => status === 'ready');
     const [topic] = waiting === undefined ? [] : await this.#store.read('topic', [{ topic: waiting.topic }]);
@@ -284,7 +288,8 @@ class StoreAudit {
   }
 
   /**
-   * Checks that a `message` row points to each unsettled task that needs one: tasks with a message id, and moved tasks.
+   * Checks the large content of tasks, and their `message` rows. An unsettled task needs a row that points to it if it
+   * has a message id or has moved.
    */
   async #checkTasks(tasks: readonly AnyTask[]): Promise<void> {
     this.#entries += tasks.length;
@@ -324,7 +329,10 @@ class StoreAudit {
     }
   }
 
-  /** Whether a `message` row under the task's uid points to it. A task gets that row when another task takes its message id. */
+  /**
+   * Whether a `message` row under the task's uid points to it. A task gets that row when another task takes its message
+   * id.
+   */
   async #isFoundByUid(task: AnyTask): Promise<boolean> {
     const [row] = await this.#store.read('message', [{ topic: task.topic, key: uidKey(task.uid) }]);
     return row?.place === placeOf(task);
@@ -356,7 +364,10 @@ class StoreAudit {
     await this.#repair({ table: 'message', before: row, after: null });
   }
 
-  /** Records a finding. @param left the manual remedy, if the audit cannot repair the fault. Null: the audit rewrites the row */
+  /**
+   * Records a finding.
+   * @param left the manual remedy, if the audit cannot repair the fault. Null: the audit rewrites the row
+   */
   #report(rule: Rule, at: Partial<Fault>, detail: string, left: string | null): void {
     const { repair = false } = this.#options;
     this.#findings.add({

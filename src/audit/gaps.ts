@@ -1,9 +1,9 @@
 /**
  * A gap is a range of ids without rows in a log. It means lost tasks, unless the log trimmer may have deleted them.
  *
- * The trimmer deletes all ids below `trimmed`. It also deletes later segments (runs of ids) that lie below the scan
- * cursor and have only settled tasks. Segment 0 is never one of them. The deletion of a segment begins at its first id,
- * and may be incomplete.
+ * The trimmer deletes all ids below `trimmed`. It also deletes whole segments (runs of ids) between `trimmed` and the
+ * scan cursor, if all their tasks are settled. It never deletes the log's first segment in this way. It deletes a
+ * segment from its first id on, and may not have finished.
  */
 import { isSettled } from '../engine/state/task-row.ts';
 import type { CheckpointRow, TaskRow } from '../storage/tables.ts';
@@ -11,14 +11,17 @@ import type { CheckpointRow, TaskRow } from '../storage/tables.ts';
 /** The missing ids from `from` up to, but excluding, `to`. */
 export type Gap = readonly [from: number, to: number];
 
-/** Finds the first gap of a log that is a loss. */
+/** Finds the first gap in a log that the trimmer cannot have caused. */
 export class GapFinder {
   /** The id after the last row so far. */
   end: number;
   readonly #log: CheckpointRow;
   readonly #segmentSize: number;
   #lost: Gap | null = null;
-  /** The latest gap that looks like a trim. It becomes a loss if an unsettled task follows in the same segment. */
+  /**
+   * The latest gap that the trimmer may have caused. If an unsettled task follows in the same segment, the trimmer
+   * cannot have, and the gap is a loss.
+   */
   #doubtful: Gap | null = null;
 
   constructor(log: CheckpointRow, segmentSize: number) {
@@ -47,7 +50,7 @@ export class GapFinder {
     const { trimmed, completionCursor, scanCursor } = this.#log;
     const size = this.#segmentSize;
     const beginsSegment = from >= size && (from === trimmed || from % size === 0);
-    // The completion cursor points at an open task, unless it equals the scan cursor.
+    // Below the scan cursor, the task at the completion cursor is open. The trimmer never deletes it.
     const hasOpenTask = from <= completionCursor && completionCursor < to;
     if (beginsSegment && !hasOpenTask && this.#segmentEnd(to - 1) <= scanCursor) this.#doubtful = [from, to];
     else this.#lost ??= [from, to];

@@ -22,9 +22,9 @@ export const emptySums = (prefix: string, shard: number): Draft => ({
 });
 
 /**
- * Yields each row that disagrees with the checkpoints, and its correction. The caller may commit the correction
- * meanwhile.
- * @param part this pass checks only the prefixes whose names hash to bucket `part` of `parts`
+ * Yields each row that disagrees with the checkpoints, and its correction. The caller may commit each correction before
+ * it asks for the next.
+ * @param part the prefixes are split into `parts` buckets by a hash of their names. This call checks only bucket `part`
  */
 export async function* wrongSums(store: AuditableStore, part = 0, parts = 1): AsyncGenerator<WrongSums> {
   const isSelected = (prefix: string): boolean => bucketOf(prefix, parts) === part;
@@ -73,7 +73,7 @@ async function sumsOf(store: AuditableStore, isSelected: (prefix: string) => boo
     for (const prefix of prefixesOf(log.topic).filter(isSelected)) {
       const row = rows.get(`${shard}/${prefix}`) ?? emptySums(prefix, shard);
       rows.set(`${shard}/${prefix}`, row);
-      // The checkpoints of a topic are adjacent.
+      // The scan returns all checkpoints of a topic in a row, so this counts each topic once.
       if (log.topic !== lastTopic) row.topics++;
       addLog(row, log);
     }

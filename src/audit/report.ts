@@ -1,8 +1,8 @@
 /** The report of an audit. */
 
 /**
- * The kind of a rule. `lost`: a server would not find some data. `disorder`: the data is inconsistent. `left over`: the data only
- * wastes space.
+ * The kind of a rule. `lost`: a server would not find some data. `disorder`: the data is inconsistent. `left over`: the
+ * data only wastes space.
  */
 export type RuleGroup = 'lost' | 'disorder' | 'left over';
 

@@ -1,4 +1,6 @@
-/** Binds each API operation (`OPERATIONS`) to its command or query. The compiler refuses an operation without a binding. */
+/**
+ * Binds each API operation (`OPERATIONS`) to its command or query. The compiler refuses an operation without a binding.
+ */
 import type { QueueLogger } from '../api/logger.ts';
 import type { FullArgs, Implementations, NamesWith, Output, QueueOperation } from '../api/operations/index.ts';
 import { cancel } from './commands/cancel.ts';

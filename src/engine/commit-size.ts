@@ -1,6 +1,6 @@
 /**
- * A remote store limits the size of a commit. This file estimates that size, without the large content that is written
- * ahead.
+ * Estimates the size of a commit, which a remote store limits. Large payloads and results are written before the commit
+ * (see `state/content-write-ahead.ts`), so they count only up to a cap.
  */
 import { KNOBS } from '../core/knobs.ts';
 import type { Change } from '../storage/store.ts';
@@ -12,7 +12,10 @@ const CONTENTS = ['payload', 'result', 'progress'] as const;
 
 type Columns = Readonly<Partial<Record<string, string | Uint8Array | null>>>;
 
-/** The size of the changed values, as JSON. A control character takes six bytes there. */
+/**
+ * Estimates the bytes that these changes add to a commit. Texts are measured as JSON, where a control character takes
+ * six bytes.
+ */
 export function inlineBytesOf(changes: readonly Change[]): number {
   let bytes = changes.length * ROW_BYTES;
   for (const change of changes) {

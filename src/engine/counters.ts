@@ -5,7 +5,8 @@ import type { TaskRow } from '../storage/tables.ts';
 import { isFailure } from './state/task-row.ts';
 
 /**
- * The counts. Raise one only after the commit, or inside a decision with `countTransition`, which can be rolled back.
+ * Raise a counter only after the commit is durable. The exception is `countTransition`: it may run inside a decision,
+ * because a rollback reverses it.
  */
 export class Counters {
   enqueued = 0;

@@ -1,8 +1,9 @@
 /**
- * Derived state is everything that follows from rows: checkpoints, sums of prefixes, limits, the lease index and counters.
+ * Derived state is everything that follows from rows: checkpoints, sums of prefixes, limits, the lease index and
+ * counters.
  *
- * `State` reports each changed row to this class, which updates all of them through the undo log. So a command only puts rows,
- * and a rollback restores rows and derived state together.
+ * `State` reports each changed row to this class, which updates all of them through the undo log. So a command only
+ * puts rows, and a rollback restores rows and derived state together.
  */
 import assert from 'node:assert';
 import { afterLease, afterSettle, hasLimits } from '../core/allowance.ts';
@@ -80,8 +81,8 @@ export class DerivedState implements StateObserver {
   }
 
   onTopicChanged(topic: Topic): void {
-    // Skips the scheduler if only index entries have changed. A parked topic is updated anyway, because the feeder may
-    // have read its old entries.
+    // If the decision has only updated index entries, the scheduler has nothing to do. The exception is a parked topic:
+    // the feeder may have read its old entries, so it must hear of the change.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 
@@ -105,7 +106,10 @@ export class DerivedState implements StateObserver {
     counters.evictions++;
   }
 
-  /** Builds the derived state of a loaded topic, and quarantines the topic if its rows disagree. @param open its open tasks by tier */
+  /**
+   * Builds the derived state of a loaded topic, and quarantines the topic if its rows disagree.
+   * @param open its open tasks by tier
+   */
   onLoaded(topic: Topic, open: ReadonlyMap<number, LoadedOpenTasks | undefined>): void {
     const { state, scheduler, timerReader, indexEntries, counters } = this.#engine;
     counters.loads++;
@@ -125,7 +129,10 @@ export class DerivedState implements StateObserver {
     if (topic.logs.some(indexEntries.isMisplaced)) indexEntries.correct(topic);
   }
 
-  /** Moves the cursors of a log past settled tasks, once their rows are cached. @returns how far the scan cursor moved */
+  /**
+   * Moves the cursors of a log past settled tasks, once their rows are cached.
+   * @returns how far the scan cursor moved
+   */
   skipSettled(log: Log): number {
     if (!canAdvanceScan(log)) return 0;
     const { state, scheduler, env } = this.#engine;
@@ -142,7 +149,8 @@ export class DerivedState implements StateObserver {
     for (const row of loaded?.leased ?? []) leases.add(log, row);
     assertCheckpoint(log.toRow(), log, open?.size ?? 0);
     open?.noteLoad(log.toRow());
-    // No decision has seen the log yet, so these fields need no undo log.
+    // Assigns these read-only fields without the undo log. No decision has seen the log yet, so there is nothing to
+    // roll back.
     Object.assign(log, { open });
     Object.assign(log, { marks: scheduler.retention.storedMarks(log, env.now()) });
   }
@@ -176,7 +184,7 @@ export class DerivedState implements StateObserver {
   }
 
   readonly #restoreTotals = ({ topic, before, after }: TaskChange): void => {
-    // After a shard handover there is nothing to undo: the handover has removed all leases of the topic.
+    // If the topic's shard has gone to another server, the lease index has already dropped all its leases.
     if (!topic.isHandedOver) this.#replaceLease(topic.log(after.tier), after, before);
     countTransition(this.#engine, before, after, -1);
     this.#engine.activity.count(topic, before, after, -1);

@@ -1,12 +1,16 @@
 /**
  * The engine runs each call in three phases:
  *
- * 1. **Load** (`loader.ts`). If the cache lacks rows that the command needs, the engine reads them. Other calls go on meanwhile.
- * 2. **Decide** (`state/state.ts`). The command runs as one function without `await`. It applies entirely or not at all.
- * 3. **Commit** (`group-commit.ts`). The changes join the next commit. The caller gets its answer when that commit is durable.
+ * 1. **Load** (`loader.ts`). If the cache lacks rows that the command needs, the engine reads them. Other calls go on
+ *    meanwhile.
+ * 2. **Decide** (`state/state.ts`). The command runs as one function without `await`. It applies entirely or not at
+ *    all.
+ * 3. **Commit** (`group-commit.ts`). The changes join the next commit. The caller gets its answer when that commit is
+ *    durable.
  *
- * A read waits for a commit too, because its answer may depend on a change that is not durable yet. Right before each commit,
- * the engine serves waiting lease calls. So a task that arrives while a worker waits is stored and leased in the same commit.
+ * A read waits for a commit too, because its answer may depend on a change that is not durable yet. Right before each
+ * commit, the engine serves waiting lease calls. So a task that arrives while a worker waits is stored and leased in
+ * the same commit.
  */
 
 import type { Environment, ScannerOptions } from '../api/environment.ts';
@@ -44,8 +48,8 @@ import { STEP_BYTES } from './state/steps.ts';
 import { timedStore } from './timed-store.ts';
 
 /**
- * The rounds of reads that a usual decision needs: topic, message ids, tasks, content. After further rounds, a call
- * yields to the event loop.
+ * The number of loads that a usual decision needs: one each for the topic, message ids, tasks and content. After each
+ * further load, the call yields to the event loop.
  */
 const USUAL_LOADS = 4;
 /**
@@ -53,7 +57,9 @@ const USUAL_LOADS = 4;
  * the whole process.
  */
 const MAX_DECISION_BYTES = 32 * STEP_BYTES;
-/** The grace period after an outage of the store or a failover. No lease runs out during it. */
+/**
+ * How long no lease runs out after an outage of the store or a failover. Workers use this time to extend their leases.
+ */
 const LEASE_GRACE_MS = 10_000;
 const DEFAULT_SPARE_TOPICS = 10_000;
 
@@ -70,8 +76,8 @@ export interface EngineOptions
   /** The queue of the whole cluster. Absent: this server owns all topics. */
   readonly cluster?: ClusterCalls;
   /**
-   * The budget of the completion scanner. False turns it off, for a virtual clock on which a week would take ten
-   * thousand passes.
+   * The budget of the completion scanner. False turns the scanner off. That suits a virtual clock, where skipping a
+   * week would run ten thousand scans.
    */
   readonly scanner?: ScannerOptions | false;
   /** Whether the history recorder runs. Default: false, which suits a virtual clock. */
@@ -92,7 +98,7 @@ export interface EngineListeners extends Listeners {
 }
 
 export class Engine {
-  /** The store, without its range reads. Those go through the loader, which bounds their bytes. */
+  /** The store, without its range reads. Use the loader for those, because it limits the bytes that they read. */
   readonly store: Omit<Store, 'readRange' | 'readDelayed'>;
   readonly env: EngineOptions;
   readonly state: State;
@@ -167,9 +173,9 @@ export class Engine {
   /**
    * Runs a decision, and returns its answer when everything that the answer depends on is durable.
    * @param decide the decision. It is rolled back and run again after each cache miss, and after a write of its large
-   * content. So it must change state only through `state`, and return its results instead of collecting them outside
-   * @param needsCommit whether an answer must wait for the commit of a remote store. False is safe if no client sees
-   * the answer
+   * content. So it must have no side effects except through `state`
+   * @param needsCommit says whether an answer must wait for a commit. It may return false if no client will see the
+   * answer. It has an effect only on a remote store
    * @param maxBytes the maximum bytes of large rows to load
    * @throws DecisionTooLargeError, the errors of `decide`, and those of `Store.read` and `Store.commit`
    */
@@ -195,13 +201,13 @@ export class Engine {
           unpin?.();
           this.writeAhead.end(decide);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
-          // Starts a commit without waiting for it. The commit stores any changes, and eviction runs only after
-          // commits.
+          // Starts a commit without waiting for it. It is needed to store the changes, or to free memory: eviction runs
+          // only after commits.
           else if (state.hasChanges || (loads > 1 && state.residents.isOverBudget)) void commits.join(writtenBytes);
           return answer;
         }
-        // Releases the reserved memory before waiting for a write. The write may belong to another call that needs this
-        // memory.
+        // Releases the reserved memory before waiting for a write of large content. That write may belong to another
+        // call, which could need this memory to finish.
         if (answer.requests.some((request) => 'written' in request)) {
           releaseMemory?.();
           releaseMemory = null;
@@ -212,8 +218,8 @@ export class Engine {
           throw new DecisionTooLargeError(`a decision needs more than ${maxBytes} bytes of large rows`);
         const neededBytes = missingBytes === 0 ? 0 : Math.min(maxBytes, loadedBytes + missingBytes);
         if (neededBytes >= MIN_RESERVED_BYTES && neededBytes > reservedBytes) {
-          // Releases the pin and the reservation before waiting. Otherwise two calls could deadlock, and the cache
-          // could evict no row.
+          // Releases the pin and the reservation before waiting for more memory. Holding the reservation could deadlock
+          // two calls. Holding the pin would stop eviction meanwhile.
           unpin?.();
           releaseMemory?.();
           [unpin, releaseMemory] = [null, null];
@@ -230,7 +236,8 @@ export class Engine {
       }
     } catch (error) {
       if (revealsState(error, commits.isRemote)) await commits.join();
-      // Triggers a commit, because cache eviction runs only after commits. Otherwise failing calls would fill the heap.
+      // Starts a commit, because eviction runs only after commits. Otherwise the rows that failing calls load would
+      // fill the heap.
       else if (unpin !== null) void commits.join();
       throw error;
     } finally {
@@ -244,7 +251,8 @@ export class Engine {
    * Like `execute`, for a list of items. If they need more than `STEP_BYTES` of large rows, it splits them into steps,
    * each with its own decision and commit.
    * @param decide returns one result for each item of a step. `earlier` has the results of all items before the step
-   * @throws the errors of `execute`. If an earlier step is durable by then, QueueError `outcome-unknown` takes their place
+   * @throws the errors of `execute` for the first step. If a later step fails, QueueError `outcome-unknown`, because
+   * the earlier steps are durable
    */
   async executeInSteps<I, R>(
     items: readonly I[],
@@ -267,7 +275,10 @@ export class Engine {
     return results;
   }
 
-  /** Like `execute`, for one step of long work. It first yields to a busy event loop, so that client calls go first (Q10). */
+  /**
+   * Like `execute`, for one step of long work. It first yields to a busy event loop, so that client calls go first
+   * (Q10).
+   */
   async step<A>(decide: () => A): Promise<A> {
     for (let turn = this.env.yieldToEventLoop?.(); turn; turn = this.env.yieldToEventLoop?.()) await turn;
     return this.execute(decide);
@@ -289,15 +300,17 @@ export class Engine {
     return owns === undefined || owns(shardOfRow(table, key, shards));
   };
 
-  /** Hides the topics of all shards that this server no longer owns, and evicts them in steps. Flush the commits first. */
+  /**
+   * Hides the topics of all shards that this server no longer owns, and evicts them in steps. Flush the commits first.
+   */
   handOver(): void {
     const isLost = (shard: number): boolean => this.store.owns?.(shard) === false;
     this.shards.leave(isLost);
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // When the eviction is done, wakes all waiting calls. A lease call searches a bounded number of topics, so
-      // handed-over topics may have hidden ready ones.
+      // Wakes all waiting lease calls when the eviction is done. A call looks at a limited number of topics. If those
+      // were all handed over, it has missed the ready topics behind them.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);
@@ -328,8 +341,8 @@ export class Engine {
     const { waiters } = this.scheduler;
     waiters.serve();
     this.indexEntries.update();
-    // Schedules another commit for the waiters that are still woken. `serve` had no budget left for them, or the index
-    // update woke them.
+    // Waiting calls are served only before a commit, so this schedules another commit if woken calls are left. Either
+    // `serve` ran out of budget, or the index update woke them.
     if (waiters.hasWoken) this.env.soon(() => void this.commits.join());
   }
 
@@ -353,9 +366,10 @@ export class Engine {
 }
 
 /**
- * Whether an error reveals stored state, and so must wait for a commit like an answer. `task-settled` may report a
- * settlement that is not durable yet. On a remote store any row may be outdated, until a commit proves that no other
- * server has taken over.
+ * Whether an error tells the caller something about stored rows. Like an answer, such an error must wait for a commit.
+ * There are two cases:
+ * - `task-settled` may report a settlement that is not durable yet.
+ * - On a remote store, another server may have taken over and changed any row. A successful commit rules that out.
  */
 function revealsState(error: unknown, isRemote: boolean): boolean {
   if (!(error instanceof QueueError)) return isRemote && error instanceof StoreDamagedError;

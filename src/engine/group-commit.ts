@@ -1,8 +1,8 @@
 /**
  * Group commit sends the changes of all decisions in one turn of the event loop to the store together.
  *
- * A commit does not wait for earlier commits, and may build on them. If the store refuses a commit, this class rolls back that
- * commit and everything that was decided later, and rejects all their callers.
+ * A commit does not wait for earlier commits, and may build on them. If the store refuses a commit, this class rolls
+ * back that commit and everything that was decided later, and rejects all their callers.
  */
 import assert from 'node:assert';
 import type { Environment } from '../api/environment.ts';
@@ -38,7 +38,7 @@ interface CommitEvents {
 }
 
 export class GroupCommit {
-  /** Whether the store is in another process. Only such a store can have several shards. */
+  /** Whether the store is in another process. Only such a store has several shards, so the number of shards tells. */
   readonly isRemote: boolean;
   readonly #store: Store;
   readonly #state: State;
@@ -71,8 +71,7 @@ export class GroupCommit {
 
   /**
    * Schedules a commit. The promise resolves when all decisions so far are durable. The caller may ignore it.
-   * @param bytes the size of the caller's changes. A full commit is sent at once, so that many calls cannot add up to an
-   * oversized one
+   * @param bytes the size of the caller's changes. If the commit is then above its size limit, it is sent at once
    */
   join(bytes = 0): Promise<void> {
     if (this.#next === null) {
@@ -87,8 +86,8 @@ export class GroupCommit {
   }
 
   /**
-   * Makes an empty commit, unless one is in flight or was sent in the last `idleMs`. So `isLate` also detects an outage
-   * on a server that nobody calls.
+   * Makes an empty commit, unless one is in flight or was sent in the last `idleMs`. `isLate` watches commits, so
+   * without this it could not detect an outage on an idle server.
    */
   async heartbeat(idleMs: number): Promise<void> {
     if (this.inFlight === 0 && this.#env.monotonic() - this.#lastSentAt >= idleMs) await this.join();

@@ -1,6 +1,6 @@
 /**
- * The loader reads the rows of a cache miss from the store into memory. Calls that miss the same topic, or the front of the same
- * log, share one read.
+ * The loader reads the rows of a cache miss from the store into memory. Calls that miss the same topic, or the front of
+ * the same log, share one read.
  *
  * Only the loader can read ranges of tasks. It bounds each read of tasks or content in rows and in bytes (Q10).
  */
@@ -30,7 +30,7 @@ import { UNRECORDED } from './util/deadlines.ts';
 
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
-/** The number of ids between a log's cursors up to which a load does not yield to the event loop. */
+/** If a log has more ids than this between its cursors, the loader yields to the event loop while it reads them. */
 const FEW_OPEN_TASKS = 10;
 
 /** The tasks of a range of ids. The next range begins at `to`. */
@@ -114,7 +114,9 @@ export class Loader {
     return withReserved(this.budget.rows, limit * log.largeBytesAt(0), read);
   }
 
-  /** Reads the keys of one step of a topic's delayed tasks. `next` starts the following page, and is null at the end. */
+  /**
+   * Reads the keys of one step of a topic's delayed tasks. `next` starts the following page, and is null at the end.
+   */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
     const { rows, next } = await this.readDelayed(log, from, KNOBS.stepRows);
     return { keys: rows.map(({ topic, dueAt, uid }) => ({ topic, dueAt, uid })), next };
@@ -145,8 +147,8 @@ export class Loader {
   }
 
   /**
-   * Loads topics in one batch. For a topic that is already being read, it waits for that read: with two reads, the
-   * older result could win.
+   * Loads topics in one batch. If a topic is already being read, it waits for that read instead of starting another.
+   * With two reads, the older result could end up in memory.
    */
   #shareTopics(names: readonly string[]): Promise<unknown> {
     const inFlight = new Set(names.flatMap((name) => this.#reads.get(name) ?? []));
@@ -178,7 +180,8 @@ export class Loader {
   }
 
   /**
-   * Joins a read that is in flight, or starts one. If the shared read lacks some rows, the decision gets another cache miss.
+   * Joins a read that is in flight, or starts one. If the shared read lacks some rows, the decision gets another cache
+   * miss.
    */
   #share(key: Log, load: () => Promise<void>): Promise<void> {
     const inFlight = this.#reads.get(key);
@@ -189,7 +192,8 @@ export class Loader {
   }
 
   /**
-   * Reads with the cache pinned. Discards the result if shards moved meanwhile, because another server may have changed the rows.
+   * Runs `read` with the cache pinned, and passes the result to `adopt`. If this server has handed over shards
+   * meanwhile, it discards the result, because the new owner may have changed the rows.
    */
   async #read<T>(read: () => Promise<T>, adopt: (result: T) => void): Promise<void> {
     const { residents } = this.#context.state;
@@ -204,8 +208,8 @@ export class Loader {
   }
 
   /**
-   * Throws `not-owner` for a row of another server's shard. The tables lack the changes that are still in that server's
-   * journal.
+   * Throws `not-owner` for a row of another server's shard. Reading it could return an old version, because the latest
+   * changes may still be in that server's journal.
    */
   #checkOwner(table: Table, key: object): void {
     if (!this.#context.owns(table, key)) throw new QueueError('not-owner');
@@ -244,8 +248,8 @@ export class Loader {
       ([loaded, rowOfPrefix]) => {
         for (const { name, row, checkpoints, open } of loaded) {
           if (state.topics.has(name)) continue;
-          // Prefers the cached topic row, which may have outlived the topic's eviction. `State.put` accepts only that
-          // same object.
+          // The row cache may still have the topic's row from before the topic was evicted. If so, the topic must use
+          // that object, because `State.put` compares rows by identity.
           const cached = state.peek('topic', { topic: name });
           const topic = new Topic(
             name,
@@ -281,8 +285,8 @@ export class Loader {
   }
 
   /**
-   * Reads the prefixes of topics, but does not make them resident. Only the eviction of a topic evicts a prefix, so the prefixes
-   * of a failed load would stay for ever.
+   * Reads the prefixes of topics, but does not make them resident yet. A prefix is evicted only together with its last
+   * topic. So if the topics failed to load, resident prefixes would stay for ever.
    * @returns a function that gives the row of a prefix that is not resident. Null: it has none
    */
   async #readPrefixes(names: readonly string[]): Promise<(key: KeyOf<'prefixCount'>) => PrefixCountRow | null> {
@@ -297,8 +301,8 @@ export class Loader {
     }
     const rows = absent.size === 0 ? [] : await store.read('prefixCount', [...absent.values()]);
     const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
-    // Uses a prefix that was resident when the read began, even if it was evicted since. Its sums are still current,
-    // because the pin keeps changed topics and their prefixes resident.
+    // A prefix that was resident when the read began was not read from the store, and may have been evicted since. Its
+    // old object is still current: had its sums changed, the cache pin would have kept it resident.
     return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
   }
 

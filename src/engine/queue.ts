@@ -1,6 +1,6 @@
 /**
- * The engine queue implements the `Queue` interface on one server. It passes each call to its command, starts the services, and
- * stops both in order. ARCHITECTURE.md follows a task from here to the database.
+ * The engine queue implements the `Queue` interface on one server. It passes each call to its command, starts the
+ * services, and stops both in order. ARCHITECTURE.md follows a task from here to the database.
  */
 
 import { Keyring, type KeyStore } from '../api/keys.ts';
@@ -71,7 +71,7 @@ export class EngineQueue extends QueueBase implements Queue {
       leaseEnded: (task) => {
         if (!this.#events.isIdle) this.#events.notify(formatLeaseToken(task.leaseId!, task));
       },
-      // Logs the task's `UID.PLACE` id, because its message id may be confidential.
+      // Logs the task's `UID.PLACE` id, because its usual id contains the message id, which may be confidential.
       failed: (task, isLost) =>
         warn(
           { topic: task.topic, id: placeIdOf(task), worker: task.worker, attempt: task.attempt },
@@ -127,7 +127,9 @@ export class EngineQueue extends QueueBase implements Queue {
     if (shards.includes(0)) await setScheduleTimers(this.#engine);
   }
 
-  /** Commits if nothing else has for `idleMs`. The commit shows the peers that this server is alive. */
+  /**
+   * Makes an empty commit if there was none in the last `idleMs`. It shows the other servers that this one is alive.
+   */
   heartbeat(idleMs: number): Promise<void> {
     return this.#engine.commits.heartbeat(idleMs);
   }
@@ -203,8 +205,8 @@ export class EngineQueue extends QueueBase implements Queue {
   leaseUntil(request: LeaseRequest, interrupt: AbortSignal | undefined): Promise<readonly LeasedTask[]> {
     return this.#run(async () => {
       const tasks = await leaseOrWait(this.#engine, checkLease(request), interrupt);
-      // A stopped or fenced engine does not wait for tasks. It fails the call, because empty answers would make the
-      // caller spin.
+      // A stopped or fenced engine returns at once instead of waiting for tasks. The call must fail, or the caller
+      // would retry in a busy loop.
       if (tasks.length === 0 && this.#engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
       return readLarge(this.#engine, tasks);
     });
@@ -288,7 +290,9 @@ export class EngineQueue extends QueueBase implements Queue {
     await this.#engine.store.close();
   }
 
-  /** Runs a call, and converts its errors for callers. A stopping queue refuses new calls, and waits for running ones. */
+  /**
+   * Runs a call, and converts its errors for callers. A stopping queue refuses new calls, and waits for running ones.
+   */
   async #run<T>(call: () => T | Promise<T>, seconds?: Distribution): Promise<T> {
     if (this.#stopped !== null) throw new QueueError('shutting-down');
     this.#running++;
@@ -307,7 +311,10 @@ export class EngineQueue extends QueueBase implements Queue {
     }
   }
 
-  /** Logs a quarantine, unless this server is fenced. A fenced server reads rows that the new owner is changing. */
+  /**
+   * Logs a quarantine, unless this server turns out to be fenced. A fenced server can see false damage, because the new
+   * owner changes the rows while it reads them.
+   */
   async #reportDamage({ name, damage }: Topic, log: QueueLogger): Promise<void> {
     const { commits } = this.#engine;
     while (commits.isRemote) {

@@ -1,12 +1,15 @@
-/** The messages between the two halves of the completion scanner: the walk sends suspects, and the owner answers with repairs. */
+/**
+ * The messages between the two halves of the completion scanner. The walk reads all checkpoints, and sends each log
+ * that may need a repair (a suspect) to its owner. The owner answers with the repairs that it has made.
+ */
 import type { ScannerStatus } from '../api/types.ts';
 import type { KeyOf } from '../storage/tables.ts';
 
-/** An active log, with the findings of the walk. */
+/** An active log that may need a repair, and what the walk has found in it. */
 export interface Suspect extends KeyOf<'checkpoint'> {
   /** Open tasks whose lease, back-off or time to live is over. */
   readonly stalledIds: readonly number[];
-  /** The task at the completion cursor is not open. */
+  /** Whether the completion cursor should have moved on, because the task at the cursor is not open. */
   readonly isCursorStuck: boolean;
   readonly isUnindexed: boolean;
 }
@@ -31,9 +34,7 @@ export interface Symptom {
   readonly topic: string;
   /** Identifies the symptom within its topic. It also appears in the log message. */
   readonly what: string;
-  /**
-   * The values that identify this occurrence. Two examinations have seen the same symptom if all values are identical.
-   */
+  /** The values that identify this occurrence. If a later check finds the same values, the symptom has persisted. */
   readonly evidence: readonly unknown[];
   /** @returns false if the symptom cannot be repaired */
   repair(): unknown;

@@ -28,12 +28,13 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     state.need('prefix', [{ prefix: name }, PREFIXES_VERSION]);
     const before = state.prefixes.ownOf(name);
     const own = patched(before, state.prefixes.settingsOf(name), patch);
-    // These two settings change index entries: a log's lane depends on `ordered`, and its timer on `retentionMs`.
+    // Index entries depend on these two settings: the active index on `ordered`, and the timer index on `retentionMs`.
     const movesEntries = own.ordered !== before.ordered || own.retentionMs !== before.retentionMs;
     const revision = state.prefixes.revisionOf(name) + Number(movesEntries);
     changePrefix(engine, name, { settings: JSON.stringify(own), revision }, patch.paused === true);
   });
-  // Recomputes the topics' timers even if the commit fails, because the new settings were in force until the rollback.
+  // Recomputes the topics' timers even if the commit fails. Timers that were set before the rollback used the new
+  // settings.
   await changing.finally(() => reschedulePrefix(engine, name));
   return prefix(engine, name);
 }
@@ -51,7 +52,10 @@ export async function reschedulePrefix(
   await topicScan.reschedule(name);
 }
 
-/** Applies a patch to the own settings of a topic or prefix. @param all the effective settings, inherited ones included */
+/**
+ * Applies a patch to the own settings of a topic or prefix.
+ * @param all the effective settings, inherited ones included
+ */
 function patched(own: Own, all: TopicSettings, patch: SettingsPatch): Own {
   const { paused, ...next } = { ...own, ...checkSettings(all, patch) };
   // `paused: false` is never stored, so a topic cannot override the pause of its prefix.

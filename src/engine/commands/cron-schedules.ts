@@ -1,9 +1,9 @@
 /**
  * A schedule enqueues a task at each time of its cron pattern, exactly once. Each such event is a firing.
  *
- * The server first enqueues the task, with a message id made of the schedule's name, its incarnation (an id that it
- * gets when created) and the time. Then it advances the schedule's row. If the server dies in between, the next owner
- * repeats the enqueue, and the message id deduplicates it.
+ * The server first enqueues the task, and then records the firing in the schedule's row. If the server dies in between,
+ * the next owner repeats the enqueue, and the message id deduplicates it. That id consists of the schedule's name, the
+ * time of the firing, and the schedule's incarnation: a unique id that it gets when it is created.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { timetableOf } from '../../api/cron.ts';
@@ -56,7 +56,8 @@ export async function setSchedule(
     if (before !== null && isSame(before, definition)) return before;
     const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
     state.put('schedule', before, after);
-    // Sets the timer here too, because the commit can succeed although this call ends with `outcome-unknown`.
+    // Sets the timer before the commit too. If this call fails with `outcome-unknown`, it never reaches the `setTimer`
+    // below, but the commit may still succeed.
     state.undo.afterDecision(() => setTimer(engine, after));
     return after;
   });
@@ -177,7 +178,7 @@ const setTimer = ({ schedules }: Engine, { name, nextAt }: Pick<ScheduleRow, 'na
   if (nextAt !== null) schedules.set(name, nextAt);
 };
 
-/** The state of a schedule after a change of its definition. A new pattern adds no firings in the past. */
+/** The state of a schedule after a change of its definition. A new pattern applies from now on, not to past times. */
 function stateAfterChange(
   { env }: Engine,
   { pattern, timeZone, paused }: ScheduleDefinition,

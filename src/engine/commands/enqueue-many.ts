@@ -1,5 +1,6 @@
 /**
- * Enqueues tasks into many topics. If the caller names a producer, a receipt in each shard makes the call idempotent.
+ * Enqueues tasks into many topics. If the caller names a producer, the call is idempotent: each shard stores its
+ * results in a receipt (see `receipts.ts`).
  */
 import { checkTaskList, refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueManyOptions, EnqueueResult, TaskInput, TopicTask } from '../../api/queue.ts';
@@ -20,11 +21,14 @@ interface Item {
   readonly topic: string;
   readonly shard: number;
   readonly input: TaskInput;
-  /** The task's position in the producer's original call, which the cluster may have split by owner. */
+  /**
+   * The task's position in the producer's original call. It differs from `index` if the cluster has split that call
+   * among several servers.
+   */
   readonly position: number;
   /** The index of the task's result. */
   readonly index: number;
-  /** The validated task. Null until a run of the decision has loaded the topic's settings. */
+  /** The validated task, or its error. Null: not validated yet, because validation needs the topic's settings. */
   checked: Checked | null;
 }
 
@@ -57,7 +61,8 @@ export async function enqueueMany(
     return enqueueOne(engine, { topic, now, uids, isStoreFull }, task, position);
   };
   const answers = await engine.executeInSteps<Item, Answer>(items, (step, earlier) => {
-    // The items of this step and of all earlier ones. Each step rewrites the receipts, which must cover the whole call.
+    // The items of this step and of all earlier ones. Each step replaces the receipts, so it must record the earlier
+    // results again.
     const covered = items.slice(0, earlier.length + step.length);
     const receipts = load(engine, covered, name, now);
     const answers = forAll(covered, (item, at) => {
@@ -116,8 +121,8 @@ function load({ state }: Engine, items: readonly Item[], name: string | null, no
 }
 
 /**
- * Serializes the payload of an invalid task as if it were valid. So its checksum stays the same if new settings make a
- * retry valid.
+ * Serializes the payload of an invalid task as if it were valid, for its checksum. The settings may change so that a
+ * retry of the task is valid, and the retry must have the same checksum.
  */
 function textOf({ payload }: TaskInput): Payload {
   try {

@@ -1,4 +1,7 @@
-/** Enqueue appends tasks to a topic. Each task is deduplicated by its message id (Q6), and accepted or refused on its own. */
+/**
+ * Enqueue appends tasks to a topic. Each task is deduplicated by its message id (Q6), and accepted or refused on its
+ * own.
+ */
 
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
@@ -61,8 +64,8 @@ export async function enqueue(
   checkCount(inputs, '/tasks', ENQUEUE_TASKS, '[{"payload": 1}]');
   const key = checkIdempotencyKey(options.idempotencyKey);
   const { state, env } = engine;
-  // The time and the uids must not change when the decision reruns. Large content is written before the commit, and its
-  // key contains the task's uid and due time.
+  // The time and the uids must not change when the decision reruns. A large payload is written between two runs, under
+  // a key that contains the task's uid and due time.
   const now = env.now();
   const copies = inputs.map(withCopiedBytes);
   const uids: string[] = [];
@@ -74,8 +77,8 @@ export async function enqueue(
     tasks ??= copies.map((input, index) => check(input, index, key, topic.settings, now, engine.maxPayloadBytes));
     const checked = tasks.slice(offset, offset + step.length);
     needMessages(engine, name, checked);
-    // Asks the store only in the first run. The task's own large payload may fill the store afterwards, and a second run must
-    // not refuse it.
+    // Checks for a full store only in the first run. The task's own large payload is written between two runs, and may
+    // fill the store. The second run must not refuse the task for that.
     isStoreFull ??= engine.store.isFull();
     const call = { topic, now, uids, isStoreFull, isTopicFull: earlier.some(hasNoRoom) };
     return forAll(checked, (task, index) => {
@@ -124,8 +127,8 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
 }
 
 /**
- * Requests the rows of all message ids in one read. Ids under one idempotency key are numbered, so it also prefetches
- * the next numbers. That saves the client's following calls a read.
+ * Asks for the rows of all message ids in one read. Message ids that come from an idempotency key are numbered in
+ * sequence. For those it also prefetches the next numbers, which saves a read when the client sends more tasks.
  */
 function needMessages({ state }: Engine, topic: string, tasks: readonly Checked[]): void {
   const ids = tasks.map((task) => (task instanceof QueueError ? null : task.messageId)).filter((id) => id !== null);
@@ -233,15 +236,15 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // Releases the row's held task if a purge has freed the message id. A new task will overwrite the row, and the held
-  // task would wait for ever.
+  // If a purge has freed the message id, the new task will overwrite this row. So a task that the row holds back (see
+  // `HELD`) must be released first, or it would wait for ever.
   if (row?.heldBy != null && row.generation < topic.generation) {
     endHold(state, row, now);
     row = state.get('message', key);
   }
   if (row?.settledAt !== null || onDuplicate === 'keep') return row;
-  // Ends the earlier task if it is expired or purged but its row is still ready. `again`, `replace` and `debounce` must
-  // see it as ended.
+  // The earlier task may be expired or purged, although its row is still ready. Ends it now, so that `again`, `replace`
+  // and `debounce` do not treat it as waiting.
   const task = resolvePointer(state, topic, row.key, row.uid);
   if (task?.status !== 'ready') return row;
   const shown = stateOf(topic, task, now);

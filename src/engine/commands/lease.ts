@@ -1,9 +1,10 @@
 /**
- * A lease gives tasks to a worker. It serves the ready topics in round-robin order (Q8), takes the highest priority of each topic
- * first (Q7), and stays within each topic's allowance (Q9).
+ * A lease gives tasks to a worker. It serves the ready topics in round-robin order (Q8), takes the highest priority of
+ * each topic first (Q7), and stays within each topic's allowance (Q9).
  *
- * This is the first half of conditional-update preemption: the owner claims tasks in memory. A worker wins them only when the
- * commit succeeds, and that commit is a conditional update (`storage/cassandra/journal.ts`, or row versions on SQLite).
+ * This is the first half of conditional-update preemption: the owner claims tasks in memory. The second half is the
+ * commit, a conditional update (`storage/cassandra/journal.ts`, or row versions on SQLite). The worker gets the tasks
+ * only if that commit succeeds.
  */
 
 import type { LeasedTask } from '../../api/queue.ts';
@@ -74,7 +75,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
   const request = withinKeyShare(engine, asked);
   const { env, state, scheduler, feeder } = engine;
   if (engine.commits.isLate) {
-    // The leases could run out before the worker gets the answer.
+    // The store counts as down. A lease that began now could run out before its commit lets the worker have the task.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
     return [];
   }
@@ -103,8 +104,8 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
     state.undo.set(topic, 'leaseCalls', topic.leaseCalls + 1);
     if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
-  // A topic in which the call has ended many purged or expired tasks loses its turn, so that the next run reaches other
-  // topics.
+  // Ending purged or expired tasks can use up a whole run. It then counts as a turn of the last such topic, so that the
+  // next run reaches other topics.
   if (call.ended.length >= KNOBS.stepRows) feeder.countTurns(request, call.ended.at(-1)!, 1);
   state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
@@ -128,7 +129,9 @@ function withinKeyShare({ state, leases, memory }: Engine, request: CheckedLease
   );
 }
 
-/** Throws `topic-damaged` if all requested topics are quarantined, so that the worker does not just see an empty answer. */
+/**
+ * Throws `topic-damaged` if all requested topics are quarantined, so that the worker does not just see an empty answer.
+ */
 function checkNotAllDamaged({ topics }: State, { names, prefixes }: CheckedLease): void {
   if (prefixes.length > 0 || names === null) return;
   let damaged: Topic | undefined;
@@ -151,8 +154,10 @@ function throwMisses({ misses }: Call): void {
 const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= request.max - request.ahead;
 
 /**
- * Whether a task may wait in a worker's buffer. Tasks with a time-out, suspects and last attempts may not. A worker
- * crash would dead-letter a last attempt before it runs.
+ * Whether a task may wait in a worker's buffer. These tasks may not:
+ * - A task with a time-out, because the time would run while it waits.
+ * - A task that is suspected of crashing workers (see `isSuspect`).
+ * - A task on its last attempt, because a crash of the worker would dead-letter it before it runs.
  */
 const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, history }: TaskRow): boolean =>
   allowsPrefetch(settings) &&
@@ -272,11 +277,11 @@ function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
 }
 
 /**
- * Returns the next task of a log: its first retry or its first new task, whichever became ready earlier. So a failing
- * task cannot block others.
+ * Returns the next task of a log: its first retry or its first new task, whichever became ready earlier. So a task that
+ * keeps failing cannot block the others. In an ordered topic, the retry always comes first.
  * @param wanted how many tasks the call may still take from the log
- * @returns null: the log has no task, or the call must commit before it goes on. Undefined: a cache miss, added to
- * `call.misses`
+ * @returns null if the log has no task, or the call must commit before it goes on. Undefined after a cache miss, which
+ * is added to `call.misses`
  */
 function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
   const retry = nextRetry(state, log);
@@ -288,13 +293,13 @@ function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: numb
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // After skipping many settled tasks, ends the run so that the new scan cursor is committed. A cache miss would roll
-    // the cursor back, and keep the skipped rows in the cache.
+    // The scan cursor has skipped many settled tasks, so this ends the run to commit the new cursor. A cache miss would
+    // roll the cursor back, and the next run would need all skipped rows in the cache again.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       return null;
     }
-    // The read size grows exponentially while reads find only settled or stale tasks.
+    // Reads more rows the more tasks the call has skipped or ended, so that a long run of such tasks takes few reads.
     call.misses.push({ log, from: log.scanCursor, limit: wanted + 2 * skipped + call.ended.length });
   }
   if (retry === undefined || row === undefined) return undefined;
@@ -321,7 +326,8 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   const maxRunMs = maxRunMsOf(row, settings);
   const leaseUntil = now + Math.min(request.leaseMs ?? settings.leaseMs, maxRunMs ?? Number.POSITIVE_INFINITY);
   const attempt = row.attempt + 1;
-  // Removes the task from the retry queue at once. A leftover entry would put the task ahead of other retries when it returns.
+  // Removes the task from the retry queue at once. If the task failed again, a leftover entry would put it ahead of
+  // older retries.
   if (isRetry(row)) log.open?.dropFirstRetry(state.undo);
   const leased = successor(row);
   leased.status = 'leased';
@@ -353,8 +359,8 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
 }
 
 /**
- * Sorts a topic's logs for one call, the highest tier first. With `buckets`, the first tier rotates. With `tierShare`, that
- * percentage of the calls starts with the least recently served tier.
+ * Sorts a topic's logs for one call, the highest tier first. With `buckets`, the first tier rotates. With `tierShare`,
+ * that percentage of the calls starts with the least recently served tier.
  */
 function logsInOrder(topic: Topic, tiers: ReadonlySet<number> | null): readonly Log[] {
   if (topic.settings.ordered) return topic.logs.filter(({ tier }) => tier < TIERS).sort(byOrder);

@@ -1,4 +1,6 @@
-/** A long poll is a lease call that waits for its first task. The call may come from a worker, or from a peer server. */
+/**
+ * A long poll is a lease call that waits for its first task. The call may come from a worker, or from a peer server.
+ */
 import { whenOver } from '../../api/environment.ts';
 import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
@@ -10,11 +12,14 @@ import { deferred } from '../util/deferred.ts';
 import { lease } from './lease.ts';
 import { settle } from './settle.ts';
 
-/** How long a call may keep ending purged and expired tasks, or waiting for the feeder, even with `waitMs: 0`. */
+/**
+ * How long a call may go on ending purged and expired tasks, or waiting for the feeder. This applies even with `waitMs:
+ * 0`.
+ */
 const CLEANUP_MS = 500;
 /**
- * The maximum number of parked topics whose tasks `untilReady` counts for a peer. It is small, because each may need a
- * load.
+ * The maximum number of parked topics whose tasks `untilReady` counts for a peer. It is small, because each topic may
+ * have to be loaded first.
  */
 const PARKED_REPORTED = 16;
 
@@ -105,21 +110,22 @@ class LongPoll {
   }
 
   /**
-   * Runs the lease decision. If the feeder has no parked topic queued for one of the prefixes, first waits for one of
-   * its reads.
+   * Runs the lease decision. If the feeder has no parked topic to offer for one of the requested prefixes, the call
+   * first waits until the feeder has read more from the active index.
    */
   async #lease(): Promise<void> {
     this.#engine.feeder.checkRoom(this.#request);
     const filling = this.#engine.feeder.fill(this.#request);
     if (filling !== null) await filling.catch(() => {});
     await this.#engine.execute(this.#decide, () => false);
-    // Rethrows a failed read of the feeder, but only if the call has found no task and would search again.
+    // If the feeder's read has failed, throws its error now. This affects only a call that has found no task and would
+    // search again.
     if (this.#state.name === 'leasing') await filling;
   }
 
   /**
-   * Tries to lease, and enters the next state without an `await` in between. So the call cannot miss a task before it
-   * becomes a waiter.
+   * Tries to lease, and enters the next state without an `await` in between. So no task can arrive unnoticed between an
+   * empty result and the start of the wait.
    */
   readonly #decide = (): void => {
     const tasks = lease(this.#engine, this.#request);
@@ -142,8 +148,8 @@ class LongPoll {
   }
 
   /**
-   * Whether the call should try again at once, because the feeder is still searching. This applies only to a short
-   * `waitMs`: other calls become waiters, and the feeder wakes them.
+   * Whether the call should try again at once, because the feeder is still searching. Only a call with a short `waitMs`
+   * does so. Other calls wait, and the feeder wakes them when it finds a topic.
    */
   #keepsSearching(): boolean {
     const request = this.#request;
@@ -165,7 +171,10 @@ class LongPoll {
     return Math.ceil(limitMs - (env.monotonic() - this.#startedAt));
   }
 
-  /** Releases the call's tasks after a failed commit. The store may have the leases, although no worker got the tasks. */
+  /**
+   * Releases the call's tasks after a failed commit. The commit may have been stored nevertheless, and the tasks would
+   * then stay leased although no worker has them.
+   */
   #releaseTasks(): void {
     const tasks = this.#state.name === 'committing' ? this.#state.tasks : [];
     if (tasks.length > 0) settle(this.#engine, { release: tasks.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});

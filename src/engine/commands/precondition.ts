@@ -1,6 +1,6 @@
 /**
- * A precondition says in which state a caller has seen a task. The command checks it in the decision that changes the
- * task, so nothing can happen in between.
+ * A precondition (`ifState`, `ifLeasedAt`) lets a command change a task only if the task is still as the caller saw it.
+ * The check and the change are in one decision, so nothing can happen in between.
  */
 import type { Infer } from '../../api/schemas/schema.ts';
 import { TASK_STATES, type TaskPrecondition } from '../../api/schemas/tasks.ts';
@@ -11,7 +11,10 @@ import type { AnyTask } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, stateOf } from '../state/transitions.ts';
 
-/** Finds the task that a command changes. @throws QueueError `task-not-found`, `task-changed`, `invalid-input`; CacheMiss */
+/**
+ * Finds the task that a command changes.
+ * @throws QueueError `task-not-found`, `task-changed`, `invalid-input`; CacheMiss
+ */
 export function findIf(
   state: State,
   topic: Topic,

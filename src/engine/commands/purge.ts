@@ -1,12 +1,12 @@
 /**
  * A purge cancels all tasks of a topic, or of all topics below a prefix.
  *
- * The era of a topic is its number of purges, and each task stores the era in which it was enqueued. The first commit of a
- * purge raises the era. From then on, workers get no task of an earlier era, and counts exclude them. `finishPurge` then
- * cancels those tasks in steps. If the server dies meanwhile, the next owner finishes the purge.
+ * The era of a topic is its number of purges, and each task stores the era in which it was enqueued. The first commit
+ * of a purge raises the era. From then on, workers get no task of an earlier era, and counts exclude them.
+ * `finishPurge` then cancels those tasks in steps. If the server dies meanwhile, the next owner finishes the purge.
  *
- * A purge can also free message ids. Each id stores the generation of its topic, so raising the generation frees all ids
- * with one write.
+ * A purge can also free message ids. The row of each id stores the topic's generation, and an id from an older
+ * generation counts as free. So raising the generation frees all ids with one write.
  */
 
 import { QueueError } from '../../core/errors.ts';
@@ -54,7 +54,8 @@ export async function purgeTopics(
     await Promise.all(topics.map((topic) => purgeTopic(topic.name, false).catch(noteDamage)));
   }
   if (damage !== undefined) throw damage;
-  // Frees the message ids last. Otherwise a new task could take a freed id, be purged, and leave that id taken.
+  // Frees the message ids last. If they were freed first, a new task could take one and then be purged, and that id
+  // would stay taken.
   if (forget) await forgetBelow(engine, name);
 }
 

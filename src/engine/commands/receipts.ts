@@ -1,8 +1,10 @@
 /**
- * A receipt records the results of a producer's last call in one shard. It makes retries safe without a row for each task (Q6).
+ * A receipt records the results of a producer's last call in one shard. It makes retries safe without a row for each
+ * task (Q6).
  *
- * A producer numbers its tasks, and has one call in flight. The receipt is in the same commit as the tasks, and moves with their
- * shard. So after a restart or a failover, the owner knows exactly which tasks it has. See docs/adr/0015-receipts-of-producers.md.
+ * A producer numbers its tasks, and has one call in flight at a time. The receipt is stored in the same commit and the
+ * same shard as the tasks. So after a restart or a failover, the owner knows exactly which tasks it has enqueued. See
+ * docs/adr/0015-receipts-of-producers.md.
  *
  *     number of a task                    what the owner does
  *     above the receipt's highest one     enqueues the task
@@ -29,8 +31,8 @@ export interface Numbered {
 }
 
 /**
- * The stored form of a result. To stay small, it omits the message id within the task's id, and the detail of a
- * refusal.
+ * The stored form of a result. To stay small, it omits the part of the task id that encodes the message id, and the
+ * detail text of a refusal.
  */
 type Outcome = string | { readonly code: string } | Extract<EnqueueResult, { id: string }>;
 type Entry = readonly [sequence: number, checksum: number, outcome: Outcome];
@@ -53,8 +55,8 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
 }
 
 /**
- * Returns a task's checksum, which tells a retry from a different task with the same sequence number. Without it, a
- * forked producer would lose tasks silently.
+ * Returns a task's checksum, which distinguishes a retry from a different task with the same sequence number. Without
+ * it, two processes that share a producer id, as after a fork, would lose tasks silently.
  */
 export const checksumOf = (topic: string, messageId: unknown, payload: Payload): number =>
   crc32(payload, crc32(`${topic}\n${String(messageId)}`));
@@ -103,7 +105,7 @@ export class Receipt {
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(): void {
     const sequence = this.#entries.at(-1)?.[0] ?? -1;
-    // A call that has changed nothing creates no row. Otherwise refused calls could fill the store (Q10).
+    // A call that has changed no task does not create a receipt. Otherwise refused calls could fill the store (Q10).
     if (sequence <= this.#highest || (this.#row === null && !this.#hasChangedTasks)) return;
     this.#state.put('producer', this.#row, {
       ...this.#key,

@@ -65,8 +65,8 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
 }
 
 /**
- * Redrives some dead letters in the running decision. Refused letters do not count towards the limit. Otherwise they could
- * block all later letters.
+ * Redrives some dead letters in the running decision. Refused letters do not count towards `limit`. Otherwise enough of
+ * them at the front would use up the limit of each call, and later letters would never be redriven.
  * @param letters each dead letter, or the refusal for its id
  */
 function redriveSome({ state, env }: Engine, tally: Tally, limit: number, letters: readonly Letter[]): void {

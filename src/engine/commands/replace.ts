@@ -14,7 +14,8 @@ import type { Topic } from '../state/topic.ts';
 import { HELD, isDelayed, isHeld, move, tierIn } from '../state/transitions.ts';
 
 /**
- * Gives a waiting task a new payload, metadata, priority and time to live. The task keeps its delay unless the caller sets one.
+ * Gives a waiting task a new payload, metadata, priority and time to live. The task keeps its delay unless the caller
+ * sets one.
  * @param index the position of `task` in its call, for errors
  * @returns the reason for a refusal. Null: the task was replaced
  */
@@ -58,8 +59,8 @@ function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedT
 }
 
 /**
- * Whether a replaced task keeps its position in the log. If each replacement moved it to the end, it might never reach
- * a worker.
+ * Whether a replaced task keeps its position in the log. Otherwise a task that is replaced often would move to the end
+ * each time, and might never reach a worker.
  */
 const keepsTurn = (known: AnyTask, { priority, onDuplicate, maxDelayMs }: CheckedTask): known is TaskRow =>
   (onDuplicate === 'debounce' || maxDelayMs !== null) &&

@@ -1,6 +1,7 @@
 /**
- * A retry is a task that has returned from a lease: after a nack, after a release, or because the lease ran out. This file decides
- * where such a task goes. It stays in its row, moves to another log or to the delayed tasks, or becomes a dead letter.
+ * A retry is a task that has returned from a lease: after a nack, after a release, or because the lease ran out. This
+ * file decides where such a task goes. It stays in its row, moves to another log or to the delayed tasks, or becomes a
+ * dead letter.
  */
 
 import { type Ending, withAttempt } from '../../core/attempt-history.ts';
@@ -17,8 +18,8 @@ import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
 /**
- * The longest back-off for which a retry stays in its row. A longer one makes it a delayed task, so the completion cursor can
- * advance.
+ * The longest back-off for which a retry stays in its row. With a longer one it moves to the delayed tasks, because an
+ * open task holds up the completion cursor.
  */
 const MAX_BACKOFF_IN_PLACE_MS = 3_600_000;
 
@@ -34,8 +35,8 @@ interface Failure extends Ending {
 }
 
 /**
- * Ends a lease that has run out, as a failed attempt. An ordered topic releases the task instead if an earlier task is
- * still leased.
+ * Ends a lease that has run out, as a failed attempt. In an ordered topic, the attempt does not count while an earlier
+ * task is still leased, because the worker may not have started this one yet.
  */
 export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): void {
   const reason = 'lease ran out';
@@ -123,9 +124,10 @@ function requeueInPlace(state: State, row: TaskRow, patch: Partial<TaskRow>, due
 }
 
 /**
- * In an ordered topic, releases the later tasks of the same lease. Otherwise the worker could complete them out of order.
- * @param byWorker the worker itself has returned the first task. The later tasks then keep their lease id, so its reports on
- * them succeed
+ * In an ordered topic, releases the tasks that were leased together with `first` and come after it. Otherwise the
+ * worker could complete them before `first`.
+ * @param byWorker whether the worker itself has returned `first`. The later tasks then keep their lease id, so that the
+ * worker can still nack or release them without an error
  */
 function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker: boolean, now: number): void {
   const { state } = engine;
@@ -141,8 +143,9 @@ function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker
 }
 
 /**
- * Returns the leases of an ordered topic. Returns none if there are more than `LEASE_TASKS`, because comparing them at
- * each failure would take quadratic time (Q10). So many leases exist only if they began before `ordered` was set.
+ * Returns the leases of an ordered topic, or an empty list if it has more than `LEASE_TASKS`. Comparing that many
+ * leases at each failure would take quadratic time (Q10). A topic has that many only if they began before it became
+ * ordered.
  */
 const leasesInOrder = ({ leases }: Engine, topic: Topic): readonly Lease[] =>
   topic.counts().leased > LEASE_TASKS ? [] : [...leases.of(topic)];

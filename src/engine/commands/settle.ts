@@ -1,6 +1,6 @@
 /**
- * A settle call carries a worker's reports on its leases: ack, nack, release, extend and progress. Each report needs the current
- * lease id of its task (Q3), and is accepted or refused on its own.
+ * A settle call carries a worker's reports on its leases: ack, nack, release, extend and progress. Each report needs
+ * the current lease id of its task (Q3), and is accepted or refused on its own.
  */
 
 import { checkBoolean } from '../../api/check-settings.ts';
@@ -31,8 +31,8 @@ import { end } from '../state/transitions.ts';
 import { fail, release } from './retry.ts';
 
 /**
- * The order in which a call applies its reports. Progress comes before a nack, so that the retry gets the saved
- * position.
+ * The order in which a call applies its reports. Progress comes before a nack, so that it is saved before the nack ends
+ * the lease.
  */
 const KINDS = ['extend', 'progress', 'ack', 'nack', 'release'] as const;
 type Kind = (typeof KINDS)[number];
@@ -46,8 +46,8 @@ interface Item<K extends Kind = Kind> {
   readonly input: Input<K>;
   readonly token: LeaseToken;
   /**
-   * When the call arrived. With `jitter`, it fixes the due time of a retry before the decision runs. A rerun must get
-   * the same due time, which is part of the key of content written ahead.
+   * When the call arrived. The due time of a retry is computed from this and `jitter`, so it is the same in each run of
+   * the decision. It must be, because large content is written between two runs, under a key that contains it.
    */
   readonly receivedAt: number;
   readonly jitter: number;
@@ -78,8 +78,8 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       const isValid = token !== null && isTopic(token.place.topic);
       const jitter = kind === 'nack' ? env.random() : 0;
       if (!isValid) results[kind][index] = refused(String(input.leaseId), 'lease-invalid');
-      // Refuses without a read if the topic has no tasks. So a forged lease id cannot make the engine load a topic
-      // (Q10).
+      // If the topic is known to have no tasks, refuses the report without a read. Otherwise forged lease ids could
+      // make the engine load any number of topics (Q10).
       else if (engine.hasNoTasks(token.place.topic)) results[kind][index] = refused(input.leaseId, 'lease-lost');
       else items.push({ kind, index, input: withCopiedBytes(input), token, receivedAt, jitter });
     });
@@ -123,8 +123,8 @@ function bytesToLoad(state: State, { token: { place }, input }: Item): number {
 }
 
 /**
- * Sorts the items of ordered topics into the order of their tasks. So a call never completes a task after failing an
- * earlier one.
+ * Sorts the reports for ordered topics by the order of their tasks. A nack then releases the later tasks before their
+ * acks are applied, so no task is completed ahead of a failed earlier one.
  */
 function inTopicOrder(state: State, items: readonly Item[]): readonly Item[] {
   const isOrdered = ({ token }: Item): boolean => state.topic(token.place.topic).settings.ordered;
@@ -141,7 +141,8 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   const { leaseId, place } = item.token;
   const row = state.get('task', place);
   if (row?.leaseId !== leaseId) return lost(state, item, row);
-  // An earlier ack, nack or release has ended this lease. A repetition of that report succeeds, so settlements are idempotent.
+  // An earlier ack, nack or release has ended this lease. A repetition of that report succeeds, so settlements are
+  // idempotent.
   if (row.status !== 'leased') {
     const isSame =
       row.status === 'done' ? kind === 'ack' : (kind === 'nack' || kind === 'release') && row.status !== 'cancelled';
@@ -157,14 +158,16 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
     const terms = (HANDLERS[kind] as Handler<Kind>)(engine, topic, row, item, now);
     return { leaseId: input.leaseId, ok: true, ...terms };
   } catch (error) {
-    // An item that has already changed a row cannot be refused alone. Rethrowing rolls the whole decision back.
+    // A single report can be refused only if it has not changed a row yet. Otherwise the error is rethrown, which rolls
+    // back the whole decision.
     if (!(error instanceof QueueError) || state.changedRows.length > changesBefore) throw error;
     return refused(input.leaseId, error.code, error.detail);
   }
 }
 
 /**
- * Refuses an item whose lease has ended. A refused extension also names the cause, because its worker is still running.
+ * Refuses a report whose lease has ended. For an `extend`, the answer also says why, because that worker is still
+ * running the task.
  */
 const lost = (state: State, { kind, input: { leaseId } }: Item, row: TaskRow | null): SettleItem =>
   kind === 'extend'
@@ -217,7 +220,10 @@ function releaseItem(engine: Engine, topic: Topic, row: LeasedRow, item: Item<'r
   release(engine, topic, row, { waitMs, change: applyChange(engine, topic, row, input) }, now);
 }
 
-/** Checks the new priority and payload of a nack or a release, and stores a large payload. @returns the changed columns */
+/**
+ * Checks the new priority and payload of a nack or a release, and stores a large payload.
+ * @returns the changed columns
+ */
 function applyChange(engine: Engine, topic: Topic, row: TaskRow, input: TaskChange): Partial<TaskRow> {
   const { settings } = topic;
   const { priority, payload } = input;
@@ -226,7 +232,7 @@ function applyChange(engine: Engine, topic: Topic, row: TaskRow, input: TaskChan
   const change = priority === undefined ? {} : { priority };
   if (payload === undefined) return change;
   const value = encodePayload(payload, '/payload', engine.maxPayloadBytes);
-  // A task may always return with its old size, even to a full topic. Only growth needs room.
+  // The topic's quota applies only if the payload grows. So a task of unchanged size can return even to a full topic.
   const bytes = taskBytes({ ...row, payload: value });
   const noRoom = bytes > taskBytes(row) ? refusalOf(settings, { tasks: 0, bytes: topic.waitingBytes }, bytes) : null;
   if (noRoom !== null) throw noRoom;

@@ -2,9 +2,9 @@
  * Activity counts this server's events of the last minute, by scope (topic or prefix) and by worker, in intervals of
  * ten seconds. `services/history-recorder.ts` collects it from all servers.
  *
- * An interval tracks a fixed number of scopes (Q10). It begins with the busiest scopes of the previous interval, and
- * adds others at their first event. A full interval evicts the quietest of those others, so a burst finds room among
- * many small topics.
+ * An interval tracks a limited number of scopes (Q10). It begins with the busiest scopes of the previous interval, and
+ * adds each new scope at its first event. When it is full, it evicts the quietest of the new scopes. So a topic that
+ * suddenly gets busy is tracked even among many small ones.
  */
 import type { RecentEvents, WorkerInfo } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
@@ -89,8 +89,8 @@ export class Activity {
 
   #intervalAt(now: number): Interval {
     const last = this.#intervals.at(-1);
-    // A slow call can carry a time from the previous interval. Only a much earlier time means that the clock was set
-    // back.
+    // A slow call may pass a time from an earlier interval, and is counted in the latest one. A much earlier time means
+    // that the clock was set back, and starts a new interval.
     if (last !== undefined && now < last.at + INTERVAL_MS && now > last.at - KEPT_MS) return last;
     const next: Interval = {
       at: now - (now % INTERVAL_MS),
@@ -111,7 +111,8 @@ const busiestOf = ({ topics, prefixes }: Interval): readonly Events[] =>
 function changeOf(before: TaskRow | null, after: Task): Change | null {
   if (before === null) {
     if ((after as TaskRow).tier === DEAD_TIER) return 'deadLettered';
-    // A moved task gets a new row too. It differs from a new task by a later `changedAt`, or by its attempt history.
+    // A new row is either a new task or a moved one. A moved task has a `changedAt` after `enqueuedAt`, or an attempt
+    // history.
     return after.changedAt === after.enqueuedAt && after.history === null ? 'enqueued' : null;
   }
   if (before.status !== 'leased') return after.status === 'leased' ? 'leased' : null;
@@ -131,7 +132,10 @@ function add(scopes: Map<string, Events>, scope: string, change: Change, ms: num
   if (change === 'completed' || change === 'failed') observe(events.run, ms, by);
 }
 
-/** Evicts half of the scopes. It keeps the first ones, which were the busiest of the interval before. */
+/**
+ * Evicts the quieter half of the scopes. It spares the first `REPORTED`, which include the busiest of the previous
+ * interval.
+ */
 function evictQuietest(scopes: Map<string, Events>): void {
   const others = [...scopes.values()].slice(REPORTED).sort((a, b) => countEvents(a) - countEvents(b));
   for (const { scope } of others.slice(0, TRACKED / 2)) scopes.delete(scope);

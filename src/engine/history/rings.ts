@@ -1,6 +1,7 @@
 /**
- * The table `history` holds one ring of rows for each span. A row sums up one step of time. A later step overwrites it, so the
- * table has a fixed size and needs no deletes.
+ * The table `history` holds one ring buffer of rows for each span of the charts, such as one hour. A row sums up one
+ * step of time. When the ring is full, a new step overwrites the oldest row. So the table has a fixed size, and needs
+ * no deletes.
  */
 import type { HistorySpan, ScopeEvents, TopicCounts } from '../../api/queue.ts';
 import type { HistoryRow, KeyOf } from '../../storage/tables.ts';
@@ -17,8 +18,8 @@ export const RINGS: Readonly<Record<HistorySpan, { readonly stepMs: number; read
 export const HEARTBEAT_MS = 300_000;
 
 /**
- * The number of rows in a ring: one for each step of the span, and a few more. The extra rows keep the last heartbeat
- * before the span, which has the counts at its start.
+ * The number of rows in a ring: one for each step of the span, plus `HEARTBEAT_MS` worth of older steps. If the queue
+ * was idle when the span began, its counts at that time are in one of those older rows.
  */
 export const slotsOf = (span: HistorySpan): number =>
   RINGS[span].steps + Math.ceil(HEARTBEAT_MS / RINGS[span].stepMs) + 1;

@@ -38,8 +38,8 @@ export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E
 }
 
 /**
- * Keeps `limit` prefixes and `limit` topics with the highest weight. Shorter prefixes come first, so `*` always stays.
- * A prefix with a weight below 1 has become quiet, and yields to any busy one.
+ * Selects up to `limit` topics and `limit` prefixes. Topics are selected by weight. Prefixes are selected by depth, the
+ * shortest first, and then by weight. But quiet prefixes, with a weight below 1, come after all others.
  */
 export function busiest<T extends { readonly scope: string }>(
   all: Iterable<T>,

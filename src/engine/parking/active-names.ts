@@ -48,7 +48,10 @@ export async function* activeEntries(
   }
 }
 
-/** Yields the names of the topics that may have dead letters. @param only the prefixes of the caller's API key. Null: all */
+/**
+ * Yields the names of the topics that may have dead letters.
+ * @param only the prefixes of the caller's API key. Null: all
+ */
 export async function* topicsWithDeadLetters(
   engine: ParkingContext,
   prefix: string,

@@ -1,8 +1,9 @@
 /**
- * The feed cache holds the recently used feeds (`prefix-feed.ts`), and limits how many of them read at the same time.
+ * The feed cache holds the recently used feeds (`prefix-feed.ts`). It also limits how many of them run a step, which is
+ * a read of the active index, at the same time.
  *
- * A lease call can need a thousand feeds. So each API key gets only a share of the cache and of the concurrent reads
- * (Q10). A feed belongs to the key whose call created it.
+ * One lease call can need a thousand feeds. So each API key gets only a share of the cache and of the concurrent steps
+ * (Q10). A feed counts towards the key whose call created it.
  */
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -12,7 +13,9 @@ import type { Feed } from './prefix-feed.ts';
 
 /** The maximum number of feeds that read at the same time: in all, and for one API key. */
 const CONCURRENT_STEPS = { all: 4, ofKey: 2 };
-/** The number of feeds that each addition tries to evict. With two, an overfull cache shrinks. */
+/**
+ * How many feeds a full cache tries to evict for each new feed. It is more than one, so that an overfull cache shrinks.
+ */
 const EVICTION_TRIES = 2;
 
 interface KeyFeeds {
@@ -28,8 +31,8 @@ export class FeedCache {
   readonly #byPrefix = new PrefixIndex<Feed>();
   readonly #byKey = new Map<string, KeyFeeds>();
   /**
-   * Maps each feed to its key's share. An evicted feed stays in this map, because it may still be reading for a waiting
-   * call.
+   * Maps each feed to the `KeyFeeds` of its API key. An evicted feed stays in this map, because it may still be reading
+   * for a waiting call.
    */
   readonly #shareOf = new WeakMap<Feed, KeyFeeds>();
   readonly #steps = new Semaphore(CONCURRENT_STEPS.all);
@@ -58,7 +61,8 @@ export class FeedCache {
   }
 
   /**
-   * Checks that an API key has not queued too many steps. A feed with a queued step cannot be evicted.
+   * Checks that an API key has not queued too many steps. Their feeds cannot be evicted, so they would overfill the
+   * cache.
    * @throws QueueError `busy`
    */
   checkRoom(key: string): void {
@@ -81,7 +85,10 @@ export class FeedCache {
     return feed;
   }
 
-  /** Evicts the least recently used feed, unless it is reading. A key that has half of the cache loses its feeds first. */
+  /**
+   * Evicts the least recently used feed, unless it is reading. If one API key has half of the cache or more, the feed
+   * is chosen among that key's feeds.
+   */
   #evictOne(): void {
     const largest = this.#largest?.feeds;
     const feeds = largest !== undefined && largest.size >= KNOBS.selections / 2 ? largest : this.#feeds;

@@ -1,10 +1,13 @@
 /**
- * The feeder gives parked topics their turns (Q8). A *parked* topic has ready tasks, but is not among the ready topics.
- * It was evicted, or was loaded for something other than a lease.
+ * The feeder gives parked topics their turns (Q8). A *parked* topic has ready tasks, but is not in `ReadyTopics`, where
+ * lease calls look. It was evicted, or was loaded for something other than a lease.
  *
- * A lease call that names a topic loads it. For a prefix, a *feed* (`prefix-feed.ts`) scans the active index in
- * *steps*, and queues the topics that it finds in its *line*. Leases alternate between the lines and the ready topics.
- * So a small tenant's new task is served at once beside ten million parked topics, and no parked topic starves.
+ * If a lease call names a parked topic, the topic is simply loaded. If the call asks for a prefix, a *feed*
+ * (`prefix-feed.ts`) searches the active index for parked topics. Each read is a *step*. The topics that the feed finds
+ * wait in a queue, its *line*.
+ *
+ * Lease calls take from the lines and from the ready topics in turn. So no parked topic starves, and a new task in a
+ * ready topic does not wait behind ten million parked topics.
  */
 import { LRUCache } from 'lru-cache';
 import type { CheckedLease } from '../../api/validate.ts';
@@ -23,15 +26,15 @@ const SELECTION_BYTES = 4 * 1024 * 1024;
 /** The delay before waiting calls try again after a failed read. */
 const RETRY_MS = 500;
 
-/** How many steps a feed may find nothing before a lease by priority moves on to lower tiers. */
+/** After this many empty steps of a feed in a row, a lease by priority moves on to lower tiers. */
 const PRIORITY_STEPS = 4;
-/** How many steps a feed may find nothing before a lease call stops waiting for it. */
+/** After this many empty steps of a feed in a row, a lease call stops waiting for the feed. */
 const SEARCH_STEPS = 8;
 /** How long a feed keeps searching after the last call that needed it, so that the caller's next call finds a topic. */
 const KEEP_READING_MS = 500;
 /**
- * The thresholds of `onEnqueued`. A topic is small up to `readyRows` ready tasks, and busy from `commits` commits since
- * its load.
+ * The thresholds of `onEnqueued`. A topic is small if it has at most `readyRows` ready tasks. It is busy if at least
+ * `commits` commits have changed it since it was loaded.
  */
 const SMALL_TOPIC = { readyRows: 10, commits: 10 };
 
@@ -65,8 +68,8 @@ export class Feeder {
    */
   fill(request: Request): Promise<unknown> | null {
     const steps: Promise<void>[] = [];
-    // Divides one page of topics among the request's prefixes. With a page each, their topics could evict each other
-    // before their turns.
+    // The request's prefixes share one page of topics. If each loaded a full page, the topics could be evicted again
+    // before they get their turns.
     const share = (topics: number): number => Math.ceil(topics / request.prefixes.length);
     for (const feed of this.#feedsOf(request)) {
       if (feed.line.size >= share(Math.min(request.max, KNOBS.indexPageTopics)) || feed.isComplete) continue;
@@ -87,7 +90,10 @@ export class Feeder {
     );
   }
 
-  /** Whether the feeder is likely to find more topics of a selection soon. A lease by priority then takes no lower tier. */
+  /**
+   * Whether the feeder is likely to find more topics of a selection soon. If so, a lease by priority does not move on
+   * to a lower tier yet.
+   */
   expectsMore(selection: Selection): boolean {
     if (this.#engine.shards.areAllLoaded) return false;
     return this.#feedsOfTiers(selection).some((feed) => feed.emptySteps < PRIORITY_STEPS && !feed.isComplete);
@@ -156,8 +162,11 @@ export class Feeder {
   }
 
   /**
-   * Decides whether a leasable parked topic joins the ready topics. It joins if one of its feeds is short of topics, or
-   * has finished its round. Otherwise it stays parked until a feed reaches it.
+   * Decides whether a leasable parked topic joins the ready topics at once, instead of waiting until a feed reaches it.
+   * It joins if it cannot overtake many other parked topics, because one of its feeds is in one of these states:
+   * - Its lease calls have found too few ready topics (`Feed.room`).
+   * - Its last step has found nothing.
+   * - It has found all parked topics of the shard.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic);
@@ -168,8 +177,9 @@ export class Feeder {
   }
 
   /**
-   * Moves a small or busy parked topic to the ready topics when it gets a new task. Otherwise one task left over from a
-   * restart would make all later tasks wait for the feed. Call it inside the decision.
+   * Moves a small or busy parked topic to the ready topics when it gets a new task. A topic that has even one ready
+   * task is parked when it is loaded, for example after a restart. Without this, all its new tasks would wait for the
+   * feed too. Call it inside the decision.
    */
   onEnqueued(topic: Topic): void {
     const { state, scheduler } = this.#engine;
@@ -239,7 +249,10 @@ export class Feeder {
     return found;
   }
 
-  /** Runs one step of a feed, unless one is running. While a call waits for the feed, more steps follow until it has a topic. */
+  /**
+   * Starts a step of a feed, unless one is running. If the line is still empty afterwards, more steps follow for as
+   * long as lease calls want the feed.
+   */
   #step(feed: Feed, topics: number): Promise<void> {
     if (feed.stepping !== null) return feed.stepping;
     const { env, scheduler, topicScan } = this.#engine;

@@ -6,8 +6,8 @@
  * index entry become durable together. Commands need not know of the indexes.
  *
  * Exact entries would cost a busy topic several index writes in each commit. So the entries of a resident topic may be
- * stale: a log may still be listed as having ready tasks, and a timer may be too early. But an entry is never missing,
- * and a timer never too late.
+ * stale, in two harmless ways: a log may be listed as having ready tasks when it has none, and a timer may be too
+ * early. An entry is never missing, and a timer is never too late.
  */
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -24,8 +24,8 @@ import type { TimerReader } from './timer-reader.ts';
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * The time per ready task that a topic's next expiry must be away for an eviction. After an eviction, the expirer has
- * to read all those tasks again.
+ * Evicting a topic loses `Log.expiries`, so the task expirer must later read all its ready tasks again. The topic is
+ * therefore evicted only if its next expiry is at least this far away for each ready task.
  */
 const EXPIRY_MS_PER_TASK = 10;
 
@@ -35,7 +35,10 @@ interface Context extends ParkingContext {
 
 type Counts = Pick<CheckpointRow, 'tier' | 'ready' | 'delayed' | 'nextId' | 'trimmed'>;
 
-/** The lane of the active index in which a log belongs. All logs of an ordered topic use the lane of `ORDERED_TIER`. */
+/**
+ * Returns the lane (the section of the active index) in which a log belongs. Null: the log is idle. In an ordered
+ * topic, all logs with ready tasks, except the dead letters, use the lane of `ORDERED_TIER`.
+ */
 export function laneOf(log: Counts, isOrdered: boolean): number | null {
   if (!isActive(log)) return null;
   if (log.tier === DELAYED_TIER) return DELAYED_TIER;
@@ -79,8 +82,8 @@ export class IndexEntries {
   }
 
   /**
-   * Whether a log is in the wrong lane of the active index, and must move at once. The move to `OTHER_LANE`, after its
-   * last ready task has gone, can wait.
+   * Whether a log is in the wrong lane of the active index, and must move at once. One move can wait: that of a listed
+   * log to `OTHER_LANE`, when its last ready task has gone.
    */
   isMisplaced(log: Log): boolean {
     const lane = laneOf(log, log.topic.settings.ordered);
@@ -136,8 +139,8 @@ export class IndexEntries {
   }
 
   /**
-   * Caps the times of a checkpoint at now. They lie in the future if the clock was ahead. Left there, they would
-   * restart a limit or a retention at each load.
+   * Lowers the times in a checkpoint to now if they lie in the future, which happens if the clock was ahead. Otherwise
+   * each load would treat them as now again, and so restart a rate limit or a retention.
    */
   #clampTimes(log: Log, now: number): void {
     const { state } = this.#engine;
@@ -167,10 +170,11 @@ export class IndexEntries {
   }
 
   /**
-   * The next time at which a log has work that no call triggers. A log with leases is due now, so that the next owner
-   * of the shard loads all leases with its first reads.
-   * @param includesLimits whether the end of a rate limit or cooldown counts as work. Only an eviction needs that: a
-   * new owner's feeder loads all topics with ready tasks anyway
+   * The next time at which a log has work that no call triggers. A log with leases is always due now, so that a new
+   * owner of the shard loads it at once and knows all leases.
+   * @param includesLimits whether the end of a rate limit or cooldown counts as work. This matters for an evicted
+   * topic, which nothing else would load at that time. After a failover, the feeder loads all topics with ready tasks
+   * anyway
    */
   #dueAt(log: Log, now: number, includesLimits: boolean): number {
     const { topic, tier } = log;

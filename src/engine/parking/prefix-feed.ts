@@ -1,7 +1,7 @@
 /**
  * A feed finds the parked topics of one selection: a prefix of names, and some tiers. It scans the active index of each
- * shard in name order; one such scan is a *round*. Each leasable topic joins the feed's *line*, a FIFO queue that
- * leases consume.
+ * shard in name order. One whole scan is a *round*, and reading one page of each shard is a *step*. Each topic that can
+ * be leased joins the feed's *line*, a FIFO queue from which lease calls take topics.
  *
  * A round is *complete* if it has reached the last name, and no leasable topic was parked meanwhile. The feed then
  * stops reading until `invalidate` reports a newly parked topic.
@@ -15,15 +15,18 @@ import type { Topic } from '../state/topic.ts';
 import type { ParkingContext } from './context.ts';
 import { withTopics } from './with-topics.ts';
 
-/** The number of rows in which a shard stores the positions of rounds. Each selection hashes to one of them. */
+/**
+ * A feed stores how far its round has come, so that a new owner can resume it. Each shard has this many rows for that,
+ * and a hash of the feed's name selects one.
+ */
 const SLOTS = 1_000;
 /**
- * How long after the start of a round a newly indexed topic still joins it. Later topics wait for the next round.
- * Otherwise new topics with ascending names could prolong a round for ever.
+ * A round skips topics that entered the index more than this long after the round began, and leaves them to the next
+ * round. Otherwise new topics with ascending names could prolong a round for ever.
  */
 const LISTED_LATER_MS = 10_000;
 
-/** The number of empty steps between two writes of a round's position. */
+/** While a feed finds no topics, it stores its position once in this many steps. */
 const STEPS_PER_POSITION = 8;
 
 interface Round {
@@ -50,7 +53,7 @@ export class Feed {
   readonly line = new Map<string, LineEntry>();
   /** How many more parked topics the feed may admit to the ready topics. See `Feeder.admits`. */
   room = 0;
-  /** The feeder's turn counter when a topic of this line last had a turn. */
+  /** When a topic of this line last had a turn, as a value of the feeder's turn counter. */
   servedAt = 0;
   /** When a call last needed more topics, in monotonic time. */
   wantedAt = 0;
@@ -164,13 +167,13 @@ export class Feed {
       this.#advance(round, next);
     };
     await withTopics(engine, names, (topics) => {
-      // Stores the position every few empty steps. Otherwise only a lease stores it, and each restart would scan the
-      // same empty range again.
+      // The position is usually stored when a topic has had its turns. If the feed finds no topics, it is stored here
+      // every few steps. Otherwise each restart would scan the same fruitless range again.
       const isLongStretch = this.line.size === 0 && this.emptySteps % STEPS_PER_POSITION === STEPS_PER_POSITION - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);
       state.undo.afterDecision(() => addToLine(topics));
     });
-    // Waits for a commit, so that the topics of this page can be evicted before the next page is loaded.
+    // Eviction runs only after commits. So this waits for one, to make room before the next page is loaded.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
     return hasFound;
   }

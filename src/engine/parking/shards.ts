@@ -1,6 +1,6 @@
 /**
- * The shards that a server serves. Entering a shard takes two reads, however many topics it has: its sums, and its
- * first timers.
+ * The shards that a server serves. To begin serving a shard, it needs only two reads, however many topics the shard
+ * has: one for the sums of its counts, and one for its first timers.
  *
  * If all active topics fit into memory, the server then loads them; this is the *warm-up*. A shard is *loaded* while
  * all its active topics are resident and none is parked. Calls on a loaded shard need no index.
@@ -14,11 +14,11 @@ import type { Feeder } from './feeder.ts';
 import type { TimerReader } from './timer-reader.ts';
 import { withTopics } from './with-topics.ts';
 
-/** The maximum number of topics for which `enter` waits for the warm-up. A longer warm-up runs in the background. */
+/** With at most this many topics, `enter` waits for the warm-up. With more, the warm-up runs in the background. */
 const FEW_TOPICS = 1_000;
 /**
- * The number of topics that a warm-up in the background reads at once from a remote store. Each read and commit of a caller
- * queues behind those reads in the database, just when the callers of a dead server come back.
+ * The number of topics that a background warm-up reads at once from a remote store. It is small, because the reads and
+ * commits of callers queue behind these reads. After a failover, many callers return at just that moment.
  */
 const BACKGROUND_TOPICS = 8;
 
@@ -45,7 +45,10 @@ export class Shards {
     return this.loaded.size === this.served.size;
   }
 
-  /** Begins to serve shards that this server has taken over. @returns the shards whose `TimerReader.step` must run again */
+  /**
+   * Begins to serve shards that this server has taken over.
+   * @returns the shards that may have more due timers. The caller must run `TimerReader.step` for them
+   */
   async enter(shards: readonly number[]): Promise<readonly number[]> {
     const { state, loader, timerReader, scheduler, commits } = this.#engine;
     await Promise.all(shards.map((shard) => loader.loadRoot(shard)));
@@ -103,8 +106,8 @@ export class Shards {
   }
 
   /**
-   * Sorts the ready topics by their last lease, which restores the former owner's round-robin order (Q8). In name
-   * order, each restart would serve the same topics first.
+   * Sorts the ready topics by their last lease, which restores the former owner's round-robin order (Q8). The warm-up
+   * loads them in name order, so without this the same topics would be served first after each restart.
    */
   async #sortByLastLease(topics: readonly Topic[]): Promise<void> {
     const { scheduler, topicScan } = this.#engine;
@@ -116,7 +119,10 @@ export class Shards {
   }
 }
 
-/** Splits each page into pages of at most `size` names. An empty page stays, so that the caller can stop there. */
+/**
+ * Splits each page into pages of at most `size` names. An empty page is yielded too, so that the caller gets a chance
+ * to stop.
+ */
 async function* splitPages(pages: AsyncIterable<readonly string[]>, size: number): AsyncGenerator<readonly string[]> {
   for await (const names of pages) {
     for (let at = 0; at === 0 || at < names.length; at += size) yield names.slice(at, at + size);

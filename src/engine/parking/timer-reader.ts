@@ -2,9 +2,11 @@
  * The timer reader loads topics when their timers in the store are due. A loaded topic sets its timers in memory, and
  * the services do the work. So the reader need not know why a timer was set.
  *
- * It reads the timer index of each shard forwards. A timer has *fired* once the reader has started a read that covers
- * its time. The topic then stays resident until a commit has replaced that timer. The stored position, `timersFrom`,
- * never passes a fired timer. So after a crash, the next owner reads that timer again.
+ * It reads the timer index of each shard in order of time. A timer has *fired* once the reader has started a read that
+ * covers its time. Its topic then stays resident until a commit has replaced or removed that timer.
+ *
+ * The reader stores its position as `timersFrom`, but never beyond a fired timer that is still in the index. So after a
+ * crash, the next owner reads that timer again.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';
@@ -31,7 +33,10 @@ interface ShardTimers {
   readonly fired: Set<Topic>;
   /** Whether due timers were still unread after the last page. */
   isBehind: boolean;
-  /** Whether the position needs a write: timers have fired since the last write, or fired timers remain. */
+  /**
+   * Whether the position should be stored again: timers have fired since it was last stored, or fired timers still hold
+   * it back.
+   */
   hasProgress: boolean;
   /** When the position was last stored, in monotonic time. */
   storedAt: number;
@@ -77,7 +82,7 @@ export class TimerReader {
     return Math.max(0, ...behind.map(({ position }) => this.#engine.env.now() - position.timerAt));
   }
 
-  /** Whether the reader has passed this time in a shard, and so has loaded all topics whose timers were set to it. */
+  /** Whether the reader has passed this time in a shard. If so, it has loaded all topics with a timer at that time. */
   hasPassed(shard: number, timerAt: number): boolean {
     return timerAt < (this.#shards.get(shard)?.position.timerAt ?? 0);
   }
@@ -130,8 +135,8 @@ export class TimerReader {
   }
 
   /**
-   * Stores the position, but never beyond the oldest fired timer. Then replaces the timers that fired long ago, so that
-   * the position can advance.
+   * Stores the position, but never beyond the oldest fired timer. Then it has the timers that fired long ago rewritten
+   * with a current time, so that they no longer hold the position back.
    */
   async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
     const { state, env, commits, indexEntries } = this.#engine;
@@ -162,8 +167,8 @@ export class TimerReader {
   }
 
   /**
-   * Returns the state of a shard. If the clock was set back, it first rewinds the position, or it would skip new
-   * timers.
+   * Returns the state of a shard. If the clock was set back, it first rewinds the position. Otherwise new timers would
+   * lie before the position, and never be read.
    */
   #timersOf(shard: number): ShardTimers | undefined {
     const timers = this.#shards.get(shard);

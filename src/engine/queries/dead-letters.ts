@@ -9,10 +9,16 @@ import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { rankingBelow } from './rank-by-prefix.ts';
 
-/** A summary reads about `READ` dead letters in all, largest topics first, and at most `READ_OF_TOPIC` of one topic. */
+/**
+ * A summary reads about `READ` dead letters in all, and at most `READ_OF_TOPIC` of one topic. It begins with the topics
+ * that have the most.
+ */
 const READ = 5_000;
 const READ_OF_TOPIC = 1_000;
-/** It also reads at least this many of each topic that has failed recently. So a large old failure cannot hide a new one. */
+/**
+ * Even after `READ`, a summary reads this many dead letters of each topic that has failed recently. So a large old
+ * failure cannot hide a new one.
+ */
 const READ_OF_RECENT = 20;
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;
@@ -37,7 +43,10 @@ export async function deadLetterSummary(
   return engine.queryCache.share(`letters of ${prefix}`, scan, only);
 }
 
-/** Groups the newest dead letters of a topic by their reason. The oldest ones replace those that have gone. */
+/**
+ * Groups up to `limit` dead letters of a topic by their reason. It reads the newest ids first. If some of those are no
+ * longer dead letters, it fills up with the oldest.
+ */
 async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: number): Promise<DeadLetterSummary> {
   const log = topic.log(DEAD_TIER).toRow();
   const { completionCursor, nextId, ready, purgedReady } = log;

@@ -15,7 +15,10 @@ import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 
-/** A task with at most this many bytes of payload, progress and result bypasses `ReadBudget.decoding`. */
+/**
+ * A task with at most this many bytes of payload, progress and result is decoded without reserving memory in
+ * `ReadBudget.decoding`.
+ */
 const SMALL_BYTES = 16 * 1024;
 
 /** Returns a task by its id. @throws QueueError `task-not-found` */

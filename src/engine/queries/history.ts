@@ -20,7 +20,7 @@ import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
 import { readSums } from './topic-info.ts';
 
-/** How late the recorder may be. A row that is missing for longer counts as an idle interval. */
+/** How late the history recorder may be. If the row of an interval is missing for longer, the queue was idle then. */
 const LATE_MS = 2 * INTERVAL_MS;
 /** The number of rows that are read and parsed in one turn of the event loop. */
 const ROWS_PER_READ = 25;
@@ -32,7 +32,7 @@ interface Step {
   readonly samples: readonly Sample[];
 }
 
-/** The steps of a ring, the oldest first. All callers share one read. */
+/** Reads the rows of one span (see `history/rings.ts`), the oldest first. Concurrent callers share one read. */
 async function readRing(engine: Engine, span: HistorySpan): Promise<readonly Step[]> {
   const { store, queryCache, topicScan, env } = engine;
   if (!engine.owns('history', {})) throw new QueueError('not-owner');
@@ -60,7 +60,7 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
     const step = ring.findLast(({ startsAt }) => startsAt <= time);
     const sample = step?.samples.find((one) => one.scope === scope);
     if (step === undefined || sample === undefined || time >= step.endsAt + HEARTBEAT_MS) return null;
-    // The recorder skips intervals in which nothing has changed.
+    // If this time has no row of its own, the queue was idle: there were no events, and the earlier counts still hold.
     return step.startsAt === time ? sample : { ...noEvents(scope), counts: sample.counts };
   });
   const series = (read: (sample: Sample) => number | null) => samples.map((sample) => sample && read(sample));
@@ -109,7 +109,7 @@ const periodOf = ({ completed, failed, wait, run }: ScopeEvents): Trend['recent'
   runMs: percentile(run, 0.95),
 });
 
-/** This server's share of the counts of some scopes. */
+/** Returns the task counts of some scopes (topics or prefixes), as far as they lie in this server's shards. */
 export async function backlogs(engine: Engine, { scopes }: { readonly scopes: readonly string[] }): Promise<Backlogs> {
   const countsOf = async (scope: string): Promise<TopicCounts> => {
     if (isPrefix(scope)) return sumOf((await readSums(engine, scope))());

@@ -1,6 +1,6 @@
 /**
- * Lists the tasks of a topic page by page. Each page does a bounded amount of work. So even a short or empty page may be
- * followed by more pages.
+ * Lists the tasks of a topic page by page. Each page does a bounded amount of work. So even a short or empty page may
+ * be followed by more pages.
  *
  * The list is not a snapshot: a task can move between two reads.
  */
@@ -49,7 +49,7 @@ interface Page extends Pick<ListRequest, 'state'> {
   readonly maxRows: number;
   readonly preview: boolean;
   readonly limit: number;
-  /** The tasks of the page by uid. A task that moves can be read twice. */
+  /** The tasks of the page. They are keyed by uid, because a task that moves can be read twice. */
   readonly found: Map<string, TaskInfo>;
   foundBytes: number;
   readRows: number;
@@ -71,7 +71,7 @@ export async function listTasks(engine: Engine, name: string, request: ListReque
   if (!LIST_ORDERS.includes(order)) throw invalid('/order', order, `one of ${LIST_ORDERS.join(', ')}`, 'newest');
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const start = readCursor(request.after);
-  // `execute` waits for earlier commits, so the list is as new as any earlier answer.
+  // `execute` also waits until all earlier changes are in the store. That matters, because the list bypasses the cache.
   const topic = await engine.execute(() => existingTopic(engine, name));
   const { tasks, after } = await readPage(engine, topic, { ...request, limit }, ROWS_PER_PAGE, start);
   return after === undefined ? { tasks } : { tasks, after };
@@ -134,10 +134,9 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
   const isFiltered = page.reason !== undefined || page.text !== '';
   for (let at: string | null = from; at !== null; ) {
     if (page.readRows >= page.maxRows || page.readBytes >= BYTES_PER_PAGE) return at;
-    // While other lists wait for memory, the page ends after one read of a log, so that a long search cannot block
-    // them.
+    // If other lists wait for memory, ends the page after one read of this log. So a long search cannot block them.
     if (at !== from && engine.loader.budget.pages.waiting > 0) return at;
-    // Without a filter, a list usually needs only `limit` rows. If it has skipped many rows, the next read is larger.
+    // Without a filter, `limit` rows usually fill the page. If many rows did not match, the next read is larger.
     const count = isFiltered ? KNOBS.stepRows : Math.min(KNOBS.stepRows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
@@ -148,7 +147,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
       return reader.after(rows[index]!);
     }
     at = rows.length < read.rows.length ? reader.after(rows.at(-1)!) : read.next;
-    // Deleted ids count as read. Otherwise a long range of deleted tasks would keep the loop going.
+    // Ids whose rows are deleted count as read too. Otherwise a page could go through any number of them.
     page.readRows += at === null ? rows.length : count;
     if (at !== null) await engine.topicScan.pause();
   }
@@ -169,8 +168,8 @@ const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
 
 /**
- * Cuts `rows` after the row at which the large values reach `ANSWER_BYTES`. Also adds the bytes read to
- * `page.readBytes`.
+ * Returns the leading rows, up to the row at which their large payloads and results reach `ANSWER_BYTES`. It also adds
+ * the size of those rows to `page.readBytes`.
  */
 function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {
   let largeBytes = 0;
@@ -184,8 +183,8 @@ function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly
 }
 
 /**
- * Loads the large values that the page needs. A value may have changed since its row was read, so one decision reads
- * both again.
+ * Loads the large payloads and results that the page needs. They may have changed since the task's row was read, so the
+ * row is read again in the same decision.
  * @returns the rows in their order, with null for a task that has moved or was deleted
  */
 async function withLargeValues(engine: Engine, page: Page, rows: readonly AnyTask[]) {
@@ -298,7 +297,8 @@ function readerOf(
   const read: Reader['read'] = async (at, count) => {
     let to = Math.min(high, Number(at));
     while (isHole(to - 1)) to -= ((to - 1) % size) + 1;
-    // The range must fit into one read, because a shortened read would lack the newest tasks.
+    // Limits the range to what one read returns. `readTasks` cuts off the end of a longer range, and that end has the
+    // newest tasks.
     const from = Math.max(low, to - Math.min(count, rowsWithinBytes(log, Math.max(low, to - count))));
     return { rows: (await between(from, to)).rows.toReversed(), next: from > low ? String(from) : null };
   };

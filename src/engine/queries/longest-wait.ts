@@ -1,6 +1,7 @@
 /**
- * The longest wait is the time since the oldest ready task became ready. A checkpoint holds only a bound for it
- * (`readySince`), because the next task's row may not be cached when a task leaves. So queries read the front of the log.
+ * A topic's longest wait is the time since its oldest ready task became ready. A checkpoint's `readySince` may be
+ * earlier than that, because it is updated without reading the next task's row. So for an exact value, queries read the
+ * first tasks of the log.
  */
 import { TIERS } from '../../core/bounds.ts';
 import type { KeyOf, TaskRow } from '../../storage/tables.ts';
@@ -17,7 +18,7 @@ const ROWS_PER_READ = 25;
 export interface Front {
   readonly head: KeyOf<'task'> | null;
   readonly retries: readonly KeyOf<'task'>[];
-  /** No ready task has waited since before this time. */
+  /** A lower bound for the time at which any ready task of the log became ready. */
   readonly bound: number;
 }
 
@@ -55,7 +56,7 @@ export async function longestWaits({ store, env }: Engine, topics: readonly Topi
   const frontsOf = (log: Log): readonly Front[] => {
     const front = frontOf(log);
     if (front === null) return [];
-    // The first task of a log has set the bound, so the bound is exact while that task waits.
+    // While the very first task of a log waits, the bound is that task's own time. So no row needs to be read.
     if (log.scanCursor === 0) return [{ ...front, head: null }];
     for (const key of keysOf(front)) {
       const row = taskIn(log, key.id);

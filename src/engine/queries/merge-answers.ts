@@ -128,15 +128,15 @@ export function mergeFoundTasks(answers: readonly FoundTasks[], { limit = 50 }: 
   };
 }
 
-/** The cursor of a scan is `POSITION~TOPIC`. Without a position, the scan has finished this topic. */
+/** The cursor of a scan is `POSITION~TOPIC`. An empty position means that the scan has finished this topic. */
 export function splitScanCursor(cursor: string): { readonly position: string | undefined; readonly topic: string } {
   const at = cursor.indexOf('~');
   return { position: cursor.slice(0, at) || undefined, topic: cursor.slice(at + 1) };
 }
 
 /**
- * The next page begins where the slowest server has stopped. Tasks beyond that topic are dropped, because the next page
- * finds them again.
+ * Merges the pages of a scan. The next page begins at the lowest topic name at which any server has stopped. Tasks of
+ * later topics are dropped, because the next page finds them again.
  */
 export function mergeScans(answers: readonly ScannedTasks[]): ScannedTasks {
   const topicOf = (cursor: string): string => splitScanCursor(cursor).topic;

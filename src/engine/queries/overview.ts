@@ -1,4 +1,4 @@
-/** An overview has the rankings of all orders in one answer. All of its counts come from one moment. */
+/** An overview has the top topics for each sort order in one answer. All of its counts come from one moment. */
 import {
   type Overview,
   type OverviewRequest,
@@ -24,15 +24,16 @@ export async function overview(
   const shown = checkLimit(limit);
   const ranking = await rankingBelow(engine, prefix, only);
   const currentSums = await readCurrentSums(engine, ranking.sums, rangesOf(prefix, only));
-  // No `await` lies between the sums and the counts of the topics.
+  // No `await` comes before `describeFirst` reads the counts of the topics, so they are from the same moment as the
+  // sums.
   const sums = currentSums();
   const lists = await Promise.all(TOPIC_SORTS.map((sort) => describeFirst(engine, ranking, sort, shown)));
   return joinOrders((sort) => ({ ...sums, topics: lists[TOPIC_SORTS.indexOf(sort)]! }));
 }
 
 /**
- * Reads current sums for a cached ranking, whose own sums can be seconds old. That works only for prefixes that have
- * running sums.
+ * Reads the current sums for a cached ranking, whose own sums can be seconds old. If the store keeps no sums for one of
+ * the ranges (see `hasSums`), the cached sums are used.
  * @param ranges the beginnings of the names that the ranking covers
  * @returns a function that gives the sums at the time of its call
  */

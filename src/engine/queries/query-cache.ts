@@ -1,13 +1,21 @@
 import { LRUCache } from 'lru-cache';
 
-/** Caches a result for this multiple of its scan's duration. So a repeated query takes at most a tenth of the server's time. */
+/**
+ * Caches a result for this multiple of its scan's duration. So a repeated query takes at most a tenth of the server's
+ * time.
+ */
 const CACHE_FACTOR = 10;
-/** After a scan that took longer than this, callers get the cached result while the next scan runs. */
+/**
+ * If the last scan took longer than this, callers do not wait for the next one. They get the previous result instead.
+ */
 const SLOW_MS = 50;
 /** Callers never get a result that is older than this. */
 const STALE_MS = 60_000;
 const MAX_ENTRIES = 64;
-/** The maximum number of topics in all results. A result keeps its topics in the heap, also after their eviction (Q10). */
+/**
+ * The maximum number of topics in all results together. A result keeps its topics in the heap even after they are
+ * evicted (Q10).
+ */
 const MAX_TOPICS = 15_000;
 
 interface Entry {
@@ -20,8 +28,8 @@ interface Entry {
 }
 
 /**
- * Caches the results of scans over very many topics. Callers with the same query share one scan. The scans of one tenant
- * run one after the other, so a tenant with many queries delays only its own answers.
+ * Caches the results of scans over very many topics. Callers with the same query share one scan. The scans of one
+ * tenant run one after the other, so a tenant with many queries delays only its own answers.
  */
 export class QueryCache {
   readonly #monotonic: () => number;
@@ -58,7 +66,7 @@ export class QueryCache {
     entry.next ??= this.#scan(entry, tenant, async () => {
       const found = await scan();
       if (this.#entries.peek(key) !== entry) return found;
-      // The cache measures an entry only when it is added.
+      // Adds the entry again, because `LRUCache` computes an entry's size only when it is added.
       this.#entries.delete(key);
       entry.topics = countTopics(found);
       this.#entries.set(key, entry);

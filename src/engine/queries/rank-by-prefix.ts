@@ -1,4 +1,7 @@
-/** A ranking lists the top-k topics below a prefix in each order: most tasks, longest wait, and so on. One scan fills all orders. */
+/**
+ * A ranking lists the top-k topics below a prefix in each order: most tasks, longest wait, and so on. One scan fills
+ * all orders.
+ */
 
 import { TOPIC_SORTS, type TopicPrefix, type TopicSort, type TopTopics } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
@@ -19,8 +22,8 @@ export interface Ranking {
   readonly sums: Totals;
   readonly first: Readonly<Record<TopicSort, readonly Topic[]>>;
   /**
-   * The topics that probably have the newest dead letters. It is an estimate, because checkpoints do not store that
-   * time.
+   * The topics that probably have the newest dead letters. It is an estimate, because checkpoints do not store when the
+   * last dead letter arrived.
    */
   readonly lastFailed: readonly Topic[];
 }
@@ -91,8 +94,8 @@ async function sumUpRange(
   if (child.topics > 0) children.add(child, child.topics);
   const exact = async (sampled: TopicPrefix): Promise<TopicPrefix> => {
     if (isWhole) return sampled;
-    // Sums up only `begin`, the API key's own prefix, if the child prefix is wider. The key may not see the other
-    // topics.
+    // If the child prefix is wider than `begin`, the API key's own prefix, only `begin` is summed up. The key must not
+    // see the other topics.
     const stored = await storedSums(engine, sampled.prefix.startsWith(begin) ? sampled.prefix : begin);
     if (stored === null) return { ...sampled, isLowerBound: true };
     const { topics, ...counts } = stored;
@@ -160,7 +163,7 @@ function addTo(child: ReturnType<typeof emptyPrefix>, { ready, delayed, leased, 
   child.counts.dead += dead;
 }
 
-/** The time at which the topic got stuck. Since then it has had ready tasks, but no new lease. */
+/** The time since which the topic has had ready tasks, but no new lease. */
 export function stuckSince(topic: Topic): number {
   const stats = emptyStats();
   readStats(topic, stats);

@@ -1,7 +1,11 @@
 /**
- * Rankings and searches cannot read a hundred million topics, so they use a sample. It has four kinds of topics: the
- * resident (busy) ones, the first of the active index, a few of each child prefix, and those that began to fail most
- * recently. The sample of a small prefix has all its topics. Each answer that is built on a sample says so.
+ * Rankings and searches cannot read a hundred million topics, so they use a sample. It consists of:
+ * - the resident topics, which are the busy ones;
+ * - the first topics of the active index, by name;
+ * - a few topics of each child prefix;
+ * - the topics that most recently got their first dead letter.
+ *
+ * For a small prefix, the sample has all topics. Otherwise the answer says that it is based on a sample.
  */
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { hasSums } from '../../core/names.ts';
@@ -54,7 +58,10 @@ export async function sampleTopics(
   return coverage;
 }
 
-/** The exact sums of the names that start with `begin`. Null: the store has sums only for prefixes that end with a slash. */
+/**
+ * Returns the exact sums of the topics whose names start with `begin`. Null: the store keeps no sums for it, for
+ * example because it does not end with a slash.
+ */
 export async function storedSums(engine: Engine, begin: string): Promise<Sums | null> {
   return hasSums(begin) ? sumOfShards((await readSums(engine, `${begin}*`))()) : null;
 }
@@ -70,7 +77,7 @@ export async function sampleRange(engine: Engine, begin: string, visit: (topic: 
   const others = isWhole ? [] : await Promise.all([namesOfChildren(engine, begin), lastFailed(engine, begin)]);
   const all = [...new Set([...names, ...others.flat()])];
   const loaded = await withTopics(engine, all, (topics) => topics.filter(({ isIdle }) => !isIdle));
-  // Merges the loaded topics into the scan, which would miss those that are evicted meanwhile.
+  // The scan sees only resident topics, and those just loaded may be evicted meanwhile. So they are merged in by name.
   loaded.sort((a, b) => (a.name < b.name ? 1 : -1));
   await engine.topicScan.each((topic) => {
     while (loaded.length > 0 && loaded.at(-1)!.name <= topic.name) {
@@ -95,7 +102,9 @@ async function firstNames(engine: Engine, begin: string) {
   return { names, isWhole: true };
 }
 
-/** A skip scan: takes a few names of each child prefix, and then jumps past it. So a huge child cannot hide the others. */
+/**
+ * A skip scan: takes a few names of each child prefix, and then jumps past it. So a huge child cannot hide the others.
+ */
 async function namesOfChildren(engine: Engine, begin: string): Promise<readonly string[]> {
   const found: string[] = [];
   const seen = new Map<string, number>();
@@ -111,7 +120,7 @@ async function namesOfChildren(engine: Engine, begin: string): Promise<readonly 
       const hasRoom = found.length < LOADED_TOPICS && (child === '' || earlier < TOPICS_OF_CHILD);
       if (hasRoom || earlier === 0) found.push(name);
     }
-    // In the order of names, `0` follows `/`.
+    // `0` is the character after `/`, so `crawl0` is the first name after all of `crawl/`.
     if (child !== '' && seen.get(child)! >= TOPICS_OF_CHILD)
       pages = activeNames(engine, { begin, first: `${child.slice(0, -1)}0` });
   }

@@ -37,7 +37,7 @@ export async function describeFirst(
   sort: TopicSort,
   limit: number,
 ): Promise<readonly RankedTopic[]> {
-  // The ranking knows only a bound of each wait, so any of its topics may have the longest.
+  // The ranking has only an upper bound of each topic's wait. Any of its topics may have the longest, so all are read.
   const topics = sort === 'oldest' ? first[sort] : first[sort].slice(0, limit);
   const described = topics.map((topic) => describe(engine, topic));
   const waits = await longestWaits(engine, topics);

@@ -20,8 +20,8 @@ const BUSIEST = 20;
 /** The maximum number of open task ids that `cursors` lists for each priority. */
 const OPEN_SHOWN = 100;
 /**
- * `cursors` sorts only the first open ids, up to this number. They include the lowest ids, because leases follow the order of
- * ids.
+ * To find the lowest open ids, `cursors` sorts only this many: those that were leased first. That suffices, because a
+ * log's tasks are first leased in the order of their ids.
  */
 const OPEN_SORTED = 10_000;
 
@@ -64,7 +64,7 @@ export async function readSums({ state, store, owns }: Engine, name: string): Pr
   const absent = keys.filter((_, index) => resident[index] === undefined);
   // Pins the cache, so that a prefix that is loaded and changed during the read is not evicted.
   const stored = absent.length === 0 ? [] : await store.read('prefixCount', absent).finally(residents.cache.pin());
-  // A prefix that was evicted during the read still has the latest sums.
+  // If a prefix was evicted during the read, its old object in `resident` still has the latest sums.
   const rowOf = (key: (typeof keys)[number], index: number) =>
     (prefixes.find(key) ?? resident[index])?.toRow() ?? stored[absent.indexOf(key)] ?? [];
   return () => keys.flatMap(rowOf);

@@ -1,4 +1,7 @@
-/** A topic scan visits the resident topics that are active. It works in slices, and yields to other calls in between (Q10). */
+/**
+ * A topic scan visits the resident topics that are active. It works in slices, and yields to other calls in between
+ * (Q10).
+ */
 
 import type { Environment } from '../../api/environment.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
@@ -10,8 +13,8 @@ import { TopK } from '../util/top-k.ts';
 /** The number of topics in one slice. That is 0.02 to 2 ms of work. */
 const SLICE = { min: 50, max: 5_000 };
 /**
- * On a busy server, a slice has this many topics for each millisecond of other work. So a scan takes about a tenth of
- * the server's time.
+ * On a busy server, the next slice has this many topics for each millisecond that other work took during the pause. So
+ * a scan takes about a tenth of the server's time.
  */
 const TOPICS_PER_BUSY_MS = 250;
 /** Up to this many active topics, `readySince` computes an exact value at each call. */
@@ -82,9 +85,9 @@ export class TopicScan {
   }
 
   /**
-   * Yields between two steps of a long read. Only one paused read resumes in each turn of the event loop. So concurrent long
-   * reads delay other calls no more than a single read does.
-   * @returns how long the last iteration took, in milliseconds
+   * Yields between two steps of a long read. Only one paused read resumes in each turn of the event loop. So concurrent
+   * long reads delay other calls no more than a single read does.
+   * @returns how long other work ran during this pause, in milliseconds
    */
   pause(): Promise<number> {
     const { soon, monotonic } = this.#env;
@@ -102,7 +105,9 @@ export class TopicScan {
     this.#readySince = finite(since);
   }
 
-  /** When the oldest ready task became ready. Null: no task is ready. With many topics, the value is from the last scan. */
+  /**
+   * When the oldest ready task became ready. Null: no task is ready. With many topics, the value is from the last scan.
+   */
   readySince(): number | null {
     if (this.#state.prefixes.sums.topics > FEW_TOPICS) return this.#readySince;
     return finite(

@@ -26,7 +26,10 @@ export async function waitForTask(
   return settled ?? getTask(engine, name, id);
 }
 
-/** Waits until a topic or prefix has no unsettled task. @returns false if the time-out or the signal ended the wait first */
+/**
+ * Waits until a topic or prefix has no unsettled task.
+ * @returns false if the time-out or the signal ended the wait first
+ */
 export function waitForDrain(
   engine: Engine,
   events: EventWaits,

@@ -42,7 +42,7 @@ export async function watchLeases(
       watched.push({ ...token, text });
     else unknown.push({ leaseId: text, ...LOST });
   }
-  // Answers through `execute`, because only a commit proves that no other server has taken the topics over.
+  // Even this answer waits for a commit. Only a commit proves that no other server has taken the topics over.
   if (unknown.length > 0) return engine.execute(() => ({ ended: unknown }));
   const read = () =>
     engine.execute(

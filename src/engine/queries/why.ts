@@ -51,7 +51,8 @@ export function blockersOf(engine: Engine, topic: Topic, namesTasks = false): re
   const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
   const limits = topic.closedBy(env).map(({ limit, until }) => ({
     ...limitBlocker(topic, engine.state.prefixes.sourcesOf(topic.name), limit),
-    // Shows `blockedUntil` unconverted, because a round trip through the monotonic clock can shift it by a millisecond.
+    // Takes `blockedUntil` straight from the settings. Converting it to monotonic time and back could shift it by a
+    // millisecond.
     until: limit === 'blockedUntil' ? topic.settings.blockedUntil : timeOfDay(until),
     leases: limit === 'maxInFlight' && namesTasks ? leasesOf(engine, topic) : [],
   }));
@@ -105,7 +106,8 @@ const leasesOf = ({ state, leases }: Engine, topic: Topic): Blocker['leases'] =>
 
 function nothingReady(topic: Topic): Blocker {
   const { delayed, leased, dead } = topic.counts();
-  // A retry with a short back-off waits in its own log.
+  // Delayed tasks are in two places: in the delayed tier, and, as retries with a short back-off, among a log's open
+  // tasks.
   const dueTimes = topic.logs.flatMap(
     (log) => (log.tier === DELAYED_TIER ? log.wakeAt : log.delayed > 0 ? log.open?.earliest() : null) ?? [],
   );

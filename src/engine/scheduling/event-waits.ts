@@ -1,4 +1,6 @@
-/** An event wait is a call that waits for a named event, such as the settlement of a task or the draining of a topic. */
+/**
+ * An event wait is a call that waits for a named event, such as the settlement of a task or the draining of a topic.
+ */
 import { type Environment, whenOver } from '../../api/environment.ts';
 import { deferred } from '../util/deferred.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
@@ -17,7 +19,8 @@ export class EventWaits {
   }
 
   /**
-   * Calls `read` now and after each of the events, until `isDone` accepts the value, the time is over, or the caller aborts.
+   * Calls `read` now and after each of the events, until `isDone` accepts the value, the time is over, or the caller
+   * aborts.
    * @param timeoutMs null: no time limit
    * @returns the last value that was read
    */

@@ -1,6 +1,9 @@
 /**
- * The lease index lists the current leases by log, and counts them by API key. Without it, a query about leases would read the
- * rows of all open tasks. A lease id names its API key, so loading the topics restores the counts after a restart or a failover.
+ * The lease index lists the current leases by log, and counts them by API key. Without it, a query about leases would
+ * read the rows of all open tasks.
+ *
+ * The index is only in memory, and is rebuilt from the rows when a topic is loaded. Each lease id contains the id of
+ * its API key, so the counts can be rebuilt too.
  */
 import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -14,11 +17,11 @@ export interface Lease extends Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker'>
   readonly key: string | null;
 }
 
-/** The leases of one API key, and the topics that they pin in memory. */
+/** The leases of one API key, and the topics that these leases keep from being evicted. */
 interface Holdings {
   count: number;
   bytes: number;
-  /** For each topic, the key's number of leases, and `Topic.maxPinnedBytes` as of the first of them. */
+  /** For each topic, the number of the key's leases, and `Topic.maxPinnedBytes` at the time of the first lease. */
   readonly topics: Map<Topic, { leases: number; readonly bytes: number }>;
 }
 
@@ -69,7 +72,7 @@ export class LeaseIndex {
     for (const log of logs) yield* this.#byLog.get(log)?.values() ?? [];
   }
 
-  /** Yields all leases. The caller may `await` between them. Leases that are added meanwhile cannot prolong the iteration. */
+  /** Yields all leases. The caller may `await` between them. The iteration ends even if new leases keep arriving. */
   *all(): Generator<Lease> {
     for (const leases of first(this.#byLog.values(), this.#byLog.size)) yield* first(leases.values(), leases.size);
   }

@@ -1,8 +1,9 @@
 /**
  * A waiter is a lease call that waits for a task (a long poll). Woken waiters are served right before the next commit.
  *
- * To offer a topic is to wake as many waiters as its ready tasks can satisfy. A woken waiter may take fewer tasks, lease from
- * another topic, or leave. So the scheduler offers the topic again after serving those waiters.
+ * *Offering* a topic wakes as many waiters as its ready tasks can satisfy. A woken waiter may take fewer tasks than
+ * expected, lease from another topic, or leave. Tasks may then be left, so the scheduler offers the topic again after
+ * serving those waiters.
  */
 import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
@@ -12,8 +13,9 @@ import { PrefixIndex } from '../util/prefix-index.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
 
 /**
- * The budget for *wide* waiters, which need more than `wide` searches each. Together they get `perCommit` searches
- * before each commit. Otherwise one event could wake hundreds of them, and stall the server for seconds (Q10).
+ * Limits the work for waiters that name many topics or prefixes. A waiter is *wide* if it needs more than `wide`
+ * searches (see `searchesOf`). Before each commit, all wide waiters together get `perCommit` searches. Otherwise one
+ * event could wake hundreds of them, and stall the server for seconds (Q10).
  */
 const SEARCHES = { wide: 30, perCommit: 5_000 };
 
@@ -26,7 +28,10 @@ const searchesOf = ({ names, prefixes, order, tiers }: CheckedLease): number =>
 
 export interface Waiter {
   readonly request: CheckedLease;
-  /** Whether the waiter only tells a peer about ready tasks. The peer leases them with a later call. */
+  /**
+   * Whether the waiter stands for another server (a peer). It only reports ready tasks, and the peer leases them with a
+   * later call.
+   */
   readonly isPeer: boolean;
   /** Tries to lease. @returns whether the waiter is done, and can be removed */
   serve(): boolean;
@@ -39,7 +44,7 @@ interface WaiterEvents {
   woken(): void;
   /** Runs when a topic may have tasks left for other waiters. */
   offerAgain(topic: Topic): void;
-  /** Runs when a topic has ended the wait of a peer. The peer may take fewer tasks than the topic has, or none. */
+  /** Runs when a peer was told about a topic's ready tasks. The peer may lease only some of them, or none. */
   toldPeer(topic: Topic): void;
 }
 
@@ -79,7 +84,9 @@ export class LeaseWaiters {
     if (this.isStopped) this.remove(waiter);
   }
 
-  /** Removes a waiter, if it is still registered. If a topic had woken it, that topic is offered to the other waiters. */
+  /**
+   * Removes a waiter, if it is still registered. If a topic had woken it, that topic is offered to the other waiters.
+   */
   remove(waiter: Waiter): void {
     if (!this.#all.delete(waiter)) return;
     for (const name of waiter.request.names ?? []) deleteFrom(this.#byName, name, waiter);
@@ -102,7 +109,10 @@ export class LeaseWaiters {
     return !this.#byPrefix.of(prefix).next().done;
   }
 
-  /** Wakes as many waiters of a topic as `ready` tasks can satisfy. Peers come last, because their workers may be busy. */
+  /**
+   * Wakes as many waiters of a topic as `ready` tasks can satisfy. Local calls come before peers, because a peer's
+   * workers may have found other tasks by now.
+   */
   offer(topic: Topic, ready: number): void {
     if (this.#postponed !== null) {
       this.#postponed.add(topic);
@@ -131,8 +141,8 @@ export class LeaseWaiters {
   }
 
   /**
-   * Serves the woken waiters in FIFO order. It then offers their topics again, and repeats until no waiter wakes. Wide
-   * waiters beyond their budget stay woken for the next commit.
+   * Serves the woken waiters in FIFO order. It then offers their topics again, and repeats until no more waiters wake.
+   * When the budget in `SEARCHES` is used up, the remaining wide waiters stay woken until the next commit.
    */
   serve(): void {
     if (this.#woken.size === 0) return;

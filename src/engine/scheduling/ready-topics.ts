@@ -1,9 +1,12 @@
 /**
- * A ready topic has a task that can be leased now. This class keeps the ready topics in the order in which leases serve them (Q8).
+ * A ready topic has a task that can be leased now. This class keeps the ready topics in the order in which leases serve
+ * them (Q8).
  *
- * The order is a weighted round robin: a topic gets `weight` turns in a row, and then goes to the back. `Topic.rank` is its
- * position. Each tier has search trees sorted by name, in which a prefix is a range. So a lease finds each of its topics in
- * logarithmic time, whatever it selects.
+ * The order is a weighted round robin: a topic gets `weight` turns in a row, and then goes to the back. `Topic.rank` is
+ * its position.
+ *
+ * The topics of each tier are kept in search trees sorted by name, so the topics of a prefix form one range. A lease
+ * call thus finds each topic in logarithmic time, whichever names or prefixes it asks for.
  */
 import type { CheckedLease } from '../../api/validate.ts';
 import { hasLimits } from '../../core/allowance.ts';
@@ -18,15 +21,19 @@ import { RankSearch, RankTree } from '../util/rank-tree.ts';
 export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max' | 'ahead' | 'key'>;
 
 /**
- * The number of negative ranks. A topic that has turns left in this round gets a negative rank, which keeps it at the front.
+ * The number of negative ranks. A topic that has turns left in this round gets a negative rank, which keeps it at the
+ * front.
  */
 const NEGATIVE_RANKS = 2 ** 30;
-/** Roughly how many handed-over topics one search may remove from the trees before it gives up. */
+/**
+ * Topics that now belong to another server stay in the trees until a search meets them. One search removes about this
+ * many, and then returns what it has found.
+ */
 const MAX_HANDED_OVER = 4_000;
 
 /**
- * Whether a worker may prefetch tasks of a topic (`ahead`). A prefetched task waits at the worker. Meanwhile it would use up
- * the topic's limits (Q9), or its own `maxRunMs`.
+ * Whether a worker may prefetch tasks of a topic (`ahead`). A prefetched task is leased, but waits in the worker's
+ * buffer. Meanwhile it would count against the topic's limits (Q9), and its `maxRunMs` would run down.
  */
 export const allowsPrefetch = (settings: TopicSettings): boolean => !hasLimits(settings) && settings.maxRunMs === null;
 
@@ -34,8 +41,8 @@ const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(to
 
 export class ReadyTopics {
   /**
-   * Two trees for each tier: the first `TIERS` trees hold the topics that allow prefetching, and the rest hold the
-   * others.
+   * Two trees for each tier. The first `TIERS` trees hold the topics that allow prefetching. The remaining trees hold
+   * the topics that do not.
    */
   readonly #trees = Array.from({ length: 2 * TIERS }, () => new RankTree<Topic>());
   readonly #topics: ReadonlyMap<string, Topic>;

@@ -1,8 +1,10 @@
 /**
- * The retention is the time for which a settled task stays in the store. This file decides which tasks can be deleted, and when.
+ * The retention is the time for which a settled task stays in the store. This file decides which tasks can be deleted,
+ * and when.
  *
- * Settlements set trim marks (`state/trim-marks.ts`). When the retention of a mark is over, all tasks below the mark are
- * deleted. A long-running task holds the completion cursor back, so a mark also lists the fully settled segments above it (Q5).
+ * Settlements set trim marks (`state/trim-marks.ts`). When the retention of a mark is over, all tasks below the mark
+ * are deleted. A long-running task holds the completion cursor back, but must not keep later tasks from being deleted
+ * (Q5). So a mark also lists the segments (runs of ids) above the cursor whose tasks are all settled.
  *
  *     open mark ──window over──▶ closed mark ──retention over──▶ tasks deleted
  */
@@ -12,8 +14,8 @@ import type { Log, Topic } from '../state/topic.ts';
 import { formatMarks, NO_MARKS, NO_SEGMENTS, parseMarks, type TrimMark } from '../state/trim-marks.ts';
 
 /**
- * The length of a trim mark's window: a sixteenth of the retention. Its tasks are deleted together, so a task may stay
- * that much longer.
+ * The length of a trim mark's window: a sixteenth of the retention. All tasks that are settled in one window are
+ * deleted together, so a task may outlive its retention by this long.
  */
 const windowMs = ({ topic }: Log): number => topic.settings.retentionMs / 16;
 const trimTime = (log: Log, { at }: TrimMark): number => at + windowMs(log) + log.topic.settings.retentionMs;
@@ -38,8 +40,8 @@ export class Retention {
     if (hasOpenMark(log, now)) return;
     const last = log.marks.at(-1);
     if (last?.segments === null) {
-      // Shifts the open window so that it ends now, which gives the new settlement its full retention. The window was
-      // over, but its timer had not closed it yet.
+      // The last mark's window is over, but its timer has not closed it yet, so it will cover this settlement too.
+      // Shifts the window to end now. Otherwise the task would be deleted before its retention is over.
       this.#setMarks(log, log.marks.with(-1, { ...last, at: Math.ceil(now - windowMs(log)) }));
     } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log)) {
       this.#setMarks(log, log.marks.concat({ at: now, to: log.completionCursor, segments: null }));
@@ -49,8 +51,8 @@ export class Retention {
   /** Returns the trim marks of a log that was just loaded. */
   storedMarks(log: Log, now: number): readonly TrimMark[] {
     const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now}]` : null);
-    // Closes a mark whose window is over. Otherwise the next settlement would shift it, and prolong the retention of
-    // its tasks.
+    // Closes the last mark if its window is over. Otherwise `mark` would shift that window at the next settlement, and
+    // its tasks would be kept too long.
     return text === null ? NO_MARKS : this.#closed(log, parseMarks(text, log.completionCursor, now), now);
   }
 
@@ -100,7 +102,8 @@ export class Retention {
       if (left.length === 0 && log.trimmed >= mark.to) marks.shift();
       else marks[0] = { ...mark, partlyTo, segments: left };
     }
-    // Assigns the marks and holes once, not for each segment, because the undo log keeps each replaced value.
+    // Stores the marks and holes once, after the loop. The undo log keeps each replaced value, so storing them for each
+    // segment would waste memory.
     if (formatMarks(marks) !== log.trimMarks) state.edit(log).trimMarks = formatMarks(marks);
     state.undo.set(log, 'marks', marks.length === 0 ? NO_MARKS : marks);
     for (const segment of holes) if (!isAboveTrimmed(segment)) holes.delete(segment);

@@ -1,8 +1,9 @@
 /**
- * The scheduler decides when a topic is served next: it keeps the ready topics, sets the timers, and wakes waiting calls.
+ * The scheduler decides when a topic is served next: it keeps the ready topics, sets the timers, and wakes waiting
+ * calls.
  *
- * Timers and wake-ups cannot be rolled back, and need not be. The scheduler recomputes them from a topic's state after each
- * decision, rollback and load. A timer that fires too early finds no work, and is set again.
+ * Timers and wake-ups are not in the undo log. Instead, the scheduler recomputes them from a topic's state after each
+ * decision, rollback and load. A timer that fires too early is harmless: it finds no work, and is set again.
  */
 import type { Environment } from '../../api/environment.ts';
 import { RecentWorkers } from '../../api/recent-workers.ts';
@@ -14,7 +15,7 @@ import { ReadyTopics } from './ready-topics.ts';
 import type { Retention } from './retention.ts';
 import { TimerQueue } from './timer-queue.ts';
 
-/** The kinds of timers. A topic has at most one timer of each kind, and a task has none. */
+/** The kinds of timers. A topic has at most one timer of each kind. Single tasks have no timers. */
 export interface Timers {
   /** An open task reaches its deadline: its lease runs out, its back-off ends, or it expires. */
   readonly tasks: TimerQueue<string>;
@@ -38,7 +39,10 @@ export interface DelayedRun {
   cursor: KeyOf<'delayed'> | null;
 }
 
-/** The events that the engine reports to the queue. Each `…Due` event has the topics whose timers of that kind have fired. */
+/**
+ * The events that the engine reports to the queue. Each `…Due` event has the topics whose timers of that kind have
+ * fired.
+ */
 export interface Listeners {
   /** @param task the row as it was during the lease */
   leaseEnded(task: TaskRow): void;
@@ -50,7 +54,11 @@ export interface Listeners {
   purgesDue(topics: readonly string[]): void;
   /** A task has ended, or has become a dead letter. */
   settled(uid: string): void;
-  /** An attempt has failed. @param task the row during the lease @param isLost true: the lease ran out. False: a nack */
+  /**
+   * An attempt has failed.
+   * @param task the row during the lease
+   * @param isLost true: the lease ran out. False: a nack
+   */
   failed(task: TaskRow, isLost: boolean): void;
   /** The counts or the settings of a topic may have changed. */
   changed(topic: Topic): void;
@@ -70,7 +78,7 @@ const isServable = (topic: Topic, tiers: ReadonlySet<number> | null): boolean =>
 interface SchedulerHooks extends Listeners {
   /** A lease call was woken. The hook must schedule a commit, because woken calls are served right before one. */
   woken(): void;
-  /** Whether a leasable parked topic joins the ready topics. */
+  /** Whether a parked topic whose tasks can be leased now should join the ready topics. */
   admits(topic: Topic): boolean;
   /** A topic is no longer parked. */
   admitted(topic: Topic): void;
@@ -102,10 +110,10 @@ export class Scheduler {
     };
     const toldPeer = ({ name }: Topic): void => {
       env.timer(PEER_OFFER_MS, () => {
-        // Skips an evicted topic, because its eviction has already offered it.
+        // Skips a topic that was evicted meanwhile, because `Feeder.onEvicted` has offered it.
         const topic = topics.get(name);
-        // Offers twice, and each offer wakes one more peer. So the woken peers double in each round, and six rounds
-        // reach 64.
+        // Offers the topic twice. Each offer wakes one more peer, which leads here again. So the number of woken peers
+        // doubles every `PEER_OFFER_MS`.
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };
@@ -137,8 +145,8 @@ export class Scheduler {
   }
 
   /**
-   * Sets the timer for a delayed task. It also tells a running promoter, which may have read its page before the task
-   * existed.
+   * Sets the timer for a new delayed task. If the delayed promoter is running for the topic, it is told too, because it
+   * may have read its page before the task existed.
    */
   addDelayed({ name }: Topic, dueAt: number): void {
     this.timers.delayed.set(name, nextTick(dueAt));
@@ -146,7 +154,9 @@ export class Scheduler {
     if (run !== undefined) run.nextAt = Math.min(run.nextAt, dueAt);
   }
 
-  /** Adds a topic to the ready topics and wakes waiting calls, if a task can be leased now. Otherwise removes the topic. */
+  /**
+   * Adds a topic to the ready topics and wakes waiting calls, if a task can be leased now. Otherwise removes the topic.
+   */
   offer(topic: Topic): void {
     this.#on.changed(topic);
     if (!isServable(topic, null)) {
@@ -187,7 +197,9 @@ export class Scheduler {
     this.#on.admitted(topic);
   }
 
-  /** Sets the timers for a topic's open tasks, waiting tasks and trim marks. Clears the first two if no task needs them. */
+  /**
+   * Sets the timers for a topic's open tasks, waiting tasks and trim marks. Clears the first two if no task needs them.
+   */
   setTimers(topic: Topic): void {
     if (topic.damage !== null) return;
     const { name, logs } = topic;
@@ -195,8 +207,8 @@ export class Scheduler {
     let waitingAt = Number.POSITIVE_INFINITY;
     for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
-      // With `expiries`, rounds the time up to a tick. Each run of the expirer checks all blocks of the log, so it
-      // should run once per tick at most.
+      // The expirer checks all blocks in `expiries` each time it runs. So for a log with `expiries`, the time is
+      // rounded up to a tick, which allows at most one run per tick.
       if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }

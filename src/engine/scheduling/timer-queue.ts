@@ -1,4 +1,7 @@
-/** A timer queue runs any number of timers on one timer of the system. Each key has at most one timer, at its earliest time. */
+/**
+ * A timer queue runs any number of timers on one system timer. Each key has at most one timer. If it is set twice, the
+ * earlier time wins.
+ */
 
 import TinyQueue from 'tinyqueue';
 import type { Environment } from '../../api/environment.ts';

@@ -18,14 +18,17 @@ import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
 
 /**
- * The number of topics waiting for other services above which the timer reader pauses. Those topics cannot be evicted.
+ * The timer reader pauses while more topics than this wait for the other services. Those topics cannot be evicted, so
+ * loading more would fill the memory.
  */
 const MAX_BACKLOG = 1_000;
 const BACKLOG_PAUSE_MS = 10;
 
 export type Services = ReturnType<typeof createServices>;
 
-/** Ignores `topic-damaged`, and rethrows other errors. Retrying a quarantined topic would occupy a job slot for ever. */
+/**
+ * Ignores `topic-damaged`, and rethrows other errors. Retrying a quarantined topic would occupy a job slot for ever.
+ */
 function dropIfDamaged(error: unknown): void {
   if (!(error instanceof QueueError && error.code === 'topic-damaged')) throw error;
 }
@@ -33,7 +36,9 @@ function dropIfDamaged(error: unknown): void {
 export function createServices(context: ServiceContext) {
   const { engine, log, warn, run } = context;
   const { env, store } = engine;
-  /** Returns a factory of jobs for topics or schedules. The jobs skip keys whose shard now belongs to another server. */
+  /**
+   * Returns a factory of jobs for topics or schedules. The jobs skip keys whose shard now belongs to another server.
+   */
   const jobFor =
     (table: 'topic' | 'schedule') =>
     (action: string, concurrency: number, step: (engine: Engine, key: string) => Promise<unknown>) => {

@@ -1,4 +1,6 @@
-/** The delayed promoter moves delayed tasks into the logs of their topic when they are due. A topic's timer starts it. */
+/**
+ * The delayed promoter moves delayed tasks into the logs of their topic when they are due. A topic's timer starts it.
+ */
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type DelayedRun, nextTick } from '../scheduling/scheduler.ts';
@@ -30,11 +32,10 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   const { cursor } = run;
   const log = state.topics.get(topic)?.find(DELAYED_TIER);
   if (log === undefined) return null;
-  // Sends the topic's unsent changes, so that the read below sees them. An unchanged topic skips this, which saves a
-  // commit.
+  // Sends the topic's unsent changes to the store, so that the read below sees them.
   if (state.changedTopics.has(log.topic)) engine.commits.flush();
-  // Starts at the cursor, which skips more tombstones. If a new task is due before the cursor, starts at `wakeAt`
-  // instead.
+  // Reading from the cursor avoids the tombstones that Cassandra keeps for the rows already moved. But if a new task is
+  // due before the cursor, the read must start earlier, at `wakeAt`.
   const first = { topic, dueAt: log.wakeAt ?? 0, uid: '' };
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;

@@ -1,6 +1,7 @@
 /**
- * The history recorder runs on the owner of shard 0. Every ten seconds it collects the activity of all servers, and adds it to the
- * table `history`. See docs/adr/0018-history-and-search.md.
+ * The history recorder runs on the owner of shard 0. Every ten seconds it collects the activity of all servers, and
+ * adds it to the table `history`. That table has one *ring* of rows for each span of the charts (`history/rings.ts`).
+ * Each row holds the events of the busiest *scopes*: topics and prefixes. See docs/adr/0018-history-and-search.md.
  */
 import { HISTORY_SPANS, type HistorySpan, type Queue, type ScopeEvents, type TopicCounts } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
@@ -29,8 +30,8 @@ interface Draft {
   readonly row: Omit<HistoryRow, 'value'>;
   readonly recorded: readonly ScopeEvents[];
   /**
-   * The sums of the next busiest scopes, which the row has no room for. They keep adding up, so such a scope can still
-   * enter the row later.
+   * The events of the next busiest scopes, for which the row has no room. The recorder keeps counting them in memory,
+   * so that such a scope can enter the row later with its full count.
    */
   readonly runnersUp: readonly ScopeEvents[];
 }
@@ -38,13 +39,14 @@ interface Draft {
 export class HistoryRecorder {
   readonly #engine: Engine;
   /**
-   * Makes a stopping queue wait for a call. Only store calls use it, because the queue must not wait for a dead peer.
+   * Runs a call, and makes a stopping queue wait for it. It wraps only calls to the store, not calls to other servers,
+   * because those may be dead.
    */
   readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
   /**
-   * The weight of each tracked scope: its count of events, decaying over time. A scope stays until a busier one
-   * displaces it, so a stuck topic keeps its chart.
+   * The weight of each tracked scope: its count of events, decaying over time. A scope is dropped only when a busier
+   * one needs its place. So a topic that gets stuck, and has no more events, keeps its chart.
    */
   #weights: ReadonlyMap<string, number> = new Map();
   /** The last draft of each ring that this server has stored. */
@@ -140,7 +142,8 @@ export class HistoryRecorder {
 }
 
 /**
- * Ignores `not-owner` during a failover. The servers keep their intervals for a minute, so the next step catches up.
+ * Ignores the error `not-owner`, which occurs during a failover. The servers keep their activity for a minute, so the
+ * next step can still record it.
  */
 function ignoreFailover(error: unknown): void {
   if (!(error instanceof QueueError && error.code === 'not-owner')) throw error;

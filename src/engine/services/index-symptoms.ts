@@ -1,4 +1,7 @@
-/** The rescuer's checks of the two indexes. They need only checkpoints, so they load no healthy topic. */
+/**
+ * The checks of the active index and the timer index, for `rescuer.ts`. They read only checkpoints, so they need not
+ * load healthy topics.
+ */
 import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { entryFault, laneOf } from '../parking/index-entries.ts';
@@ -7,7 +10,7 @@ import { isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
 /**
- * Finds logs that the indexes lack, so that no server would find their work.
+ * Finds logs whose index entries are missing or wrong. No server would find the work in such a log.
  * @param suspects logs of shards that this server serves
  */
 export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]): Promise<Symptom[]> {
@@ -26,8 +29,8 @@ export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]
     return isActive(row) && (shards.loaded.has(shard) || isTimerLost || isLaneSkipped || entryFault(row) !== null);
   };
   const rows = stored.filter((row) => row !== null);
-  // Whether a checkpoint is outdated without a bug, so that its correction is no repair. Either the clock was ahead, or
-  // a new owner loaded the topic before it learned of a prefix's new `ordered` setting.
+  // Whether a checkpoint is outdated for a harmless reason, so that correcting it does not count as a repair. Either
+  // the clock was ahead, or a new owner loaded the topic before it learned of a prefix's new `ordered` setting.
   const isOutdated = (row: CheckpointRow): boolean =>
     areMarksAhead(row.trimMarks, env.now()) ||
     (entryFault(row) === null &&
@@ -38,7 +41,8 @@ export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]
   const lost = rows.filter((row) => !state.topics.has(row.topic) && isLost(row));
   return [
     ...lost.map((log) => symptomOf(engine, log, [log.version])),
-    // The evidence is the entries, not the version. A busy topic changes its version, but does not rewrite its entries.
+    // The evidence must stay the same for as long as the fault lasts. The version of a busy log keeps changing, so the
+    // evidence here is the values of its index entries.
     ...unindexed.map((log) => symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt])),
   ];
 }

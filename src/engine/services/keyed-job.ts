@@ -34,7 +34,10 @@ export class KeyedJob implements Service {
   readonly #env: JobEnvironment;
   readonly #warn: QueueLogger['warn'];
   readonly #waiting = new Set<string>();
-  /** One long-lived iterator over `#waiting`. A new iterator would have to skip all deleted entries of the Set. */
+  /**
+   * One long-lived iterator over `#waiting`. In V8, each new iterator would first have to skip the Set's deleted
+   * entries.
+   */
   readonly #line = this.#waiting.values();
   /** Running keys. A key maps to true if it was added again while it ran. */
   readonly #running = new Map<string, boolean>();
@@ -92,9 +95,13 @@ export class KeyedJob implements Service {
     });
   }
 
-  /** Starts waiting keys until the time slice ends. It starts at least one, so that a busy server still makes progress. */
+  /**
+   * Starts waiting keys until it is time to yield to the event loop. It starts at least one, so that a busy server
+   * still makes progress.
+   */
   #startSome(): void {
-    // The first call in an iteration of the event loop starts the time slice.
+    // This call only starts the clock: `yieldToEventLoop` measures from its first call in an iteration of the event
+    // loop.
     void this.#env.yieldToEventLoop?.();
     while (this.#waiting.size > 0 && this.#running.size < this.#job.concurrency) {
       const key = this.#line.next().value!;

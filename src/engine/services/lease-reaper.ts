@@ -1,6 +1,6 @@
 /**
- * The lease reaper handles open tasks whose deadline has passed. It returns a task to its topic when the lease runs out, makes
- * a retry ready when its back-off is over, and ends a task that has expired. A topic's timer starts it.
+ * The lease reaper handles open tasks whose deadline has passed. It returns a task to its topic when the lease runs
+ * out, makes a retry ready when its back-off is over, and ends a task that has expired. A topic's timer starts it.
  */
 import { DEAD_TIER } from '../../core/bounds.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -13,10 +13,13 @@ import { changed, dueTime } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/** How long the reaper postpones an overdue lease while the worker's settlement is still writing large content. */
+/**
+ * How long the reaper postpones an overdue lease if the worker has settled it, and that call is still writing a large
+ * payload or result.
+ */
 const PENDING_REPORT_MS = 500;
 
-/** Handles the overdue open tasks of a topic, in the order of their ids. An ordered topic depends on that order. */
+/** Handles the overdue open tasks of a topic. It goes by their ids, so that an ordered topic keeps its order. */
 export async function reapLeases(engine: Engine, name: string): Promise<void> {
   const { state, env, scheduler } = engine;
   const topic = state.topics.get(name);

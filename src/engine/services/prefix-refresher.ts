@@ -1,6 +1,6 @@
 /**
- * The prefix refresher keeps a server's copy of the prefix settings current. The owner of shard 0 changes these settings and
- * tells its peers. A peer that misses the message finds the change here.
+ * The prefix refresher keeps a server's copy of the prefix settings current. The owner of shard 0 changes these
+ * settings and tells its peers. A peer that misses the message finds the change here.
  */
 import type { QueueLogger } from '../../api/logger.ts';
 import { parseSettings } from '../../core/settings.ts';
@@ -33,8 +33,8 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
       await applyPrefix(engine, row);
     }
   }
-  // Records the version only if the rows add up to it. The marker row can reach the tables before the prefix row of the
-  // same commit.
+  // The version in the row `PREFIXES_VERSION` equals the sum of all other versions. If the sum is lower, a changed row
+  // has not reached the tables yet. The version is then not recorded, so that the next run reads again.
   if (changes >= version) prefixes.refreshedVersion = version;
 }
 

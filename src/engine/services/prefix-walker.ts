@@ -1,9 +1,9 @@
 /**
- * The prefix walker corrects the index entries of all topics below a prefix, after its `ordered` or `retentionMs` has changed.
- * Each such change raises the prefix's *revision*.
+ * The prefix walker corrects the index entries of all topics below a prefix, after its `ordered` or `retentionMs` has
+ * changed. Each such change raises the prefix's *revision*.
  *
- * The walker stores its position with each page. So it goes on after a restart or a failover. A prefix has one walk
- * however often it changes (Q10): a new revision only sends that walk back to the first name.
+ * The walker stores its position after each page, so it can go on after a restart or a failover. A prefix has at most
+ * one walk, however often it changes (Q10). A new revision restarts that walk at the first name.
  */
 import { afterName, compareNames } from '../../core/names.ts';
 import type { KeyOf } from '../../storage/tables.ts';
@@ -11,7 +11,10 @@ import type { Engine } from '../engine.ts';
 import { activeNames } from '../parking/active-names.ts';
 import { withTopics } from '../parking/with-topics.ts';
 
-/** Corrects one page of topics, in all shards of this server whose walk is not finished. @returns whether more may follow */
+/**
+ * Corrects one page of topics, in all shards of this server whose walk is not finished.
+ * @returns whether more may follow
+ */
 export async function walkPrefix(engine: Engine, prefix: string): Promise<boolean> {
   const { state, indexEntries, commits } = engine;
   const [begin, revision, { handovers }] = [prefix.slice(0, -1), state.prefixes.revisionOf(prefix), state.residents];

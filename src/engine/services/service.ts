@@ -1,4 +1,7 @@
-/** A service is work that no call waits for, such as ending leases. `create-services.ts` lists all services with their budgets. */
+/**
+ * A service is work that no call waits for, such as ending leases. `create-services.ts` lists all services with their
+ * budgets.
+ */
 import type { QueueLogger } from '../../api/logger.ts';
 import type { Engine } from '../engine.ts';
 

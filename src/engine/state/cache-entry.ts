@@ -2,26 +2,29 @@
 import type { Rows, Table } from '../../storage/tables.ts';
 import { inlineBytes } from './task-row.ts';
 
-/** The tables whose rows are cached one by one. Checkpoints and prefix counts live in `Log` and `Prefix` objects instead. */
+/**
+ * The tables whose rows are cached one by one. Checkpoints and prefix counts live in `Log` and `Prefix` objects
+ * instead.
+ */
 export type CachedTable = Exclude<Table, 'checkpoint' | 'prefixCount'>;
 
 export interface CacheEntry {
   readonly table: CachedTable;
-  /** The log whose `cached` map holds this task row. Null: the row is not a task, and `RowCache` holds it directly. */
+  /** The log that caches this row, if the row is a task. Null: `RowCache` holds the row in its own map. */
   readonly log: { cached: Map<string | number, CacheEntry> | null; readonly scanCursor: number } | null;
   /** The row's key in the map that holds it: the id of a task, or else the table and the key columns as text. */
   readonly name: string | number;
   /** Null: the row does not exist. */
   row: Rows[CachedTable] | null;
-  /** The row as the store has it after all commits that were sent. */
+  /** The row as the store will have it once all commits in flight are durable. */
   stored: Rows[CachedTable] | null;
   /** Whether a decision has written the row since the last commit was sent. */
   isDirty: boolean;
   /** Whether the cache has dropped the entry. The list of dirty entries may still contain it. */
   isEvicted: boolean;
   /**
-   * The cache's write count when the row was last loaded, written or sent. A pin protects the row if this is at least
-   * `Pin.writes`.
+   * The cache's write count when the row was last loaded, written or sent to the store. The row cannot be evicted while
+   * a pin exists whose `Pin.writes` is at most this number.
    */
   sequence: number;
   /** The estimated memory of the row. */

@@ -1,6 +1,6 @@
 /**
- * A cache miss names the rows that a decision needs and the cache lacks. A decision cannot `await`, so it throws the miss. The
- * engine rolls the decision back, loads the rows, and runs the decision again.
+ * A cache miss names the rows that a decision needs and the cache lacks. A decision cannot `await`, so it throws the
+ * miss. The engine rolls the decision back, loads the rows, and runs the decision again.
  */
 import type { KeyOf } from '../../storage/tables.ts';
 import type { CachedTable } from './cache-entry.ts';
@@ -11,7 +11,9 @@ export type KeysRequest = {
   readonly [T in CachedTable]: { readonly table: T; readonly keys: readonly KeyOf<T>[] };
 }[CachedTable];
 
-/** The key of a row in the table `content`, with the size from its reference. The loader needs the size before the read. */
+/**
+ * The key of a row in the table `content`, with the row's size. The loader reserves that much memory before the read.
+ */
 export interface SizedContentKey extends KeyOf<'content'> {
   readonly bytes: number;
 }
@@ -23,7 +25,10 @@ export interface RangeRequest {
   readonly limit: number;
 }
 
-/** What a decision waits for: rows by key, a range of tasks, a topic, or (`written`) the write of its large content. */
+/**
+ * What a decision waits for: rows by key, a range of tasks, or a topic. With `written`, it waits until the store has
+ * written a large payload or result (see `content-write-ahead.ts`).
+ */
 export type LoadRequest =
   | KeysRequest
   | RangeRequest
@@ -31,7 +36,8 @@ export type LoadRequest =
   | { readonly written: Promise<unknown> };
 
 /**
- * Thrown by a decision that needs uncached rows. It does not extend Error, because a stack trace costs more than the decision.
+ * Thrown by a decision that needs uncached rows. It does not extend Error, because a stack trace costs more than the
+ * decision.
  */
 export class CacheMiss {
   readonly requests: readonly LoadRequest[];
@@ -41,7 +47,9 @@ export class CacheMiss {
   }
 }
 
-/** Like `map`, but continues after a cache miss and throws all misses together. So one round of reads serves all items. */
+/**
+ * Like `map`, but continues after a cache miss and throws all misses together. So one round of reads serves all items.
+ */
 export function forAll<I, R>(items: readonly I[], decide: (item: I, index: number) => R): R[] {
   const requests: LoadRequest[] = [];
   const results = items.map((item, index) => {
@@ -49,8 +57,8 @@ export function forAll<I, R>(items: readonly I[], decide: (item: I, index: numbe
       return decide(item, index);
     } catch (error) {
       if (error instanceof CacheMiss) requests.push(...error.requests);
-      // Ignores errors after the first cache miss, because the item that missed may have left half-done changes. A real
-      // error is thrown again when the decision reruns.
+      // Ignores errors after the first cache miss, because the item that missed may have left half-done changes that
+      // cause them. A real error is thrown again when the decision reruns.
       else if (requests.length === 0) throw error;
       return undefined as never;
     }

@@ -1,7 +1,7 @@
 /**
- * A checkpoint holds the cursors, the counts and the next auto-increment id of one log. These functions derive it from each
- * change of a task, inside the decision that makes the change. So the task and its checkpoint are always in the same
- * commit (Q4).
+ * A checkpoint holds the cursors, the counts and the next auto-increment id of one log. These functions derive it from
+ * each change of a task, inside the decision that makes the change. So the task and its checkpoint are always in the
+ * same commit (Q4).
  */
 import type { DelayedRow, Task, TaskRow } from '../../storage/tables.ts';
 import { assertTransition, invariant } from './invariants.ts';
@@ -40,7 +40,7 @@ export function applyDelayedChange(state: State, log: Log, before: DelayedRow | 
     if (isPurged(log.topic, after)) draft.purgedDelayed++;
     draft.bytes += taskBytes(after);
     draft.wakeAt = Math.min(draft.wakeAt ?? after.dueAt, after.dueAt);
-    // Delayed tasks have no ids, so their size is tracked under the id 0.
+    // `trackSize` takes an id. Delayed tasks have none, so they all use 0.
     trackSize(draft, after, 0);
   }
   if (draft.delayed > 0) return;
@@ -48,7 +48,7 @@ export function applyDelayedChange(state: State, log: Log, before: DelayedRow | 
   draft.wakeAt = null;
 }
 
-/** Counts all waiting tasks of a log as purged, after its topic's era has risen. */
+/** Counts all waiting tasks of a log as purged. It runs when a purge raises the topic's era. */
 export function applyPurge(state: State, log: Log): void {
   if (log.ready + log.delayed === 0) return;
   const draft = state.edit(log);
@@ -73,7 +73,7 @@ export function canAdvanceScan(log: Log): boolean {
   return row === null || (row !== undefined && !isUntouched(row));
 }
 
-/** The name of the count that includes an unsettled task. */
+/** Returns the checkpoint column in which an unsettled task is counted. */
 export const countNameOf = (row: TaskRow): 'ready' | 'delayed' | 'leased' =>
   row.status === 'leased' ? 'leased' : row.dueAt === null ? 'ready' : 'delayed';
 
@@ -95,8 +95,8 @@ function trackSize(draft: CheckpointDraft, row: Task, id: number): void {
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // Moves `readySince` up to the arrival of the first waiting task when that task leaves. A log is sorted by arrival, so
-  // the other tasks came later.
+  // The oldest waiting task is leaving. All other waiting tasks arrived after it, so its arrival time is a closer lower
+  // bound for `readySince`.
   else if (before?.id === draft.scanCursor && isUntouched(before))
     draft.readySince = Math.max(draft.readySince, before.changedAt);
   if (before?.status === after.status) return;

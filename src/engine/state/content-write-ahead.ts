@@ -1,12 +1,13 @@
 /**
- * Write-ahead stores the large content of a decision before its commit. Commits are in order, so a commit of many megabytes
- * would delay all later ones.
+ * Large content is a large payload or result. This class has the store write it ahead of the commit. Commits are stored
+ * in order, so a commit of many megabytes would delay all later ones.
  *
- * The engine passes each decision's changes to `Store.writeAhead`. If that starts a write, the engine rolls the decision back,
- * and runs it again when the write has finished. Two rules hold in between:
+ * The engine passes each decision's changes to `Store.writeAhead`. If that starts a write, the engine rolls the
+ * decision back, and runs it again when the write has finished. While a call waits for its write, two rules hold:
  *
- * - Calls that append to the same log wait their turn. So the tasks keep their order, and the large task gets the same id again.
- * - A lease that the waiting call settles does not run out, because its worker has reported in time.
+ * - Later calls that append to the same log wait too. So the tasks keep their order, and the second run gives the large
+ *   task the same id.
+ * - If the waiting call settles a lease, that lease does not run out, because the worker has reported in time.
  *
  * If the second run decides differently, or the write fails, the commit writes the content itself.
  */
@@ -41,7 +42,7 @@ export class ContentWriteAhead {
 
   /**
    * Runs a decision, and aborts it if it has to wait.
-   * @param decide the same function in each run of one call. It identifies the call
+   * @param decide the decision. It also identifies the call, so pass the same function object in each run
    * @throws CacheMiss
    */
   guard<A>(decide: () => A, state: State): A {
@@ -56,7 +57,10 @@ export class ContentWriteAhead {
     }
   }
 
-  /** Checks whether a call must wait for a write, its own or an earlier call's. @returns a promise to wait for, or null */
+  /**
+   * Checks whether a call must wait for a write, its own or an earlier call's.
+   * @returns a promise to wait for, or null
+   */
   #check(call: object, changes: readonly Change[]): Promise<unknown> | null {
     const pending = this.#pending.get(call);
     if (changes.length === 0 || pending?.hasWritten) return null;
@@ -83,8 +87,8 @@ export class ContentWriteAhead {
   }
 
   /**
-   * Whether another call that changes this leased task waits for a write of large content. The running call does not
-   * count: it may be the lease reaper, which writes ahead when it dead-letters a large task.
+   * Whether another call is waiting for a write of large content, and will then change this leased task. The running
+   * call does not count. Otherwise the lease reaper would block itself when it dead-letters a large task.
    */
   hasPendingReport({ uid }: TaskRow): boolean {
     for (const [call, { leased }] of this.#pending) if (call !== this.#deciding && leased.has(uid)) return true;

@@ -1,8 +1,10 @@
 /**
- * The invariants of cursors, counts and leases (Q3, Q4). The engine asserts them in every decision, and when it loads a topic.
+ * The invariants of cursors, counts and leases (Q3, Q4). The engine asserts them in every decision, and when it loads a
+ * topic.
  *
- * A violation means a damaged store or a bug. The engine rolls the decision back and quarantines the topic: it still answers
- * reads, refuses each change with `topic-damaged`, and gives no tasks to leases. All other topics go on.
+ * A violation means a damaged store or a bug. The engine rolls the decision back and quarantines the topic. A
+ * quarantined topic can still be read, but each change fails with `topic-damaged`, and workers get none of its tasks.
+ * All other topics go on.
  */
 import type { CheckpointRow, TaskRow } from '../../storage/tables.ts';
 import { DELAYED_TIER } from '../../storage/tables.ts';
@@ -58,7 +60,8 @@ function countFault(checkpoint: Checkpoint, open: number): string | null {
   // The checkpoint of delayed tasks has neither ids nor open tasks.
   if (tier === DELAYED_TIER) return null;
   if (open > scanCursor - completionCursor) return 'more tasks are open than lie between the cursors';
-  // Leased tasks and retries in their back-off are always open. The other ready tasks lie after the scan cursor.
+  // All leased tasks, and all retries in their back-off (`delayed`), are open. So the remaining open tasks are ready
+  // retries. Every other ready task lies after the scan cursor.
   const openReady = open - leased - delayed;
   if (openReady < 0 || openReady > ready) return 'the counts do not match the open tasks';
   return ready - openReady > nextId - scanCursor ? 'more tasks are ready than lie after the scan cursor' : null;

@@ -1,9 +1,10 @@
 /**
- * The memory budget divides the heap (Q10). Topics and rows are caches, which evict what does not fit. This file bounds the
- * rest: topics with leases, the settings of prefixes, and the timers of schedules.
+ * The memory budget limits the state that cannot be evicted (Q10): topics with leases, the settings of prefixes, and
+ * the timers of schedules. Other topics and cached rows need no check here, because they are evicted when memory is
+ * short.
  *
- * The estimate counts objects instead of asking V8. So it excludes garbage and the embedding program, and is the same after a
- * restart.
+ * Memory use is estimated by counting objects, not by asking V8. So the estimate excludes garbage and the program that
+ * embeds the queue, and it is the same after a restart.
  */
 import { mayUse } from '../../core/api-key.ts';
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
@@ -19,13 +20,13 @@ export const MAX_CACHE_BYTES = 64 * MIB;
 /** The minimum budget for state that cannot be evicted, however small the topic cache is. */
 const MIN_PINNED_BYTES = MIB / 4;
 /**
- * The share of the topic budget that prefix settings and schedules may use. A pause or a purge may use the `urgent`
- * share.
+ * The share of the topic budget that prefix settings and schedules may use together. `urgent` applies when the caller
+ * pauses or purges a prefix.
  */
 const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
 /**
- * The memory that one API key may use for the settings of prefixes: `bytes` (1,000 prefixes), but at most this `share`
- * of the budget.
+ * The limit on the memory for one API key's prefix settings. It is the smaller of `bytes`, which suffices for 1,000
+ * prefixes, and `share` of the budget.
  */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /** The memory of a schedule's timer and name. */
@@ -56,8 +57,8 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether topics with leases take half of the budget or more. Retries then move to new rows, because an open task
-   * takes memory.
+   * Whether topics with leases take half of the budget or more. To save memory, retries then move to new rows. A retry
+   * that stays in its row is an open task, and each open task takes memory.
    */
   get isTight(): boolean {
     return this.#residents.pinnedBytes >= this.#limitBytes / 2;
@@ -69,16 +70,17 @@ export class MemoryBudget {
    */
   checkRoomForLeases(): void {
     const { pinnedBytes, prefixes } = this.#residents;
-    // A topic also pins its prefixes, which can take several times the topic's own memory.
+    // A topic with leases also keeps its prefixes in memory. They can take several times as much as the topic itself.
     const bytes = pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
     if (bytes < this.#limitBytes) return;
     throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);
   }
 
   /**
-   * Checks that the leases of an API key pin no more than the key's share. Otherwise one tenant could stop all leases for hours.
-   * @param ownBytes the memory that this key's leases pin
-   * @param totalBytes the same for all keys
+   * Checks that the topics in which an API key holds leases fit into the key's share of the budget. Otherwise one
+   * tenant could use up the budget, and no other tenant could lease.
+   * @param ownBytes the memory that this key's leases keep from being evicted
+   * @param totalBytes that memory for the leases of all keys
    * @throws QueueError `busy`
    */
   checkKeyShare(share: number, ownBytes: number, totalBytes: number): void {

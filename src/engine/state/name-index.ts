@@ -1,7 +1,9 @@
 /**
- * The resident topics, as a map by name and as a list sorted by name. In the list, the topics of a prefix form one range.
+ * The resident topics, as a map by name and as a list sorted by name. In the list, the topics of a prefix form one
+ * range.
  *
- * After a handover, the topics of the lost shards are evicted in steps. Until then, `get`, `has` and `from` hide them.
+ * When a shard is handed over to another server, its topics are evicted in steps. Meanwhile `get`, `has` and `from`
+ * hide them.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Topic } from './topic.ts';

@@ -1,6 +1,7 @@
 /**
- * An open task was leased and is not settled: a worker has it, or it waits for a retry. Open tasks lie between the completion
- * cursor and the scan cursor. A log keeps the id and the deadline of each, so it needs no rows to move its completion cursor.
+ * An open task was leased and is not settled: a worker has it, or it waits for a retry. Open tasks lie between the
+ * completion cursor and the scan cursor. A log keeps the id and the deadline of each, so it needs no rows to move its
+ * completion cursor.
  */
 
 import TinyQueue from 'tinyqueue';
@@ -19,7 +20,7 @@ interface Retry {
 const byRank = (a: Retry, b: Retry): number => a.rank - b.rank || a.id - b.id;
 
 export class OpenTasks extends Deadlines {
-  /** A priority queue of the ready retries. It may contain outdated entries, so the reader must check the task's row. */
+  /** A priority queue of the ready retries. An entry may be outdated, so the caller must check the task's row. */
   #retries: TinyQueue<Retry> | null = null;
   /** The number of deletions since `ranges` last returned a value. */
   #deletions = 0;
@@ -28,7 +29,7 @@ export class OpenTasks extends Deadlines {
   track(before: TaskRow | null, after: TaskRow, isOrdered: boolean, undo: Recorder): void {
     this.set(after.id, dueTime(after) ?? Number.POSITIVE_INFINITY, undo);
     if (!isRetry(after) || isRetry(before)) return;
-    // In an ordered topic all retries have the same rank, so they follow their ids.
+    // In an ordered topic all retries have the same rank, so they are sorted by id.
     const retry = { id: after.id, rank: isOrdered ? 0 : after.changedAt, isRolledBack: false };
     undo.record(Reflect.set, retry, 'isRolledBack', true);
     this.#retries ??= new TinyQueue<Retry>([], byRank);
@@ -52,8 +53,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Makes the next commit recompute `openRanges` if the stored ranges cover many settled tasks. The next load then
-   * reads fewer rows.
+   * Call it after loading the log. If the load has read many settled tasks, it makes the next commit recompute
+   * `CheckpointRow.openRanges`, so that the next load reads fewer rows.
    */
   noteLoad(checkpoint: CheckpointRow): void {
     const read = openRangesOf(checkpoint).reduce((sum, { from, to }) => sum + to - from, 0);
@@ -91,9 +92,10 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Returns a new `CheckpointRow.openRanges`: the ranges of ids that contain all open tasks. It sorts all ids, so it
-   * runs only after many settlements.
-   * @returns null to keep the previous value. That value stays correct, because a settled task never opens again
+   * Computes `CheckpointRow.openRanges`: the ranges of ids that contain all open tasks. This needs a sort of all ids,
+   * so it is done only after many tasks have been settled.
+   * @returns null if too few were settled. The previous value is still correct, because a settled task never opens
+   * again
    */
   ranges(scanCursor: number): string | null {
     if (this.#deletions < Math.max(this.size, KNOBS.openRanges * KNOBS.openRangeGap) / 4) return null;
@@ -108,7 +110,10 @@ export class OpenTasks extends Deadlines {
   }
 }
 
-/** The format of `openRanges`. A value that does not match is ignored, which is safe because the column only saves reads. */
+/**
+ * The format of `openRanges`. A value that does not match is ignored, which is safe because the column only saves
+ * reads.
+ */
 const BOUNDS = /^\[0(,[1-9]\d*)*\]$/;
 
 /** Returns the ranges of ids that a load must read to find all open tasks of a log. `to` is exclusive. */

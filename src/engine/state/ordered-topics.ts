@@ -1,17 +1,20 @@
 /**
  * An ordered topic (`ordered: true`) leases a task only after all earlier tasks are settled, or together with them.
  *
- * All its tasks go into one log, whatever their priority, and that log gives the order. A task enters the log when it is enqueued,
- * or when its delay is over. It keeps its place until it is settled, also during a back-off.
+ * All its tasks go into one log, whatever their priority, and are leased in the order of that log. A task enters the
+ * log when it is enqueued, or when its delay is over. It keeps its place until it is settled, even during a back-off.
  *
- * **The topic gives no task while one of its tasks is leased or in a back-off.** The counts in its checkpoints show both cases.
- * So the rule needs no extra memory, and holds after a restart or a failover.
+ * **The topic gives no task while one of its tasks is leased or in a back-off.** The counts in its checkpoints show
+ * both cases. So the rule needs no extra memory, and holds after a restart or a failover.
  *
- * With `maxPerTopic`, one lease takes several tasks. If one of them returns, the engine releases the later ones without counting
- * their attempts. Otherwise the worker could complete them out of order.
+ * With `maxPerTopic`, one lease call takes several tasks. If one of them fails or is released, the engine releases the
+ * later ones without counting their attempts. Otherwise the worker could complete them out of order.
  *
- * A dead letter leaves the order, and the topic goes on. With `stopAtDead`, the topic stops until it has no dead letter. Redriven
- * dead letters have their own log, which is served first. Tasks from before the topic became ordered come next.
+ * When a task becomes a dead letter, the topic goes on with the next task. With `stopAtDead`, it stops instead, until
+ * it has no dead letter left.
+ *
+ * Two kinds of task are in other logs, and are leased before the main log. First come redriven dead letters. Then come
+ * tasks that were enqueued before the topic became ordered.
  */
 import { DEAD_TIER, DEFAULT_PRIORITY, TIERS } from '../../core/bounds.ts';
 import type { TopicSettings } from '../../core/settings.ts';

@@ -1,9 +1,10 @@
 /**
- * A prefix groups all topics whose names start with it. It holds their common settings and the sums of their counts. A topic has
- * one prefix for each slash in its name, and the prefix `*`: `crawl/example.org` is in `crawl/*` and in `*`.
+ * A prefix groups all topics whose names start with it. It holds their common settings and the sums of their counts. A
+ * topic has one prefix for each slash in its name, and the prefix `*`: `crawl/example.org` is in `crawl/*` and in `*`.
  *
- * The sums change with each task, and are stored in the same commit. So reading them takes constant time for any number of
- * topics. A prefix is resident while one of its topics is. The *root* of a shard is its prefix `*`, which is never evicted.
+ * The sums change with each task, and are stored in the same commit. So reading them takes constant time for any number
+ * of topics. A prefix is resident while one of its topics is. The *root* of a shard is its prefix `*`, which is never
+ * evicted.
  */
 import type { TopicCounts } from '../../api/queue.ts';
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
@@ -12,8 +13,8 @@ import { DEFAULT_SETTINGS, FALLBACK_SETTINGS, parseSettings, type TopicSettings 
 import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
 
 /**
- * The key of the row that counts all changes of prefix settings. Its version equals the sum of the versions of all
- * prefixes.
+ * The key of a special row in the table `prefix`. Its version rises with each change to the settings of any prefix, so
+ * it equals the sum of the versions of all prefixes.
  */
 export const PREFIXES_VERSION = { prefix: '' };
 
@@ -30,7 +31,7 @@ export class SettingsLayer {
     this.own = parseSettings(json) ?? FALLBACK_SETTINGS;
   }
 
-  /** Merges the layer over inherited settings. The result is cached until those change. */
+  /** Returns the inherited settings, overridden by `own`. The result is cached until `inherited` changes. */
   over(inherited: TopicSettings): TopicSettings {
     if (this.#inherited !== inherited) this.#merged = { ...inherited, ...this.own };
     this.#inherited = inherited;
@@ -96,7 +97,7 @@ export class Prefix {
   readonly timersFrom: number | null = null;
   #version = 0;
   #done = 0;
-  /** The value of `generation` when `#done` was counted. */
+  /** The generation in which `#done` was counted. In a later generation, the count starts again at 0. */
   #doneGeneration = 0;
 
   constructor(key: KeyOf<'prefixCount'>, row: PrefixCountRow | null) {
@@ -149,7 +150,9 @@ export class Prefix {
     return this.#doneGeneration === this.generation ? this.#done : 0;
   }
 
-  /** Counts a completed task in this prefix and in all shorter ones. Call it only on the result of `State.editPrefixes`. */
+  /**
+   * Counts a completed task in this prefix and in all shorter ones. Call it only on the result of `State.editPrefixes`.
+   */
   countCompleted(): void {
     this.#done = this.done + 1;
     this.#doneGeneration = this.generation;
@@ -203,7 +206,10 @@ export class Prefixes {
     return leased;
   }
 
-  /** The lanes of the active index (`storage/indexes.ts`) that this server's shards have ever used, as a bit set. */
+  /**
+   * The lanes that this server's shards have ever used, as a bit set. A lane is a section of the active index (see
+   * `storage/indexes.ts`).
+   */
   get lanes(): number {
     let lanes = 0;
     for (const root of this.#roots.values()) lanes |= root.lanes;
@@ -315,7 +321,8 @@ export class Prefixes {
   }
 
   /**
-   * Returns a prefix's revision: the number of changes to its `ordered` or `retentionMs`. Index entries depend on both.
+   * Returns a prefix's revision: how often its settings `ordered` or `retentionMs` have changed. After such a change,
+   * the index entries of its topics must be corrected.
    */
   revisionOf(prefix: string): number {
     return this.#configs.get(prefix)?.revision ?? 0;
@@ -343,7 +350,7 @@ export class Prefixes {
     return version > (this.#configs.get(prefix)?.version ?? 0);
   }
 
-  /** Maps each setting that a topic or prefix inherits to the longest prefix that sets it. */
+  /** Returns, for each setting that a topic or prefix inherits, the prefix from which the value comes. */
   sourcesOf(name: string): Record<string, string> {
     const sources: Record<string, string> = {};
     for (const prefix of prefixesOf(name))

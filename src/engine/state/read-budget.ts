@@ -1,7 +1,7 @@
 /**
- * The read budget limits the bytes of large rows that calls have read from the store and still hold (Q10). It has one
- * pool for each kind of read. A call reserves the pools in the order of their declaration below, which prevents
- * deadlocks.
+ * The read budget limits the memory for large rows that calls have read from the store and still hold (Q10). It has one
+ * pool for each kind of read. To prevent deadlocks, a call that needs several pools must reserve them in the order in
+ * which they are declared below.
  */
 import { Semaphore } from '../../core/semaphore.ts';
 import { STEP_BYTES } from './steps.ts';
@@ -14,11 +14,11 @@ export const MIN_RESERVED_BYTES = 256 * 1024;
 
 export class ReadBudget {
   /**
-   * The pool for payloads and results that queries decode. Without it, a thousand waits for one result would hold a
-   * thousand copies.
+   * The pool for payloads and results that queries decode. Without it, a thousand calls that wait for the same result
+   * would hold a thousand copies at once.
    */
   readonly decoding = new Semaphore(DECODING_BYTES);
-  /** The pool for the answers that lists collect over several reads. */
+  /** The pool for the pages that list queries build up over several reads. */
   readonly pages = new Semaphore(POOL_BYTES);
   /** The pool for the rows that decisions, services and lists read. */
   readonly rows = new Semaphore(POOL_BYTES);

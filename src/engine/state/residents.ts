@@ -1,7 +1,8 @@
 /**
  * A resident topic is a topic in memory. Memory is only a cache: the indexes of the store find all other topics.
  *
- * A resident topic is in one of these groups. Each group evicts the topic that has been unchanged for the longest time.
+ * Each resident topic is in one of these groups. Within a group, the topic that has been unchanged for longest goes
+ * first.
  *
  * | group   | topics                                             | evicted                                     |
  * | ------- | -------------------------------------------------- | ------------------------------------------- |
@@ -38,7 +39,10 @@ export class Residents {
   readonly prefixes: Prefixes;
   readonly cache: RowCache;
   readonly limits: ResidentLimits;
-  /** How often this server has handed over shards. A read that spans a handover may return outdated rows. */
+  /**
+   * How often this server has handed shards over to another server. If this number changes during a read, the rows that
+   * were read may be outdated.
+   */
   handovers = 0;
   readonly #groups = { spare: new Group(), used: new Group(), leaving: new Group(), pinned: new Group() };
   readonly #on: EvictionEvents;
@@ -72,7 +76,10 @@ export class Residents {
     return this.#groups.spare.size > this.limits.spareTopics || this.bytes > this.limits.topicBytes;
   }
 
-  /** Registers a loaded topic. If its shard has returned to this server, the copy from before the handover is evicted first. */
+  /**
+   * Registers a loaded topic. An outdated copy may still be resident, if the shard went to another server and came
+   * back. That copy is evicted first.
+   */
   add(topic: Topic): void {
     const outdated = this.topics.handedOver(topic.name);
     if (outdated !== undefined) this.#evict(outdated);
@@ -90,8 +97,8 @@ export class Residents {
 
   /**
    * Evicts topics and rows until both are within their limits.
-   * @param commitsInFlight the number of commits that are not durable yet. Their topics stay, because a rollback would
-   * need them
+   * @param commitsInFlight the number of commits that are not durable yet. The topics that they change stay resident,
+   * because a rollback would need them
    */
   evict(commitsInFlight: number): void {
     const { spare, used, leaving } = this.#groups;
@@ -125,7 +132,8 @@ export class Residents {
   handOver(isLost: (shard: number) => boolean, topicsPerStep: number): Iterator<void> {
     this.handovers++;
     this.prefixes.handOver(isLost);
-    // Evicts all non-task rows, also those of shards that stay. Reading them again is simpler than finding each row's shard.
+    // Evicts the rows of all shards, not only of the lost ones. Reading rows again is simpler than finding each row's
+    // shard.
     this.cache.evictAllButTasks();
     return this.#evictHandedOver(topicsPerStep);
   }

@@ -3,8 +3,8 @@
  *
  *     load ──▶ clean ──write──▶ dirty ──takeChanges──▶ clean ──evict──▶ gone
  *
- * A cached row is at least as new as the result of any read, so a read never replaces it. A read in flight pins all rows that
- * are written or sent meanwhile. If the cache evicted such a row, the read could bring back an older version.
+ * A cached row is at least as new as the store's, so a read never replaces it. While a read is in flight, rows that are
+ * written or committed cannot be evicted (see `Pin`). Otherwise the read could put an older version into the cache.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change } from '../../storage/store.ts';
@@ -116,15 +116,18 @@ export class RowCache {
   }
 
   /**
-   * Marks the rows that a rollback has restored as clean. The rollback has put them on the dirty list in reverse order,
-   * and a later commit must not inherit that order.
+   * Marks the rows that a rollback has restored as clean, and takes them off the dirty list. The rollback added them in
+   * reverse order. If they stayed, a later commit would list its changes in that order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;
     this.#dirty = this.#dirty.filter(({ isDirty }) => isDirty);
   }
 
-  /** Protects all rows that are loaded or written from now on against eviction. @returns a function that ends the pin */
+  /**
+   * Protects all rows that are loaded or written from now on against eviction.
+   * @returns a function that ends the pin
+   */
   pin(): () => void {
     const pin = { writes: this.#writes, commits: this.commits };
     this.#pins.add(pin);
@@ -184,8 +187,8 @@ const isSameRow = (a: CacheEntry['row'], b: CacheEntry['row']): boolean =>
     Object.entries(a).every(([column, value]) => value === b[column as keyof typeof b]));
 
 /**
- * Returns the cache key of a row: its table and key columns, joined by line breaks. It is unique, because only the last
- * key column can contain a line break.
+ * Returns the cache key of a row: its table and key columns, joined by line breaks. Two rows cannot get the same key,
+ * because only the last column can contain a line break.
  */
 function nameOf<T extends CachedTable>(table: T, key: KeyOf<T>): string {
   let name: string = table;

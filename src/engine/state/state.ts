@@ -1,8 +1,9 @@
 /**
  * The state is everything that a server knows about its topics: cached rows, and the state derived from them.
  *
- * A decision is a function without `await` that reads this state and changes it with `put`, `edit` and `trim`. Each of these
- * records its inverse in the undo log. So a decision applies entirely or not at all, and a refused commit can be rolled back.
+ * A decision is a function without `await` that reads this state and changes it with `put`, `edit` and `trim`. Each of
+ * these records its inverse in the undo log. So a decision applies entirely or not at all, and a refused commit can be
+ * rolled back.
  */
 import assert from 'node:assert';
 import { QueueError } from '../../core/errors.ts';
@@ -43,7 +44,7 @@ export interface StateObserver {
   onQuarantined(topic: Topic): void;
 }
 
-/** The content of one commit, and the means to roll it back. */
+/** The changes of one commit, and the undo entries that roll them back. */
 export interface Commit {
   readonly changes: readonly Change[];
   readonly trimmed: readonly TrimmedRange[];
@@ -57,7 +58,9 @@ interface Snapshot {
   readonly before: CheckpointRow | PrefixCountRow;
 }
 
-/** The changes of one decision. While it runs, each of its topics, logs and prefixes has the flag `isInDecision`. */
+/**
+ * The changes of one decision. While it runs, each topic, log and prefix that it has changed has `isInDecision` set.
+ */
 interface Decision {
   readonly rows: RowChange[];
   readonly snapshots: Snapshot[];
@@ -128,7 +131,10 @@ export class State {
     return rows.filter((row) => row != null);
   }
 
-  /** Builds the cache miss for these keys. It asks for absent topics first, because only a resident topic can cache tasks. */
+  /**
+   * Builds the cache miss for these keys. If they are tasks of topics that are not resident, it asks for those topics
+   * instead, because tasks are cached in their topic.
+   */
   #miss<T extends CachedTable>(table: T, keys: readonly KeyOf<T>[]): CacheMiss {
     const names = table === 'task' ? (keys as readonly KeyOf<'task'>[]).map(({ topic }) => topic) : [];
     const topics = [...new Set(names)].filter((name) => !this.topics.has(name)).map((topic) => ({ topic }));
@@ -306,8 +312,8 @@ function runChecked<A>(decide: () => A, { snapshots, topics }: Decision): A {
 
 /**
  * Undoes the changes to a log or prefix.
- * @param stored the logs and prefixes that the next commit will write. The target is removed from them. Null: the
- * target must stay there, because an earlier decision has changed it too
+ * @param stored the logs and prefixes that the next commit will write, from which to remove `target`. Null: the commit
+ * must still write `target`, because an earlier decision has changed it too
  */
 function restoreSnapshot(target: Log | Prefix, before: Snapshot['before'], stored: StoredRows | null): void {
   target.restore(before as never);

@@ -1,8 +1,9 @@
 /**
  * A step is the part of some long work that one decision does. Other calls run between the steps (Q10).
  *
- * All rows of a step are in memory at the same time, and on Cassandra a row includes its payload. So a step is bounded both in
- * rows and in bytes. The checkpoint of a log says which ids may be large, before any row is read.
+ * All rows of a step are in memory at the same time, and on Cassandra a row includes its payload. So a step is bounded
+ * both in rows and in bytes. The size is known before the read, because a log's checkpoint says which tasks may be
+ * large.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { CheckpointRow, KeyOf } from '../../storage/tables.ts';
@@ -10,12 +11,17 @@ import type { Log, Topic } from './topic.ts';
 
 /** The maximum size of the large rows in one step. A single row may exceed it. */
 export const STEP_BYTES = 4 * 1024 * 1024;
-/** The size above which a row counts as large, and its checkpoint tracks it. A full step of smaller rows takes less than 1 MB. */
+/**
+ * The size above which a row counts as large. Checkpoints track only the sizes of large rows, because a full step of
+ * smaller rows takes less than 1 MB.
+ */
 export const LARGE_ROW_BYTES = 4 * 1024;
 
 type RowSizes = Pick<CheckpointRow, 'largeBytes' | 'largeUntil'>;
 
-/** An upper bound for the size of the task with this id, and of all later ones. 0: these tasks are known to be small. */
+/**
+ * An upper bound for the size of the task with this id, and of all later ones. 0: these tasks are known to be small.
+ */
 export const largeBytesAt = (log: RowSizes, id: number): number => (id < log.largeUntil ? log.largeBytes : 0);
 
 /** How many tasks of a log, starting at an id, fit into `STEP_BYTES`. Infinity: they are all small. */
@@ -48,7 +54,10 @@ export function* inSteps<T>(items: readonly T[], bytesOf: (item: T) => number): 
   }
 }
 
-/** Yields the keys of all tasks of a log that may be unsettled, in steps. It skips the settled tasks between the cursors. */
+/**
+ * Yields the keys of all tasks of a log that may be unsettled, in steps. It skips the settled tasks between the
+ * cursors.
+ */
 export function* stepsOf(log: Log): Generator<readonly KeyOf<'task'>[]> {
   const { topic, tier, scanCursor, nextId } = log;
   const keyOf = (id: number): KeyOf<'task'> => ({ topic: topic.name, tier, id });
@@ -60,5 +69,8 @@ export function* stepsOf(log: Log): Generator<readonly KeyOf<'task'>[]> {
   }
 }
 
-/** Returns the block of a task id. The task expirer tracks expiry times for each block of `KNOBS.stepRows` consecutive ids. */
+/**
+ * Returns the block of a task id. A block is a run of `KNOBS.stepRows` ids. The task expirer tracks one expiry time for
+ * each block.
+ */
 export const blockOf = (id: number): number => Math.floor(id / KNOBS.stepRows);

@@ -1,6 +1,7 @@
 /**
- * Large content is a payload or result above `Store.largeBytes`. It has its own row in the table `content`, and the task has only a
- * reference. So a change of the task does not write the content again, and only an answer that includes it reads it.
+ * Large content is a payload or result above `Store.largeBytes`. It has its own row in the table `content`, and the
+ * task has only a reference. So changing the task does not rewrite the content. The content is read only when an answer
+ * includes it.
  */
 
 import type { Environment } from '../../api/environment.ts';
@@ -71,14 +72,16 @@ class Unread {
 }
 
 /**
- * Returns the payload or the result of a task. It reads large content within the decision, so the content matches the row.
+ * Returns the payload or the result of a task. It reads large content within the decision, so the content matches the
+ * row.
  * @throws CacheMiss
  */
 export function valueIn(state: State, task: Task, name: ContentRow['name']): Content | null {
   if (!isContentRef(task[name])) return task[name];
   const row = state.get('content', sized({ topic: task.topic, uid: task.uid, name }, task[name]));
   if (row !== null) return row.value;
-  // The cache still has the task, but the store has deleted it. This happens after the retention was shortened.
+  // The store has deleted the content, although the settled task is still cached. This can happen after the topic's
+  // retention was shortened.
   if (isSettled(task)) throw new QueueError('task-not-found');
   throw missing(name, task.topic);
 }
@@ -86,7 +89,9 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
 const missing = (name: string, topic: string): Error =>
   new StoreDamagedError(`the ${name} of a task in ${topic} is missing`);
 
-/** Returns the payload of a task that is being leased, or a placeholder if it is large. Pass the answer to `readLarge`. */
+/**
+ * Returns the payload of a task that is being leased, or a placeholder if it is large. Pass the answer to `readLarge`.
+ */
 export const contentOf = (task: Task, name: ContentRow['name']): TaskPayload =>
   isContentRef(task[name]) ? (new Unread(task, name) as unknown as TaskPayload) : decode(task[name]);
 
@@ -108,8 +113,8 @@ interface Reader {
 }
 
 /**
- * Replaces the placeholders in leased tasks with their payloads. It reads one at a time, so that other calls run in between. It
- * omits a task whose lease has ended meanwhile, and whose payload is gone.
+ * Replaces the placeholders in leased tasks with their payloads. It reads one payload at a time, so that other calls
+ * run in between. If a payload is gone and the task's lease has ended meanwhile, the task is left out.
  */
 export function readLarge<A extends Answer>(
   engine: Reader,

@@ -13,7 +13,7 @@ export const GRACE_MS = 100;
 /** Whether the row is final: the task has ended, or has moved to another row. */
 export const isSettled = ({ status }: Task): boolean => status !== 'ready' && status !== 'leased';
 
-/** Whether a purge has ended the task, although its row is still ready. */
+/** Whether the task was purged, but its row is not cancelled yet. */
 export const isPurged = (topic: { readonly era: number }, { status, era }: Task): boolean =>
   status === 'ready' && era < topic.era;
 
@@ -28,7 +28,10 @@ export const isOpen = (row: TaskRow): boolean =>
 export const isRetry = (row: TaskRow | null): row is TaskRow =>
   row?.status === 'ready' && row.leasedAt !== null && row.dueAt === null;
 
-/** Whether the change ends a lease with a failed attempt. A release lowers `attempt`, so it is no failure. */
+/**
+ * Whether the change ends a lease with a failed attempt. A release is not a failure, and is recognized by its lower
+ * `attempt`.
+ */
 export const isFailure = (before: TaskRow, after: TaskRow): boolean =>
   before.status === 'leased' &&
   (after.status === 'ready' || after.status === 'moved') &&

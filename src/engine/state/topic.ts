@@ -1,9 +1,9 @@
 /**
- * A topic is a named queue. A log is the sequence of its tasks in one tier. Both classes hold the state that is derived from
- * rows, and their read-only fields change only through the undo log.
+ * A topic is a named queue. A log is the sequence of its tasks in one tier. Both classes hold the state that is derived
+ * from rows. Their read-only fields change only through the undo log.
  *
- * A server may have a million of each, so empty collections are null. The classes have no `#methods`, which cost V8 eight bytes
- * for each object.
+ * A server may hold a million of each, so both save memory. Empty collections are null, and there are no `#private`
+ * methods, which would cost eight bytes for each object in V8.
  */
 import { type Clock, settingsBy } from '../../api/environment.ts';
 import type { TopicCounts } from '../../api/queue.ts';
@@ -20,8 +20,8 @@ import type { TrimMark } from './trim-marks.ts';
 import { NO_MARKS } from './trim-marks.ts';
 
 /**
- * The estimated memory of a topic and its parts. A topic with one log was measured at 680 bytes while its task waits,
- * and at up to 1,290 bytes with a limit and a completed task.
+ * The estimated memory of a topic and its parts. Measured for a topic with one log: 680 bytes with a waiting task, and
+ * up to 1,290 bytes with a limit in its settings and a completed task.
  */
 const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100 };
 /** The estimated memory of a topic before it is loaded. It assumes two logs. */
@@ -59,12 +59,16 @@ export class Log {
   /** The unsettled tasks below the scan cursor. */
   readonly open: OpenTasks | null = null;
   /**
-   * The earliest possible expiry in each block of waiting tasks (see `blockOf`). Null: `wakeAt` applies to all blocks.
+   * For each block of ids (see `blockOf`), the earliest time at which one of its waiting tasks may expire. Null: that
+   * time is `wakeAt` for all blocks.
    */
   readonly expiries: Deadlines | null = null;
   /** The parsed form of `trimMarks`, the oldest first. */
   readonly marks: readonly TrimMark[] = NO_MARKS;
-  /** The segments (runs of `Store.segmentSize` ids) that were deleted early, above `trimmed`. */
+  /**
+   * The segments (runs of `Store.segmentSize` ids) that the log trimmer has already deleted, although they lie above
+   * `trimmed`.
+   */
   readonly holes: ReadonlySet<number> | null = null;
   /** The cached tasks by id. `RowCache` owns this map. */
   cached: Map<string | number, CacheEntry> | null = null;
@@ -163,24 +167,26 @@ export class Topic {
   readonly prefix: Prefix;
   /** Null: the topic was never configured or purged. */
   readonly config: TopicConfig | null;
-  /** The state of the limits, in monotonic time. Null: `limitState` derives it from the checkpoints. */
+  /**
+   * The state of the topic's lease limits (Q9), in monotonic time. Null: `limitState` derives it from the checkpoints.
+   */
   readonly limits: LimitState | null = null;
   /**
    * The number of lease calls that got tasks of the topic. With `buckets` or `tierShare`, it selects the tier that a
    * call tries first.
    */
   readonly leaseCalls: number;
-  /** How many of its `weight` turns the topic has used in the current round. */
+  /** How many turns the topic has had in the current round of the round robin. It gets `weight` turns in each round. */
   readonly turnsTaken: number = 0;
   /** The violated invariant for which the topic is quarantined. Null: the topic is healthy. */
   damage: string | null = null;
   /** The topic's position among the ready topics. `ReadyTopics` owns this field. */
   rank = 0;
-  /** The trees of `ReadyTopics` that contain the topic, as a bit set. */
+  /** The trees of `ReadyTopics` (see `scheduling/ready-topics.ts`) that contain the topic, as a bit set. */
   readyTrees = 0;
   /**
-   * Whether the topic has ready tasks, but is not among the ready topics, and waits for the feeder. `Scheduler` owns
-   * this field.
+   * Whether the topic is parked: it has ready tasks, but lease calls get them only through the feeder, not through
+   * `ReadyTopics`. `Scheduler` owns this field.
    */
   isParked = false;
   /** The number of commits that have changed the topic since its load. */
@@ -269,7 +275,9 @@ export class Topic {
     return undefined;
   }
 
-  /** Like `find`, but creates an empty log if the tier has none. An empty log needs no rollback. */
+  /**
+   * Like `find`, but creates an empty log if the tier has none. An empty log is harmless, so no rollback removes it.
+   */
   log(tier: number): Log {
     const known = this.find(tier);
     if (known !== undefined) return known;
@@ -320,8 +328,8 @@ export class Topic {
   }
 
   /**
-   * An upper bound for the memory that a lease pins by keeping this topic resident. It assumes settings and a log in
-   * every tier, and includes the prefixes.
+   * An upper bound for the memory that this topic and its prefixes take while a lease keeps them resident. It assumes
+   * that the topic will get its own settings, and a log in every tier.
    */
   get maxPinnedBytes(): number {
     const growth = (DELAYED_TIER + 1 - this.logs.length) * BYTES.log + (this.row === null ? BYTES.config : 0);
@@ -344,7 +352,7 @@ export class Topic {
     return false;
   }
 
-  /** How many leases the topic's limits and its order permit now (Q9). */
+  /** How many more tasks may be leased now, given the topic's limits (Q9) and its setting `ordered`. */
   allowance(clock: Clock): Allowance {
     if (waitsFor(this) !== null) return NO_LEASES;
     if (!hasLimits(this.settings)) return UNLIMITED;
@@ -364,9 +372,11 @@ export class Topic {
       Math.min(0, Math.max(...times.map((at) => at ?? Number.NEGATIVE_INFINITY)) - clock.now()) + clock.monotonic();
     const lastLeaseAt = last(this.logs.map(({ leasedAt }) => leasedAt));
     const lastSettledAt = last(this.logs.map(({ settledAt }) => settledAt));
-    // The store does not keep the token bucket. The safe assumption is that the last lease has emptied it.
+    // The store does not keep the token bucket of the rate limit. Assuming that the last lease emptied it cannot exceed
+    // the rate.
     const limits = { lastLeaseAt, lastSettledAt, tokens: 0, refilledAt: lastLeaseAt };
-    // Caches the result. Otherwise each call would treat a future time as now again, and the limit would never end.
+    // Caches the result. Otherwise each call would move a future time to the new «now», and a wait that counts from
+    // that time would never end.
     Object.assign(this, { limits });
     return limits;
   }

@@ -1,5 +1,6 @@
 /**
- * A transition is one change in a task's life: it is placed, moved, ended or dead-lettered. Commands are built from transitions.
+ * A transition is one change in a task's life: it is placed, moved, ended or dead-lettered. Commands are built from
+ * transitions.
  *
  * A pointer is a row of the table `message`: it maps a message id or uid to the task's current row. Each
  * transition updates the task's pointers in the same decision.
@@ -23,8 +24,8 @@ export type Destination = { readonly tier: number } | { readonly dueAt: number }
 export const isDelayed = (task: AnyTask): task is DelayedRow => !('tier' in task);
 
 /**
- * The `dueAt` that marks a task as held: the end of the year 9999. A held task is a debounced task that waits until an
- * earlier task with its message id has ended.
+ * The `dueAt` that marks a task as held: the end of the year 9999. A held task was enqueued with `debounce` while a
+ * worker had an earlier task with the same message id. It waits until that task has ended.
  */
 export const HELD = 253_402_300_799_999;
 
@@ -45,7 +46,10 @@ export function place(state: State, topic: Topic, content: Content, to: Destinat
   return row;
 }
 
-/** Builds a ready task row. It lists each column, because `content` may be a whole row whose lease and key must not be copied. */
+/**
+ * Builds a ready task row. It lists each column, because `content` may be a whole row whose lease and key must not be
+ * copied.
+ */
 const freshRow = (topic: string, content: Content, tier: number, id: number): TaskRow => ({
   // With the column order of `TABLES`, V8 gives new, changed and loaded rows the same shape.
   topic,
@@ -103,8 +107,9 @@ export function move(
     state.put('delayed', task, row);
     return row;
   }
-  // Decides whether the task's `UID.PLACE` id must survive the move. A task without a message id has no other id. A
-  // task that was leased may appear under this id in the server's log.
+  // A `UID.PLACE` id names the old row, so after the move it works only if it is stored in `taskId`. Two kinds of task
+  // need that: a task without a message id, which has no other id, and a task that was leased, because log messages
+  // about failed attempts show this id.
   const isNamedByPlace = task.messageId === null || task.leasedAt !== null;
   const taskId = isNamedByPlace ? placeIdOf(task) : task.taskId;
   const content = { ...task, reason: null, keepUntil: null, taskId, ...patch, changedAt: now };
@@ -132,8 +137,8 @@ export function move(
 }
 
 /**
- * Whether `move` keeps a task of an ordered topic in its row, and so in its order. A dead letter, or a delay before the
- * first lease, needs a new row.
+ * Whether `move` can leave a task of an ordered topic in its row, so that it keeps its position. The task needs a new
+ * row if it enters or leaves the dead letters, or is delayed before its first lease.
  */
 const keepsPlace = (task: AnyTask, to: Destination): task is TaskRow =>
   !isDelayed(task) &&
@@ -168,7 +173,10 @@ export function end(
 export const expire = (state: State, task: AnyTask, now: number): TaskRow =>
   end(state, task, 'expired', { reason: 'ttlMs is over' }, now);
 
-/** Moves a task to the dead letters. Its dedup window starts now, as for a settled task. */
+/**
+ * Moves a task to the dead letters. The time for which its message id stays taken (the dedup window) starts now, as if
+ * the task were settled.
+ */
 export function deadLetter(state: State, task: TaskRow, patch: Partial<Content>, now: number, byWorker = false): void {
   const keepUntil = now + state.topic(task.topic).settings.deadRetentionMs;
   const dead = move(state, task, { tier: DEAD_TIER }, { ...patch, keepUntil }, now, byWorker);
@@ -184,8 +192,10 @@ export const tierIn = (topic: Topic, priority: number): number =>
   );
 
 /**
- * Returns a task's pointers: up to two `message` rows. The row under its message id lasts until another task reuses
- * that id. The row under its uid exists after such a reuse, or after a move that its `UID.PLACE` id must survive.
+ * Returns a task's pointers. There are up to two:
+ * - One under its message id, until another task reuses that id.
+ * - One under its uid. It is created when the message id is reused, or when the task moves and keeps its `UID.PLACE`
+ *   id.
  */
 export function pointersOf(state: State, { topic, uid, messageId, taskId }: AnyTask): readonly MessageRow[] {
   if (messageId === null && taskId === null) return [];
@@ -208,10 +218,11 @@ export function pointByUid(state: State, task: AnyTask, settledAt: number | null
 function settlePointers(state: State, task: AnyTask, now: number): void {
   const { settings } = state.topic(task.topic);
   invariant(task.keepUntil !== null, task, 'a settled task has no retention');
-  // A dead letter expires at `keepUntil`, and then stays for the topic's retention. Its `message` rows must last as long.
+  // A dead letter expires at `keepUntil`, and callers can then still read it for `retentionMs`. Its pointers must last
+  // until then.
   const foundUntil = task.keepUntil + (task.status === 'ready' ? settings.retentionMs : 0);
   for (const pointer of pointersOf(state, task)) {
-    // A dead letter keeps the dedup window that began when it died.
+    // For a former dead letter, the dedup window has already begun, and does not restart.
     const settledAt = pointer.settledAt ?? now;
     const windowMs = task.messageId === null || isByUid(pointer) ? 0 : dedupWindowOf(task.messageId, settings);
     const keepUntil = windowMs === null ? null : Math.max(settledAt + windowMs, foundUntil);
@@ -232,7 +243,7 @@ export function endHold(state: State, message: MessageRow, now: number): void {
   const topic = state.topic(message.topic);
   const held = message.settledAt === null ? resolvePointer(state, topic, message.key, message.uid) : null;
   state.put('message', message, changed(message, { heldBy: null, heldDueAt: null }));
-  // A held task of an earlier era stays where it is, because the purge will cancel it there.
+  // A purged task is not moved, because the purge looks for it among the delayed tasks to cancel it.
   if (held === null || !isHeld(held) || held.era < topic.era) return;
   const dueAt = message.heldDueAt ?? now;
   move(state, held, dueAt > now ? { dueAt } : { tier: tierIn(topic, held.priority) }, {}, now);
@@ -252,7 +263,10 @@ export function find(state: State, topic: Topic, id: unknown, now: number): AnyT
   return task;
 }
 
-/** Returns the task that a `message` row points to. @param uid the expected task. Null: any task of the current generation */
+/**
+ * Returns the task that a `message` row points to.
+ * @param uid the expected task. Null: any task of the current generation
+ */
 export function resolvePointer(state: State, topic: Topic, key: string, uid: string | null): AnyTask | null {
   const row = state.get('message', { topic: topic.name, key });
   if (row === null || (uid === null ? row.generation < topic.generation : row.uid !== uid)) return null;

@@ -1,7 +1,7 @@
 /**
- * A trim mark is a time and the completion cursor at that time. Once the mark is older than the retention, the tasks
- * below its cursor can be deleted without being read. The checkpoint stores the marks, so a restart does not prolong the
- * retention.
+ * A trim mark records how far the completion cursor had come at a certain time. Once the mark is older than the
+ * retention, the tasks below that position can be deleted without being read. The checkpoint stores the marks, so a
+ * restart does not prolong the retention.
  */
 
 export interface TrimMark {
@@ -14,7 +14,7 @@ export interface TrimMark {
    * Null: the window is still open.
    */
   readonly segments: readonly number[] | null;
-  /** The id up to which the first of `segments` is already deleted. */
+  /** Set if the first of `segments` is partly deleted: the id at which the deletion goes on. */
   readonly partlyTo?: number;
 }
 

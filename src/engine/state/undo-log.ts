@@ -1,11 +1,12 @@
 /**
  * The undo log lists the inverse of each change to the engine's state since the last commit was sent.
  *
- * It is the only way to roll back, for rows and for derived state alike (ADR 11). A decision that throws is rolled back to its
- * first entry. A commit that the store refuses is rolled back with all later entries. So a command need not know whether it
- * will run a second time: an aborted run leaves nothing behind.
+ * It is the only way to roll back, for rows and for derived state alike (ADR 11). If a decision throws, all its entries
+ * are undone. If the store refuses a commit, that commit's entries and all later ones are undone. An aborted run leaves
+ * nothing behind, so a command can safely run a second time.
  *
- * An effect is an action without an inverse, such as setting a timer or waking a call. It runs only if its decision succeeds.
+ * An effect is an action without an inverse, such as setting a timer or waking a call. It runs only if its decision
+ * succeeds.
  */
 import assert from 'node:assert';
 import type { CheckpointRow } from '../../storage/tables.ts';
@@ -67,7 +68,10 @@ export class UndoLog {
     this.#effects.push(effect);
   }
 
-  /** Removes and returns the entries of the commit that is being sent. The caller keeps them until the commit is durable. */
+  /**
+   * Removes and returns the entries of the commit that is being sent. The caller keeps them until the commit is
+   * durable.
+   */
   seal(): UndoEntries {
     const entries = this.#entries;
     this.#entries = null;

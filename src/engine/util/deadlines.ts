@@ -1,6 +1,7 @@
 /**
- * A map from ids to deadlines that needs only one timer, at `nextAt`. It is unsorted, because most tasks are settled long before
- * their deadline: setting and deleting must be cheap, and a search may be slow.
+ * A map from ids to deadlines that needs only one timer, at `nextAt`. It is not sorted, so setting and deleting are
+ * cheap, and finding the due ids takes a full scan. That pays off, because most tasks are settled long before their
+ * deadline.
  */
 
 /** Records how to undo each change. The undo log implements it. */
@@ -18,7 +19,7 @@ export const UNRECORDED: Recorder = { record: () => {} };
 const IDS_PER_PAUSE_MS = 2_000;
 
 export class Deadlines {
-  /** The time of the next search. It may be earlier than every deadline. Infinity: no id has a deadline. */
+  /** When `due` should be called next. It may be earlier than every deadline. Infinity: no id has a deadline. */
   nextAt = Number.POSITIVE_INFINITY;
   readonly #times = new Map<number, number>();
 
@@ -54,7 +55,10 @@ export class Deadlines {
     return earliest;
   }
 
-  /** Returns the due ids in ascending order. `nextAt` ignores them afterwards, so the caller must delete or set each. */
+  /**
+   * Returns the due ids in ascending order. The new `nextAt` does not cover them, so the caller must delete each one or
+   * set its deadline again.
+   */
   due(now: number): readonly number[] {
     const due: number[] = [];
     let next = Number.POSITIVE_INFINITY;

@@ -1,4 +1,7 @@
-/** An intrusive doubly linked list, for eviction orders. Unlike a Set, it finds its oldest item at once after many deletions. */
+/**
+ * An intrusive doubly linked list, which keeps items in the order of their eviction. A Set would keep that order too,
+ * but is slow to find its first item after many deletions.
+ */
 
 export interface Linked<T> {
   older: T | null;

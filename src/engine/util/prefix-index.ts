@@ -3,7 +3,7 @@ import { addTo, deleteFrom } from './set-index.ts';
 
 export class PrefixIndex<T> {
   readonly #byPrefix = new Map<string, Set<T>>();
-  /** Counts the prefixes by their length. A lookup cuts a name only at these lengths. */
+  /** The number of prefixes of each length. `of` tries only these lengths. */
   readonly #lengths = new Map<number, number>();
 
   add(prefix: string, value: T): void {

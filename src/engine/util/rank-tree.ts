@@ -1,8 +1,9 @@
 /**
- * A rank tree is a search tree by name that finds the items with the lowest ranks among all names with a prefix.
+ * A rank tree is a search tree that is sorted by name. Among the items whose names start with a prefix, it finds those
+ * with the lowest ranks.
  *
- * It is a treap (Seidel and Aragon, «Randomized search trees», 1996). Each node also stores the lowest rank in its subtree, so a
- * best-first search visits only the paths to its results.
+ * It is a treap (Seidel and Aragon, «Randomized search trees», 1996). Each node also stores the lowest rank in its
+ * subtree, so a best-first search visits only the paths to its results.
  */
 import TinyQueue from 'tinyqueue';
 
