@@ -41,8 +41,8 @@ export function checkSettings(settings: TopicSettings, patch: SettingsPatch): Pa
 }
 
 /**
- * Refuses settings that conflict, such as `buckets` with `ordered`. It checks only pairs that the patch touches, so
- * that an inherited conflict cannot block a pause.
+ * Refuses settings that conflict, such as `buckets` with `ordered`. It checks only pairs that the patch touches.
+ * Otherwise a conflict inherited from a prefix would make every patch fail, even a pause.
  */
 function checkConflicts(settings: TopicSettings, changes: Partial<TopicSettings>): void {
   const isChanged = (...names: readonly SettingName[]): boolean => names.some((name) => changes[name] !== undefined);

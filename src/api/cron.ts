@@ -48,8 +48,8 @@ function parse(pattern: unknown, timezone: string): Timetable {
   }
   // Refuses a date, which the library would accept as a one-time pattern.
   if (local.getOnce() !== null) throw notAPattern(pattern, 'it is a date');
-  // Uses the library's time zones only for fixed times. For `* * * * * *`, the library needed 190 ms to cross a
-  // daylight saving gap.
+  // Only a pattern with a fixed time uses the library's time zone support. Other patterns use `inTimeZone`, because the
+  // library is too slow: for `* * * * * *`, it needed 190 ms to cross a daylight saving gap.
   const timetable = new CronPattern(pattern, undefined, OPTIONS).isFixedTime
     ? timetableFrom(new Cron(pattern, { ...OPTIONS, timezone }))
     : inTimeZone(timetableFrom(local), timezone, HORIZON_MS);

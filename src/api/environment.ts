@@ -6,7 +6,9 @@ import { eventLoopYielder } from './event-loop-yielder.ts';
 export interface Environment {
   /** The time by the clock of the store, in milliseconds since 1970. It never goes back. */
   now(): number;
-  /** Milliseconds since an arbitrary moment. Clock corrections do not affect it, so limits use it to measure durations. */
+  /**
+   * Milliseconds since an arbitrary moment. Clock corrections do not affect it, so rate limits and cooldowns use it.
+   */
   monotonic(): number;
   /** A number from 0 up to 1, for jitter. */
   random(): number;
@@ -17,8 +19,8 @@ export interface Environment {
   /**
    * Calls back after `ms` milliseconds. The returned function cancels the timer.
    *
-   * Set `mayBeEarly` when waiting for a time of day, because timers stop while a machine sleeps. The timer may then
-   * fire early, so the caller must check the clock and set it again.
+   * Set `mayBeEarly` when waiting for a time of day, because timers stop while a machine sleeps. With this option, the
+   * timer may fire early. The caller must then check the clock, and set the timer again.
    */
   timer(ms: number, call: () => void, options?: { readonly mayBeEarly: boolean }): () => void;
   /**

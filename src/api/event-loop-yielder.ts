@@ -2,8 +2,9 @@
 const HOLD_MS = 5;
 
 /**
- * Makes `Environment.yieldToEventLoop`. That function returns null, or after `HOLD_MS` of blocking a promise for the
- * next turn of the event loop. Without it, a loop of promises would starve timers, sockets and signals.
+ * Makes `Environment.yieldToEventLoop`. That function normally returns null. Once calls have blocked the event loop for
+ * `HOLD_MS`, it returns a promise for the loop's next turn. Without such a yield, a loop of promises would starve
+ * timers, sockets and signals.
  */
 export function eventLoopYielder(): () => Promise<void> | null {
   let turn: { readonly since: number; readonly over: Promise<void> } | null = null;

@@ -8,7 +8,7 @@
  *
  * - The revoking server updates its cache before it answers.
  * - On other servers, a call starts a refresh if the cache is older than REFRESH_MS, and waits for it if the cache is
- *   older than STALE_MS. This needs no background job, and works after a pause of the process too.
+ *   older than STALE_MS. This needs no background job. It also works if the process was paused for a long time.
  * - If the store is unavailable, a server uses its cache for up to OUTAGE_MS. After that, calls fail with `store-unavailable`.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
@@ -153,7 +153,7 @@ export class Keyring implements KeyCalls {
     const key = formatKey(id, randomHex(KEY_SECRET_DIGITS));
     const hash = sha256(key).toString('hex');
     const made = await this.#change(({ version, keys }) => {
-      // Returns the key if an earlier attempt has stored it without getting a confirmation.
+      // An earlier attempt may have stored the key, although it reported a failure. Returns that key then.
       const found = keys.find((row) => row.id === id);
       if (found !== undefined) return found;
       const now = this.#env.now();
@@ -269,8 +269,8 @@ const notFound = (id: string): QueueError =>
   new QueueError('key-not-found', `There is no key with the id ${JSON.stringify(id)}`);
 
 /**
- * Selects revoked or expired keys to delete, the oldest first. They are kept for KEY_KEPT_MS, unless the number of
- * keys has reached the limit KEYS.
+ * Selects revoked or expired keys to delete, the oldest first. Such a key normally stays for KEY_KEPT_MS. If the store
+ * has reached its limit of KEYS, the key can be deleted at once.
  */
 function endedKeys(keys: readonly KeyRow[], now: number): readonly string[] {
   const kept = keys.length >= KEYS ? 0 : KEY_KEPT_MS;

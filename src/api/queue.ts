@@ -31,8 +31,8 @@ export type * from './types.ts';
 
 export interface EnqueueOptions {
   /**
-   * A key that makes it safe to repeat the call. Each task without a message id gets one, made of this key and the
-   * task's position.
+   * A key that makes it safe to repeat the call. The queue derives a message id from this key and the task's position,
+   * for each task that has none.
    */
   readonly idempotencyKey?: string;
 }
@@ -58,8 +58,8 @@ export type EnqueueResult =
   | (Required<Pick<EnqueueItem, 'code' | 'detail'>> & { readonly id: null; readonly deduplicated: false });
 
 /**
- * An API key's id and its `share`: the fraction of a server's budget that the key may hold, after subtracting what
- * other keys hold (Q10).
+ * An API key's id and its `share`. The key may use this fraction of the part of a server's budget that other keys are
+ * not using (Q10).
  */
 export interface KeyShare {
   readonly id: string;
@@ -129,9 +129,9 @@ export interface Queue extends QueueMethods, TaskFlow {
   endLeasesOfKeys(ids: ReadonlySet<string>): Promise<void>;
 
   /**
-   * Backs up a SQLite store while the queue is in use. The backup has all tasks that were acknowledged before this call.
-   * `saveBackup` writes it to a file. Read it without delay and close it: the write-ahead log grows meanwhile, and if that log
-   * gets too long, the backup fails with `store-unavailable`.
+   * Backs up a SQLite store while the queue is in use. The backup has all tasks that were acknowledged before this
+   * call. `saveBackup` writes it to a file. Read the backup promptly, and then close it. The write-ahead log grows
+   * while the backup is open. If that log gets too long, the backup fails with `store-unavailable`.
    * @throws QueueError `unsupported` for other stores, `busy` during another backup
    */
   backup(): Promise<Backup>;

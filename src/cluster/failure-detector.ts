@@ -19,7 +19,7 @@ const DEAD_MS = 6_000;
 const REFUSED_MS = 2_500;
 /** The time-out of the ping that tests whether a peer refuses connections. Kept short, because the shard poll waits for it. */
 const PROBE_MS = 50;
-/** The longest time-out of a lease call to a peer. It covers two commits and some reads on a store that is almost too slow. */
+/** The upper limit of `leaseTimeoutMs`. It allows for two commits and some reads on a very slow store. */
 const MAX_LEASE_TIMEOUT_MS = 8_000;
 
 interface PeerState {
@@ -31,7 +31,7 @@ interface PeerState {
   isUnreachable: boolean;
   /** The ids of the API keys whose lease calls have timed out since the peer's last heartbeat. Null stands for no key. */
   readonly suspectedBy: Set<string | null>;
-  /** How long the last lease call took that got tasks, or a later one that timed out. */
+  /** The duration of the last lease call that got tasks. A later call that times out raises it to that call's wait. */
   leaseMs: number;
 }
 
@@ -62,8 +62,9 @@ export class FailureDetector {
   }
 
   /**
-   * Marks a peer after a lease call failed. The key's lease calls skip the peer until it sends a heartbeat and answers pings.
-   * Other keys still ask it, because the key's own load may have caused the time-out (Q10).
+   * Marks a peer as suspect for one API key, after a lease call of that key failed. That key's lease calls skip the
+   * peer until it sends a heartbeat and answers pings. Other keys still ask it, because the key's own load may have
+   * caused the time-out (Q10).
    */
   suspect(name: string, key: KeyShare | null, waitedMs: number): void {
     const state = this.#states.get(name);
@@ -82,7 +83,10 @@ export class FailureDetector {
     if (state !== undefined) state.leaseMs = tookMs;
   }
 
-  /** The time-out of a lease call to a peer. With a fixed one, a slow store would let no task of that peer through (Q8). */
+  /**
+   * The time-out of a lease call to a peer. It adapts to the peer's speed. With a fixed time-out, all calls to a peer
+   * with a slow store could fail, and its tasks would starve (Q8).
+   */
   leaseTimeoutMs(name: string): number {
     return Math.min(MAX_LEASE_TIMEOUT_MS, Math.max(PEER_TIMEOUT_MS, 2 * (this.#states.get(name)?.leaseMs ?? 0)));
   }
@@ -93,7 +97,8 @@ export class FailureDetector {
    */
   async observe(servers: readonly Server[]): Promise<boolean> {
     const now = this.#env.monotonic();
-    // Caps the time between two reads. Otherwise an outage of the database would make all peers seem dead.
+    // Counts at most two heartbeat intervals between two reads. Otherwise all peers would seem dead after a database
+    // outage.
     const elapsedMs = Math.min(now - this.#observedAt, 2 * HEARTBEAT_MS);
     this.#observedAt = now;
     for (const name of this.#states.keys()) {

@@ -3,8 +3,8 @@
  * drain all owners evenly. If no owner has a task, the call watches them all, and leases again when one reports a ready task.
  * A call that may wait skips the owners that report no task (`peer-watch.ts`).
  *
- * If an owner fails or hangs, the call returns the tasks that it already has. Otherwise those tasks would lose an
- * attempt.
+ * If an owner fails or hangs, the call returns the tasks that it has already leased from others. Failing the call would
+ * cost those tasks an attempt that no worker saw.
  */
 
 import { LRUCache } from 'lru-cache';
@@ -69,8 +69,8 @@ export class LeaseFanOut {
   /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
   /**
-   * For each selection, the index of the source to ask first. With one shared counter, two alternating selections could
-   * each begin at the same source every time.
+   * For each selection (a request's topics and priorities), the index of the source to ask first. With one shared
+   * counter, two alternating selections could each begin at the same source every time.
    */
   readonly #rotations = new LRUCache<string, number>({
     maxSize: ROTATION_BYTES,
@@ -97,8 +97,9 @@ export class LeaseFanOut {
     try {
       return await this.#lease(request, selection, isStopped);
     } finally {
-      // Keeps the watches only if there are several owners. With a single owner, a watch saves little, and could delay
-      // other workers by consuming the owner's first report of a task.
+      // Keeps the watches open after the call only if there are several owners. With a single owner, an idle watch
+      // saves little. It could also delay other workers, because the owner might wake the watch for a new task instead
+      // of them.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -109,7 +110,9 @@ export class LeaseFanOut {
     const deadline = this.#env.monotonic() + waitMs;
     for (;;) {
       const { isHere, others } = this.#sourcesOf(request);
-      // With a single owner, a watch would end with this call, and the long poll that follows would begin another.
+      // A call that trusts the watches may return empty without asking every peer. `precedesWait` counts only with
+      // several owners. With a single owner, the watch would close when this call ends, and the next call would open
+      // another.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() >= deadline;
       const asked = asksAll ? others : others.flatMap((source) => unlessQuiet(source, selection.watchAt(source)));
@@ -171,8 +174,8 @@ export class LeaseFanOut {
     const env = this.#env;
     const { max = 1 } = request;
     const had = round.tasks.length;
-    // Estimates from the average task size so far how many more tasks fit into the answer. So few tasks must be
-    // released.
+    // Estimates from the average task size so far how many more tasks fit into the answer. This avoids leasing tasks
+    // that would have to be released again.
     const room = had === 0 ? max : Math.min(max - had, Math.floor(((ANSWER_BYTES - round.bytes) * had) / round.bytes));
     if (room <= 0) return true;
     const leasing = source.lease({ ...request, max: room }).catch((error: unknown) => {

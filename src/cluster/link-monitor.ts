@@ -91,7 +91,7 @@ export class LinkMonitor {
     link.isPinging = false;
     if (this.#links.get(name) !== link) return;
     const now = this.#env.monotonic();
-    // Any other error came from the peer, so the link works.
+    // Any error except PeerUnreachableError is an answer from the peer, so the peer is reachable.
     link.isUnreachable = answer instanceof PeerUnreachableError;
     if (!link.isUnreachable && answer !== true) {
       if (link.isCut) this.#log.info({ address }, 'reached a peer again');

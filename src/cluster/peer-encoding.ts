@@ -3,7 +3,7 @@
  * number.
  *
  * An extra is a value that JSON cannot hold: bytes, or invalid input such as NaN or a Map. Extras travel in a separate
- * list. So the owner refuses invalid input with the same error as for its own callers.
+ * list. The owner thus sees invalid input as the caller gave it, and refuses it with the same error as in a local call.
  */
 
 /** A value that JSON cannot hold, sent beside the JSON: its path in the message, its type name, and its content as text. */

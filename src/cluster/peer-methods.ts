@@ -1,6 +1,7 @@
 /**
- * A peer method is a method of the engine that one server can call on another. The list derives from the table of operations,
- * and both the caller's type and the receiver's check derive from the list. So no server can send a call that its peer refuses.
+ * A peer method is a method of the engine that one server can call on another. The list of these methods derives from
+ * the table of operations. The caller's types and the receiver's check both use this list, so a server cannot send a
+ * method that its peer refuses.
  */
 import type { KeyStore } from '../api/keys.ts';
 import { OPERATIONS, QUEUE_OPERATIONS, type QueueOperation } from '../api/operations/index.ts';

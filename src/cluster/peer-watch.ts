@@ -1,6 +1,6 @@
 /**
  * A watch is a long poll at one peer for one selection of topics and priorities. The peer answers when it has ready
- * tasks. So a pending watch is the peer's report that it has none, and lease calls need not ask it.
+ * tasks. So while a watch is pending, the peer has no such tasks, and lease calls need not ask it.
  *
  *     idle ──a call waits, or the reported tasks are leased──▶ pending ──the peer answers, or fails──▶ idle
  *

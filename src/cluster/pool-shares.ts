@@ -1,6 +1,7 @@
 /**
- * Divides one connection pool among API keys (Q10). A key may hold its share of the connections that other keys leave, as with
- * the budgets of the HTTP server. Its further calls wait in a line of their own, so they delay no other key.
+ * Divides one connection pool among API keys (Q10). A key may hold a fraction (`share`) of the connections that other
+ * keys are not using, as with the budgets of the HTTP server. Its further calls wait in a separate queue, so they delay
+ * no other key.
  */
 import type { KeyShare } from '../api/queue.ts';
 import { roomInShare } from '../core/quota.ts';

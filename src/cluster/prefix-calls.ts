@@ -57,8 +57,9 @@ export function prefixCalls(router: Router): PrefixCalls {
 
     async drained(prefix, options) {
       if (!(await router.each('drained', [prefix, options])).every(Boolean)) return false;
-      // The servers answer at different times. A task may enqueue a successor on a server that has already answered,
-      // and then end. Two reads detect that, because `done` rises between them.
+      // The servers answer at different times. A task's handler may enqueue a new task on a server that has already
+      // answered, and then complete. So this reads the counts twice. A task that completes between the reads raises
+      // `done`.
       const [first, second] = [await topic(prefix), await topic(prefix)];
       return isEmpty(first) && isEmpty(second) && first.done === second.done;
     },

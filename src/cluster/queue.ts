@@ -77,7 +77,10 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     );
   };
 
-  /** Sends the completion scanner's suspects to their owners. If a shard moves meanwhile, the next pass finds them again. */
+  /**
+   * Sends the completion scanner's findings to the owners of their logs, for repair. If a shard moves meanwhile, the
+   * next pass finds them again.
+   */
   readonly rescue = (suspects: readonly Suspect[]) => {
     const { members, store } = this.#self.joined;
     const byOwner = groupBy(suspects, ({ topic }) => members.ownerOf(shardOf(topic, store.shards))?.name);

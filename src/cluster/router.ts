@@ -110,7 +110,7 @@ export class Router {
 
   /** Calls the engine of this server, and reports which shards the answer covers. */
   async share(method: Method, args: readonly unknown[]): Promise<Share<unknown>> {
-    // While topics are loading, counts are too low, and a crawl would look finished.
+    // Refuses while topics are loading. The counts would be too low, so a busy prefix could look drained.
     if (this.#self.joined.members.isLoading) throw new QueueError('not-owner');
     const before = this.#self.ownedShards().join();
     const answer = await this.here(method, args);
@@ -211,7 +211,7 @@ export class Router {
       ({ name }) => name !== members.name && !members.detector.isSuspect(name, this.#key),
     );
     return {
-      // If no peer is a source, the local engine is: it validates the call, and lets it wait.
+      // If there is no peer to ask, the local engine takes the call, so that the call is still validated and can wait.
       isHere: owners.size > others.length || others.length === 0,
       others: others.map((owner) => ({
         name: owner.name,

@@ -170,7 +170,7 @@ export class ShardManager {
     this.#refreshing ??= new Promise((resolve) => {
       this.#cancelPoll();
       this.#context.env.timer(REFRESH_MS, async () => {
-        // Otherwise requests would pile up polls whenever a poll takes longer than the delay.
+        // Waits for the running poll. Otherwise polls would pile up whenever one takes longer than `REFRESH_MS`.
         await this.#lastPoll;
         this.#refreshing = null;
         void this.#poll().then(resolve);

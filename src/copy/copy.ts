@@ -10,8 +10,9 @@
  *     6. unseal the target                          moved                 –
  *     7. with `keep`: unseal the source             –                     –
  *
- * Each commit to the target also stores the progress in its seal. So after a kill, the same call goes on from there, and the
- * source has not changed meanwhile. Without `keep`, at most one of the stores can be served at any moment.
+ * A seal is a row that keeps servers from opening a store (`storage/seal.ts`). Each commit to the target also stores
+ * the copy's progress in the target's seal. After a crash, the same call resumes from that progress. The source cannot
+ * have changed meanwhile, because it is sealed. Without `keep`, servers can never open both stores.
  */
 import { ulid } from 'ulid';
 import { auditStore } from '../audit/audit.ts';
@@ -28,7 +29,7 @@ import { COPIED, itemsOf } from './tables.ts';
 export interface StoreCopyOptions {
   /** Whether servers may use the source afterwards, as after a backup. Default: the source stays sealed. */
   readonly keep?: boolean;
-  /** Called after each batch, with the number of rows of the step so far. */
+  /** Called after each batch, with the number of rows that the current step has processed. */
   readonly progress?: (step: 'copied' | 'compared' | 'audited', rows: number) => void;
 }
 
@@ -42,7 +43,7 @@ interface Progress {
 const SUMS_PER_COMMIT = 1_000;
 
 /**
- * @returns the audit of the target. Its findings do not stop the copy, because the source has the same rows
+ * @returns the audit of the target. The audit's findings do not stop the copy, because the source has the same faults
  * @throws StoreSealedError if a store belongs to another copy, or the source has already moved
  * @throws QueueError `invalid-input` if the target is not empty
  * @throws StoreDamagedError if the comparison finds a difference. Both stores then stay sealed
@@ -64,7 +65,8 @@ export async function copyStore(
 }
 
 /**
- * Lets servers use the source of a copy again. An incomplete copy of it can then no longer be finished.
+ * Removes the seal from the source of a copy, so that servers can open it again. An unfinished copy cannot be resumed
+ * afterwards.
  * @returns whether it was sealed
  * @throws StoreSealedError if the store is itself an incomplete copy
  */
@@ -76,7 +78,7 @@ export async function unsealStore(store: AuditableStore): Promise<boolean> {
   return true;
 }
 
-/** Step 1. It changes nothing if an earlier run has done it. */
+/** Step 1: seals both stores, unless an earlier run has done so. */
 async function sealBoth(from: Seal, to: Seal): Promise<void> {
   const [source, target] = [from.store, to.store];
   if (from.row?.state === 'target') throw from.error();
@@ -84,8 +86,8 @@ async function sealBoth(from: Seal, to: Seal): Promise<void> {
     if (to.row.state === 'target' && to.row.id === from.row?.id) return;
     throw to.row.state === 'target' ? unusable(target, 'has a part of another copy') : unusable(target, 'is not empty');
   }
-  // Refuses a source that has already moved, even to this address. The target may have been deleted and recreated
-  // since.
+  // Refuses a source that has already moved, even if it moved to this target's address. The store at that address may
+  // have been deleted and recreated since.
   if (from.row?.state === 'moved') throw from.error();
   if (!(await isEmpty(target))) throw unusable(target, 'is not empty');
   const seal = { id: ulid(), version: 1, startedAt: target.now() };
@@ -101,7 +103,7 @@ async function isEmpty(store: AuditableStore): Promise<boolean> {
   return true;
 }
 
-/** Steps 2 to 4, up to the audit. */
+/** Steps 2 to 4, without the audit: copies the rows, compares them, and recomputes the counts of prefixes. */
 async function fill(source: AuditableStore, seal: Seal, { progress }: StoreCopyOptions): Promise<void> {
   const { store: target } = seal;
   const route = { source, target, startedAt: seal.row!.startedAt };
@@ -127,7 +129,7 @@ async function fill(source: AuditableStore, seal: Seal, { progress }: StoreCopyO
   await advance(at, sums);
 }
 
-/** Whether the store may already have deleted a row by itself. */
+/** Whether a row's retention is over, so that the store may have deleted the row by itself. */
 const hasExpired = ({ table, row }: TableRow, now: number): boolean =>
   expires(table) && ((cellsOf(row).keepUntil as number | null) ?? Number.POSITIVE_INFINITY) <= now;
 

@@ -1,4 +1,4 @@
-/** A copy reads its source as one sequence of items, in a fixed order. So a position in it says how far the copy has come. */
+/** A copy reads its source as one sequence of items, in a fixed order. So one position describes its progress. */
 import { type Content, type Rows, TABLES, type Table } from '../storage/tables.ts';
 
 /** A row in the form in which the target stores it. */
@@ -13,18 +13,18 @@ export interface Item {
 
 export interface Position {
   readonly table: Table;
-  /** The key of the last row of this table that is complete. Null: none is. */
+  /** The key of the last source row of this table that is fully copied. Null: no row is copied yet. */
   readonly after: object | null;
-  /** For the table `checkpoint`: the progress within the tasks of the next log. */
+  /** Only for the table `checkpoint`: the progress within the log whose tasks are being copied. */
   readonly log?: LogPosition;
-  /** For a table whose key has a shard: the key of the last row in the target. */
+  /** Only for a table whose key has a shard: the key of the last row that was written to the target. */
   readonly written?: object;
 }
 
 export interface LogPosition {
   /** The key of the next task. */
   readonly next: object;
-  /** The values for the checkpoint in the target, from the tasks so far. */
+  /** `largeBytes` and `largeUntil` of the target's checkpoint, updated for the tasks that are copied so far. */
   readonly largeBytes: number;
   readonly largeUntil: number;
 }
@@ -34,7 +34,7 @@ export interface Batch {
   readonly position: Position;
 }
 
-/** A batch ends at either limit. It then fits into one record of a journal on Cassandra. */
+/** A batch ends when it reaches either limit, so that it fits into one journal record on Cassandra. */
 const BATCH = { rows: 1_000, bytes: 512 * 1024 };
 
 export const keyOf = (table: Table, row: object): object =>

@@ -1,8 +1,9 @@
 /**
  * Reads the logs of the source: for each, its tasks and then its checkpoint.
  *
- * SQLite keeps large payloads and results in rows of their own, and Cassandra keeps them in the task's row. So a task can change
- * its form, and its checkpoint must then track another size.
+ * SQLite keeps large payloads and results in rows of their own, and Cassandra keeps them in the task's row. So a task's
+ * row can have another size in the target. The copy updates the checkpoint's `largeBytes` and `largeUntil`, which track
+ * large rows.
  */
 import { LARGE_ROW_BYTES, rowsWithinBytes } from '../engine/state/steps.ts';
 import { inlineBytes } from '../engine/state/task-row.ts';
@@ -87,8 +88,8 @@ async function* itemsOfLog(
     if (page.next === null) break;
     page = await readTasks(route.source, log, page.next);
   }
-  // Moves past timers up to the start of the copy. A server reads the timer index hour by hour, and an old backup could
-  // make it read years of empty hours.
+  // Sets an overdue timer to the start time of the copy. A server reads the timer index hour by hour, so a timer from
+  // an old backup could make it read years of empty hours.
   const timerAt = log.timerAt === null ? null : Math.max(log.timerAt, route.startedAt);
   yield {
     rows: [{ table: 'checkpoint', row: { ...log, largeBytes, largeUntil, timerAt } }],
@@ -99,7 +100,7 @@ async function* itemsOfLog(
 const keyAfter = (task: TaskRow | DelayedRow): object =>
   'id' in task ? { topic: task.topic, tier: task.tier, id: task.id + 1 } : delayedAfter(task);
 
-/** Reads a page of a log, with a bounded size. */
+/** Reads a page of a log's tasks. The page is limited in both rows and bytes. */
 async function readTasks(source: Store, log: CheckpointRow, from: object): Promise<TaskPage> {
   if (log.tier === DELAYED_TIER) {
     return delayedPage(source, from as KeyOf<'delayed'>, Math.min(PAGE_ROWS, rowsWithinBytes(log, 0)));

@@ -1,4 +1,7 @@
-/** Converts the receipts of producers (`ProducerRow`) for a store with another number of shards. */
+/**
+ * Converts receipts for a store with another number of shards. A receipt (`ProducerRow`) records a producer's latest
+ * enqueues, so that the server recognises a retry.
+ */
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import type { ProducerRow } from '../storage/tables.ts';
 import type { Route } from './logs.ts';
@@ -7,7 +10,7 @@ const entriesOf = ({ value }: ProducerRow): readonly (readonly [sequence: number
 
 /**
  * Merges the receipts of one producer, and copies the result to every shard of the target. A receipt does not name its
- * topics, so any shard may get the retry (Q6).
+ * topics, so the copy cannot tell which shard will get the producer's retry (Q6).
  */
 export function reshardReceipts(
   all: readonly ProducerRow[],

@@ -3,7 +3,10 @@ import { StoreSealedError } from '../storage/seal.ts';
 import type { Change } from '../storage/store.ts';
 import type { SealRow } from '../storage/tables.ts';
 
-/** After this many commits, a copy waits until Cassandra has them in its tables. That bounds the row buffer. */
+/**
+ * After this many commits, a copy waits until Cassandra's tables have their rows. This limits the unwritten rows in
+ * memory.
+ */
 const COMMITS_PER_FLUSH = 8;
 
 /** Reads and changes the seal of one store (`storage/seal.ts`). */
@@ -26,7 +29,7 @@ export class Seal {
     return new StoreSealedError(this.store.description, this.row!);
   }
 
-  /** Puts the seal of a new copy in the place of any other. */
+  /** Stores the seal of a new copy, replacing any existing seal. */
   async replace(after: SealRow): Promise<void> {
     const old: readonly Change[] = this.row === null ? [] : [{ table: 'seal', before: this.row, after: null }];
     await this.store.commit([...old, { table: 'seal', before: null, after }], []);
@@ -38,7 +41,7 @@ export class Seal {
     await this.#flush();
   }
 
-  /** Stores the progress of the copy, and the rows that it has reached, in one commit. */
+  /** Stores copied rows and the copy's new progress in one commit. */
   async advance(progress: string, changes: readonly Change[]): Promise<void> {
     await this.#update({ progress }, changes);
     if (this.row!.version % COMMITS_PER_FLUSH === 0 || this.store.isFull()) await this.#flush();
@@ -57,8 +60,8 @@ export class Seal {
   }
 
   /**
-   * Flushes the journal to the tables, as a side effect of a scan. A starting server reads the seal only from its
-   * table.
+   * Reloads the seal with a scan, which first flushes the journal to the tables. The flush is needed because a starting
+   * server looks for the seal only in the table, not in journals.
    */
   async #flush(): Promise<void> {
     [this.row = null] = await this.store.scan('seal', null, 1);

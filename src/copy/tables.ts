@@ -1,8 +1,8 @@
 /**
  * Reads the whole source, table after table.
  *
- * A new table of `storage/tables.ts` is copied as it is, unless its key has a shard. Such rows mean nothing in a store with
- * another number of shards, so they need an entry in `RESHARD`, or are left out.
+ * A table that is added to `storage/tables.ts` is copied unchanged, unless its key has a shard. The target may have
+ * another number of shards, so such a table needs a converter in `RESHARD`. Without one, the copy skips the table.
  */
 import { emptySums } from '../audit/prefix-sums.ts';
 import type { Scanned } from '../storage/auditable-store.ts';
@@ -28,7 +28,10 @@ const NOT_SCANNED: readonly Table[] = ['task', 'delayed', 'content', 'seal'];
 
 const isOfShard = (table: Table): boolean => (TABLES[table].key as readonly string[]).includes('shard');
 
-/** The tables that a copy scans, in its order. The target's background jobs begin anew, so their cursors are left out. */
+/**
+ * The tables that a copy scans, in order. The cursors of background jobs are left out, because these jobs start afresh
+ * in the target.
+ */
 export const COPIED = (Object.keys(TABLES) as Table[]).filter(
   (table) => !NOT_SCANNED.includes(table) && (!isOfShard(table) || table in RESHARD),
 ) as readonly Scanned[];
@@ -63,8 +66,8 @@ async function* rowsOf({ source }: Route, table: Scanned, from: object | null): 
 }
 
 /**
- * Yields each converted row as an item of its own. A receipt takes up to 70 KB in each shard, so all its copies may not
- * fit into one commit.
+ * Yields each converted row as a separate item. One item for all shards might not fit into a commit, because a
+ * producer's receipt takes up to 70 KB in each shard.
  */
 async function* reshardedItems(route: Route, table: Scanned, from: Position): AsyncGenerator<Item> {
   let { after } = from;
@@ -79,7 +82,10 @@ async function* reshardedItems(route: Route, table: Scanned, from: Position): As
   }
 }
 
-/** Yields the rows of each name in all shards. They are adjacent, because the name is the first column of the key. */
+/**
+ * Groups a table's rows by producer or prefix. The rows of a group are adjacent, because its name is the first column
+ * of the key.
+ */
 async function* groupsOf(route: Route, table: Scanned, after: object | null): AsyncGenerator<readonly object[]> {
   let group: object[] = [];
   for await (const row of rowsOf(route, table, after)) {
@@ -99,7 +105,10 @@ function hasSameName(table: Table, one: object, other: object): boolean {
 
 const shardIn = (row: object): number => cellsOf(row).shard as number;
 
-/** Keeps the count of completed tasks, in shard 0. The copy recomputes the other counts from the checkpoints. */
+/**
+ * Merges the rows of one prefix into one row in shard 0, and keeps only the count of completed tasks. The copy later
+ * recomputes the other counts from the checkpoints.
+ */
 function mergeCounts(rows: readonly PrefixCountRow[]): readonly PrefixCountRow[] {
   const generation = Math.max(...rows.map((row) => row.generation));
   const done = rows.reduce((sum, row) => sum + (row.generation === generation ? row.done : 0), 0);

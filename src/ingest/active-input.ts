@@ -34,7 +34,7 @@ export interface ActiveInput<R = unknown> {
   readonly input: Input;
   /** The messages and calls that asked for the input, including redeliveries. */
   readonly requesters: Set<Requester>;
-  /** A database time at which the queue still held a message for this input. See `Move.since`. */
+  /** A time, on the database's clock, at which the queue still held a message for this input. See `Move.since`. */
   since: number;
   /** The state of the input, as the worker last saw it. */
   standing: Readable;
@@ -42,11 +42,20 @@ export interface ActiveInput<R = unknown> {
   reader: BatchReader<R> | null;
   /** The record limit of the next batch. It halves after a failed commit, to isolate the record at fault. */
   maxRecords: number;
-  /** True from a redrive until the first progress. The next record has failed before, so a reject need not wait for `retryMs`. */
+  /**
+   * True from a redrive until the input's position first moves. The record at that position has failed before, so the
+   * worker may reject it without retrying for `retryMs`.
+   */
   isRevived: boolean;
-  /** The fault of the latest reject, until the next stored record. See verdicts.ts. */
+  /**
+   * The fault (kind of error) behind the latest reject. It moves to `recordFaults` once a later record is stored. See
+   * verdicts.ts.
+   */
   suspectedFault: string | null;
-  /** Faults that lie in single records: one caused a reject, and `write` then stored a later record. They need no retry. */
+  /**
+   * Faults that are known to affect only single records, because `write` succeeded again after the reject. A record
+   * that fails with one of them is rejected without a retry.
+   */
   readonly recordFaults: string[];
   /** The time of the first failure since the last progress, on the monotonic clock. Null: no failure. */
   failingSince: number | null;

@@ -5,12 +5,12 @@ import type { BadStep, Chunk, Input, Reader, Step } from './ports.ts';
 
 /** Records that are committed together. */
 export interface ReadBatch<R> {
-  /** Has bad steps only if the pipeline rejects bad records. */
+  /** The records with their positions. Includes unreadable records only if `badRecords` is `reject`. */
   readonly steps: readonly (Step<R> | BadStep)[];
   readonly bytes: number;
   /**
-   * The reader's state after these records: it may have `more`, has reached the `end` of the input, has `stalled` without a sign
-   * of life, or has failed.
+   * The reader's state after these records. `more`: it may have more records. `end`: the input has ended. `stalled`: it
+   * has yielded nothing within the call time-out. An object: it has failed.
    */
   readonly after: 'more' | 'end' | 'stalled' | { readonly error: unknown };
 }
@@ -46,7 +46,8 @@ export class BatchReader<R> {
     this.#input = input;
     this.#last = from;
     this.#stopping = stopping;
-    // An AbortController costs more than reading a short input, so a reader that declares only `input` and `from` gets none.
+    // Creates no AbortController if `read` declares no `signal` parameter. Creating one costs more than reading a short
+    // input.
     this.#cancellation = context.reader.read.length === 2 ? null : new AbortController();
   }
 
@@ -81,7 +82,10 @@ export class BatchReader<R> {
     }
   }
 
-  /** Puts the latest batch back. Opening the input again could mean to decompress it from its start. */
+  /**
+   * Puts the latest batch back, so that `fill` returns its steps again. Reopening the input instead could require
+   * decompressing it from the start.
+   */
   unread({ steps }: ReadBatch<R>): void {
     [this.#chunk, this.#at, this.#last] = [[...steps, ...this.#chunk.slice(this.#at)], 0, this.#before];
   }

@@ -13,8 +13,8 @@ export interface Batch<R> {
   readonly state: InputState;
   readonly error: string | null;
   /**
-   * True if the batch blames a failure on the input or on a record. It gets a single attempt: if that fails too, the database may
-   * be the cause of both.
+   * True if the batch marks the input as dead or rejects a record, because of an earlier failure. The committer does
+   * not retry such a batch. If its commit fails too, the database may have caused both failures.
    */
   readonly isVerdict: boolean;
 }
@@ -24,7 +24,7 @@ export type Committed =
   | { readonly is: 'committed' }
   /** The batch was not committed, because another worker has advanced the input. */
   | { readonly is: 'overtaken'; readonly standing: Standing }
-  /** The batch fails by itself, during or after the user's `write`. The other batches are not affected. */
+  /** The batch fails even in a commit of its own, during or after the user's `write`. */
   | { readonly is: 'refused'; readonly error: WriteError }
   /** The batch was not committed, and its records are not to blame. */
   | { readonly is: 'postponed' }
@@ -44,7 +44,8 @@ interface Waiting<R> extends Batch<R> {
  *         ├─────▶ some did not, or the outcome is unknown ──▶ look up their inputs, and retry the unchanged ones
  *         └─────▶ `write` threw, or ATTEMPTS commits failed ──▶ bisect, until the batch at fault is alone
  *
- * A look-up comes between any two attempts, and waits while the database is away. So an outage causes no bisection.
+ * Between two attempts, the committer looks up the inputs, and retries that look-up until the database answers. So an
+ * outage costs only one attempt, however long it lasts.
  */
 export class Committer<R, T> {
   readonly #context: Context<R, T>;
@@ -84,7 +85,8 @@ export class Committer<R, T> {
 
   async #run(): Promise<void> {
     for (let group = this.#take(); group.length > 0; group = this.#take()) {
-      // An input whose batches are being halved has failed before.
+      // A reduced `maxRecords` shows that the input has failed before. Its group gets only one attempt before it is
+      // bisected.
       const isSuspect = group.some(({ work }) => work.maxRecords < this.#context.batch.records);
       await this.#commit(group, isSuspect ? 1 : ATTEMPTS);
       for (const { bytes } of group) this.#bytes -= bytes;
@@ -180,7 +182,8 @@ export class Committer<R, T> {
   }
 
   /**
-   * Looks up the inputs of uncertain or rejected batches, and resolves each batch that needs no retry.
+   * Looks up the inputs of batches that failed the guard or whose commit failed. Answers each batch that needs no
+   * retry.
    * @param isRefused true if the sink rejected the batches as outdated; false if the commit's outcome is unknown
    * @returns the batches to commit again
    */
@@ -196,7 +199,8 @@ export class Committer<R, T> {
       if (standing === undefined) answer({ is: 'given up' });
       else if (standing.is === 'new' && work.standing.is === 'new') {
         if (!isRefused) return retry();
-        // The input only looks new if another worker finished it and its row was pruned. Releases the message to check again.
+        // The guard refused an input without a row: another worker may have finished it, and its row may be pruned.
+        // Releases the message, because the queue redelivers it only if nobody has acknowledged it.
         answer({ is: 'overtaken', standing: { is: 'taken', staleInMs: 0 } });
       } else if (standing.is === 'dead' && state === 'dead') answer({ is: 'committed' });
       else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });

@@ -33,7 +33,9 @@ export interface Limits {
   readonly ms: number;
 }
 
-/** What happens at a bad record: its input is marked as `dead`, or the pipeline stores it as a `reject` and goes on. */
+/**
+ * What happens at a bad record. `dead` stops its input. `reject` stores the record in `ebbmark_rejects`, and goes on.
+ */
 export type BadRecords = 'dead' | 'reject';
 
 /** The options of a pipeline, checked and with defaults. */
@@ -44,7 +46,7 @@ export interface Settings {
   /** `Reader.identify`, if the reader has it. */
   readonly identify: ((input: Input, signal: AbortSignal) => Promise<Input>) | undefined;
   readonly filter: (input: Input) => boolean;
-  /** False if the name of an input cannot come again with other contents. */
+  /** Whether two inputs can have the same name and different contents, as two versions of a file do. */
   readonly hasVersions: boolean;
   readonly badRecords: BadRecords;
   readonly commitTimeoutMs: number;

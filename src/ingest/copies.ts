@@ -19,7 +19,8 @@ export function copyOf<V>(root: V): V {
     if (value instanceof Uint8Array) return Uint8Array.prototype.slice.call(value);
     if (prototype !== Object.prototype && prototype !== Array.prototype && prototype !== null) return value;
     if (copies.has(value)) return copies.get(value);
-    // The spread keeps a field named `__proto__`. An assignment is safe once that field exists.
+    // A spread copies a field named `__proto__` as an own field. So the assignment in the loop below cannot change the
+    // prototype.
     const copy = (Array.isArray(value) ? value.slice() : { ...value }) as Fields;
     if (prototype === null) Object.setPrototypeOf(copy, null);
     copies.set(value, copy);

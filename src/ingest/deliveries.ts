@@ -61,9 +61,9 @@ const RELEASE_STEP_MS = 1_000;
 /**
  * Tracks a worker's deliveries, and extends their deadlines.
  *
- * A message stays hidden for two commit time-outs. So the queue redelivers a dead worker's messages just when their
- * inputs become free. The worker extends a deadline when fewer than 1.5 commit time-outs remain, which always leaves
- * time for a commit.
+ * A message stays hidden for two commit time-outs, which is also how long a dead worker keeps its inputs. So the queue
+ * redelivers the message about when another worker can take over. The worker extends a deadline when less than 1.5
+ * commit time-outs remain, which always leaves time for a commit.
  */
 export class Deliveries {
   readonly #context: Settings;

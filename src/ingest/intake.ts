@@ -16,9 +16,9 @@ export class Intake {
   readonly #context: Settings;
   readonly #worker: Reading;
   readonly #deliveries: Deliveries;
-  /** The work on messages whose inputs are not known yet, for example because a server is silent. */
+  /** One promise for each message whose inputs are not known yet, for example because `identify` waits for a server. */
   readonly #slow = new Set<Promise<void>>();
-  /** Ends the wait for room. */
+  /** Wakes `run` while it waits for capacity to receive more messages. */
   #wake = (): void => {};
   #lines = { count: 0, since: Number.NEGATIVE_INFINITY };
 
@@ -67,7 +67,10 @@ export class Intake {
     return this.#deliveries.flushed();
   }
 
-  /** Passes on together the messages whose inputs are known within `batch.ms`. Each slower message follows by itself. */
+  /**
+   * Finds the inputs of messages, and passes them to the worker. Messages that are ready within `batch.ms` share one
+   * call. Each slower message follows in its own call.
+   */
   async #take(deliveries: readonly Delivery[], since: number, stopping: AbortSignal): Promise<void> {
     const { environment, batch } = this.#context;
     const found = new Map<Delivery, readonly InputRequest[]>();
@@ -108,7 +111,10 @@ export class Intake {
     return (await Promise.all(inputs.map((input) => this.#identify(input, delivery, stopping)))).flat();
   }
 
-  /** Finds the version of an input. A failure costs the message an attempt, because the input has no row to mark as dead. */
+  /**
+   * Finds the version of an input. On a failure, the input has no row that could be marked as dead. So the message
+   * stays unacknowledged, and the queue counts a failed attempt.
+   */
   async #identify(input: Input, requester: Delivery, stopping: AbortSignal): Promise<readonly InputRequest[]> {
     const { identify, log, name } = this.#context;
     try {
@@ -133,7 +139,7 @@ export class Intake {
     let contents: Contents;
     try {
       contents = await preprocess(message);
-      // An invalid result marks this message as malformed, so that it cannot fail the others.
+      // Validates the result here, so that a bad one fails only this message and not the others of its batch.
       if (!contents?.inputs?.every(({ identity, name }) => identity?.every?.(isText) && isText(name))) {
         throw new TypeError('the function of `messages` gave no { inputs: [{ identity, name, source }] }');
       }

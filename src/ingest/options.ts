@@ -190,7 +190,8 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
 }
 
 /**
- * The minimum retention of a finished input, in commit time-outs. It must outlast a redelivery, which takes two time-outs.
+ * The minimum retention of a finished input's row, in commit time-outs. The row must still exist when its message is
+ * redelivered, which takes two time-outs.
  */
 const KEPT_TIMEOUTS = 10;
 
@@ -203,7 +204,10 @@ const NUMBERS = {
   keepInputs: { min: 0, max: Number.MAX_SAFE_INTEGER, absent: Number.POSITIVE_INFINITY },
 } as const;
 
-/** A filter that lacks its `return` would acknowledge every input unread. An async one would choose every input. */
+/**
+ * Checks the result of the user's `filter`. A missing `return` would silently skip every input, and an async filter
+ * would accept every input.
+ */
 function checkChoice(choice: unknown): boolean {
   if (choice !== undefined && !(choice instanceof Promise)) return Boolean(choice);
   throw invalid('the result of filter', String(choice), 'true or false', "({ name }) => name.endsWith('.csv')");

@@ -5,7 +5,7 @@
  * was read, its *position*. Records and position are committed in one transaction. So each record is stored exactly once, even if
  * a message comes several times.
  *
- * All times are durations in milliseconds. So the clocks of queue, database and process may differ.
+ * The ports never compare times from different clocks. So the clocks of queue, database and process may differ.
  */
 import { createHash } from 'node:crypto';
 import type { JsonValue, TaskPayload } from '../api/queue.ts';
@@ -95,7 +95,10 @@ export interface Contents {
 /** Finds the inputs of a message. It runs for each delivery, so it should be fast. It must not throw. */
 export type Preprocessor = (message: Message) => Contents | Promise<Contents>;
 
-/** Thrown by a reader for an input that is gone. The pipeline acknowledges it, but reads it if it is announced again. */
+/**
+ * Thrown by a reader for an input that is gone. The pipeline acknowledges its message. If a later message names the
+ * input again, the pipeline reads it.
+ */
 export class SkippedError extends Error {}
 
 /** A record, and the position after it. */
@@ -108,7 +111,7 @@ export interface Step<R> {
   readonly next: string;
   /** The approximate size of the record in memory, if known. It limits the size of batches. */
   readonly bytes?: number;
-  /** The record as the input has it. A reject keeps these bytes. Default: the JSON of the record. */
+  /** The record's original bytes, which are stored if the record is rejected. Default: the JSON of the record. */
   readonly data?: Uint8Array;
 }
 
@@ -121,7 +124,7 @@ export interface BadStep {
   readonly next: string;
 }
 
-/** What a reader yields. An empty array is a sign of life. */
+/** What a reader yields. An empty array only shows that the reader has not stalled. */
 export type Chunk<R> = Step<R> | BadStep | readonly (Step<R> | BadStep)[];
 
 /** An input from a reader's list. */
@@ -203,8 +206,8 @@ export interface Move {
   readonly input: Input;
   readonly from: Readable;
   /**
-   * A database time at which the queue still had the message. If rows were pruned since about then, an input without a row may be
-   * finished instead of new. The sink then rejects the move.
+   * A time, on the database's clock, at which the queue still had the message. An input without a row may be new, or
+   * finished and already pruned. The sink uses this time to rule out the second case; see `SinkPort.commit`.
    */
   readonly since: number;
   /** The position after the last record of the commit. */
@@ -247,8 +250,8 @@ export interface SinkPort<T> {
   /** Creates missing tables, and registers the pipeline. */
   prepare(pipeline: string): Promise<void>;
   /**
-   * Returns the state of inputs. If the owner of an unfinished input is stale or has given it up, the caller becomes its owner.
-   * Inputs that the caller already owns are renewed.
+   * Returns the state of inputs. If the owner of an unfinished input is stale or has given it up, the caller becomes
+   * its owner. For inputs that the caller already owns, the call is a heartbeat.
    *
    * @param revive also takes over dead inputs
    */
@@ -259,8 +262,8 @@ export interface SinkPort<T> {
    * The guard, an optimistic concurrency check, comes first. It decides which moves pass:
    *
    * - A known input passes if the worker still owns it, and its position is unchanged.
-   * - A new input passes if it still has no row. Also, each pruned input must have ended more than two commit time-outs
-   * before `since`.
+   * - A new input passes if it still has no row. Also, all pruned inputs must have ended more than two commit time-outs
+   *   before the move's `since`. Otherwise the input could be a finished one whose row was pruned.
    *
    * Then the sink stores the rejects of the moves that passed, and calls `write` if any has passed. The transaction that
    * `write` gets must refuse all calls after `write` has ended.
@@ -278,7 +281,10 @@ export interface SinkPort<T> {
   prune(pipeline: string, keep: Keep, limit: number): Promise<number>;
   /** Lists inputs by key, after the key `after`. */
   list(pipeline: string, request: ListInputs): Promise<readonly InputInfo[]>;
-  /** Lists up to 1,000 inputs that have one of these names and committed records, and are not done or have rejects. */
+  /**
+   * Lists up to 1,000 partly stored inputs with one of these names: some records are committed, others are unread or
+   * rejected.
+   */
   partlyStored(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]>;
 }
 

@@ -16,7 +16,7 @@ export const rejectOf = ({ record, data, next }: Step<unknown>, error: unknown):
   next,
 });
 
-/** The JSON of a record. If JSON would lose a part, such as a Map or a bigint, it is Node's notation without abbreviations. */
+/** Serializes a record as JSON. Falls back to `util.inspect` if JSON would lose a part, such as a Map or a bigint. */
 function textOf(record: unknown): string {
   try {
     return jsonText(record, '');

@@ -1,6 +1,7 @@
 /**
- * The time-outs of a pipeline. They wrap the ports, so they also cover a queue, a reader or a database that the user has written.
- * A call that has timed out may still take effect. The protocol allows that, as it allows any lost answer.
+ * The time-outs of a pipeline. They wrap the ports, so they also cover a queue, a reader or a database that the user
+ * has written. A call that has timed out may still take effect. That is safe, because the pipeline handles it like any
+ * call whose answer was lost.
  */
 import { setMaxListeners } from 'node:events';
 import { abortedBy } from '../client/abort.ts';
@@ -9,7 +10,7 @@ import type { QueuePort, SinkPort } from './ports.ts';
 
 /** How long `QueuePort.receive` may wait for messages. */
 const POLL_MS = 20_000;
-/** The least time-out of calls whose work does not depend on the size of a batch. */
+/** The minimum time-out of `prepare`, `prune` and `list`, which can be slow even if commits are fast. */
 const SLOW_CALL_MS = 60_000;
 /** How long a stopping job waits for the database, and then for the queue. */
 const DRAIN_MS = { database: 10_000, queue: 15_000 } as const;
@@ -116,7 +117,8 @@ function timedQueue<R, T>({ queue, environment, callTimeoutMs }: Context<R, T>, 
         return await call(() => receiving, POLL_MS + callTimeoutMs);
       } catch (error) {
         controller.abort();
-        // Nobody works on messages that arrive after the time-out. If the release fails, their deadline passes.
+        // Releases messages that arrive after the time-out. If that fails, the queue redelivers them after their
+        // deadline.
         receiving
           .then((late) =>
             queue.release(
@@ -135,7 +137,7 @@ function timedQueue<R, T>({ queue, environment, callTimeoutMs }: Context<R, T>, 
     release: (...args) => call(() => queue.release(...args)),
     ...(queue.close && {
       close: () => {
-        // Begins even after the deadline, so that the port closes its connections.
+        // Calls `close` outside `call`, which would skip it after the drain deadline and leave the connections open.
         const closing = queue.close!();
         closing.catch(() => {});
         return call(() => closing);

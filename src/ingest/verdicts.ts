@@ -1,6 +1,7 @@
 /**
- * A verdict blames a failure on an input or on one record. Most errors do not say whether they will pass, so a verdict comes only
- * after `retryMs`. A file can have thousands of records with the same fault, so that wait must not repeat for each.
+ * A verdict blames a failure on an input, which becomes dead, or on one record, which becomes a reject. Most errors
+ * could be transient, so the worker first retries for `retryMs`. A file can have thousands of records with the same
+ * fault (kind of error). So the worker remembers such faults, and rejects further records with them at once.
  */
 import { UnrecoverableError } from '../client/errors.ts';
 import type { ActiveInput } from './active-input.ts';
@@ -18,7 +19,7 @@ export function isFinal({ environment, retryMs }: Settings, work: ActiveInput, e
   return error instanceof UnrecoverableError || now - work.failingSince >= retryMs;
 }
 
-/** Decides whether a record that fails by itself becomes a reject now. */
+/** Decides whether to reject a record now, or to retry it. The record has failed in a commit of its own. */
 export function decideToReject(settings: Settings, work: ActiveInput, { cause, isBadData }: WriteError): boolean {
   const fault = faultOf(cause);
   if (isBadData || work.recordFaults.includes(fault)) return true;
@@ -38,6 +39,9 @@ export function noteProgress(work: ActiveInput, hasStored: boolean): void {
   work.failures = 0;
 }
 
-/** Identifies the fault behind an error: its code, or the place that threw it. Messages differ from record to record. */
+/**
+ * Identifies the fault behind an error: its code, or the place that threw it. The error's message is only the last
+ * resort, because it differs from record to record.
+ */
 const faultOf = (error: unknown): string =>
   codeOf(error) || (/^ +at .*/m.exec(String(Object(error).stack))?.[0] ?? storedError(error));

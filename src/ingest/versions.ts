@@ -3,8 +3,8 @@ import type { Settings } from './context.ts';
 import type { SinkPort } from './ports.ts';
 
 /**
- * Warns of new inputs that have the name of a partly stored one. That is how a corrected file arrives, and its good records
- * are then stored twice. The pipeline cannot tell it from a file with other records, so it still reads it.
+ * Warns of new inputs that have the name of a partly stored one. Such an input is often a corrected file, whose good
+ * records will be stored twice. The pipeline still reads it, because it could also have entirely new records.
  */
 export async function warnOfEarlierVersions(
   { sink, name: pipeline, log }: Settings & { readonly sink: Pick<SinkPort<never>, 'partlyStored'> },

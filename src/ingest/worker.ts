@@ -167,7 +167,8 @@ export class Worker<R, T> {
       const work = this.#ready.shift();
       if (work === undefined) break;
       if (this.#stopping.signal.aborted) this.#finish(work, NOTHING, 'waiting');
-      // Another worker may have the message by now, so leave the input to that worker.
+      // The queue refused to extend all messages for this input, so another worker may have them. Leaves the input to
+      // it.
       else if ([...work.requesters].every(({ isGone }) => isGone)) this.#finish(work, NOTHING, 'waiting');
       else await this.#readInput(work);
     }
@@ -188,7 +189,9 @@ export class Worker<R, T> {
     }
   }
 
-  /** A new input gets no row, because an object may come back with the same identity. */
+  /**
+   * Ends an input that no longer exists. A new input gets no `done` row, so that it is read if the object reappears.
+   */
   #skip(work: ActiveInput<R>, err: unknown): void {
     const { log, name } = this.#context;
     log.warn({ err, pipeline: name, input: work.input.name }, 'skipped a missing input');

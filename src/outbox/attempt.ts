@@ -1,12 +1,15 @@
 /**
- * An attempt is one run of a handler of `once`. A commit records the task as complete for good, so the transaction may commit only
- * if the queue would also complete the task. A handler that gives its task back, or whose signal is aborted, has not completed it.
+ * An attempt is one run of a handler of `Outbox.once`. Its commit records the task as complete for good. So the
+ * transaction must not commit if the handler gives its task back, or if the task's signal is aborted.
  */
 import type { Task } from '../client/task.ts';
 import { intercepted } from '../transaction/handle.ts';
 
 const GIVES_BACK: ReadonlySet<unknown> = new Set<keyof Task>(['fail', 'release', 'snooze']);
-/** The queue would keep the effects of these methods after a rollback. Each has its advice. */
+/**
+ * Methods that a handler must not call, because a rollback cannot undo their effects in the queue. The values are
+ * advice for the error message.
+ */
 const REFUSED: ReadonlyMap<unknown, string> = new Map<keyof Task, string>([
   ['success', 'return the result'],
   ['saveProgress', 'publish a task for the next part'],

@@ -5,7 +5,7 @@
  * `ebbmark_done` has the results of tasks whose effects are committed.
  */
 
-/** The size of the tasks that the relay has in memory at once. */
+/** The limit on the total size of the tasks that the relay reads at once. */
 export const WAITING_BYTES = 16 * 1024 * 1024;
 
 /** A task that waits for the relay. */
@@ -29,11 +29,14 @@ export interface OutboxDatabase<T, W = unknown> {
   /** Adds a task in the user's open transaction. */
   add(transaction: T, task: string): W;
   /**
-   * Makes this relay the leader for `leadMs`, unless another relay leads. The election only avoids duplicate work: two
-   * relays would enqueue the same tasks in the same order, and the queue would deduplicate them.
+   * Makes this relay the leader for `leadMs`, unless another relay leads. The election only avoids duplicate work. Two
+   * leaders would be harmless: they would enqueue the same tasks in the same order, and the queue would deduplicate
+   * them.
    */
   lead(relay: string, leadMs: number): Promise<boolean>;
-  /** Reads the oldest tasks, skipping the topics in `except`. It stops after the task that exceeds `WAITING_BYTES` in all. */
+  /**
+   * Reads the oldest tasks, skipping the topics in `except`. It stops once their total size reaches `WAITING_BYTES`.
+   */
   waiting(limit: number, except: readonly string[]): Promise<readonly Waiting[]>;
   remove(ids: readonly string[]): Promise<void>;
   /** Marks a task as rejected for good. Its row stays in the table, with the reason. */

@@ -20,8 +20,8 @@ export interface RelayOptions extends BackendOptions {
 
 export interface OnceOptions {
   /**
-   * The time limit of the handler's transaction, in milliseconds. After it, the transaction is rolled back and the attempt fails.
-   * It also frees a task whose worker stands still. Default: 60,000.
+   * The time limit of the handler's transaction, in milliseconds. After it, the transaction is rolled back and the
+   * attempt fails. So a frozen worker cannot block the task's next attempt for ever. Default: 60,000.
    */
   readonly timeoutMs?: number;
 }
@@ -104,7 +104,8 @@ export class Outbox<T, W = unknown> {
         const given = Array.isArray(task) ? 'a batch' : task;
         throw invalid('task', given, 'one task with its topic and id', 'subscriber.run(outbox.once(…)), not runBatch');
       }
-      // Drops the message id behind the `~`. A long one would not fit into an index of PostgreSQL.
+      // A task id can end with `~` and the message id. The key omits that part, which could be too long for a
+      // PostgreSQL index.
       const key = `${task.topic} ${task.id.split('~', 1)[0]}`;
       let result = 'null';
       try {
@@ -114,7 +115,8 @@ export class Outbox<T, W = unknown> {
         });
       } catch (error) {
         if (!(error instanceof GivenBack)) throw error;
-        // Throws if the queue has refused the call. Returning would then complete the task.
+        // Throws if the queue has refused the handler's `fail`, `release` or `snooze`. A normal return would then ack a
+        // task whose effects were rolled back.
         await error.settlement;
       }
       await this.#prune();
@@ -126,7 +128,7 @@ export class Outbox<T, W = unknown> {
     const now = performance.now();
     if (now < this.#prunedAt + PRUNE_INTERVAL_MS) return;
     this.#prunedAt = now;
-    // Only warns if pruning fails, because the task's effects are already committed. Pruning runs again in ten minutes.
+    // A failure is only a warning, because the task's effects are already committed. Pruning runs again in ten minutes.
     const pruned = await this.#database.prune(KEEP_MS, PRUNE_RESULTS).catch(warn);
     if (pruned === PRUNE_RESULTS) this.#prunedAt = Number.NEGATIVE_INFINITY;
   }

@@ -6,8 +6,9 @@ const STATEMENT_MS = 10_000;
 const PREPARE_MS = 60_000;
 
 /**
- * The text of a task without the escapes that PostgreSQL's JSON parser refuses: NUL, and half a surrogate pair. The first group
- * keeps escaped backslashes and whole pairs. This text serves only to find the topic.
+ * An SQL expression that strips two escapes from a task's JSON: NUL and half a surrogate pair. PostgreSQL's JSON parser
+ * refuses both. The regex's first group preserves escaped backslashes and whole pairs. Only the extraction of the topic
+ * uses the result; the task is stored unchanged.
  */
 const PARSEABLE = String.raw`regexp_replace(task, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|\\u(?:0000|d[89a-f]..)', '\1', 'gi')`;
 

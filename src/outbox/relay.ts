@@ -29,9 +29,12 @@ const POLL_MS = 25;
 const LEAD_MS = 5_000;
 /** The pause after a full topic or a database error. */
 const RETRY_MS = 1_000;
-/** The maximum number of topics that the passes skip. */
+/** The limit on the set of blocked topics. Above it, the relay clears the set and tries all topics again. */
 const MAX_BLOCKED = 100_000;
-/** An idle relay pauses this many times as long as its last read took, which scans all rows of the blocked topics. */
+/**
+ * While topics are blocked, each read must scan past their rows. To limit that load, an idle relay pauses this many
+ * times as long as its last read took.
+ */
 const REST_FACTOR = 4;
 
 /** Error codes that reject a task for good. After any other error, the task waits for a retry. */
@@ -42,7 +45,7 @@ const PERMANENT_CODES: ReadonlySet<string> = new Set([
   'body-too-large',
 ]);
 const FULL_CODES: ReadonlySet<string> = new Set(['topic-full', 'store-full']);
-/** Error codes that a single task or the size of the call can cause, so that a smaller call may succeed. */
+/** Error codes after which a smaller call may succeed, because one task or the call's size may be the cause. */
 const SPLITTABLE_CODES: ReadonlySet<string> = new Set(['invalid-input', 'payload-too-large', 'body-too-large']);
 
 const NEVER = new AbortController().signal;
@@ -116,8 +119,8 @@ export class Relay {
     const rows = await this.#database.waiting(PASS_TASKS, skipped);
     const readMs = performance.now() - startedAt;
     await this.#relay(rows);
-    // The blocked topics get their next attempt only after a pass has got past all of them. With a deadline for each topic,
-    // 2,500 full topics filled every pass.
+    // Schedules the retry of the blocked topics only after a pass that blocked no further topic. With a separate retry
+    // time for each topic, 2,500 full topics filled every pass and starved the others.
     if (skipped.length > 0 && this.#blocked.size === skipped.length) {
       this.#unblockAt = Math.min(this.#unblockAt, performance.now() + RETRY_MS);
     }

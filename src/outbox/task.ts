@@ -59,7 +59,8 @@ export function taskText(topic: string, payload: TaskPayload, options: OutboxOpt
 /**
  * Parses an outbox row into a task. The task always has a message id, so enqueuing it again is safe. If the user has set none,
  * the id derives from the row's key.
- * @throws SyntaxError or QueueError `invalid-input`, if other code has written a row that the queue would not get unchanged
+ * @throws SyntaxError or QueueError `invalid-input`, if other code has written a row that is invalid, or whose numbers
+ * parsing would round
  */
 export function readTask(row: Waiting): TaskInput {
   const { topic, bytes, payload = null, messageId, ...options } = JSON.parse(row.task) as Stored;

@@ -8,7 +8,8 @@ export interface AuditableStore extends Store {
   /** The rows after a key in the store's order. Fewer than `limit` rows mean the end. */
   scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
   /**
-   * Yields each log that has tasks, perhaps twice. It reads the tasks themselves, and does not trust the checkpoints.
+   * Yields each log that has tasks. A log may occur more than once. It reads the tasks themselves, and does not trust
+   * the checkpoints.
    */
   logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>>;
 }

@@ -5,7 +5,7 @@
  * - The *timer index* lists the logs that have timed work, such as a delayed task, by `timerAt` and topic.
  *
  * A driver derives both from the checkpoints of each commit, and stores them in that commit. A read may return stale
- * entries, which only cost the load of a topic. It never omits an entry, because that would hide tasks.
+ * entries, which only make the server load a topic in vain. A read never omits an entry, because that would hide tasks.
  */
 import { afterName, compareNames } from '../core/names.ts';
 import { type CheckpointRow, DELAYED_TIER } from './tables.ts';

@@ -1,6 +1,6 @@
 /**
  * Accessors for all columns of a row. Their source text is generated from the list of tables, and names each column.
- * Plain loops over the names are slower: in the best of three runs, a task on SQLite took 30 µs instead of 19.
+ * Plain loops over the names are slower: with loops, a task on SQLite took 30 µs instead of 19 (best of three runs).
  */
 import { type Rows, TABLES, type Table } from './tables.ts';
 

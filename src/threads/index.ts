@@ -1,6 +1,6 @@
 /**
- * `ebbmark/threads` runs handlers in worker threads or child processes. A handler there can compute for as long as it likes, and
- * an aborted signal really ends it. It needs the package `tinypool`.
+ * `ebbmark/threads` runs handlers in worker threads or child processes. Such a handler can compute without blocking the
+ * main thread, and it is terminated when its task's signal aborts. It needs the package `tinypool`.
  */
 import { availableParallelism } from 'node:os';
 import { isAbsolute } from 'node:path';
@@ -35,7 +35,10 @@ export interface IsolatedHandler {
 
 const OPTIONS: ReadonlySet<string> = new Set<keyof IsolatedOptions>(['runtime', 'size']);
 const RUNTIMES = { thread: 'worker_threads', process: 'child_process' } as const;
-/** The built entry point of the pool. The sources use it too, because a thread cannot load TypeScript. */
+/**
+ * The compiled entry point of the pool's workers. It is in `dist` even if this file runs from `src`, because a thread
+ * cannot load TypeScript.
+ */
 const WORKER = new URL('../../dist/threads/worker.js', import.meta.url).href;
 
 /**
@@ -60,12 +63,13 @@ export function isolated(module: URL | string, options: IsolatedOptions = {}): I
   let pool: Promise<Tinypool> | null = null;
   const start = async (): Promise<Tinypool> => {
     const { Tinypool } = await import('tinypool');
-    // An idle worker stays, because starting one takes longer than most tasks.
+    // Keeps idle workers alive, because starting one takes longer than most tasks.
     const sizes = { minThreads: maxThreads, maxThreads };
-    // With atomics, an idle thread would block, and stall the timers and sockets of its module.
+    // With `useAtomics`, an idle thread would block its event loop, and stall the timers and sockets of the user's
+    // module.
     const transport = { serialization: 'advanced', useAtomics: false } as const;
     const workers = new Tinypool({ filename: WORKER, runtime: RUNTIMES[runtime], ...sizes, ...transport });
-    // Only warns if a worker crashes between two tasks, because the pool replaces it.
+    // A worker's crash between two tasks is only a warning, because the pool replaces the worker.
     workers.on('error', (error: Error) => process.emitWarning(error));
     return workers;
   };
@@ -113,8 +117,8 @@ function dataOf(task: Task): TaskData {
 }
 
 /**
- * Rebuilds a handler's error from the worker's nack, for `onError`. The nack stays attached, so the queue gets it
- * unchanged.
+ * Rebuilds a handler's error from the worker's nack, for `onError`. The error carries the original nack, so the
+ * subscriber sends that nack to the queue unchanged.
  */
 function errorOf(nack: Nack): Error {
   const { name = 'Error', code, stack = '' } = nack.error ?? {};

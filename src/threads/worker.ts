@@ -34,19 +34,23 @@ export type Reply =
   | { readonly snooze: Snooze }
   | { readonly nack: Nack; readonly isLoaded: boolean };
 
-/** Kills this process when its parent has died. It runs in a thread, because the handler may block the event loop for ever. */
+/**
+ * Kills this process when its parent has died. The watchdog runs in its own thread, because the handler may block the
+ * event loop for ever.
+ */
 const WATCHDOG = `setInterval(() => process.ppid === ${process.ppid} || process.kill(process.pid, 'SIGKILL'), 500)`;
 
 if (isMainThread) {
-  // Ctrl-C and systemd signal all processes of a group. The parent drains, and ends its children itself.
+  // Ignores these signals, which Ctrl-C and systemd send to the whole process group. The parent first drains its tasks,
+  // and then ends this process.
   for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => {});
   new Worker(WATCHDOG, { eval: true, execArgv: [] }).unref();
 } else {
   const { exit } = process;
-  // The pool does not notice that a thread has exited, and would wait for its reply for ever.
+  // Makes `process.exit` throw. The pool would not notice the thread's exit, and would wait for its reply for ever.
   process.exit = (code) => {
-    // Lets Node's own exit after an uncaught exception pass. The pool notices that exit, and throwing here would abort
-    // the process.
+    // Node itself calls `exit` after an uncaught exception. That call must go through: the pool does notice it, and
+    // throwing here would abort the whole process.
     if (Reflect.get(process, '_exiting') === true) exit(code);
     throw new Error(`The handler called process.exit(${code ?? ''})`);
   };
@@ -56,7 +60,7 @@ function replyWith(result: unknown): Reply {
   try {
     return { result: result === undefined || result instanceof Uint8Array ? result : jsonText(result, '/result') };
   } catch (error) {
-    // A retry would produce the same result.
+    // The result cannot be serialized. The task becomes a dead letter, because a retry would fail in the same way.
     return { nack: { reason: `${textOfError(error)} (the handler had finished)`, dead: true }, isLoaded: true };
   }
 }
@@ -77,7 +81,8 @@ export default async function runTask({ url, task }: Request): Promise<Reply> {
     const given: IsolatedTask = { ...task, snooze: (...args) => void snoozes.push(args) };
     const result: unknown = await handler(given);
     const [snooze] = snoozes;
-    // Clones the snooze here, so that a function in it fails this attempt. Otherwise the pool's transport would throw.
+    // Clones the snooze's arguments inside this `try`, so that an uncloneable value, such as a function, becomes a
+    // nack. Otherwise the pool's transport would throw.
     return snooze === undefined ? replyWith(result) : { snooze: structuredClone(snooze) };
   } catch (error) {
     return { nack: nackOf(error), isLoaded };

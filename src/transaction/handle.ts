@@ -1,8 +1,8 @@
 /**
  * A handle is the connection that user code gets for one transaction. It refuses all calls after the transaction has ended.
  *
- * User code can outlive its transaction: when one callback of `Promise.all` throws, the others run on. On the bare connection,
- * their statements would be committed after the rollback.
+ * User code can outlive its transaction: when one callback of `Promise.all` throws, the others run on. Without a
+ * handle, their statements would run outside the transaction, and be committed despite the rollback.
  */
 import { UnrecoverableError } from '../client/errors.ts';
 import { show } from '../core/errors.ts';
@@ -48,9 +48,12 @@ function controlsTransaction(sql: string): boolean {
   return CONTROL.test(code) || (/(?:^|;)\s*END\b/i.test(code) && !/\bBEGIN\b/i.test(code));
 }
 
-/** Refuses SQL with a statement that begins or ends a transaction. It would commit a part of the work. */
+/**
+ * Refuses SQL with a statement that begins or ends a transaction. Such a statement could commit only a part of the
+ * work.
+ */
 export function checkStatement(sql: unknown): void {
-  // Checks the SQL text like a value, because some query builders inline their values.
+  // Checks the SQL text for broken surrogate pairs too, because some query builders put values into the text.
   checkText(sql);
   if (typeof sql !== 'string' || !controlsTransaction(sql)) return;
   throw new Error(`${show(sql)} is not allowed, because the transaction is already open; for example: SAVEPOINT part`);

@@ -30,8 +30,8 @@ export type Lend<C> = <A>(work: (handle: C) => A) => Promise<Awaited<A>>;
 export class RolledBackError extends Error {}
 
 /**
- * Begins a transaction, in one round trip. It overrides `synchronous_commit = off`, with which a crash could lose a
- * commit whose messages are already acknowledged.
+ * The SQL that begins a transaction, in one round trip. It overrides `synchronous_commit = off`. With that setting, a
+ * database crash could lose a commit after the queue has got the ack for its work.
  */
 const begin = (isolation: string, timeoutMs: number): string => `
   BEGIN ${isolation};
@@ -52,8 +52,8 @@ export class Postgres<C extends PostgresClient> {
   }
 
   /**
-   * Refuses a database that cannot hold every character. It could not store the error of a bad record or task, which would then be
-   * retried for ever. SQL_ASCII stores any bytes.
+   * Refuses a database that cannot hold every character. Such a database might fail to store the error text of a bad
+   * record or task, which would then be retried for ever. SQL_ASCII is accepted, because it stores any bytes.
    * @throws QueueError `invalid-input`
    */
   async checkEncoding(timeoutMs: number): Promise<void> {
@@ -64,16 +64,16 @@ export class Postgres<C extends PostgresClient> {
   }
 
   /**
-   * Runs one statement, in a transaction so that the server enforces the time-out. With only the client's time-out, a
-   * session would keep waiting for its lock, and each retry would use up another connection.
+   * Runs one statement. It uses a transaction, so that PostgreSQL itself enforces the time-out. After a time-out in the
+   * client alone, the statement would keep waiting for its lock, and each retry would tie up another connection.
    */
   query<R>(timeoutMs: number, text: string, values: readonly unknown[]): Promise<Result<R>> {
     return this.transaction(timeoutMs, (client) => client.query(text, [...values]));
   }
 
   /**
-   * Runs a transaction. The server cancels a statement after `timeoutMs`, and closes a connection that is idle for this time.
-   * So a paused process cannot keep its locks. The whole transaction may take 1.5 times as long.
+   * Runs a transaction. The server cancels a statement after `timeoutMs`, and closes a connection that is idle for this
+   * time. So a paused process cannot keep its locks. The client ends the whole transaction after 1.5 times `timeoutMs`.
    */
   transaction<R>(timeoutMs: number, work: (client: C, lend: Lend<C>) => Promise<R>): Promise<R> {
     return this.#connected(1.5 * timeoutMs, async (client, isConnected) => {
@@ -81,7 +81,7 @@ export class Postgres<C extends PostgresClient> {
       try {
         const answer = await work(client, (use) => lend(client, isConnected, use));
         const { command } = await client.query('COMMIT');
-        // PostgreSQL answers ROLLBACK if a statement has failed.
+        // PostgreSQL answers a COMMIT with ROLLBACK if an earlier statement of the transaction has failed.
         if (command !== 'COMMIT') throw new RolledBackError('a statement failed, and the function ignored its error');
         return answer;
       } catch (error) {
@@ -152,7 +152,8 @@ async function lend<C extends PostgresClient, A>(
     running++;
     answer.then(onSettled, onSettled);
     if (typeof callback !== 'function') return answer;
-    // Query builders such as Knex pass a callback. An error that is thrown into pg's own callbacks would end the process.
+    // Query builders such as Knex pass a callback. It gets errors as its argument, because a throw inside one of pg's
+    // own callbacks would end the process.
     return void answer.then(
       (result) => callback(null, result),
       (error: unknown) => callback(error),
@@ -166,8 +167,8 @@ async function lend<C extends PostgresClient, A>(
   });
   try {
     const answer = await work(handle);
-    // Refuses to commit while statements still run. The handle would refuse the statements after them, so only a part
-    // of the work would be stored.
+    // Refuses to commit while statements still run. The handle is about to end and would refuse any follow-up
+    // statements, so only a part of the work would be stored.
     if (running > 0) throw new Error('the function returned before its statements had ended; await each of them');
     return answer;
   } finally {

@@ -60,7 +60,7 @@ class WriteLock {
     this.#database = database;
   }
 
-  /** Allows writes until all pending promise callbacks have run. */
+  /** Allows writes now, and locks the connection again once all pending promise callbacks have run. */
   openBriefly(): void {
     if (this.#state === 'locking') return;
     this.#open('locking');
@@ -99,7 +99,10 @@ export function lend<D extends SqliteDatabase, A>(
   work: (handle: D) => A | PromiseLike<A>,
 ): A | Promise<A> {
   let isLent = true;
-  /** An open iterator makes the connection refuse both COMMIT and ROLLBACK. */
+  /**
+   * The iterators that the user's code has opened. `takeBack` closes them, because an open iterator blocks COMMIT and
+   * ROLLBACK.
+   */
   const iterators = new Set<Iterator<unknown>>();
   const lock = new WriteLock(database);
   const takeBack = (): void => {
@@ -141,7 +144,8 @@ export function lend<D extends SqliteDatabase, A>(
   if (typeof (answer as PromiseLike<A> | null | undefined)?.then !== 'function') return end(answer as A);
   return within(timeoutMs, 'the transaction on SQLite', answer as PromiseLike<A>).then(end, async (error: unknown) => {
     takeBack();
-    // Lets pending promise callbacks run before the rollback. They may use statements of the bare connection.
+    // Lets pending promise callbacks run before the rollback. They may use statements that bypass the handle, and after
+    // the rollback those writes would be committed.
     await new Promise((resolve) => process.nextTick(resolve));
     throw error;
   });

@@ -84,7 +84,7 @@ export const TASK_OPERATIONS = {
     params: [TOPIC, TASK_ID], query: S.TaskPrecondition, body: S.RescheduleBody, output: S.TaskInfo,
     errors: ['topic-invalid', 'task-not-found', 'task-settled', 'task-leased', 'task-changed', 'outcome-unknown'],
     route: 'topic', scope: 'topic', writes: true,
-    // With a precondition, a retry would be refused because of the first call's own change.
+    // With `ifState`, the first call may change the task's state, so that a retry would fail the precondition.
     repeatable: (_topic: string, _id: string, change?: Infer<typeof S.TaskPrecondition>) => change?.ifState === undefined,
   },
   lease: {

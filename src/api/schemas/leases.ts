@@ -201,8 +201,8 @@ export const WatchAnswer = Strict(
 );
 
 /**
- * The result of one settlement, accepted or refused. One schema covers both, because the serializer would validate each
- * item of a union.
+ * The result of one settlement, accepted or refused. One schema covers both cases. With a union of two schemas, the
+ * serializer would have to validate each item to choose one.
  */
 export const SettleOutcome = Strict({
   leaseId: Text(),

@@ -14,7 +14,7 @@ export const TRAITS: unique symbol = Symbol('traits');
 export interface Traits {
   readonly isOptional?: true;
   readonly isHttpOnly?: true;
-  /** The description of the value's base64 field. Only a value that may be bytes has one. */
+  /** Set if the value may be bytes. It is the description of the extra base64 field that carries them over HTTP. */
   readonly bytes?: string;
   /** The fields of the object's TypeScript type. The JSON Schema also has base64 fields and HTTP-only fields. */
   readonly fields?: Fields;

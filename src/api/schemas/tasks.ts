@@ -170,8 +170,8 @@ export const EnqueueHeaders = {
 };
 
 /**
- * The result of enqueuing one task, accepted or refused. One schema covers both, because the serializer would validate
- * each item of a union.
+ * The result of enqueuing one task, accepted or refused. One schema covers both cases. With a union of two schemas, the
+ * serializer would have to validate each item to choose one.
  */
 export const EnqueueItem = Strict({
   id: Nullable(Text('The id of the task. Null: the task was refused.')),

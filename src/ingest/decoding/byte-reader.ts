@@ -6,7 +6,7 @@ const EMPTY: Buffer = Buffer.alloc(0);
 export class ByteReader {
   readonly #chunks: AsyncIterator<Buffer, unknown>;
   #buffered = EMPTY;
-  /** Damage in the stream. It is thrown only after the bytes before it are consumed. */
+  /** The error for damaged data in the stream. It is thrown only after the bytes before the damage are consumed. */
   #damage: UnrecoverableError | null = null;
 
   constructor(chunks: AsyncIterable<Buffer>) {

@@ -1,6 +1,7 @@
 /**
- * Decompresses gzip and zstd. This file finds the members and frames itself, and leaves only their contents to Node. Node's
- * decoders end without an error at zeros between gzip members, after the first zstd frame, and in a truncated zstd frame.
+ * Decompresses gzip and zstd. This file finds the boundaries of gzip members and zstd frames itself, and uses Node's
+ * decoders only for their contents. Those decoders would stop silently in three places: at zeros between gzip members,
+ * after the first zstd frame, and in a truncated zstd frame.
  */
 import type { Transform } from 'node:stream';
 import zlib from 'node:zlib';
@@ -19,8 +20,8 @@ async function takeAll(source: ByteReader, count: number, format: string): Promi
 }
 
 /**
- * Runs chunks through a decoder, until it has found the end of its data.
- * @returns the bytes after that end, as far as they were read
+ * Feeds chunks to a decoder and yields its output, until the compressed data ends.
+ * @returns the rest of the last chunk, which the decoder has not consumed
  */
 async function* decode(
   format: string,
@@ -78,7 +79,7 @@ async function* inflate(source: ByteReader): AsyncGenerator<Buffer, void> {
     yield small.buffer;
     return;
   }
-  // With this flush mode, truncated data ends the decoder without an error. The missing trailer reports it.
+  // With this flush mode, truncated data ends the decoder without an error. `gunzip` then reports the missing trailer.
   const decoder = zlib.createInflateRaw({ chunkSize: CHUNK_BYTES, finishFlush: zlib.constants.Z_SYNC_FLUSH });
   source.unread(yield* decode('gzip', decoder, source.rest()));
 }

@@ -4,10 +4,16 @@ import { ByteReader } from './byte-reader.ts';
 import { gunzip, isGzip, isZstd, unzstd } from './decompress.ts';
 
 const MAGIC_BYTES = 10;
-/** Firehose can compress compressed logs again. More layers than this are a decompression bomb. */
+/**
+ * Layers can nest: AWS Firehose compresses logs that are already compressed. Deeper nesting counts as a decompression
+ * bomb.
+ */
 const MAX_LAYERS = 4;
 
-/** Files that are no text, by their first bytes as hex. A format with `latin1` would take them for lines. */
+/**
+ * The first bytes, in hex, of file types that cannot be read. Without this check, a `latin1` format would parse them as
+ * lines.
+ */
 const UNREADABLE: Readonly<Record<string, RegExp>> = {
   bzip2: /^425a683[1-9]314159265359/,
   xz: /^fd377a585a00/,
@@ -42,7 +48,7 @@ export async function unwrapped(source: ByteReader): Promise<ByteReader> {
   throw new UnrecoverableError(`The data is compressed more than ${MAX_LAYERS} times.`);
 }
 
-/** Converts UTF-16. It keeps the byte order mark, which tells the format that the text is UTF-8 now. */
+/** Converts UTF-16 to UTF-8. It converts the byte order mark too, so that the format ignores its `encoding` option. */
 async function* toUtf8(source: ByteReader, encoding: string): AsyncGenerator<Buffer, void> {
   const decoder = new TextDecoder(encoding, { fatal: true, ignoreBOM: true });
   const decode = (chunk?: Buffer): Buffer => {

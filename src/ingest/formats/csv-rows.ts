@@ -7,7 +7,7 @@ import { type Encoding, markLength, RECORD_BYTES, unreadable } from './format.ts
 export interface Row {
   /** The fields, or what is wrong with the row's syntax. */
   readonly fields: readonly string[] | { readonly error: string };
-  /** True for a line without any character of a field. Its only field is the empty text. */
+  /** True for a blank line. It has one field, the empty string. */
   readonly isEmpty: boolean;
   readonly bytes: Buffer;
   readonly at: number;
@@ -23,7 +23,7 @@ export type Dialect = Options & {
 };
 
 const TOO_LONG = `it has more than ${RECORD_BYTES} bytes`;
-/** How far the end of a quoted field is looked for, in a row with a syntax error. */
+/** How far to search for the closing quote of a field, in a row with a syntax error. */
 const LOOK_AHEAD_BYTES = 65_536;
 
 const [NEWLINE, RETURN] = [10, 13];
@@ -46,7 +46,7 @@ class RowSplitter {
   /** The bytes after the last row, and their offset. */
   #pending: Buffer = Buffer.alloc(0);
   #at: number;
-  /** The offset of the first byte that the parser has not got. */
+  /** The offset of the first byte that has not been passed to the parser. */
   #parsedTo: number;
   #parser: Parser;
   #rows: Row[] = [];
@@ -74,7 +74,7 @@ class RowSplitter {
     } while (this.#hasFailed());
   }
 
-  /** Parses the pending bytes in chunks. After a quote that is not closed, they can hold millions of rows. */
+  /** Parses the pending bytes in chunks. After an unclosed quote, the pending bytes can hold millions of rows. */
   *#parse(isLast: boolean): Generator<readonly Row[]> {
     do {
       const from = this.#parsedTo - this.#at;
@@ -89,12 +89,15 @@ class RowSplitter {
   #hasFailed(): boolean {
     // Removes the line number, which is wrong if reading resumed in the middle of the file.
     this.#error ??= this.#parser.errored?.message.replace(/ (?:on|at) line \d+/, '') ?? null;
-    // A quote that is not closed makes one row of the rest of the file.
+    // Limits the row's size, because an unclosed quote would turn the rest of the file into one row.
     if (this.#parsedTo - this.#at > RECORD_BYTES) this.#error ??= TOO_LONG;
     return this.#error !== null;
   }
 
-  /** Makes a bad row of the first pending one, and restarts the parser after it. Does nothing until the row's end is known. */
+  /**
+   * Emits the first pending row as a bad row, and restarts the parser after it. Does nothing until the row's end is
+   * known.
+   */
   #skipRow(isLast: boolean): void {
     const start = this.#startOfRow();
     if (!isLast && this.#pending.length <= start + LOOK_AHEAD_BYTES) return;
@@ -110,8 +113,10 @@ class RowSplitter {
   }
 
   /**
-   * Guesses the index after a row with a syntax error. The further lines of a quoted field belong to it, or they would look like
-   * rows. Only quotes at the edge of a field count. If the next one opens a field, the row's own quote is never closed.
+   * Guesses where a row with a syntax error ends, and returns the index after it. If a quoted field spans several
+   * lines, the row includes them all, so that they are not parsed as rows. Only quotes at the start or end of a field
+   * count. If a later line opens a field before this row's quote is closed, that quote counts as unclosed, and the row
+   * ends with the quote's line.
    */
   #endOfBadRow(start: number): number {
     const { quote = '"', delimiter = ',', encoding } = this.#dialect;

@@ -88,12 +88,14 @@ export function csv<R = Record<string, string>>(options: CsvOptions = {}): Forma
 interface Layout {
   /** The names of the columns. Null: records are arrays. */
   readonly names: readonly string[] | null;
-  /** If so, an empty line is an empty value. PostgreSQL's COPY writes NULL that way. */
+  /**
+   * In a file with one column, an empty line is a record with an empty value. PostgreSQL's COPY writes NULL that way.
+   */
   readonly hasOneColumn: boolean;
 }
 
 function layoutOf(first: Row, columns: NonNullable<CsvOptions['columns']>): Layout {
-  // A bad first row hides the number of columns. Keeping the empty lines then loses no record.
+  // If the first row is bad, the number of columns is unknown. Assumes one column, so that no empty record is skipped.
   if (columns === false) return { names: null, hasOneColumn: 'error' in first.fields || first.fields.length === 1 };
   const names = typeof columns === 'object' ? columns : namesOf(first, columns);
   return { names, hasOneColumn: names.length === 1 };

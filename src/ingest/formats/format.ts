@@ -23,14 +23,20 @@ export function checkEncoding(encoding: unknown = 'utf8'): Encoding {
 export const markLength = (start: Buffer): number =>
   start[0] === 0xef && start[1] === 0xbb && start[2] === 0xbf ? 3 : 0;
 
-/** Makes one record a bad step. The format goes on after it. */
+/**
+ * Thrown for one record that cannot be parsed. The format reports it as a `BadStep`, and continues with the next
+ * record.
+ */
 export class BadRecord extends Error {}
 
 export function checkUtf8(bytes: Buffer): void {
   if (!isUtf8(bytes)) throw new BadRecord('it is not UTF-8');
 }
 
-/** The record from `at` to `end`. If `parse` throws BadRecord, the step is bad. If it returns undefined, there is no step. */
+/**
+ * Parses the record from `at` to `end` into a step. If `parse` throws BadRecord, the step is bad. If it returns
+ * undefined, there is no step.
+ */
 export function stepOf<R>(
   content: Content,
   { bytes, at, end }: { readonly bytes: Buffer; readonly at: number; readonly end: number },
@@ -45,6 +51,6 @@ export function stepOf<R>(
   }
 }
 
-/** The error for a place from which a format cannot go on. */
+/** The error for damage that ends the input, because the format cannot find the next record. */
 export const unreadable = (at: number, reason: string): Error =>
   new UnrecoverableError(`The record at byte ${at} cannot be read: ${reason}`);

@@ -1,9 +1,11 @@
-/** A frame is the bytes of one line or one JSON value. The frames of a content do not depend on its chunks. */
+/**
+ * A frame is the bytes of one line or one JSON value. The frames are the same however the content is split into chunks.
+ */
 import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
 import { BadRecord, markLength, RECORD_BYTES, stepOf } from './format.ts';
 
-/** How much of a frame that is too long is kept for its reject. */
+/** If a frame exceeds `RECORD_BYTES`, its reject stores only this many bytes. */
 const KEPT_BYTES = 65_536;
 
 export interface Framing<R> {
@@ -16,7 +18,7 @@ export interface Framing<R> {
    * @throws BadRecord
    */
   parse(bytes: () => Buffer, at: number): R | undefined;
-  /** True if `parse` has found that the frame has not ended after all. `end` then scans on. */
+  /** Set by `parse` if the frame extends beyond the end that `end` reported. `framed` then calls `end` again. */
   readonly goesOn?: boolean;
 }
 

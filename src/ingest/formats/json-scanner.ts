@@ -9,7 +9,7 @@ export class Scanner {
   isSpace = false;
   /** The byte after the latest token. Undefined at the end of the file. */
   following: number | undefined;
-  /** Whether a token has ended with its chunk. */
+  /** True if the latest token ended exactly at the end of a chunk, so that `following` is not known yet. */
   #awaitsFollowing = false;
   #inside: 'nothing' | 'space' | 'word' | 'value' = 'nothing';
   #depth = 0;

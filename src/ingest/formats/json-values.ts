@@ -6,15 +6,16 @@ import { BadRecord } from './format.ts';
 
 export interface NumberOptions {
   /**
-   * Converts the text of each number, such as `1.0`. `Number` rounds as `JSON.parse` does. Default: a number. An integer beyond
-   * 2^53 becomes a bigint, and another number that a float would change stays a string.
+   * Converts the text of each number, such as `1.0`. `Number` rounds as `JSON.parse` does. By default, an integer
+   * beyond 2^53 becomes a bigint, any other number that a float would round stays a string, and the rest become
+   * numbers.
    */
   readonly parseNumber?: (text: string) => unknown;
 }
 
 /** Marks strings that stand for numbers. It is random, so no input can contain it. */
 const MARK = randomUUID();
-/** Converting text to a bigint takes more than linear time. */
+/** Longer integers stay strings, because converting text to a bigint takes more than linear time. */
 const BIGINT_DIGITS = 1_000;
 
 const isSafe = (text: string): boolean => (isInteger(text) ? Number.isSafeInteger(Number(text)) : fitsFloat(text));
@@ -27,7 +28,7 @@ export function jsonParser({ parseNumber }: NumberOptions): (json: string) => un
   }
   const convert = (text: string): unknown => {
     const number = (parseNumber ?? exact)(text);
-    // JSON.parse would drop the field.
+    // Refuses `undefined`, because JSON.parse would silently drop the field.
     if (number === undefined)
       throw invalid('the result of parseNumber', number, 'a value', '(text) => new Decimal(text)');
     return number;
@@ -38,7 +39,8 @@ export function jsonParser({ parseNumber }: NumberOptions): (json: string) => un
     try {
       const value: unknown = JSON.parse(json);
       if (parseNumber === undefined && !mayRound(json)) return value;
-      // Node 20 gives a reviver no source text, so the numbers become marked strings for a second parse.
+      // On Node 20, a reviver cannot see a number's source text. So this wraps the numbers in marked strings, and
+      // parses again.
       let [marked, from] = ['', 0];
       for (const { number, at } of numbersIn(json)) {
         if (parseNumber === undefined && isSafe(number)) continue;

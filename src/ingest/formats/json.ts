@@ -41,17 +41,19 @@ const UNCLOSED = 'it is not closed, so it includes the rest of the file';
 
 /** The bytes that may follow a record. Any other byte shows that the value is a part of a damaged record. */
 const [AFTER_VALUE, AFTER_ELEMENT] = [byteSet(' \t\r\n{["'), byteSet(' \t\r\n,]')];
-/** Two bytes between which a record begins, even in damaged JSON: a bracket at the start of a line, or `}{`. */
+/**
+ * Matches two bytes whose second one begins a record, even in damaged JSON: a line end and an opening bracket, or `}{`.
+ */
 const BOUNDARY = /^(?:[\r\n][[{]|\}\{)$/;
 
 /**
- * Values one after the other. After a syntax error, brackets and quotes no longer show where a value ends, and its fields would
- * look like records. So a damaged value extends to the next BOUNDARY.
+ * Frames a sequence of JSON values. After a syntax error, brackets and quotes no longer show where a value ends, so its
+ * fields could be mistaken for records. So a damaged value extends to the next BOUNDARY.
  */
 class Values<R> implements Framing<R> {
   readonly #scanner = new Scanner();
   readonly #parse: (bytes: Buffer) => R;
-  /** True while the end of a damaged value is looked for. */
+  /** True while `end` searches for the end of a damaged value. */
   goesOn = false;
   #isDamaged = false;
   /** The last byte of the previous chunk. */
@@ -100,7 +102,10 @@ class Values<R> implements Framing<R> {
   }
 }
 
-/** The bytes of a frame that may include good records. It can be a reject only if the reject keeps all of them. */
+/**
+ * Returns the bytes of a damaged frame, which may include good records. If the frame is too long, this ends the input,
+ * because a truncated reject would lose those records.
+ */
 function wholeFrame(frame: () => Buffer, at: number, reason: string): Buffer {
   try {
     return frame();
@@ -112,7 +117,10 @@ function wholeFrame(frame: () => Buffer, at: number, reason: string): Buffer {
 /** The token that must come next, named as in an error. */
 type Expected = '{' | 'a name' | ':' | 'a value' | ', or }' | '[' | 'a record or ]' | 'a record' | ', or ]';
 
-/** Walks through the JSON around the records. Each position lies after a record, so a reader resumes at `, or ]`. */
+/**
+ * Frames the elements of arrays, and checks the JSON around them. A stored position is always just after a record, so a
+ * resumed reader expects `, or ]`.
+ */
 class Elements<R> implements Framing<R> {
   readonly #scanner = new Scanner();
   readonly #field: string | true;
@@ -141,7 +149,7 @@ class Elements<R> implements Framing<R> {
 
   parse(frame: () => Buffer, at: number): R | undefined {
     if (this.#scanner.isSpace) return undefined;
-    // The rest of a truncated file is neither a record nor a reject: it may be a part of one record, or hide many.
+    // A truncated file ends the input. Its last bytes cannot become one reject, because they may hold many records.
     if (this.#scanner.isUnfinished) throw unreadable(at, CUT_OFF);
     const expected = this.#expected;
     if (expected.startsWith('a record')) {
@@ -154,7 +162,7 @@ class Elements<R> implements Framing<R> {
       }
       this.#expected = expected;
     }
-    // An error outside a record ends the input, because no position could resume there.
+    // An error outside a record ends the input, because reading can resume only directly after a record.
     try {
       const token = frame().toString();
       const next = this.#after(token);
@@ -181,7 +189,7 @@ class Elements<R> implements Framing<R> {
         if (token !== ':') return null;
         return this.#name === this.#field ? '[' : 'a value';
       case 'a value':
-        // Validates the skipped value. With unbalanced brackets, it could contain records.
+        // Validates the skipped value. If its brackets are unbalanced, it may have swallowed records.
         JSON.parse(token);
         return ', or }';
       case ', or }':

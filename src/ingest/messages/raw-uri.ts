@@ -2,8 +2,9 @@ import type { Contents, Message } from '../ports.ts';
 import { textOf } from './json.ts';
 
 /**
- * The preprocessor for messages that consist of one address: an `s3://` URL, an http URL, or a file path.
- * The contents behind an address may change, so each message is an input of its own, unless the reader finds a version.
+ * The preprocessor for messages that consist of one address: an `s3://` URL, an http URL, or a file path. The contents
+ * at an address may change. So each message counts as a new input, unless the reader can identify the contents'
+ * version.
  */
 export function rawUri({ id, payload }: Pick<Message, 'id' | 'payload'>): Contents {
   const uri = textOf(payload)?.trim() ?? '';

@@ -201,11 +201,14 @@ const clean = (text: string | null): string | null => text?.replaceAll('\0', '\u
 /** The SQLSTATE of a transaction that was idle for too long, because `write` waited for something else. */
 const IDLE_TOO_LONG = '25P03';
 /**
- * SQLSTATEs of transient errors: connection, resources, serialization, deadlocks, locks and shutdown. 08P01 is none: it also means
- * a wrong number of parameters.
+ * SQLSTATEs of transient errors: connection, resources, serialization, deadlocks, locks and shutdown. 08P01 is
+ * excluded, because it can also mean a wrong number of parameters.
  */
 const TRANSIENT_SQLSTATE = /^(?:(?:08(?!P01)|40|53|55|58)[\dA-Z]{3}|57P[\dA-Z]{2})$/;
-/** SQLSTATEs of a bad value or a broken constraint. A missing foreign key (23503) may still arrive. */
+/**
+ * SQLSTATEs of a bad value or a broken constraint. A foreign key violation (23503) is excluded, because the referenced
+ * row may still arrive.
+ */
 const BAD_DATA_SQLSTATE = /^(?:22|23(?!503))[\dA-Z]{3}$/;
 /** SQLSTATEs with which a deferred constraint or trigger refuses a COMMIT. */
 const DEFERRED_SQLSTATE = /^(?:22|23|P0)[\dA-Z]{3}$/;

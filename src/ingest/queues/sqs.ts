@@ -61,8 +61,8 @@ const BATCH = 10;
 const RECEIVERS = 10;
 const WAIT_MS = 20_000;
 /**
- * The duration of one long poll, in seconds. It is short, because a stop waits for the poll. Aborting the poll instead could
- * leave its messages hidden until their deadline.
+ * The duration of one long poll, in seconds. It is short, because a stopping pipeline waits for the poll to end. An
+ * aborted poll could leave messages hidden until their deadline.
  */
 const SLICE_S = 2;
 /** The maximum visibility time-out of SQS, including all extensions. */

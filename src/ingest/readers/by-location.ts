@@ -10,8 +10,8 @@ export interface ReaderOptions<R> {
   readonly format: Format<R>;
   /**
    * The outcome for an input that was deleted or overwritten before it was read. `dead`, the default, marks it as dead
-   * with an error; a raw URI that is missing from the start is left to the queue's retries. `skip` logs it, and acknowledges
-   * its message.
+   * with an error. `skip` logs it, and acknowledges its message. With `dead`, a raw URI that is already missing when
+   * its message arrives is not marked; the queue retries that message.
    */
   readonly missing?: 'dead' | 'skip';
 }
@@ -33,12 +33,13 @@ export function readerOf<R>(
       if (input.identity[0] !== 'uri') return input;
       const { uri } = input.source as unknown as Location;
       try {
-        // Opens the content, because a signed address allows no HEAD request.
+        // Opens the content only to learn its version. A HEAD request would fail on a presigned URL.
         const { stream, tag } = await open({ uri }, signal)(0, '');
         stream.on('error', () => {}).destroy();
         return tag === '' ? input : { ...input, identity: ['version', uri, tag], source: { uri, tag } };
       } catch (error) {
-        // An input without its version must get no row. A redrive would store it again after a later message has found the version.
+        // Fails instead of returning the input without a version. A later message could find the version and store the
+        // records under that identity. A redrive of the unversioned input would then store them again.
         throw error instanceof MissingError && missing === 'skip' ? new SkippedError(error.message) : error;
       }
     },

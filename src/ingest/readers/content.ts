@@ -2,11 +2,11 @@
  * Content is the uncompressed bytes of an object, a file or a web page, readable from any offset.
  *
  * A position has the form `OFFSET STORAGE TAG`, for example `1048576 packed 5d41402a`. The offset counts uncompressed
- * bytes. `plain` content can be opened at an offset, and `packed` content only at its start. The tag is the content's version: an
- * offset is valid for that version only.
+ * bytes. `plain` content can be opened at any offset. `packed` (compressed or UTF-16) content must be read from its
+ * start. The tag is the content's version: an offset is valid for that version only.
  *
- * If the tag is empty, a checksum of the bytes before the offset follows it. A reader that resumes reads those bytes again, and
- * compares them.
+ * If the content has no version, the tag is empty, and the position ends with a checksum of the bytes before the
+ * offset. A resuming reader rereads those bytes, to verify that they have not changed.
  */
 import type { Readable } from 'node:stream';
 import { UnrecoverableError } from '../../client/errors.ts';
@@ -56,7 +56,7 @@ export class Content {
 
   /**
    * Yields the bytes from an offset on. From offset 0, the first chunk has the whole byte order mark, if there is one.
-   * While it skips to the offset, it yields empty chunks as signs of life.
+   * While it skips to the offset, it yields empty chunks, so that the reader does not count as stalled.
    */
   async *bytes(from: number): AsyncGenerator<Buffer, void, undefined> {
     let expected = from === this.from ? this.#expected : undefined;

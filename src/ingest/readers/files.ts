@@ -27,7 +27,7 @@ async function* chunksOf(uri: string, from: number, version: string): AsyncGener
   try {
     for (let at = from; ; ) {
       const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(CHUNK_BYTES), 0, CHUNK_BYTES, at);
-      // A file that is still being written may end in the middle of a record.
+      // Fails if the file has changed, because a file that is still being written may end in the middle of a record.
       if (versionOf(await file.stat()) !== version)
         throw new UnrecoverableError(`The file ${uri} has changed while it was read.`);
       if (bytesRead === 0) return;

@@ -30,10 +30,11 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
           ...(from > 0 && { range: `bytes=${from}-` }),
         },
       });
-    // Asks for one byte more, because a range that begins at the end of the content would be refused.
+    // Starts one byte early, because a server refuses a range that begins exactly at the end of the content.
     const start = Math.max(0, offset - 1);
     let answer = await get(start);
-    // Some servers limit the size of a range. Its end would look like the end of the content.
+    // Some servers return only a part of the range, which would look like the end of the content. Fetches everything
+    // then.
     if (answer.statusCode === 206 && !isRest(answer, start)) {
       await answer.body.dump();
       answer = await get(0);
@@ -64,7 +65,8 @@ function errorOf(uri: string, answer: Dispatcher.ResponseData, start: number, is
 
 /** The version of a page, URL-encoded. Empty if the server sends neither an ETag nor a usable Last-Modified. */
 function versionOf({ headers }: Dispatcher.ResponseData): string {
-  // A generated page forbids caching, and often gives the time of the request as Last-Modified.
+  // Ignores Last-Modified under `no-store`. Such a page is usually generated, and the header is just the time of the
+  // request.
   const isGenerated = /\bno-store\b/i.test(String(headers['cache-control']));
   return encodeURIComponent(String(headers.etag ?? (isGenerated ? '' : (headers['last-modified'] ?? ''))));
 }

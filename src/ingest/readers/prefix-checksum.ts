@@ -3,7 +3,10 @@ import { crc32 } from 'node:zlib';
 /** How far a format may read ahead of the position that it reports next: twice the size limit of a record. */
 const READ_AHEAD_BYTES = 32 * 1024 * 1024;
 
-/** The CRC-32 of a stream's bytes before an offset. It keeps the chunks after the latest offset. */
+/**
+ * The CRC-32 of a stream's bytes before an offset. It buffers the bytes after the latest offset, until a later offset
+ * includes them.
+ */
 export class PrefixChecksum {
   readonly #chunks: Buffer[] = [];
   #crc = 0;

@@ -102,7 +102,7 @@ function objectOf(uri: string): { readonly Bucket: string; readonly Key: string 
   return { Bucket, Key };
 }
 
-/** Explains a failure that no retry would help. Null: it may pass. */
+/** Returns a descriptive error for a permanent failure, or null if a retry may succeed. */
 function permanentError(error: unknown, { uri, versionId }: Location): Error | null {
   const status = statusOf(error);
   const version = versionId === undefined ? '' : ` of version ${versionId}`;

@@ -26,9 +26,10 @@ export interface SqliteOptions {
 }
 
 /**
- * Stores records in a SQLite database. `write` gets the connection with an open transaction. It may be async, but it must not wait
- * for anything except the database. Otherwise other code could join its transaction, because a SQLite connection has only one.
- * Prepare statements through the argument of `write`. A statement of the bare connection does not end with the transaction.
+ * Stores records in a SQLite database. `write` gets the connection with an open transaction. It may be async, but it
+ * must not wait for anything except the database. Otherwise other code could join its transaction, because a SQLite
+ * connection has only one. Prepare statements through the argument of `write`. A statement that was prepared directly
+ * on the connection could still write after the transaction has ended.
  *
  * Give the pipeline its own connection, with `PRAGMA journal_mode = WAL` and `PRAGMA synchronous = FULL`. Then acknowledged
  * records survive a power failure.
@@ -186,7 +187,10 @@ function infoOf(row: unknown): InputInfo {
 
 const FOREIGN_KEY = 'SQLITE_CONSTRAINT_FOREIGNKEY';
 
-/** Wraps an error of `write`. A missing foreign key is not bad data, because it may still arrive. */
+/**
+ * Wraps an error of `write`. A foreign key violation does not count as bad data, because the referenced row may still
+ * arrive.
+ */
 function writeError(error: unknown): WriteError {
   const code = codeOf(error);
   return new WriteError(error, code !== FOREIGN_KEY && /^SQLITE_(?:CONSTRAINT|MISMATCH|TOOBIG)/.test(code));

@@ -47,8 +47,8 @@ export class TokenRangeWalk implements CheckpointWalk {
   }
 
   /**
-   * Whether no write to an index is pending for a checkpoint. That holds if all its buffered states have the same index
-   * entries.
+   * Whether the index tables should already have a checkpoint's entries. That is so if its buffered states (written,
+   * durable, latest) all have the same entries.
    */
   #isWritten(row: CheckpointRow): boolean {
     const entry = this.#buffer.entry('checkpoint', row);
@@ -56,7 +56,10 @@ export class TokenRangeWalk implements CheckpointWalk {
     return states.every((state) => state !== null && hasSameEntries(state as CheckpointRow, row));
   }
 
-  /** Restores an index entry by committing the unchanged checkpoint with it. So the journal fences this write like any other. */
+  /**
+   * Restores a log's index entries by committing its unchanged checkpoint again. The write goes through the journal, so
+   * a fenced server cannot make it.
+   */
   reindex(log: Key): Promise<void> {
     return this.#buffer.during(async () => {
       const [stored] = await this.#store.read('checkpoint', [log]);

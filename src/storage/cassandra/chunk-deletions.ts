@@ -2,8 +2,8 @@
  * A chunk deletion removes large content that no row refers to any more. Without it, each read of a task would fetch
  * all earlier values of its payload and progress.
  *
- * The write-behind never writes a row state that is replaced within its delay. But the chunks of such a state are
- * already in the tables, so their deletions must still be written.
+ * The write-behind skips a row state that is replaced before it is written. The chunks of such a state are already in
+ * the tables, though, so their deletion must not be skipped.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Task } from '../tables.ts';
@@ -16,8 +16,8 @@ export function chunkDeletions(entry: Entry, after: Row | null, time: number): r
   const { table, key, durable, chunks } = entry;
   if (!hasParts(table) || (durable === null && chunks.length === 0)) return [];
   const [old, task] = [durable as Task | null, after as Task | null];
-  // A row that was read from the tables does not say whether its content is in chunks. So any content of this size may
-  // be.
+  // A row that was read from the tables does not show whether its content is stored in chunks. So this assumes chunks
+  // for all content that reaches the lowest threshold for chunking.
   const leastBytes = Math.min(KNOBS.largeBytes, KNOBS.largeInLargeRecordBytes, KNOBS.writeAheadBytes);
   const replaced = CONTENTS.filter(
     (column) => (old?.[column]?.length ?? 0) >= leastBytes && old![column] !== task?.[column],

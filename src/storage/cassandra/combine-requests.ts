@@ -1,8 +1,8 @@
 import { nextTurn, type Runtime } from '../../core/runtime.ts';
 
 /**
- * Combines the calls of one turn of the event loop into one request, because a request costs a node more than its rows
- * do.
+ * Combines the calls of one turn of the event loop into one request, because a Cassandra node spends more on each
+ * request than on the rows in it.
  * @param maxWeight the limit for one request. A call weighs 1, unless it passes a weight
  */
 export function batched<T, R>(

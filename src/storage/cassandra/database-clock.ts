@@ -50,7 +50,10 @@ export class DatabaseClock {
     return this.#outliers.length === 0 && this.#runtime.monotonic() - this.#measuredAt < STALE_MS;
   }
 
-  /** Milliseconds since 1970. After a correction backwards, it runs at half speed, because stopping would delay all due times. */
+  /**
+   * Milliseconds since 1970. After a backward correction, the clock runs at half speed until it is right again.
+   * Stopping it would delay all due times.
+   */
   now(): number {
     const at = this.#runtime.monotonic();
     const time = Math.max(this.#last.time + (at - this.#last.at) / 2, at + (this.#offset ?? 0));
@@ -73,8 +76,8 @@ export class DatabaseClock {
   async measure(): Promise<void> {
     const readings = await this.#read();
     if (readings.length === 0) return;
-    // Without an offset yet, each reading contributes its lower bound. That errs on the safe side: the clock can catch
-    // up, but cannot go back.
+    // Clamps the known offset to each reading's bounds. Before the first measurement, this yields the lower bound. Too
+    // low is the safe error: the clock can jump forward later, but cannot go back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;
     const offsets = readings
       .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))

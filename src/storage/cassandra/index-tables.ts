@@ -6,9 +6,9 @@
  * therefore never deleted one by one. A partition holds one hour of a shard, and is dropped when the shard's
  * `timersFrom` has passed it.
  *
- * The table `active` does have single deletions. A read passes their tombstones until a compaction removes them, and
- * its limit counts only live rows. So some deleted entries leave a *marker*, a live row that expires. It bounds the
- * work of one read.
+ * The table `active` does have single deletions. A read must skip their tombstones until a compaction removes them, and
+ * its limit counts only live rows. So a fraction of the deletions write a *marker* instead: a live row that expires.
+ * Markers count towards the limit, which bounds the tombstones that one read skips.
  */
 import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -48,7 +48,7 @@ export function entryWrites(before: CheckpointRow | null, after: CheckpointRow |
   return writes;
 }
 
-/** The deletions of the partitions of `wake` that a shard's `timersFrom` has passed. */
+/** Returns a deletion for each partition of `wake` that lies entirely before the shard's new `timersFrom`. */
 export function passedWrites(before: PrefixCountRow | null, after: PrefixCountRow | null, time: number): IndexWrite[] {
   if (before?.timersFrom == null || after?.timersFrom == null) return [];
   const first = periodOf(before.timersFrom);
@@ -80,8 +80,8 @@ export class IndexTables {
       this.#database.readRange({ ...query, columns: ['topic', 'listedAt'] }),
     );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
-    // A full page that ends with a marker may have cut off a live entry of the same topic in another tier. So that
-    // topic is returned too.
+    // The next page begins after this page's last topic. If the last row is a marker, a live entry of that topic in
+    // another tier would be missed. So the page includes the topic.
     const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
     return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }

@@ -6,8 +6,8 @@
  * of tasks, and raises the header's revision. It applies only if the journal is open, and has the revision that this
  * server wrote last. So commits are ordered, closing the journal fences the server, and two workers never win the same task.
  *
- * The header also names the oldest record that the tables still need. A failover skips older records. They could
- * restore rows whose tombstones Cassandra has since purged.
+ * The header also names the oldest record that the tables still need. A failover skips older records, because replaying
+ * them could restore rows whose tombstones Cassandra has since purged.
  *
  * Each record has a random id. After a time-out, the id tells whether the database applied the write (`conditional.ts`).
  */
@@ -60,7 +60,8 @@ export class Journal {
 
   /**
    * The timestamp for the next commit, in microseconds since 1970. It exceeds all earlier timestamps, also those of
-   * former owners. It follows the clock, so that a manual deletion or a restored table cannot shadow later writes.
+   * former owners. It also keeps up with the clock. Otherwise an operator's manual deletion or a restored table could
+   * have higher timestamps, and hide later writes.
    */
   nextTime(): number {
     this.#lastTime = Math.max(Math.floor(this.#now() * 1_000), this.#lastTime + 2);

@@ -17,8 +17,9 @@
  *     api_key       0              | id
  *     seal          0              | id
  *
- * Content is stored as text: JSON unchanged, and bytes as `=` and base64. The chunks of large content follow their task's row,
- * with `NAME/N` in the column `part`. The task's row then holds `@NAME`. A name begins with its column, as in `payload/…`.
+ * Content is stored as text: JSON unchanged, and bytes as `=` and base64. The chunks of large content follow their
+ * task's row, with `NAME/N` in the column `part`. The task's row then holds `@NAME` in place of the content. NAME
+ * begins with the content's column, as in `payload/…`.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, keyIn } from '../../core/message-keys.ts';

@@ -32,8 +32,8 @@ export interface Entry {
   /** The number of the last commit that changes the row. */
   lastCommit: number;
   /**
-   * The sequence number of the last read that began before `written` reached the tables. The entry stays until that
-   * read has ended, because the read may fetch an older state.
+   * The number of the last read that began before `written` reached the tables. That read may fetch an older state, so
+   * the entry stays in the buffer until the read has ended.
    */
   missedBy: number;
   /** The estimated size of the unwritten changes. */
@@ -94,8 +94,8 @@ function cellsOf(entry: Entry, before: Row | null, after: Row): Cells {
   const named: Record<string, unknown> = {};
   for (const { column } of entry.chunks) {
     const chunks = chunksOf(entry, column, (after as Task)[column]);
-    // The reference is written even for an unchanged value. The value may have been replaced and restored, and then it
-    // has new chunks.
+    // Writes the reference even if the value looks unchanged. The value may have been replaced and then restored, which
+    // gives it new chunks.
     if (chunks !== undefined) named[column] = `@${chunks.name}`;
   }
   return difference(entry.table, before, { ...after, ...named });
@@ -126,8 +126,8 @@ export function addWrites(writes: Write[], entry: Entry, before: Row | null, aft
 export const deletionName = (cells: Cells): string => JSON.stringify(cells);
 
 /**
- * The written state of a row, minus the columns whose chunks are about to be deleted. So a value that was replaced and
- * restored is written again.
+ * The row's written state, without the columns whose chunks are about to be deleted. Those columns then count as
+ * changed, so a value that was replaced and then restored is written again.
  */
 function afterDeletions(
   { partition: { chunkDeletions }, table, key, durable }: Entry,

@@ -1,6 +1,6 @@
 /**
- * The read scheduler limits the concurrent reads of a server, and shares them among tenants (Q10). One call can need a thousand
- * reads. In a single line, a few hundred such calls would delay all other reads for minutes.
+ * The read scheduler limits the concurrent reads of a server, and shares them among tenants (Q10). One call can need a
+ * thousand reads. In a single FIFO queue, a few hundred such calls would delay all other reads for minutes.
  *
  * Reads over the limit wait in a tree that follows the slashes in their topics' names. The branches of each node take turns. So
  * `shop/` gets as many reads as `crawl/`, however many topics and reads wait below `crawl/`.
@@ -9,7 +9,10 @@ import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { StoreUnavailableError } from '../store.ts';
 
-/** A read fails if its turn comes later than this. Otherwise, during an outage, it would wait for the time-outs of all earlier reads. */
+/**
+ * A read fails if it has waited longer than this for its turn. Otherwise, during an outage, each read would be sent and
+ * time out, and the backlog would clear very slowly.
+ */
 const MAX_WAIT_MS = 10_000;
 
 /** A node of the tree. Each entry is a branch or a waiting read, in the order of their turns. */
@@ -52,7 +55,7 @@ function add(root: Line, path: readonly string[], begin: () => void): void {
   line.set(Symbol(), begin);
 }
 
-/** Removes the next read of a line that is not empty. The branch that had the turn moves to the back. */
+/** Removes the next read from a non-empty node of the tree. The branch that had the turn moves to the back. */
 function takeNext(line: Line): () => void {
   const [part, next] = line.entries().next().value!;
   line.delete(part);

@@ -5,8 +5,9 @@
  * One record is in flight at a time. If Cassandra refuses it, its commits fail, and so do all later ones, which may
  * build on them. The row buffer then rolls back to its durable state.
  *
- * A record also carries data whose writes to the tables have failed: large content, and the rows of the record that it
- * overwrites. If that makes the record too large for Cassandra, it waits until enough of those writes have succeeded.
+ * If a write to the tables has failed, the record must carry its data instead: large content, or the rows of the old
+ * record that it overwrites. If that makes the record too large for Cassandra, the batcher waits until enough of those
+ * writes have succeeded.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -24,8 +25,8 @@ const MAX_RECORD_BYTES = 12 * 1024 * 1024;
 const TABLES_MS = 10_000;
 const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
 /**
- * The event-loop turns to wait between records. A worker that was just answered needs one for its next lease call, one
- * for that call's commit, and a yield for each.
+ * The event-loop turns to wait between records, so that a worker that was just answered can join the next record. Its
+ * next lease call and that call's commit take one turn each, and each may yield for one more.
  */
 const TURNS_BETWEEN_RECORDS = 4;
 
@@ -81,7 +82,6 @@ export class RecordBatcher {
       this.#buffer.confirm(draft, time, this.#journal.count - 1);
       for (const { resolve } of group) resolve();
       this.#onDurable();
-      // The pause lets the workers that were just answered join the next record.
       for (let turn = 0; turn < TURNS_BETWEEN_RECORDS; turn++) await nextTurn(this.#runtime);
     }
     this.running = null;

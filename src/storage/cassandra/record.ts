@@ -51,7 +51,8 @@ export function difference(table: Table, before: Row | null, after: Row): Cells 
   for (const column of Object.keys(columnsOf(table))) {
     const value = now[column]!;
     const known = old === null ? null : old[column]!;
-    // Skips unchanged columns. Above all it skips unchanged nulls, because each written null is a tombstone.
+    // Skips unchanged columns, except in the key or in an expiring row. Always skips an unchanged null, because writing
+    // a null creates a tombstone.
     if (value === known && (value === null || (!isWhole && !(key as readonly string[]).includes(column)))) continue;
     cells[column] = value !== null && isContent(table, column) ? contentText(value as string) : value;
   }

@@ -82,7 +82,10 @@ export class RowBuffer {
     return this.#partitions.get(partitionName(table, key));
   }
 
-  /** The buffered checkpoints of a shard, in their latest and their durable state. The indexes may lack their entries. */
+  /**
+   * The buffered checkpoints of a shard, in their latest and their durable state. The index tables may not list these
+   * checkpoints yet.
+   */
   *checkpointsOf(shard: number): Generator<CheckpointRow> {
     for (const { latest, durable } of this.#checkpoints[shard]!) {
       if (latest !== null) yield latest as CheckpointRow;

@@ -48,8 +48,8 @@ export interface View {
 /** The only partition key of the tables `shard` and `server`. With one partition, a single batch can move several shards. */
 const PART = 'all';
 /**
- * The key of a marker row, which records the last change of the table. It sorts first, so the other rows of a read are
- * at least as new.
+ * The key of a marker row, which records the last change of the table. It sorts first, so a read of the whole table
+ * fetches it first. The shard rows of that read are therefore at least as new as the marker.
  */
 const MARKER = { part: PART, shard: -1 };
 const COLUMNS = ['shard', 'owner', 'since'];
@@ -67,8 +67,8 @@ export class ShardTable {
   /** Maps each shard that this server owns to the version (`since`) of its row. */
   readonly #owned = new Map<number, number>();
   /**
-   * The row version (`since`) at which this server released each shard. It exposes a stale read that still names this
-   * server as the owner.
+   * The row version (`since`) at which this server released each shard. `accept` uses it to ignore a stale read that
+   * still names this server as the owner.
    */
   readonly #given = new Map<number, number>();
   /** The last read of the whole table. */
@@ -115,7 +115,8 @@ export class ShardTable {
     if (owner !== null) {
       await closeJournal(this.#keyspace, owner);
       const { revision, writes: all } = await readJournal(this.#keyspace, owner);
-      // Replays only the taken shards. The journal's other shards may have had new owners for a long time.
+      // Replays only the writes of the taken shards. The journal's other shards may have moved long ago, and replaying
+      // their old writes could restore deleted rows.
       const taken = new Set(shards.map(({ shard }) => shard));
       const writes = all.filter((write) => taken.has(shardOfWrite(write, this.#keyspace.shards)));
       await writer.writeAll(writes);

@@ -229,7 +229,10 @@ export class CassandraStore implements AuditableStore {
   readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null =>
     this.#large.writeAhead(changes, () => this.#journal.nextTime());
 
-  /** Reads the seal from the tables, where a copy puts it before it reads the first row. @throws StoreSealedError */
+  /**
+   * Checks that no copy has sealed the keyspace. The tables suffice, because a copy flushes its seal before it starts.
+   * @throws StoreSealedError
+   */
   assertUnsealed(): Promise<void> {
     return assertUnsealed(this.description, this.#keyspace.reader);
   }

@@ -179,8 +179,8 @@ function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
 }
 
 /**
- * Checks that a fetched row has all its large content. Call it only for rows that the row buffer does not replace: a concurrent
- * deletion can remove a task's content chunks between two pages.
+ * Checks that a fetched row has all its large content. Call it only for rows that have no newer state in the row
+ * buffer. A row with a newer state may rightly lack chunks, because they can be deleted between two pages of a read.
  * @throws StoreDamagedError
  */
 export function checkContent(table: Table, row: Row): Row {

@@ -2,9 +2,10 @@
  * The table writer sends the writes of journal records to the tables, without conditions. Each write carries the time of its
  * commit, so repeating or reordering writes does no harm.
  *
- * A read fails in Cassandra after 100,000 tombstones, and its limit counts only live rows. So each deletion also writes a
- * placeholder: a live row with version 0. It expires when Cassandra may purge the tombstone. A limit therefore also bounds
- * the tombstones of a read. See docs/adr/0006-tombstones-and-pointers.md.
+ * Cassandra fails a read that meets 100,000 tombstones, and a read's limit counts only live rows. So each deletion also
+ * writes a placeholder: a live row with version 0. Placeholders count towards the limit, which therefore bounds the
+ * tombstones of a read too. A placeholder expires when Cassandra may purge its tombstone. See
+ * docs/adr/0006-tombstones-and-pointers.md.
  */
 
 import { groupBy } from '../../core/group-by.ts';

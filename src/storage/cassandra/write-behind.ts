@@ -14,7 +14,7 @@ import type { Keyspace } from './keyspace.ts';
 import type { Write } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 
-/** How often the write-behind looks for due partitions within its delay. */
+/** The number of checks for due partitions in each `KNOBS.writeBehindMs`. */
 const TICKS = 4;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;

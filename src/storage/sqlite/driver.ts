@@ -2,8 +2,9 @@
 import Database from 'better-sqlite3';
 
 /**
- * Other package managers may install version 13 on Node 20, where opening a database crashes the process.
- * @param driver the prototype of the driver's databases. Version 13 has added `explain`
+ * Refuses version 13 on Node 20, where opening a database would crash the process. Package managers other than npm may
+ * install that combination.
+ * @param driver the prototype of the driver's databases. Its method `explain` identifies version 13
  * @throws Error if the driver does not run on this version of Node
  */
 export function checkDriver(driver: object = Database.prototype, node = process.versions.node): void {

@@ -40,7 +40,7 @@ export class FileGuard {
     if (error !== null) throw error;
   }
 
-  /** Begins a new WAL if the old one is lost. @param before runs first, because the renewal changes the file */
+  /** Begins a new WAL if the old one is lost. @param before runs before the renewal, which writes to the store file */
   renewLostWal(before: () => void): void {
     if (this.#file.isWalInPlace()) return;
     before();

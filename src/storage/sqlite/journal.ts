@@ -8,8 +8,8 @@
  *     update ──commit──▶ record, and row in memory ──a later commit──▶ row in its table ──▶ record deleted
  *
  * The journal defers only updates of tasks and checkpoints. So the tables always have the right set of rows, and a read
- * only replaces the values of the rows that it finds. A WHERE clause still sees old values, so `canWait` excludes the
- * changes that a query depends on.
+ * only needs to swap in the deferred values. A WHERE clause still sees the old values. So `canWait` never defers a
+ * change of a column that a query filters on.
  *
  * A start replays all records. Each update is conditional on the row's version, so a repeated update changes nothing.
  */
@@ -20,8 +20,8 @@ import { type CheckpointRow, isContentRef, type Table, type TaskRow } from '../t
 import type { RowChange, TableRows, Update } from './table-rows.ts';
 
 /**
- * The minimum number of checkpoints that a commit must update to use the journal. With only one, the journal saved nothing: a
- * task took 20 µs instead of 18.
+ * The minimum number of checkpoints that a commit must update to use the journal. For commits with one checkpoint, the
+ * journal was slower: a task took 20 µs instead of 18.
  */
 const RECORD_LOGS = 8;
 /** The number of consecutive task ids whose deferred updates are written together. Such a group fills a few pages. */

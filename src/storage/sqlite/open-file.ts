@@ -2,8 +2,8 @@
  * Opens a store file exclusively, and never writes to a damaged one. The steps:
  *
  * 1. Read the header as plain bytes, so that SQLite never touches a foreign file.
- * 2. Check the content. After a crash, the file has a WAL, which a writable connection would checkpoint into the file.
- *    So a read-only connection does the check then.
+ * 2. Check the content. After a crash, a read-only connection does this check. The file then has a WAL, which a
+ *    writable connection would copy into the possibly damaged file.
  * 3. Lock the file (`locking_mode = EXCLUSIVE`). The lock ends with the process, even after a crash.
  */
 import { accessSync, constants, existsSync, realpathSync, rmSync, statSync } from 'node:fs';

@@ -7,7 +7,7 @@
  * Meanwhile the WAL grows by about 10 MB a second under full load. The checkpoint after the snapshot blocks the
  * process, so the store cancels a snapshot when the WAL exceeds 128 MiB.
  *
- * A full disk has no room for the first checkpoint. The snapshot then reads the newer pages from the WAL.
+ * On a full disk, the first checkpoint can fail. The snapshot then reads the newer pages from the WAL.
  *
  * The descriptor of the file stays open as long as the connection. `openHere` in open-file.ts explains why.
  */

@@ -3,8 +3,8 @@
  * of the file into free ones, and truncate the file. The setting costs no speed: 200,000 rows took 1.7 s with it, and
  * 1.9 s without.
  *
- * One step moves 64 pages in about 2 ms, and runs between commits. Free space up to a quarter of the used space stays,
- * so the file does not shrink and grow with each wave of tasks.
+ * One step moves 64 pages in about 2 ms, and runs between commits. The file keeps free space of up to a quarter of its
+ * used space, so that it does not shrink and grow with each wave of tasks.
  */
 import type { Database } from 'better-sqlite3';
 import type { StoreSpace } from '../store.ts';

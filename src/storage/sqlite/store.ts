@@ -131,7 +131,10 @@ export class SqliteStore implements AuditableStore, Writes {
     this.#guard.start(() => this.#guarded(() => this.#prepareWrite()).catch(() => {}));
   }
 
-  /** Replays the journal in an open transaction that stays in memory. So reads are correct even on a full disk. */
+  /**
+   * Replays the journal in a transaction that stays open and writes nothing to disk. So reads see the replayed rows
+   * even if the disk is full.
+   */
   #beginReplay(): void {
     if (this.#isReplayed || this.#db.inTransaction) return;
     this.#db.pragma('cache_spill = OFF');
@@ -359,7 +362,7 @@ export class SqliteStore implements AuditableStore, Writes {
     this.#journalSeen = length;
   }
 
-  /** Deletes all expired message ids and receipts, which an idle store would keep for lack of commits. */
+  /** Deletes all expired message ids and receipts, because an idle store has no commits that would delete them. */
   async #expireAll(): Promise<void> {
     let deleted = TRIM_ROWS;
     while (deleted === TRIM_ROWS) {

@@ -63,9 +63,12 @@ export class TableRows<T extends Table> {
   readonly #find: Statement;
   /** The statement for range reads. Null: rows of this table are not read in ranges. */
   readonly #range: Statement | null;
-  /** They are prepared at first use. */
+  /** The statements for `scan`, prepared at first use. */
   #pages: Pages | null = null;
-  /** Prepared statements, by the bit set of the columns they write. Only those are bound: binding costs more than storing. */
+  /**
+   * Prepared statements, by the bit set of the columns they write. Each binds only those columns, because binding a
+   * value costs more than storing it.
+   */
   readonly #inserts = new Map<number, Write>();
   readonly #updates = new Map<number, UpdateOfColumns>();
   readonly #bulkInserts = new LRUCache<string, BulkInsert>({ max: 256 });

@@ -6,8 +6,8 @@
  * is right for an interrupted transaction. But a corrupted frame looks the same, and acknowledged tasks may follow it
  * (Q1).
  *
- * SQLite syncs each commit before the next begins, so a crash interrupts only one transaction. Two commit frames after
- * a bad frame therefore prove corruption. Corruption in the last transaction cannot be detected.
+ * SQLite syncs each commit before the next begins, so a crash interrupts only one transaction. So if two commit frames
+ * follow a bad frame, the cause is corruption and not a crash. Corruption in the last transaction cannot be detected.
  *
  * Format: https://sqlite.org/fileformat2.html#the_write_ahead_log
  */

@@ -16,7 +16,10 @@ import { RingOrderPolicy } from './coordinator-policy.ts';
 import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './driver-errors.ts';
 import { systemRuntime } from './system-runtime.ts';
 
-/** The driver's request time-out. Above Cassandra's own (2 s for writes, 5 s for reads), whose errors are more informative. */
+/**
+ * The driver's request time-out. It exceeds Cassandra's own time-outs (2 s for writes, 5 s for reads), so that
+ * Cassandra's more informative error arrives first.
+ */
 const REQUEST_MS = 6_000;
 const CONNECT_MS = 5_000;
 /** The time-out of a whole call. The driver's own time-outs miss some waits, such as the wait for a connection. */

@@ -44,7 +44,8 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
     }
     await client.learnReplicas();
     await checkSettings(client, address.replication, log);
-    // `local` includes the datacenter, because servers elsewhere could miss the latest writes.
+    // Stores the datacenter's name with `local`, so that servers in other datacenters are refused. Their local quorums
+    // could miss the latest writes.
     const consistency = address.consistency === 'local' ? `local ${client.dc}` : 'global';
     const database = new CqlDatabase(client);
     const format = { shards: address.shards, consistency, isNew };

@@ -5,8 +5,8 @@
  * - `unknown`: Cassandra may apply the write, now or later. The request timed out, or its connection broke.
  * - `refused`: the statement is invalid, or its table does not exist.
  *
- * A doubtful error counts as `unknown`, which only causes a retry. A wrong `unavailable` would roll back a stored
- * commit.
+ * A doubtful error counts as `unknown`, which only causes a retry. A wrong `unavailable` would make the engine roll
+ * back a commit that Cassandra has stored.
  *
  * Codes: https://github.com/apache/cassandra/blob/trunk/doc/native_protocol_v4.spec, section 9
  */
@@ -50,8 +50,8 @@ export function verdictOf(error: unknown): Verdict {
 function verdictOfResponse({ code, message = '', consistencies: level }: Details): Verdict {
   switch (code) {
     case CODES.unavailableException:
-      // Unavailable at a serial level comes before the Paxos proposal, so nothing was written. At another level it comes after
-      // the proposal (Paxos v1), so the write may have been applied.
+      // If the error names a serial consistency level, it arose before the Paxos proposal, so nothing was written. With
+      // any other level it arose after the proposal (Paxos v1), so the write may have been applied.
       return level === consistencies.serial || level === consistencies.localSerial ? 'unavailable' : 'unknown';
     case CODES.overloaded:
       // An overloaded node refuses before it writes. Only "Too many in flight hints" comes after the write.
