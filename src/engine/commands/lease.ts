@@ -155,6 +155,7 @@ const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= req
 
 /**
  * Whether a task may wait in a worker's buffer. These tasks may not:
+ * - A task of a topic with limits (see `allowsPrefetch`).
  * - A task with a time-out, because the time would run while it waits.
  * - A task that is suspected of crashing workers (see `isSuspect`).
  * - A task on its last attempt, because a crash of the worker would dead-letter it before it runs.

@@ -26,18 +26,18 @@ const PARKED_REPORTED = 16;
 /**
  * The states of a lease call. Only `LongPoll.#enter` changes the state.
  *
- * | state      | the call…                                     | event                                     | next state |
- * | ---------- | --------------------------------------------- | ----------------------------------------- | ---------- |
- * | leasing    | decides, and loads the rows that it needs     | it has leased tasks, or ended stale ones  | committing |
- * |            |                                               | the feeder may find a task soon           | leasing    |
- * |            |                                               | no task is ready, and time is left        | waiting    |
- * |            |                                               | no task is ready, and the time is over    | answered   |
- * | waiting    | is in line, and decides whenever it is woken  | it has leased tasks, or ended stale ones  | committing |
- * |            |                                               | the cache lacks rows                      | leasing    |
- * |            |                                               | time-out, abort or shutdown               | answered   |
- * | committing | waits until its changes are durable           | durable, with tasks or out of time        | answered   |
- * |            |                                               | durable, without tasks                    | leasing    |
- * | answered   | returns its tasks, which may be none          |                                           |            |
+ * | state      | the call…                          | event                                    | next state |
+ * | ---------- | ---------------------------------- | ---------------------------------------- | ---------- |
+ * | leasing    | decides, and loads missing rows    | it has leased tasks, or ended stale ones | committing |
+ * |            |                                    | the feeder may find a task soon          | leasing    |
+ * |            |                                    | no task is ready, and time is left       | waiting    |
+ * |            |                                    | no task is ready, and the time is over   | answered   |
+ * | waiting    | decides again whenever it is woken | it has leased tasks, or ended stale ones | committing |
+ * |            |                                    | the cache lacks rows                     | leasing    |
+ * |            |                                    | time-out, abort or shutdown              | answered   |
+ * | committing | waits for its commit               | durable, with tasks or out of time       | answered   |
+ * |            |                                    | durable, without tasks                   | leasing    |
+ * | answered   | returns its tasks, if any          |                                          |            |
  *
  * An error in any state fails the call. If the call has leased tasks by then, it releases them.
  */

@@ -9,7 +9,7 @@
  *     number of a task                    what the owner does
  *     above the receipt's highest one     enqueues the task
  *     in the receipt, same checksum       repeats the result
- *     any other                           refuses the call: it is a late copy of an older call, or the producer has a bug
+ *     any other                           refuses the call: a late copy of an older call, or a bug in the producer
  */
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
