@@ -13,7 +13,6 @@ import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule-task.ts';
 import type { Engine } from './engine.ts';
 import { deadLetterSummary, mergeDeadLetterSummaries } from './queries/dead-letters.ts';
-import { findTasks, scanTasks } from './queries/find-tasks.ts';
 import { taskByMessageId } from './queries/get-task.ts';
 import { backlogs, history, trends } from './queries/history.ts';
 import { listTasks } from './queries/list-tasks.ts';
@@ -27,7 +26,8 @@ import {
   sumOf,
 } from './queries/merge-answers.ts';
 import { mergeOverviews, overview } from './queries/overview.ts';
-import { search } from './queries/search.ts';
+import { search } from './queries/search-box.ts';
+import { findTasks, scanTasks } from './queries/tasks-across-topics.ts';
 import { topTopics } from './queries/top-topics.ts';
 import { cursors, existingTopic, infoOf, topic, topics } from './queries/topic-info.ts';
 import { waitForDrain, waitForTask } from './queries/wait-for.ts';

@@ -1,6 +1,7 @@
 /**
- * Finds tasks across topics. The store has no index over all topics, so a search reads a bounded number of them, the
- * largest first, and reports what it has covered. See docs/adr/0018-history-and-search.md.
+ * Answers the search box, which takes a task id, a message id, or a part of a topic's name. The store has no index over
+ * all topics, so a search reads a bounded number of them, the largest first, and reports what it has covered. See
+ * docs/adr/0018-history-and-search.md.
  */
 import type { SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
 import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
