@@ -63,6 +63,7 @@ const REFUSED: readonly (readonly [number, string, Readonly<Record<string, CallO
       },
       'a number of 400 digits': { raw: task('9'.repeat(400)) },
       'an integer that would lose digits': { raw: task('{"id":9007199254740993}') },
+      'very many digits under a key that comes twice': { raw: task(`{"n":1${'0'.repeat(900_000)}1,"n":1}`) },
       'a negative one': { raw: task('[-12345678901234567890]') },
       'gzip that is none': { raw: task('1'), headers: { 'content-encoding': 'gzip' } },
       'gzip that is cut off': { raw: gzipSync(task('1')).subarray(0, 20), headers: { 'content-encoding': 'gzip' } },

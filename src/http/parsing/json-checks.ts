@@ -2,6 +2,7 @@
  * Checks of JSON text that JSON.parse does not make. Each reads the bytes once and skips strings, which takes about a
  * third of the time of JSON.parse.
  */
+import { fitsFloat } from '../../core/json-numbers.ts';
 
 /** The maximum nesting depth of a body. Deeper values could overflow the stack of JSON.stringify and other recursive code. */
 export const MAX_DEPTH = 128;
@@ -64,7 +65,7 @@ export function losesDigits(bytes: Buffer): boolean {
       const next = bytes[i + 1];
       // Checks only integers. Rounding is acceptable for a number with a decimal point or an exponent.
       const isInteger = next !== 0x2e && next !== 0x45 && next !== 0x65 && bytes[from - 1] !== 0x2e;
-      if (isInteger && !isExponent(bytes, from) && changes(bytes.toString('latin1', from, i + 1))) return true;
+      if (isInteger && !isExponent(bytes, from) && !fitsFloat(bytes.toString('latin1', from, i + 1))) return true;
     }
   }
   return false;
@@ -78,8 +79,3 @@ function isExponent(bytes: Buffer, from: number): boolean {
   const before = bytes[from - (sign ? 2 : 1)];
   return before === 0x45 || before === 0x65;
 }
-
-/** Whether parsing changes an integer. Compares only significant digits, because JavaScript prints 1e21 with an exponent. */
-const changes = (digits: string): boolean => significant(String(Number(digits))) !== significant(digits);
-
-const significant = (number: string): string => number.replace(/e.*$/, '').replace('.', '').replace(/0+$/, '');
