@@ -109,3 +109,12 @@ describe('Q6 a producer', () => {
     expect(rows).toEqual([1, 0]);
   });
 });
+
+test('a full ordered topic refuses the later tasks of a call too, and other topics accept theirs', async () => {
+  const { queue } = await testQueue();
+  await queue.configure('t/*', { ordered: true, maxWaitingBytes: 1_000 });
+  const payloads = ['x'.repeat(300), 'x'.repeat(600), 'would fit'];
+  const tasks = [...payloads.map((payload) => ({ topic: 't/full', payload })), { topic: 't/other', payload: 1 }];
+  const results = await queue.enqueueMany(tasks, at(0));
+  expect(results.map(({ id }) => id !== null)).toEqual([true, false, false, true]);
+});

@@ -13,7 +13,7 @@ import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { damageError } from '../state/state.ts';
 import { withCopiedBytes } from '../state/task-content.ts';
-import { type Checked, check, countResults, enqueueOne } from './enqueue.ts';
+import { type Checked, check, countResults, enqueueOne, hasNoRoom } from './enqueue.ts';
 import { checksumOf, Receipt, receiptName } from './receipts.ts';
 
 /** A task whose topic has a valid name. */
@@ -53,28 +53,34 @@ export async function enqueueMany(
   const now = env.now();
   const uids: string[] = [];
   let isStoreFull: boolean | undefined;
-  const decideOn = ({ topic: topicName, position }: Item, task: Checked): EnqueueResult => {
+  const decideOn = ({ topic: topicName, position }: Item, task: Checked, isTopicFull: boolean): EnqueueResult => {
     const topic = state.topic(topicName);
     if (task instanceof QueueError) return refusal(task);
     if (topic.damage !== null) return refusal(damageError(topic));
     isStoreFull ??= store.isFull();
-    return enqueueOne(engine, { topic, now, uids, isStoreFull }, task, position);
+    return enqueueOne(engine, { topic, now, uids, isStoreFull, isTopicFull }, task, position);
   };
   const answers = await engine.executeInSteps<Item, Answer>(items, (step, earlier) => {
     // The items of this step and of all earlier ones. Each step replaces the receipts, so it must record the earlier
     // results again.
     const covered = items.slice(0, earlier.length + step.length);
     const receipts = load(engine, covered, name, now);
-    const answers = forAll(covered, (item, at) => {
+    const fullTopics = new Set<string>();
+    const answerOf = (item: Item, at: number): Answer => {
       const { topic, input, position } = item;
       item.checked ??= check(input, position, null, state.topic(topic).settings, now, engine.maxPayloadBytes);
       const { checked } = item;
-      const decide = (): EnqueueResult => earlier[at]?.result ?? decideOn(item, checked);
+      const decide = (): EnqueueResult => earlier[at]?.result ?? decideOn(item, checked, fullTopics.has(topic));
       const receipt = receipts.get(item.shard);
       if (receipt === undefined) return { result: decide(), isRepeat: false };
       const { messageId } = input;
       const checksum = checksumOf(topic, messageId, checked instanceof QueueError ? textOf(input) : checked.payload);
       return receipt.once({ sequence: producer!.sequence + position, checksum, messageId }, decide);
+    };
+    const answers = forAll(covered, (item, at) => {
+      const answer = answerOf(item, at);
+      if (hasNoRoom(answer.result)) fullTopics.add(item.topic);
+      return answer;
     });
     for (const receipt of receipts.values()) receipt.save();
     return answers.slice(earlier.length);

@@ -91,7 +91,7 @@ export async function enqueue(
   return results;
 }
 
-const hasNoRoom = (result: EnqueueResult): boolean => result.id === null && result.code === 'topic-full';
+export const hasNoRoom = (result: EnqueueResult): boolean => result.id === null && result.code === 'topic-full';
 
 /** Decides on one valid task. @param index the task's position in the call */
 export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index: number): EnqueueResult {
