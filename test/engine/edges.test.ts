@@ -165,3 +165,21 @@ test('topics whose delayed tasks are due together share their commits, also on a
   await expect.poll(() => queue.status().ready, { timeout: 30_000 }).toBe(topics.length);
   expect(server.store.commits).toBeLessThan(20);
 });
+
+test('a debounced task runs if the purged task that held it falls due before the purge has finished', async () => {
+  const { server, queue } = await started();
+  const { store } = server;
+  const debounced = { messageId: 'm', onDuplicate: 'debounce' } as const;
+  await queue.enqueue('t', { payload: 'running', ...debounced });
+  const [task] = await queue.lease();
+  await queue.enqueue('t', { payload: 'held', ...debounced });
+  await queue.settle({ nack: [{ leaseId: task!.leaseId, priority: 9, delayMs: 1_000 }] });
+  const { readRange } = store;
+  store.readRange = () => new Promise(() => {});
+  void queue.purge('t');
+  await server.settle();
+  store.readRange = readRange;
+  await queue.enqueue('t', { payload: 'new', delayMs: 5_000, ...debounced });
+  await server.pass(6_000);
+  expect(await queue.lease()).toMatchObject([{ payload: 'new' }]);
+});

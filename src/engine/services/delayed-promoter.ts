@@ -50,7 +50,10 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
       else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
     });
     const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);
-    const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt);
+    // The end of a purged task may release a held task, whose new due time the page does not show.
+    const releasedAt =
+      due.some(({ era }) => era < log.topic.era) && log.delayed > 0 ? now + 1 : Number.POSITIVE_INFINITY;
+    const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt, releasedAt);
     const wakeAt = next === Number.POSITIVE_INFINITY ? null : next;
     if (wakeAt !== log.wakeAt) state.edit(log).wakeAt = wakeAt;
     if (next <= now) return unread ?? { topic, dueAt: next, uid: '' };
