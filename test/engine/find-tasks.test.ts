@@ -92,3 +92,8 @@ test('the sums of an overview agree with its topics, also if its ranking is cach
     expect(all.map(({ ready }) => ready)).toEqual([round, round, round]);
   }
 });
+
+test('a scan across servers goes on at the first name in the order of the store', () => {
+  const pageUpTo = (topic: string) => ({ tasks: [], searchedTasks: 0, after: `~${topic}` });
+  expect(mergeScans([pageUpTo('😀'), pageUpTo('ｱ')]).after).toBe('~ｱ');
+});

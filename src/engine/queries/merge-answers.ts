@@ -140,9 +140,11 @@ export function splitScanCursor(cursor: string): { readonly position: string | u
  */
 export function mergeScans(answers: readonly ScannedTasks[]): ScannedTasks {
   const topicOf = (cursor: string): string => splitScanCursor(cursor).topic;
-  const [after] = answers.flatMap(({ after }) => after ?? []).sort((a, b) => (topicOf(a) < topicOf(b) ? -1 : 1));
+  const [after] = answers.flatMap(({ after }) => after ?? []).sort((a, b) => compareNames(topicOf(a), topicOf(b)));
   return {
-    tasks: answers.flatMap(({ tasks }) => tasks).filter(({ topic }) => after === undefined || topic <= topicOf(after)),
+    tasks: answers
+      .flatMap(({ tasks }) => tasks)
+      .filter(({ topic }) => after === undefined || compareNames(topic, topicOf(after)) <= 0),
     ...sums(answers, ['searchedTasks']),
     ...(after !== undefined && { after }),
   };
