@@ -100,3 +100,21 @@ function faultOfObject(value: object): Fault | null {
 
 /** A payload as the store has it: JSON text or bytes. */
 export type Payload = string | Uint8Array;
+
+/** The memory that JSON.parse takes for an array or object, and for each further item, beside the characters of the text. */
+const PARSED_BYTES = { container: 64, item: 24 };
+
+/**
+ * Estimates how much more memory a value takes after parsing than as text. `[{},{},…]` grows 20 times, so a budget that counts
+ * only the text does not bound the heap (Q10). The estimate also counts brackets and commas inside strings.
+ */
+export function parsingBytes(value: Payload | null): number {
+  if (typeof value !== 'string') return 0;
+  return PARSED_BYTES.container * (countOf(value, '{') + countOf(value, '[')) + PARSED_BYTES.item * countOf(value, ',');
+}
+
+function countOf(text: string, character: string): number {
+  let count = 0;
+  for (let at = text.indexOf(character); at >= 0; at = text.indexOf(character, at + 1)) count++;
+  return count;
+}

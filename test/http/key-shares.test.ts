@@ -53,6 +53,24 @@ it('large enqueues of a key reach the store one at a time while another tenant i
   expect([answers.map(({ status }) => status), most]).toEqual([[200, 200, 200, 200], 1]);
 });
 
+it("a body counts against its key's share with its parsed size", async () => {
+  const { server, queue, evil } = await start({ budgets: { memoryBytes: 8_000_000 } });
+  const events = new EventEmitter();
+  queue.enqueueMany = async () => {
+    events.emit('begun');
+    await once(events, 'end');
+    return [];
+  };
+  // The text has 90 KB.
+  const enqueue = () => evil.call('/v1/tasks', { tasks: [{ topic: 'evil/t', payload: Array(30_000).fill({}) }] });
+  const first = enqueue();
+  await once(events, 'begun');
+  expect((await enqueue()).json).toMatchObject({ code: 'busy', detail: expect.stringContaining('its share') });
+  events.emit('end');
+  await first;
+  await eventually(() => server.budgets.usage().memory.input.now === 0);
+});
+
 it('a key holds half of the leases, and loses them when it is revoked', async () => {
   const { queue, evil, good } = await start({ budgets: { tasks: 10 } });
   await queue.enqueue('evil/t', Array(20).fill({ payload: 1 }));

@@ -25,6 +25,8 @@ interface AdmissionContext {
 
 /** The maximum body size of an urgent call. A settle or presence call of this size runs even while its key is paused. */
 const URGENT_BYTES = 64 * 1024;
+/** Parsing may add this much memory to a body without a reservation. So a full budget still admits usual settlements. */
+const FREE_PARSING_BYTES = 64 * 1024;
 /**
  * While this many handlers of a key run without a client, the key may start no further call that has no budget of its own.
  * Nothing else counts such calls, and a purge or a redrive can run for minutes.
@@ -46,6 +48,8 @@ export class Admission {
   readonly #budget: Budget | undefined;
   #expectsContinue: boolean;
   #bodyBytes = 0;
+  /** The memory of the parsed body, beyond `#bodyBytes`. */
+  #parsingBytes = 0;
   #answerBytes = 0;
   #enqueued = 0;
   #uncommittedBytes = 0;
@@ -121,6 +125,17 @@ export class Admission {
     this.#account.add(this.#pool.reason, more);
     this.#context.keyScheduler?.chargeBytes(this.#account, bytes, this.#bodyBytes);
     this.#bodyBytes = bytes;
+    this.#releaseIfOver();
+  }
+
+  /** Reserves the memory that parsing adds to the body. It never makes a body too large. @throws QueueError `busy` */
+  parses(bytes: number): void {
+    if (bytes <= FREE_PARSING_BYTES) return;
+    const more = Math.min(bytes, this.#pool.limit - this.#bodyBytes);
+    this.#checkShare(this.#pool.reason, more, this.#bodyBytes);
+    this.#budgets.takeBytes(this.#pool, more, this.#bodyBytes);
+    this.#account.add(this.#pool.reason, more);
+    this.#parsingBytes = more;
     this.#releaseIfOver();
   }
 
@@ -201,7 +216,7 @@ export class Admission {
   }
 
   get #ownRest(): number {
-    return this.#pool === this.#budgets.rest ? this.#bodyBytes : 0;
+    return this.#pool === this.#budgets.rest ? this.#bodyBytes + this.#parsingBytes : 0;
   }
 
   #checkShare(what: Parameters<Budgets['fitsShare']>[1], amount: number, own: number): void {
@@ -219,15 +234,16 @@ export class Admission {
     this.#account.abandoned += Number(isAbandoned) - Number(this.#isAbandoned);
     this.#isAbandoned = isAbandoned;
     if (!this.#isGone || this.#isWorking) return;
-    this.#pool.release(this.#bodyBytes);
+    this.#pool.release(this.#bodyBytes + this.#parsingBytes);
     this.#budgets.rest.release(this.#answerBytes);
     this.#budgets.enqueueEnded(this.#enqueued);
     if (this.#awaits) this.#budgets.awaitEnded();
-    this.#account.add(this.#pool.reason, -this.#bodyBytes);
+    this.#account.add(this.#pool.reason, -this.#bodyBytes - this.#parsingBytes);
     this.#account.add('rest', -this.#answerBytes);
     this.#account.add('enqueued', -this.#enqueued);
     this.#account.add('tasks', -this.#enqueued - Number(this.#awaits));
     this.#bodyBytes = 0;
+    this.#parsingBytes = 0;
     this.#answerBytes = 0;
     this.#enqueued = 0;
     this.#awaits = false;

@@ -8,6 +8,7 @@ import type { Readable } from 'node:stream';
 import zlib from 'node:zlib';
 import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
+import { parsingBytes } from '../../core/json.ts';
 import { losesDigits, MAX_DEPTH, MAX_PARTS, structureFault } from './json-checks.ts';
 
 /** A body may decompress to this size regardless of its compression ratio. */
@@ -53,6 +54,12 @@ function parseJson(request: FastifyRequest, bytes: Buffer, parse: JsonParser, do
     return;
   }
   const text = bytes.toString('utf8');
+  try {
+    request.admission.parses(parsingBytes(text));
+  } catch (error) {
+    done(error as Error);
+    return;
+  }
   parse(request, text, (error, body) => {
     if (error) done(invalidBody(faultOf(text)));
     else if (MAYBE_INFINITE.test(text) && hasInfinity(body)) done(invalidBody(TOO_GREAT));
