@@ -6,7 +6,7 @@
  * large rows.
  */
 import { LARGE_ROW_BYTES, rowsWithinBytes } from '../engine/state/steps.ts';
-import { inlineBytes } from '../engine/state/task-row.ts';
+import { stepBytes } from '../engine/state/task-row.ts';
 import type { AuditableStore } from '../storage/auditable-store.ts';
 import { delayedAfter, delayedPage, type Store, StoreDamagedError } from '../storage/store.ts';
 import {
@@ -76,8 +76,8 @@ async function* itemsOfLog(
   for (let page = firstPage ?? (await readTasks(route.source, log, start.next)); ; ) {
     for (const stored of page.rows) {
       const { task, contents } = await inFormOfTarget(route, stored);
-      if (inlineBytes(task) > LARGE_ROW_BYTES) {
-        largeBytes = Math.max(largeBytes, inlineBytes(task));
+      if (stepBytes(task) > LARGE_ROW_BYTES) {
+        largeBytes = Math.max(largeBytes, stepBytes(task));
         // Delayed tasks have no ids, so their size is tracked under the id 0.
         largeUntil = Math.max(largeUntil, ('id' in task ? task.id : 0) + 1);
       }

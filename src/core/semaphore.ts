@@ -1,5 +1,5 @@
 /**
- * A semaphore shares a capacity among callers, such as a number of connections or of bytes. While the capacity is used up,
+ * A semaphore shares a capacity among callers, such as a number of connections. While the capacity is used up,
  * callers wait in FIFO order.
  */
 export class Semaphore {
@@ -22,37 +22,26 @@ export class Semaphore {
   }
 
   /**
-   * Waits until any capacity is free, and reserves an amount. The amount may exceed the free capacity, so no caller waits for ever.
-   * @param signal aborts the wait
-   * @returns a function that releases the amount. Call it exactly once
-   * @throws the signal's reason
-   */
-  async reserve(amount: number, signal?: AbortSignal): Promise<() => void> {
-    if (!this.#tryTake(amount)) await this.#wait(amount, signal);
-    return () => this.#release(amount);
-  }
-
-  /**
-   * Runs `work` with an amount of 1 reserved. If capacity is free, `work` starts synchronously.
+   * Runs `work` in one slot. If a slot is free, `work` starts synchronously.
    * @param signal aborts the wait, but not `work`
    * @throws the signal's reason; any error of `work`
    */
   async run<T>(work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
-    if (!this.#tryTake(1)) await this.#wait(1, signal);
+    if (!this.#tryTake()) await this.#wait(signal);
     try {
       return await work();
     } finally {
-      this.#release(1);
+      this.#release();
     }
   }
 
-  #tryTake(amount: number): boolean {
+  #tryTake(): boolean {
     if (this.isFull) return false;
-    this.#free -= amount;
+    this.#free--;
     return true;
   }
 
-  #wait(amount: number, signal: AbortSignal | undefined): Promise<void> {
+  #wait(signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       const abort = (): void => {
@@ -62,7 +51,7 @@ export class Semaphore {
       const grant = (): void => {
         this.#waiting.delete(grant);
         signal?.removeEventListener('abort', abort);
-        this.#free -= amount;
+        this.#free--;
         resolve();
       };
       this.#waiting.add(grant);
@@ -70,8 +59,8 @@ export class Semaphore {
     });
   }
 
-  #release(amount: number): void {
-    this.#free += amount;
+  #release(): void {
+    this.#free++;
     for (const grant of this.#waiting) {
       if (this.isFull) return;
       grant();

@@ -4,6 +4,13 @@
  */
 import { KNOBS } from '../core/knobs.ts';
 import type { Change } from '../storage/store.ts';
+import { jsonBytes } from './state/task-row.ts';
+
+/**
+ * The maximum size of one decision's changes. A store refuses a commit above 12 MiB, and with it the calls of all tenants
+ * that share the commit. A larger decision fails alone instead (Q10).
+ */
+export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 
 /** The estimated size of a row's key and short columns. */
 const ROW_BYTES = 300;
@@ -23,11 +30,13 @@ export function inlineBytesOf(changes: readonly Change[]): number {
     if (after === null) continue;
     for (const column of TEXTS) {
       const text = after[column];
-      if (text && text !== before?.[column]) bytes += Buffer.byteLength(JSON.stringify(text));
+      if (typeof text === 'string' && text !== before?.[column]) bytes += jsonBytes(text);
     }
     for (const column of CONTENTS) {
       const content = after[column];
-      if (content && content !== before?.[column]) bytes += Math.min(content.length, KNOBS.largeInLargeRecordBytes);
+      if (!content || content === before?.[column]) continue;
+      if (content.length >= KNOBS.largeInLargeRecordBytes) bytes += KNOBS.largeInLargeRecordBytes;
+      else bytes += typeof content === 'string' ? jsonBytes(content) : content.length;
     }
   }
   return bytes;

@@ -21,7 +21,7 @@ import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
-import { inlineBytesOf } from './commit-size.ts';
+import { inlineBytesOf, MAX_WRITTEN_BYTES } from './commit-size.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
@@ -41,7 +41,7 @@ import { TimerQueue } from './scheduling/timer-queue.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import { ContentWriteAhead } from './state/content-write-ahead.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
-import { DecisionTooLargeError, MIN_RESERVED_BYTES } from './state/read-budget.ts';
+import { DecisionTooLargeError, MIN_RESERVED_BYTES, reserve } from './state/read-budget.ts';
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
 import { STEP_BYTES } from './state/steps.ts';
@@ -194,7 +194,8 @@ export class Engine {
         const answer = state.attempt(() => {
           const decided = this.writeAhead.guard(decide, state);
           if (commits.isRemote) writtenBytes = inlineBytesOf(state.changedRows);
-          if (writtenBytes > maxBytes) throw new DecisionTooLargeError(`a decision writes more than ${maxBytes} bytes`);
+          if (writtenBytes > Math.min(maxBytes, MAX_WRITTEN_BYTES))
+            throw new DecisionTooLargeError(`a decision would write ${writtenBytes} bytes`);
           return decided;
         });
         if (!(answer instanceof CacheMiss)) {
@@ -225,7 +226,7 @@ export class Engine {
           [unpin, releaseMemory] = [null, null];
           // At least doubles the reservation, so that a call waits for memory only a few times.
           [reservedBytes, loadedBytes] = [Math.max(neededBytes, 2 * reservedBytes), 0];
-          releaseMemory = await loader.budget.rows.reserve(reservedBytes);
+          releaseMemory = await reserve(loader.budget.rows, answer.topic, reservedBytes);
           unpin = state.residents.cache.pin();
         } else {
           unpin ??= state.residents.cache.pin();

@@ -101,7 +101,7 @@ export class Loader {
   readTasks(log: CheckpointRow, from: number, count: number, pool = this.budget.rows): Promise<TaskRange> {
     const { topic, tier } = log;
     const to = from + Math.min(count, rowsWithinBytes(log, from));
-    return withReserved(pool, (to - from) * largeBytesAt(log, from), async () => {
+    return withReserved(pool, topic, (to - from) * largeBytesAt(log, from), async () => {
       const rows = await this.#context.store.readRange('task', { topic, tier, id: from }, to - from);
       return { rows: rows.filter(({ id }) => id < to), to };
     });
@@ -111,7 +111,7 @@ export class Loader {
   readDelayed(log: Log, from: KeyOf<'delayed'>, count: number): Promise<DelayedPage> {
     const limit = Math.min(count, rowsWithinBytes(log, 0));
     const read = () => delayedPage(this.#context.store, from, limit);
-    return withReserved(this.budget.rows, limit * log.largeBytesAt(0), read);
+    return withReserved(this.budget.rows, from.topic, limit * log.largeBytesAt(0), read);
   }
 
   /**

@@ -47,3 +47,36 @@ test('a thousand nacks with large errors succeed', async () => {
   });
   expect(nack.filter(({ ok }) => ok)).toHaveLength(1_000);
 });
+
+/** Enqueues tasks whose message ids take six times their length in a commit. */
+async function enqueueWithEscapes(queue: EngineQueue, count: number): Promise<void> {
+  const tasks = many(count, null).map((_, index) => ({ payload: 1, messageId: String(index).padEnd(2_048, '\x01') }));
+  await queue.enqueue('t', tasks);
+}
+
+async function leaseAll(queue: EngineQueue, count: number): Promise<readonly { readonly leaseId: string }[]> {
+  const leases = [];
+  while (leases.length < count) leases.push(...(await queue.lease({ max: count })).map(({ leaseId }) => ({ leaseId })));
+  return leases;
+}
+
+test('settlements that write long message ids again succeed', async () => {
+  const queue = await start();
+  await enqueueWithEscapes(queue, 500);
+  const error = { name: 'Error', stack: '\x01'.repeat(2_048) };
+  const nack = (await leaseAll(queue, 500)).map((lease) => ({ ...lease, error, dead: true }));
+  await queue.settle({ nack });
+  expect((await queue.topic('t')).counts.dead).toBe(500);
+});
+
+test('the steps of long work count texts with their size in a commit', async () => {
+  const queue = await start();
+  await enqueueWithEscapes(queue, 200);
+  const text = '語'.repeat(2_048);
+  const error = { name: text, stack: text, causes: many(4, { name: text, code: text, message: text }) };
+  for (const dead of [false, false, true]) {
+    const leases = await leaseAll(queue, 200);
+    await queue.settle({ nack: leases.map((lease) => ({ ...lease, error, reason: text, delayMs: 0, dead })) });
+  }
+  expect(await queue.redrive('t')).toEqual({ redriven: 200, refused: [] });
+});

@@ -78,3 +78,10 @@ test("a caller without the peers' secret cannot charge a call to a key", async (
   expect((await fetch(`${url}${PEER_PATH}/enqueue`, { method: 'POST', headers })).status).toBe(401);
   expect(budgets.accounts.list()).toEqual([]);
 });
+
+test('a schedule for a new topic may use the priorities of its prefix', async () => {
+  const { queue } = (await startServers(1)).servers[0]!;
+  await queue.configure('t/*', { bands: [1, 101] });
+  const schedule = { topic: 't/new', pattern: '@daily', payload: 1, priority: 500 };
+  expect(await queue.setSchedule('s', schedule)).toMatchObject({ priority: 500 });
+});

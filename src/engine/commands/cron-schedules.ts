@@ -23,10 +23,10 @@ import {
   type ScheduleState,
   stateOf,
 } from '../../core/schedule.ts';
-import { DEFAULT_SETTINGS, type TopicSettings } from '../../core/settings.ts';
+import type { TopicSettings } from '../../core/settings.ts';
 import { pagesOf, SCHEDULES_PER_READ } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
-import { withReserved } from '../state/read-budget.ts';
+import { withDecoding, withReserved } from '../state/read-budget.ts';
 import { decode, metadataOf } from '../state/task-content.ts';
 import { changed } from '../state/task-row.ts';
 import { enqueue } from './enqueue.ts';
@@ -73,11 +73,13 @@ async function settingsOf(engine: Engine, topic: string): Promise<TopicSettings>
     if (error instanceof QueueError && error.code === 'topic-not-found') return null;
     throw error;
   });
-  return found?.settings ?? DEFAULT_SETTINGS;
+  return found?.settings ?? state.prefixes.settingsOf(`${topic}*`);
 }
 
-export const schedule = (engine: Engine, name: string): Promise<ScheduleInfo> =>
-  engine.execute(() => infoOf(engine, existingSchedule(engine, name)));
+export async function schedule(engine: Engine, name: string): Promise<ScheduleInfo> {
+  const row = await engine.execute(() => existingSchedule(engine, name));
+  return withDecoding(engine, row.topic, row.payload.length, () => infoOf(engine, row));
+}
 
 export async function schedules(
   engine: Engine,
@@ -91,7 +93,7 @@ export async function schedules(
     if (page.length > 0) await engine.topicScan.pause();
     const count = Math.min(SCHEDULES_PER_READ, limit - page.length);
     const read = () => engine.store.readPage('schedule', page.at(-1) ?? after, count);
-    const rows = await withReserved(engine.loader.budget.rows, count * PAYLOAD_BYTES, read);
+    const rows = await withReserved(engine.loader.budget.rows, after?.name ?? '', count * PAYLOAD_BYTES, read);
     page.push(...rows.map(summaryOf));
     isMore = rows.length === count;
   }

@@ -7,9 +7,9 @@ import type { TaskInfo } from '../../api/queue.ts';
 import { checkReason } from '../../api/validate.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { QueueError } from '../../core/errors.ts';
-import { checkTopic } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
-import { describe } from '../queries/get-task.ts';
+import { describeTask } from '../queries/get-task.ts';
+import type { Topic } from '../state/topic.ts';
 import { find, isDelayed } from '../state/transitions.ts';
 import { findIf } from './precondition.ts';
 import { fail } from './retry.ts';
@@ -24,13 +24,11 @@ export function endAttempt(
   const reason = checkReason(options.reason, '/reason') ?? 'an operator ended the attempt';
   const { state, env } = engine;
   const jitter = env.random();
-  return engine.execute(() => {
-    const topic = state.topic(checkTopic(name));
-    const now = env.now();
-    const task = findIf(state, topic, id, options, now);
+  const locate = (topic: Topic, now: number) => findIf(state, topic, id, options, now);
+  return describeTask(engine, name, locate, (task, topic, now) => {
     if (isDelayed(task) || task.status !== 'leased') throw new QueueError('task-not-leased');
     const waitMs = backoffMs(task.attempt, topic.settings, jitter);
     fail(engine, topic, task, { outcome: 'aborted', reason, waitMs, byWorker: false }, now);
-    return describe(state, find(state, topic, id, now), now);
+    return find(state, topic, id, now);
   });
 }

@@ -24,7 +24,7 @@ import { damageError, type State } from '../state/state.ts';
 import { rowsWithinBytes } from '../state/steps.ts';
 import { contentOf, decode, metadataOf } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
-import { inlineBytes, isRetry, maxRunMsOf, successor, taskBytes } from '../state/task-row.ts';
+import { isRetry, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
@@ -250,7 +250,9 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
       if (isStale(topic, row, call.now)) endStale(engine, call, log, row.id);
       else {
         if (isPrefetching(call) && !mayPrefetch(topic, row)) return;
-        if (call.tasks.length > 0 && call.bytes + taskBytes(row) > ANSWER_BYTES) return;
+        const bytes = leasedBytes(row);
+        if (call.tasks.length > 0 && call.bytes + bytes > ANSWER_BYTES) return;
+        call.bytes += bytes;
         leaseTask(engine, call, log, row);
         share.count++;
         share.allowed--;
@@ -273,7 +275,7 @@ function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
     if (row.era < log.topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
     else expire(state, row, now);
     ended.push(log.topic);
-    call.bytes += inlineBytes(row);
+    call.bytes += stepBytes(row);
   });
 }
 
@@ -340,7 +342,6 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   leased.changedAt = now;
   state.put('task', row, leased);
   if (log.lastLeaseCall <= leaseCalls) state.edit(log).lastLeaseCall = leaseCalls + 1;
-  call.bytes += taskBytes(row);
   call.tasks.push({
     topic: row.topic,
     id: taskIdOf(row),

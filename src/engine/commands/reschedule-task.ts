@@ -3,11 +3,11 @@
 import type { Queue, TaskInfo } from '../../api/queue.ts';
 import { checkDue } from '../../api/validate.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
-import { checkTopic } from '../../core/names.ts';
 import { priorityFault } from '../../core/priority.ts';
 import { time } from '../../core/text.ts';
 import type { Engine } from '../engine.ts';
-import { describe } from '../queries/get-task.ts';
+import { describeTask } from '../queries/get-task.ts';
+import type { Topic } from '../state/topic.ts';
 import { move, stateOf, tierIn } from '../state/transitions.ts';
 import { findIf } from './precondition.ts';
 
@@ -26,13 +26,14 @@ export function reschedule(
   // Reads the clock only once. The due time is part of a delayed task's key, and must not change when the decision runs
   // again.
   const askedAt = env.now();
-  return engine.execute(() => {
-    const topic = state.topic(checkTopic(name));
+  let due: number | null = null;
+  const locate = (topic: Topic, now: number) => {
     const fault = priority === undefined ? null : priorityFault(priority, topic.settings);
     if (fault !== null) throw invalid('/priority', priority, fault, '9');
-    const now = env.now();
-    const due = checkDue(change, askedAt, '');
-    const task = findIf(state, topic, id, change, now);
+    due = checkDue(change, askedAt, '');
+    return findIf(state, topic, id, change, now);
+  };
+  return describeTask(engine, name, locate, (task, topic, now) => {
     const shown = stateOf(topic, task, now);
     if (shown === 'leased') throw new QueueError('task-leased');
     if (shown !== 'ready' && shown !== 'delayed') throw new QueueError('task-settled');
@@ -44,6 +45,6 @@ export function reschedule(
     const dueAt = due ?? task.dueAt;
     const patch = { priority: priority ?? task.priority };
     const to = dueAt !== null && dueAt > now ? { dueAt } : { tier: tierIn(topic, patch.priority) };
-    return describe(state, move(state, task, to, patch, now), now);
+    return move(state, task, to, patch, now);
   });
 }

@@ -22,6 +22,7 @@ import { whyEnded } from '../queries/watch-leases.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { assertLease, type LeasedRow } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
+import { DecisionTooLargeError } from '../state/read-budget.ts';
 import { damageError, type State } from '../state/state.ts';
 import { largeBytesOf, withinBytes } from '../state/steps.ts';
 import { replaceContent, storeContent, withCopiedBytes } from '../state/task-content.ts';
@@ -84,28 +85,39 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       else items.push({ kind, index, input: withCopiedBytes(input), token, receivedAt, jitter });
     });
   }
-  let pending: readonly Item[] = items;
+  let [pending, maxItems]: [readonly Item[], number] = [items, items.length];
   do {
-    const step = pending;
-    const { sorted, answers } = await engine.execute(() => settleStep(engine, step));
-    answers.forEach((answer, position) => {
-      const { kind, index } = sorted[position]!;
+    const step = await engine.execute(() => settleStep(engine, pending, maxItems)).catch(nullIfTooLarge(maxItems));
+    if (step === null) {
+      maxItems = Math.ceil(maxItems / 4);
+      continue;
+    }
+    step.answers.forEach((answer, position) => {
+      const { kind, index } = step.sorted[position]!;
       results[kind][index] = answer;
     });
-    pending = sorted.slice(answers.length);
+    pending = step.sorted.slice(step.answers.length);
   } while (pending.length > 0);
   return results;
 }
 
-/** An upper bound for the bytes that a nack or a release adds to a task's attempt history. */
+/** Makes a `catch` callback that returns null if a smaller step may succeed, and otherwise rethrows. */
+const nullIfTooLarge =
+  (maxItems: number) =>
+  (error: unknown): null => {
+    if (error instanceof DecisionTooLargeError && maxItems > 1) return null;
+    throw error;
+  };
+
+/** The bytes that a nack or a release adds to a task's attempt history, unless its texts need many escapes. */
 const HISTORY_BYTES = 10 * 1024;
 
 /** Applies as many items as one decision may load. That is all of them, unless their tasks are large. */
-function settleStep(engine: Engine, items: readonly Item[]) {
+function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   const { state, env } = engine;
   const sorted = inTopicOrder(state, items);
   const step = withinBytes(
-    sorted,
+    sorted.slice(0, maxItems),
     (item) => bytesToLoad(state, item) + (item.kind === 'nack' || item.kind === 'release' ? HISTORY_BYTES : 0),
   );
   state.need(

@@ -8,6 +8,7 @@ import { messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { contentBytes } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { SMALL_CONTENT_BYTES, withDecoding } from '../state/read-budget.ts';
 import type { State } from '../state/state.ts';
 import { decode, metadataOf, valueIn } from '../state/task-content.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
@@ -15,46 +16,42 @@ import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 
-/**
- * A task with at most this many bytes of payload, progress and result is decoded without reserving memory in
- * `ReadBudget.decoding`.
- */
-const SMALL_BYTES = 16 * 1024;
-
 /** Returns a task by its id. @throws QueueError `task-not-found` */
 export const getTask = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
-  readTask(engine, name, (topic, now) => find(engine.state, topic, id, now));
+  describeTask(engine, name, (topic, now) => find(engine.state, topic, id, now));
 
 /** The task that owns a message id. @throws QueueError `task-not-found` */
 export function taskByMessageId(engine: Engine, name: string, messageId: string): Promise<TaskInfo> {
   checkMessageId(messageId, '/messageId');
-  return readTask(engine, name, (topic, now) => {
+  return describeTask(engine, name, (topic, now) => {
     const found = resolvePointer(engine.state, topic, messageIdKey(messageId), null);
     if (found === null || isPastRetention(found, now)) throw new QueueError('task-not-found');
     return found;
   });
 }
 
-async function readTask(
+/**
+ * Finds a task, changes it, and describes the result in one decision. A large task first waits for memory to decode its
+ * content (Q10), and is then found again.
+ */
+export async function describeTask(
   engine: Engine,
   name: string,
   locate: (topic: Topic, now: number) => AnyTask,
+  change: (task: AnyTask, topic: Topic, now: number) => AnyTask = (task) => task,
 ): Promise<TaskInfo> {
   const { state, env } = engine;
-  const current = (now: number): AnyTask => locate(state.topic(checkTopic(name)), now);
-  const infoOrBytes = await engine.execute(() => {
-    const now = env.now();
-    const task = current(now);
+  /** @returns the size of the task's content if that exceeds `maxBytes` */
+  const decide = (maxBytes: number): TaskInfo | number => {
+    const [topic, now] = [state.topic(checkTopic(name)), env.now()];
+    const task = locate(topic, now);
     const bytes = contentBytes(task.payload) + contentBytes(task.progress) + contentBytes(task.result);
-    return bytes > SMALL_BYTES ? bytes : describe(state, task, now);
-  });
-  if (typeof infoOrBytes !== 'number') return infoOrBytes;
-  const release = await engine.loader.budget.decoding.reserve(infoOrBytes);
-  const read = (): TaskInfo => {
-    const now = env.now();
-    return describe(state, current(now), now);
+    return bytes > maxBytes ? bytes : describe(state, change(task, topic, now), now);
   };
-  return engine.execute(read).finally(release);
+  const isInfo = (answer: TaskInfo | number): answer is TaskInfo => typeof answer !== 'number';
+  const first = await engine.execute(() => decide(SMALL_CONTENT_BYTES), isInfo);
+  if (isInfo(first)) return first;
+  return withDecoding(engine, name, first, () => engine.execute(() => decide(Number.POSITIVE_INFINITY) as TaskInfo));
 }
 
 /** Returns the task with its large payload and result in place of their references. @throws CacheMiss */
@@ -65,7 +62,7 @@ export const withContent = (state: State, task: AnyTask): AnyTask => ({
 });
 
 /** Describes a task for the caller, including its large content. @throws CacheMiss */
-export const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
+const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
   infoOf(state.topic(task.topic), withContent(state, task), now);
 
 /** Describes a task without its payload, progress and result, and without the errors of its attempts. */

@@ -9,11 +9,13 @@ import { LIST_ORDERS, type ListRequest, TASK_STATES, type TaskInfo, type TaskPag
 import { invalidCursor } from '../../api/validate.ts';
 import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
+import { parsingBytes } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { failureKind } from '../../core/reason.ts';
 import { parseShortId, shortIdOf } from '../../core/short-id.ts';
+import { includesText } from '../../core/text-search.ts';
 import { contentBytes, DELAYED_TIER, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
@@ -100,7 +102,7 @@ export async function readPage(
       readBytes: 0,
     },
   };
-  return withReserved(engine.loader.budget.pages, ANSWER_BYTES, () => collect(engine, page, order, start));
+  return withReserved(engine.loader.budget.pages, topic.name, ANSWER_BYTES, () => collect(engine, page, order, start));
 }
 
 async function collect(
@@ -135,7 +137,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
   for (let at: string | null = from; at !== null; ) {
     if (page.readRows >= page.maxRows || page.readBytes >= BYTES_PER_PAGE) return at;
     // If other lists wait for memory, ends the page after one read of this log. So a long search cannot block them.
-    if (at !== from && engine.loader.budget.pages.waiting > 0) return at;
+    if (at !== from && engine.loader.budget.pages.hasWaiters) return at;
     // Without a filter, `limit` rows usually fill the page. If many rows did not match, the next read is larger.
     const count = isFiltered ? KNOBS.stepRows : Math.min(KNOBS.stepRows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
@@ -166,6 +168,9 @@ const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
   matchesState(page, task, now);
 
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
+
+const parsingBytesOf = ({ payload, progress, result }: AnyTask): number =>
+  parsingBytes(payload) + parsingBytes(progress) + parsingBytes(result);
 
 /**
  * Returns the leading rows, up to the row at which their large payloads and results reach `ANSWER_BYTES`. It also adds
@@ -212,7 +217,9 @@ function add(page: Page, task: AnyTask, now: number): boolean {
   if (!matchesState(page, task, now) || found.has(task.uid) || !hasText(task, page)) return false;
   if (page.reason !== undefined && failureKind(task) !== page.reason) return false;
   found.set(task.uid, (preview ? previewOf : infoOf)(topic, task, now));
-  page.foundBytes += preview ? PREVIEW_CHARACTERS + taskBytes({ ...task, payload: '' }) : sizeOf(task);
+  page.foundBytes += preview
+    ? PREVIEW_CHARACTERS + taskBytes({ ...task, payload: '' })
+    : sizeOf(task) + parsingBytesOf(task);
   return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
 }
 
@@ -223,12 +230,12 @@ function hasText({ uid, payload, metadata, messageId, reason, history }: AnyTask
     text === '' ||
     (shortId !== null && shortIdOf(uid) === shortId) ||
     (text.length >= uid.length && text.startsWith(uid.toLowerCase())) ||
-    [messageId, reason].some((part) => part?.toLowerCase().includes(text)) ||
+    [messageId, reason].some((part) => part !== null && includesText(part.toLowerCase(), text)) ||
     [payload, metadata, history].some((json) => typeof json === 'string' && includesAny(json.toLowerCase(), jsonTexts))
   );
 }
 
-const includesAny = (text: string, parts: readonly string[]): boolean => parts.some((part) => text.includes(part));
+const includesAny = (text: string, parts: readonly string[]): boolean => parts.some((part) => includesText(text, part));
 
 /**
  * The forms that a search text can have in stored JSON: as typed, with JSON's escapes, and without the spaces that

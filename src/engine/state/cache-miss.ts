@@ -45,6 +45,16 @@ export class CacheMiss {
   constructor(requests: readonly LoadRequest[]) {
     this.requests = requests;
   }
+
+  /** The first topic whose rows are missing. Empty: the rows belong to no topic. */
+  get topic(): string {
+    for (const request of this.requests) {
+      if ('log' in request) return request.log.topic.name;
+      const [key] = 'keys' in request ? request.keys : [request];
+      if (key !== undefined && 'topic' in key) return key.topic;
+    }
+    return '';
+  }
 }
 
 /**

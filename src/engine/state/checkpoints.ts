@@ -9,7 +9,7 @@ import { OpenTasks } from './open-tasks.ts';
 import { addToCount } from './prefixes.ts';
 import type { CheckpointDraft, State } from './state.ts';
 import { blockOf, LARGE_ROW_BYTES } from './steps.ts';
-import { dueTime, inlineBytes, isOpen, isPurged, isSettled, isUntouched, taskBytes } from './task-row.ts';
+import { dueTime, isOpen, isPurged, isSettled, isUntouched, stepBytes, taskBytes } from './task-row.ts';
 import { type Log, type Topic, taskIn } from './topic.ts';
 
 /** Updates a log after one of its tasks has changed. @param before null: the task is new */
@@ -85,7 +85,7 @@ function count(draft: CheckpointDraft, topic: Topic, row: TaskRow, by: 1 | -1): 
 }
 
 function trackSize(draft: CheckpointDraft, row: Task, id: number): void {
-  const bytes = inlineBytes(row);
+  const bytes = stepBytes(row);
   if (bytes <= LARGE_ROW_BYTES) return;
   const areEarlierDeleted = draft.largeUntil <= draft.trimmed;
   draft.largeBytes = areEarlierDeleted ? bytes : Math.max(draft.largeBytes, bytes);

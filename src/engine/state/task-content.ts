@@ -20,7 +20,7 @@ import {
 } from '../../storage/tables.ts';
 import type { LeaseIndex } from '../scheduling/lease-index.ts';
 import type { SizedContentKey } from './cache-miss.ts';
-import { type ReadBudget, withReserved } from './read-budget.ts';
+import { type ReadBudget, withDecoding } from './read-budget.ts';
 import type { State } from './state.ts';
 import { isSettled } from './task-row.ts';
 
@@ -102,14 +102,14 @@ export const decode = (content: Content | null): TaskPayload =>
 export const metadataOf = ({ metadata }: Pick<Task, 'metadata'>): Record<string, string> =>
   metadata === null ? {} : JSON.parse(metadata);
 
-type Answer = { readonly payload: unknown; readonly leaseId: string };
+type Answer = { readonly topic: string; readonly payload: unknown; readonly leaseId: string };
 
 interface Reader {
   readonly state: State;
   readonly leases: Pick<LeaseIndex, 'has'>;
   readonly store: Pick<Store, 'read'>;
   readonly loader: { readonly budget: ReadBudget };
-  readonly env: Pick<Environment, 'yieldToEventLoop'>;
+  readonly env: Pick<Environment, 'yieldToEventLoop'> & { soon(call: () => void): void };
 }
 
 /**
@@ -122,7 +122,7 @@ export function readLarge<A extends Answer>(
 ): readonly A[] | Promise<readonly A[]> {
   let bytes = 0;
   for (const { payload } of answers) if (payload instanceof Unread) bytes += payload.key.bytes;
-  return bytes === 0 ? answers : withReserved(engine.loader.budget.rows, bytes, () => fillIn(engine, answers));
+  return bytes === 0 ? answers : withDecoding(engine, answers[0]!.topic, bytes, () => fillIn(engine, answers));
 }
 
 function isHeld({ state, leases }: Reader, answer: Answer): boolean {

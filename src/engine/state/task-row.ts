@@ -1,5 +1,6 @@
 /** Pure functions of a task's row: its stage, its next deadline, its size, and its next version. */
 import { DEAD_TIER } from '../../core/bounds.ts';
+import { parsingBytes } from '../../core/json.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { COLUMNS } from '../../storage/row-accessors.ts';
 import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
@@ -54,11 +55,35 @@ export function taskBytes(task: Pick<Task, 'payload' | 'metadata' | 'messageId' 
   return 120 + contentBytes(payload) + textBytes(metadata) + textBytes(messageId) + textBytes(history);
 }
 
+/** The memory of a task in the answer to a lease call. */
+export const leasedBytes = (task: Task): number =>
+  taskBytes(task) + contentBytes(task.progress) + parsingBytes(task.payload) + parsingBytes(task.progress);
+
 const textBytes = (text: string | null): number => (text === null ? 0 : Buffer.byteLength(text));
 
 /** The memory that the strings and bytes of a row take. Content in a row of its own does not count. */
 export const inlineBytes = ({ payload, metadata, messageId, history, progress, result }: Task): number =>
   payload.length + lengthOf(metadata) + lengthOf(messageId) + lengthOf(history) + lengthOf(progress) + lengthOf(result);
+
+/**
+ * The bytes that a row counts against a step (`steps.ts`). A step may write its rows again, so long texts count with their
+ * size in a commit.
+ */
+export const stepBytes = (task: Task): number =>
+  inlineBytes(task) +
+  growthOf(task.metadata) +
+  growthOf(task.messageId) +
+  growthOf(task.history) +
+  growthOf(task.reason);
+
+/** Texts up to this length count one byte for each character, which saves serializing them. */
+const SHORT_TEXT = 128;
+
+const growthOf = (text: string | null): number =>
+  text === null || text.length <= SHORT_TEXT ? 0 : jsonBytes(text) - text.length;
+
+/** The size of a text in a commit to a remote store, which is JSON. A control character takes six bytes there. */
+export const jsonBytes = (text: string): number => Buffer.byteLength(JSON.stringify(text));
 
 const lengthOf = (value: string | Uint8Array | null): number => value?.length ?? 0;
 
