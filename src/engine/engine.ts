@@ -122,6 +122,8 @@ export class Engine {
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;
   readonly walkPrefixes: EngineListeners['walksDue'];
+  /** The end of the last interval that the history recorder has found idle, and has therefore not stored. */
+  idleUntil = 0;
   #leaseGraceUntil = 0;
 
   constructor(store: Store, env: EngineOptions, on: EngineListeners) {

@@ -1,9 +1,10 @@
 /** The history behind the dashboard's charts. */
 import { expect, test } from 'vitest';
+import { QueueError } from '../../src/core/errors.ts';
 import { MERGES } from '../../src/engine/bindings.ts';
 import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
 import { tasksOf } from '../support/queue.ts';
-import { Server } from './support/server.ts';
+import { Server, started } from './support/server.ts';
 
 const HOUR = 3_600_000;
 const START = 480_000 * HOUR;
@@ -120,6 +121,56 @@ test('adds up the events and the backlogs of several servers', async () => {
   await first.pass(20_000);
   const { completed, dead } = await first.queue.history('mail/*');
   expect([sum(completed), dead.at(-1)]).toEqual([18, 2]);
+});
+
+/** Enqueues a task in each interval. */
+async function stayBusy(server: Server, intervals: number): Promise<void> {
+  for (let interval = 0; interval < intervals; interval++) {
+    await server.queue.enqueue('mail', { payload: 1 });
+    await server.pass(10_000);
+  }
+}
+
+test('a cached history does not show the time since its read as idle', async () => {
+  const server = await recording();
+  await stayBusy(server, 3);
+  // After a slow read, the next caller gets the cached rows.
+  const read = server.store.read.bind(server.store);
+  server.store.read = async (table, keys) => {
+    server.store.read = read;
+    await new Promise<void>((resolve) => server.clock.environment.timer(100, resolve));
+    return read(table, keys);
+  };
+  const slow = server.queue.history('*', { span: '5m' });
+  await server.settle();
+  await server.pass(100);
+  await slow;
+  await stayBusy(server, 5);
+  const { enqueued } = await server.queue.history('*', { span: '5m' });
+  expect(enqueued.slice(-2)).toEqual([1, 1]);
+});
+
+test('the history does not show the time as idle in which the recorder cannot reach a server', async () => {
+  const [server, peer] = [new Server(START), await started()];
+  let isReachable = true;
+  await server.start({
+    ...RECORDING,
+    cluster: {
+      enqueue: peer.queue.enqueue,
+      topic: peer.queue.topic,
+      rescue: async () => [],
+      recentEvents: async () =>
+        isReachable && server.queue ? server.queue.recentEvents() : Promise.reject(new QueueError('not-owner')),
+      backlogs: (request) => server.queue.backlogs(request),
+    },
+  });
+  await stayBusy(server, 3);
+  isReachable = false;
+  const latest = async () => (await server.queue.history('*', { span: '5m' })).enqueued.slice(-2);
+  await stayBusy(server, 4);
+  expect(await latest()).toEqual([1, 1]);
+  await stayBusy(server, 12);
+  expect(await latest()).toEqual([null, null]);
 });
 
 test('tells what got slower since yesterday, and shows a key only its own topics', async () => {

@@ -13,15 +13,14 @@ import { invalid, QueueError } from '../../core/errors.ts';
 import { percentile } from '../../core/histogram.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
-import { INTERVAL_MS } from '../history/activity.ts';
 import { HEARTBEAT_MS, RINGS, type Sample, samplesOf, slotsOf, stepOf } from '../history/rings.ts';
 import { noEvents, sumByScope } from '../history/scopes.ts';
 import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
 import { readSums } from './topic-info.ts';
 
-/** How late the history recorder may be. If the row of an interval is missing for longer, the queue was idle then. */
-const LATE_MS = 2 * INTERVAL_MS;
+/** A history ends with its last recorded interval, but at most this long ago. Later steps then have no values. */
+const LATE_MS = 120_000;
 /** The number of rows that are read and parsed in one turn of the event loop. */
 const ROWS_PER_READ = 25;
 const HOUR_MS = 3_600_000;
@@ -32,11 +31,19 @@ interface Step {
   readonly samples: readonly Sample[];
 }
 
-/** Reads the rows of one span (see `history/rings.ts`), the oldest first. Concurrent callers share one read. */
-async function readRing(engine: Engine, span: HistorySpan): Promise<readonly Step[]> {
+interface Ring {
+  /** The oldest step first. */
+  readonly steps: readonly Step[];
+  /** A missing step before this time was idle. A later one is unknown: the recorder is late, or the read was cached. */
+  readonly knownUntil: number;
+}
+
+/** Reads the rows of one span (see `history/rings.ts`). Concurrent callers share one read. */
+async function readRing(engine: Engine, span: HistorySpan): Promise<Ring> {
   const { store, queryCache, topicScan, env } = engine;
   if (!engine.owns('history', {})) throw new QueueError('not-owner');
-  const steps = await queryCache.share(`history of ${span}`, async () => {
+  const read = await queryCache.share(`history of ${span}`, async () => {
+    const { idleUntil } = engine;
     const keys = Array.from({ length: slotsOf(span) }, (_, slot) => ({ span, slot }));
     const found: Step[] = [];
     for (let from = 0; from < keys.length; from += ROWS_PER_READ) {
@@ -44,22 +51,24 @@ async function readRing(engine: Engine, span: HistorySpan): Promise<readonly Ste
         if (row !== null) found.push({ startsAt: row.startsAt, endsAt: row.endsAt, samples: samplesOf(row) });
       await topicScan.pause();
     }
-    return found.sort((a, b) => a.startsAt - b.startsAt);
+    return { idleUntil, steps: found.sort((a, b) => a.startsAt - b.startsAt) };
   });
-  return steps.filter(({ endsAt }) => endsAt <= env.now());
+  const steps = read.steps.filter(({ endsAt }) => endsAt <= env.now());
+  return { steps, knownUntil: Math.max(steps.at(-1)?.endsAt ?? 0, Math.min(read.idleUntil, env.now())) };
 }
 
 export async function history(engine: Engine, scope: string, span: HistorySpan = '1h'): Promise<History> {
   checkTopics(scope);
   if (!HISTORY_SPANS.includes(span)) throw invalid('/span', span, `one of ${HISTORY_SPANS.join(', ')}`, '1d');
-  const ring = await readRing(engine, span);
+  const { steps: ring, knownUntil } = await readRing(engine, span);
   const { stepMs, steps } = RINGS[span];
-  const until = Math.max(ring.at(-1)?.endsAt ?? 0, stepOf('5m', engine.env.now() - LATE_MS));
+  const until = Math.max(knownUntil, stepOf('5m', engine.env.now() - LATE_MS));
   const at = Array.from({ length: steps }, (_, index) => stepOf(span, until - 1) - (steps - 1 - index) * stepMs);
   const samples = at.map((time): Sample | null => {
     const step = ring.findLast(({ startsAt }) => startsAt <= time);
     const sample = step?.samples.find((one) => one.scope === scope);
-    if (step === undefined || sample === undefined || time >= step.endsAt + HEARTBEAT_MS) return null;
+    if (step === undefined || sample === undefined || time >= Math.min(knownUntil, step.endsAt + HEARTBEAT_MS))
+      return null;
     // If this time has no row of its own, the queue was idle: there were no events, and the earlier counts still hold.
     return step.startsAt === time ? sample : { ...noEvents(scope), counts: sample.counts };
   });
@@ -86,7 +95,7 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
 }
 
 export async function trends(engine: Engine): Promise<Trends> {
-  const ring = await readRing(engine, '7d');
+  const { steps: ring } = await readRing(engine, '7d');
   const hour = stepOf('7d', engine.env.now());
   const sumOfHours = (fromHoursAgo: number, toHoursAgo: number): readonly ScopeEvents[] => {
     const [from, to] = [hour - fromHoursAgo * HOUR_MS, hour - toHoursAgo * HOUR_MS];

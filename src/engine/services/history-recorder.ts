@@ -96,7 +96,10 @@ export class HistoryRecorder {
     const scopes = [...new Set(drafts.flatMap(({ recorded }) => recorded.map(({ scope }) => scope)))].sort();
     const { counts } = await this.#servers.backlogs({ scopes });
     const isIdle = events.length === 0 && JSON.stringify(counts) === this.#last.counts;
-    if (isIdle && at - this.#last.at < HEARTBEAT_MS) return;
+    if (isIdle && at - this.#last.at < HEARTBEAT_MS) {
+      engine.idleUntil = at + INTERVAL_MS;
+      return;
+    }
     const countsOf = (scope: string): TopicCounts => counts[scopes.indexOf(scope)]!;
     if (!(await this.#run(() => engine.execute(() => putRows(engine, at, drafts, countsOf))))) return;
     for (const draft of drafts) this.#drafts.set(draft.row.span as HistorySpan, draft);
