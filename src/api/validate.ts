@@ -200,6 +200,7 @@ const SCHEDULE_FIELDS = new Set([
   'maxAttempts',
   'catchUpMs',
   'paused',
+  'ifUpdatedAt',
 ]);
 /** The prefix of the metadata names that the queue reserves for itself. */
 const OWN_METADATA = 'ebbmark-';
@@ -222,7 +223,7 @@ export function checkSchedule(
   maxPayloadBytes: number,
 ): ScheduleDefinition {
   checkFields(input, '', 'a schedule', SCHEDULE_FIELDS, '"pattern"');
-  const { topic, pattern, timeZone = 'UTC', catchUpMs, paused = false, ...taskInput } = input;
+  const { topic, pattern, timeZone = 'UTC', catchUpMs, paused = false, ifUpdatedAt: _, ...taskInput } = input;
   timetableOf(pattern, timeZone);
   const task = checkTask(taskInput, settings, now, '', maxPayloadBytes);
   const bytes = typeof task.payload === 'string' ? utf8Bytes(task.payload) : task.payload.byteLength;

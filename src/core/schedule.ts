@@ -32,13 +32,15 @@ interface ShownSchedule<P> {
   readonly ttlMs: number | null;
   readonly maxAttempts: number | null;
   readonly catchUpMs: number;
+  readonly updatedAt: number;
 }
 
-/** Converts a schedule from an answer into the input that would define it. */
+/** Converts a schedule from an answer into the input that sets it again, unless another call has changed it since. */
 export function scheduleInputOf<P>(schedule: ShownSchedule<P>) {
   const { topic, pattern, timeZone, payload, metadata, catchUpMs, priority, ttlMs, maxAttempts } = schedule;
   const limits = Object.entries({ priority, ttlMs, maxAttempts }).filter(([, value]) => value !== null);
-  return { topic, pattern, timeZone, payload, metadata, catchUpMs, ...Object.fromEntries(limits) };
+  const ifUpdatedAt = schedule.updatedAt;
+  return { topic, pattern, timeZone, payload, metadata, catchUpMs, ifUpdatedAt, ...Object.fromEntries(limits) };
 }
 
 /** The progress of a schedule. */

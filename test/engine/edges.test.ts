@@ -123,6 +123,16 @@ test('a search includes large payloads', async () => {
   expect((await queue.tasks('a', { contains: 'needle', preview: true })).tasks).toHaveLength(1);
 });
 
+test('a search includes payloads of bytes, as UTF-8', async () => {
+  const { queue } = await started();
+  const texts = ['{"to":"Müller"}', `${'x'.repeat(300_000)} müller`, 'Meier'];
+  await queue.enqueue(
+    'a',
+    texts.map((text) => ({ payload: new TextEncoder().encode(text) })),
+  );
+  expect((await queue.tasks('a', { contains: 'MÜLLER', preview: true })).tasks).toHaveLength(2);
+});
+
 test('settings that conflict with a prefix do not prevent a pause, and blockedUntil must be a valid date', async () => {
   const { queue } = await started();
   await queue.configure('a/1', { maxBackoffMs: 2_000, buckets: 2 });

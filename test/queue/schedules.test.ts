@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import { timetableOf } from '../../src/api/cron.ts';
 import type { Queue, ScheduleInput } from '../../src/api/queue.ts';
-import { dueFirings, type Timetable } from '../../src/core/schedule.ts';
+import { dueFirings, scheduleInputOf, type Timetable } from '../../src/core/schedule.ts';
 import { firedFor as firedForIn, seconds } from '../support/firings.ts';
 import { testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
@@ -109,6 +109,27 @@ describe('a schedule', () => {
     await env.advance(7 * 60_000);
     expect(await queue.lease({ max: 5 })).toMatchObject([{ payload: 'new' }, { payload: { n: 1 } }]);
     expect(await queue.schedule('s')).toMatchObject({ fired: 2, missed: 0 });
+  });
+
+  test('that moves to another topic forgets the id of its last task', async () => {
+    const { queue, env } = await testQueue();
+    await queue.setSchedule('s', EVERY_SECOND);
+    await env.advance(1_000);
+    expect((await queue.setSchedule('s', { ...EVERY_SECOND, payload: 2 })).lastTask).not.toBeNull();
+    expect(await queue.setSchedule('s', { ...EVERY_SECOND, topic: 'u' })).toMatchObject({ fired: 1, lastTask: null });
+  });
+
+  test('that was read and is set again overwrites no later change or deletion', async () => {
+    const { queue, env } = await testQueue();
+    const stale = { ...scheduleInputOf(await queue.setSchedule('s', EVERY_SECOND)), paused: true };
+    await env.advance(1);
+    const pause = { ...scheduleInputOf(await queue.setSchedule('s', { ...EVERY_SECOND, payload: 2 })), paused: true };
+    await expect(queue.setSchedule('s', stale)).rejects.toMatchObject({ code: 'settings-conflict' });
+    await env.advance(2_000);
+    for (const _ of ['call', 'retry'])
+      expect(await queue.setSchedule('s', pause)).toMatchObject({ paused: true, payload: 2 });
+    await queue.deleteSchedule('s');
+    await expect(queue.setSchedule('s', pause)).rejects.toMatchObject({ code: 'schedule-not-found' });
   });
 
   test('that is deleted stops firing and keeps its tasks; its name can be reused', async () => {

@@ -47,6 +47,7 @@ export const ScheduleInput = Strict(
       ),
     ),
     paused: Optional(Flag('A paused schedule enqueues nothing. Absent: a paused schedule stays paused.')),
+    ifUpdatedAt: Optional(Time('Changes the schedule only if it exists and still has this `updatedAt`.')),
   },
   undefined,
   {
@@ -72,7 +73,7 @@ const summary = {
   firedUpTo: Time('All runs up to this time have enqueued their task, or count as missed.'),
   nextAt: Nullable(Time('The time of the next run. Null: there is none.')),
   lastFiredFor: Nullable(Time('The time of the last run. Null: there was none yet.')),
-  lastTask: Nullable(Text('The id of the task of the last run.')),
+  lastTask: Nullable(Text('The id of the task of the last run. Null: there was none, or the topic has changed since.')),
   fired: Count('The number of runs that enqueued a task.'),
   missed: Count('The number of runs that were skipped after downtime. At most 100 are counted for each outage.'),
   refusal: Nullable(Text('Why the task of the last run was refused. Null: it was accepted.')),

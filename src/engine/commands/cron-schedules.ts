@@ -45,6 +45,7 @@ export async function setSchedule(
   const topic = checkScheduleTopic(input);
   const settings = await settingsOf(engine, topic);
   const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
+  const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   // Enqueues due firings first, so that they still use the old definition.
   await fire(engine, name, log);
   const row = await engine.execute(() => {
@@ -54,6 +55,9 @@ export async function setSchedule(
     // an operator's pause.
     const definition = input.paused === undefined && before !== null ? { ...given, paused: before.paused } : given;
     if (before !== null && isSame(before, definition)) return before;
+    if (seenAt !== null && before === null) throw scheduleNotFound(name);
+    if (seenAt !== null && before?.updatedAt !== seenAt)
+      throw new QueueError('settings-conflict', 'Another call has changed the schedule meanwhile. Try again.');
     const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
     state.put('schedule', before, after);
     // Sets the timer before the commit too. If this call fails with `outcome-unknown`, it never reaches the `setTimer`
@@ -183,7 +187,7 @@ const setTimer = ({ schedules }: Engine, { name, nextAt }: Pick<ScheduleRow, 'na
 /** The state of a schedule after a change of its definition. A new pattern applies from now on, not to past times. */
 function stateAfterChange(
   { env }: Engine,
-  { pattern, timeZone, paused }: ScheduleDefinition,
+  { topic, pattern, timeZone, paused }: ScheduleDefinition,
   row: ScheduleRow | null,
 ): ScheduleState {
   const now = env.now();
@@ -200,7 +204,9 @@ function stateAfterChange(
   const last = isAhead(row, now) ? now : row.firedUpTo;
   const firedUpTo = keepsTimes ? last : Math.max(last, now);
   const nextAt = paused ? null : timetable.next(firedUpTo);
-  return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, refusal: null };
+  // A task id is valid only in its topic.
+  const lastTask = row.topic === topic ? row.lastTask : null;
+  return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, lastTask, refusal: null };
 }
 
 /** The task of a firing. Its metadata has the name of the schedule and the time of the firing. */

@@ -9,7 +9,7 @@ import { LIST_ORDERS, type ListRequest, TASK_STATES, type TaskInfo, type TaskPag
 import { invalidCursor } from '../../api/validate.ts';
 import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
-import { parsingBytes } from '../../core/json.ts';
+import { type Payload, parsingBytes } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
@@ -231,9 +231,13 @@ function hasText({ uid, payload, metadata, messageId, reason, history }: AnyTask
     (shortId !== null && shortIdOf(uid) === shortId) ||
     (text.length >= uid.length && text.startsWith(uid.toLowerCase())) ||
     [messageId, reason].some((part) => part !== null && includesText(part.toLowerCase(), text)) ||
-    [payload, metadata, history].some((json) => typeof json === 'string' && includesAny(json.toLowerCase(), jsonTexts))
+    [payload, metadata, history].some((part) => part !== null && includesAny(textOf(part).toLowerCase(), jsonTexts))
   );
 }
+
+const UTF8 = new TextDecoder();
+/** Payloads of bytes often hold text, such as JSON that the producer has encoded itself. */
+const textOf = (content: Payload): string => (typeof content === 'string' ? content : UTF8.decode(content));
 
 const includesAny = (text: string, parts: readonly string[]): boolean => parts.some((part) => includesText(text, part));
 

@@ -555,6 +555,7 @@ class AsyncOperations(ABC):
         max_attempts: int | None = None,
         catch_up: Duration | None = None,
         paused: bool | None = None,
+        if_updated_at: datetime | None = None,
     ) -> models.ScheduleInfo:
         """Create a schedule, or replace it. See `Client.set_schedule`."""
         call = Call(
@@ -572,6 +573,7 @@ class AsyncOperations(ABC):
                 "maxAttempts": max_attempts,
                 "catchUpMs": catch_up,
                 "paused": paused,
+                "ifUpdatedAt": if_updated_at,
             },
         )
         return await self._call(call, models.ScheduleInfo)

@@ -40,7 +40,7 @@ class Operations(ABC):
 
         state: Lists only tasks in this state. Default: all.
         contains: Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short
-            id. Ignores case. One call searches a few thousand tasks.
+            id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.
         reason: Lists only tasks that failed for this reason, as `dead_letter_summary` reports it.
         order: The order within a priority. Delayed tasks come in the order of their due times. Default: `oldest`.
         preview: Omits progress, results and the errors of attempts, and gives only the first 200 characters of each
@@ -538,7 +538,7 @@ class Operations(ABC):
         prefix: Selects only topics whose names begin with this text.
         state: Lists only tasks in this state. Default: all.
         contains: Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short
-            id. Ignores case. One call searches a few thousand tasks.
+            id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.
         reason: Lists only tasks that failed for this reason, as `dead_letter_summary` reports it.
         limit: The maximum number of tasks. Default: 50.
         """
@@ -573,7 +573,7 @@ class Operations(ABC):
         prefix: Selects only topics whose names begin with this text.
         state: Lists only tasks in this state. Default: all.
         contains: Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short
-            id. Ignores case. One call searches a few thousand tasks.
+            id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.
         reason: Lists only tasks that failed for this reason, as `dead_letter_summary` reports it.
         limit: The maximum number of tasks from each server. Default: 50.
         after: The `after` of the page before.
@@ -736,6 +736,7 @@ class Operations(ABC):
         max_attempts: int | None = None,
         catch_up: Duration | None = None,
         paused: bool | None = None,
+        if_updated_at: datetime | None = None,
     ) -> models.ScheduleInfo:
         """Create a schedule, or replace it.
 
@@ -744,7 +745,8 @@ class Operations(ABC):
         `ebbmark-schedule` (the name) and `ebbmark-fired-for` (the time of the run, in ISO 8601). Your own metadata
         names must not begin with `ebbmark-`.
 
-        Raises QueueError: `topic-invalid`, `payload-too-large`, `outcome-unknown`, `not-owner`.
+        Raises QueueError: `topic-invalid`, `payload-too-large`, `schedule-not-found`, `settings-conflict`,
+        `outcome-unknown`, `not-owner`.
 
         topic: The topic that gets a task at each time of the pattern.
         pattern: A cron pattern with five fields: minute, hour, day of the month, month, weekday. A sixth field in front
@@ -762,6 +764,7 @@ class Operations(ABC):
         catch_up: After downtime, the schedule makes up for all runs that are late by at most this long, and for the
             latest older run. The other runs count as missed. Default: 60,000 ms.
         paused: A paused schedule enqueues nothing. Absent: a paused schedule stays paused.
+        if_updated_at: Changes the schedule only if it exists and still has this `updated_at`.
         """
         call = Call(
             "PUT",
@@ -778,6 +781,7 @@ class Operations(ABC):
                 "maxAttempts": max_attempts,
                 "catchUpMs": catch_up,
                 "paused": paused,
+                "ifUpdatedAt": if_updated_at,
             },
         )
         return self._call(call, models.ScheduleInfo)

@@ -534,7 +534,7 @@ class ScheduleSummary(Model):
     last_fired_for: datetime | None
     """The time of the last run. None: there was none yet."""
     last_task: str | None
-    """The id of the task of the last run."""
+    """The id of the task of the last run. None: there was none, or the topic has changed since."""
     fired: int
     """The number of runs that enqueued a task."""
     missed: int
@@ -576,7 +576,7 @@ class ScheduleInfo(Model):
     last_fired_for: datetime | None
     """The time of the last run. None: there was none yet."""
     last_task: str | None
-    """The id of the task of the last run."""
+    """The id of the task of the last run. None: there was none, or the topic has changed since."""
     fired: int
     """The number of runs that enqueued a task."""
     missed: int
