@@ -17,7 +17,7 @@ import { useContext, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { Readiness } from '../api/queue.ts';
 import { isRefused, path, storedKey, storeKey } from './api.ts';
 import { timeOfDay } from './format.ts';
-import { useLive, useStale } from './live.ts';
+import { refresh, useLive, useStale } from './live.ts';
 import { DeadLetters } from './pages/dead-letters.tsx';
 import { Keys } from './pages/keys.tsx';
 import { Overview } from './pages/overview.tsx';
@@ -200,8 +200,10 @@ function SearchBox({ route }: { readonly route: Route }) {
     const address = mayObserve
       ? to(['search'], { q: text, prefix: isShown ? route.query.get('prefix') : null })
       : toPrefix(text);
+    // The results are seldom read again by themselves, so a repeated search must do it.
+    if (new URL(address, location.href).hash === location.hash) refresh();
     // Only the first search makes an entry in the browser's history.
-    location[isShown ? 'replace' : 'assign'](address);
+    else location[isShown ? 'replace' : 'assign'](address);
   };
   const label = mayObserve ? 'Search by task id, message id, topic or text' : 'Search by the beginning of a topic';
   return (

@@ -31,8 +31,8 @@ const RISKS = {
     warning: (topics) => `If this is the last attempt, it breaks the order of ${topics}: ${SKIPS_A_TASK}`,
   },
   prioritize: {
-    applies: ({ ordered }) => ordered,
-    warning: (topics) => `This has no effect in ${topics}: an order ignores priorities.`,
+    applies: ({ ordered, buckets }) => ordered || buckets !== null,
+    warning: (topics) => `This gives no precedence in ${topics}: an order and buckets ignore priorities.`,
   },
 } satisfies Record<string, Risk>;
 

@@ -192,6 +192,28 @@ it('takes a prefix with a star in filters and in the search', async () => {
   await page.getByRole('rowheader', { name: 'starred/a' }).waitFor();
 });
 
+it('finds a name of two characters in a payload, and searches again on Enter', async () => {
+  const [task] = await queue.enqueue('customers', [{ payload: { name: '山田' } }]);
+  const page = await open('#/search?q=山田');
+  await page.getByRole('row', { name: /customers.*Ready/ }).waitFor();
+  await queue.cancel('customers', task!.id!);
+  await page.getByRole('searchbox', { name: /^Search by/ }).press('Enter');
+  await page.getByRole('row', { name: /customers.*Cancelled/ }).waitFor();
+});
+
+it('does not undo a setting that somebody has changed since', async () => {
+  await queue.enqueue('contested', tasksOf(1));
+  const page = await open('#/topics/contested?tab=settings');
+  await page.getByLabel('Tasks at a time').fill('5');
+  await page.getByRole('button', { name: 'Save' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click();
+  await page.getByText(/^Changed /).waitFor();
+  await queue.configure('contested', { maxInFlight: 1 });
+  await page.getByRole('button', { name: 'Undo' }).click();
+  await page.getByText('Somebody has changed maxInFlight of contested meanwhile.').waitFor();
+  expect((await queue.topic('contested')).settings.maxInFlight).toBe(1);
+});
+
 it('does not claim to have resumed a topic that a prefix still pauses', async () => {
   await queue.enqueue('twice/in/a', tasksOf(1));
   for (const scope of ['twice/*', 'twice/in/*']) await queue.pause(scope);

@@ -203,6 +203,7 @@ it('the key of the workers has ended: the topic says so, and another key takes i
   await page.keyboard.press('Enter');
   await page.getByRole('link', { name: 'key billing-workers' }).click();
   await page.getByRole('row', { name: old.id }).getByRole('button', { name: 'Replace' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Replace' }).click();
   const made = (await page.locator('.made code').textContent())!;
   await expectAccessible(page);
   const authorization = `Bearer ${made}`;

@@ -6,7 +6,7 @@ import { refresh, useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { Ago, Card, CopyButton, Missing, PageTitle, Problem, Table } from '../parts/basics.tsx';
 import { say } from '../parts/toast.tsx';
-import { to } from '../route.ts';
+import { to, withoutStar } from '../route.ts';
 
 interface Page {
   readonly keys: readonly ApiKey[];
@@ -75,7 +75,16 @@ function Renew({ of, onMade }: { readonly of: ApiKey; readonly onMade: OnMade })
     onMade((await create({ name, roles, ...Object.fromEntries(set) })).key);
     return `Created a new key ${name}. It never expires.`;
   };
-  return <Action run={run}>Replace</Action>;
+  const ask = (
+    <p>
+      Create a new key <b>{name}</b> with the same rights ({roles.join(', ')})? It never expires.
+    </p>
+  );
+  return (
+    <Action run={run} ask={ask}>
+      Replace…
+    </Action>
+  );
 }
 
 const create = (body: object) =>
@@ -102,7 +111,7 @@ function Create({ onMade }: { readonly onMade: OnMade }) {
   const [error, setError] = useState<CallError | null>(null);
   const submit = async (form: HTMLFormElement): Promise<void> => {
     const fields = new FormData(form);
-    const prefix = String(fields.get('prefix'));
+    const prefix = withoutStar(String(fields.get('prefix')));
     const body = {
       name: fields.get('name'),
       roles: fields.getAll('role'),

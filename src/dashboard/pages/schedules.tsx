@@ -114,6 +114,7 @@ function Runs({ of: { name, topic, fired, missed, lastFiredFor, lastTask } }: { 
         {counted(fired, 'run')}, the last <Ago at={lastFiredFor!} />
         {missed > 0 && <span class="error">, {count(missed)} missed</span>}
         {isGone && '. Its task is no longer kept.'}
+        {lastTask === null && '. It went to another topic.'}
       </small>
       {hasGaps && <small class="below">Completed runs are shown only for {brief(settings.retentionMs)}.</small>}
     </>
@@ -158,7 +159,7 @@ function Pause({ name, isPaused }: { readonly name: string; readonly isPaused: b
 
 function RunNow({ name }: { readonly name: string }) {
   const run = async (): Promise<string> => {
-    const { topic, pattern: _, timeZone: __, catchUpMs: ___, ...task } = await inputOf(name);
+    const { topic, pattern: _p, timeZone: _z, catchUpMs: _c, ifUpdatedAt: _u, ...task } = await inputOf(name);
     await call('POST', path('topics', topic, 'tasks'), { tasks: [task] });
     return `Put a task of ${name} into ${topic}.`;
   };

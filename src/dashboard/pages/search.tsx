@@ -13,8 +13,6 @@ import { to, withoutStar, withParams } from '../route.ts';
 
 /** A search is costly, so it is seldom repeated. */
 const REPEAT_MS = 300_000;
-/** A shorter text would match almost any payload. The server takes no longer one. */
-const TEXT_LENGTH = { min: 3, max: 1_000 };
 
 const NOTHING = (
   <Empty icon={SearchX} title="Nothing found">
@@ -33,7 +31,6 @@ function coverage(found: SearchResult): string {
 
 export function Search({ query }: { readonly query: URLSearchParams }) {
   const [text, prefix] = [query.get('q') ?? '', query.get('prefix') ?? ''];
-  const isInContent = text.length >= TEXT_LENGTH.min && text.length <= TEXT_LENGTH.max;
   const byId = useLive<SearchResult>(
     text === '' ? null : withQuery(path('admin', 'search'), { text, prefix }),
     REPEAT_MS,
@@ -89,7 +86,7 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
             </Card>
           )}
           {topicCard}
-          {isInContent && found.tasks.length === 0 && (
+          {found.tasks.length === 0 ? (
             <Card key="tasks" title="Tasks" aside={<small>by id, payload or error</small>}>
               <FoundTaskList
                 query={queryText({ prefix, contains: text })}
@@ -98,12 +95,8 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
                 empty={topics.length === 0 && NOTHING}
               />
             </Card>
-          )}
-          {isInContent && found.tasks.length > 0 && (
+          ) : (
             <a href={to(['tasks'], { prefix, find: text })}>Find other tasks that contain this text</a>
-          )}
-          {!isInContent && found.tasks.length + topics.length === 0 && (
-            <Card>{found.isSampled ? <Empty icon={SearchX} title="Nothing found in these topics" /> : NOTHING}</Card>
           )}
         </>
       )}

@@ -23,7 +23,7 @@ export function Tasks({ query }: { readonly query: URLSearchParams }) {
         <div class="toolbar">
           <Tabs label="State" kind="segments" tabs={tabs} />
           <Filter label="Topic prefix" value={prefix} to={(prefix) => withParams({ prefix })} />
-          <Filter label="Text in the task" value={find} to={(find) => withParams({ find })} />
+          <Filter label="Text in payload or error" value={find} to={(find) => withParams({ find })} />
         </div>
         <FoundTaskList
           query={filters}

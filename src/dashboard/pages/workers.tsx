@@ -30,7 +30,7 @@ export function Workers() {
             title="No worker is connected"
             command="client.subscriber('mail/*').run(async (task) => { … })"
           >
-            A worker appears here as soon as it asks for a task.
+            A worker appears here while it waits for a task, runs one, or has just ended one.
           </Empty>
         ) : (
           <Table heads={['Worker', 'State', 'Topics', 'Running#', 'Completed / min#', 'Failed / min#']}>

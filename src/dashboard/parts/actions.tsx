@@ -2,8 +2,9 @@
 import { Ban, CircleStop, Pause as PauseIcon, Play, RotateCcw, Timer, Trash2 } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import type { RedriveResult, SettingsPatch, TopicCounts, TopicInfo } from '../../api/queue.ts';
-import type { SettingName } from '../../core/settings.ts';
-import { call, path } from '../api.ts';
+import { REFUSALS_SHOWN } from '../../core/bounds.ts';
+import type { SettingName, SettingValues } from '../../core/settings.ts';
+import { type CallError, call, path } from '../api.ts';
 import { atLeast, count, counted, taskName } from '../format.ts';
 import { checkOrder, checkRedrive } from '../order-checks.ts';
 import { cancel, endAttempt, type ShownTask } from '../task-changes.ts';
@@ -46,7 +47,8 @@ export async function redrive(topic: string, filter: { readonly reason?: string 
   const { redriven, refused } = await call<RedriveResult>('POST', admin(topic, 'redrive'), filter);
   const text = `Redrove ${letters(redriven)}${topic === '*' ? '' : ` of ${topic}`}.`;
   if (refused.length === 0) return text;
-  return { text: `${text} ${count(refused.length)} refused: ${refused[0]!.detail}`, isFailure: true };
+  const number = atLeast(refused.length === REFUSALS_SHOWN) + count(refused.length);
+  return { text: `${text} The server refused ${number}: ${refused[0]!.detail}`, isFailure: true };
 }
 
 interface OfTopics {
@@ -173,18 +175,35 @@ export function SetTimeout({ info }: { readonly info: TopicInfo }) {
   );
 }
 
-/** Changes settings. The undo restores the topic's own values, and lets it inherit the others again. */
-export async function changeSettings({ topic, settings, sources }: TopicInfo, patch: SettingsPatch): Promise<Outcome> {
+type OwnSettings = Partial<SettingValues>;
+
+/** The settings that a topic or prefix sets itself, among these names. */
+const ownOf = ({ topic, settings, sources }: TopicInfo, names: readonly SettingName[]): OwnSettings =>
+  Object.fromEntries(names.filter((name) => sources?.[name] === topic).map((name) => [name, settings[name]]));
+
+/**
+ * Changes settings, unless somebody has changed them since the page showed them. The undo restores the topic's own
+ * values, and lets it inherit the others again.
+ */
+export async function changeSettings(shown: TopicInfo, patch: SettingsPatch): Promise<Outcome> {
+  const { topic } = shown;
   const { unset = [], ...values } = patch;
   const names = [...(Object.keys(values) as SettingName[]), ...unset];
-  const own = names.filter((name) => sources?.[name] === topic);
-  const inverse = {
-    ...Object.fromEntries(own.map((name) => [name, settings[name]])),
-    unset: names.filter((name) => !own.includes(name)),
+  const putIfUnchanged = async (seen: OwnSettings, change: SettingsPatch): Promise<OwnSettings> => {
+    const current = await call<TopicInfo>('GET', path('topics', topic)).then(
+      (info) => ownOf(info, names),
+      (error: CallError): OwnSettings | Promise<never> =>
+        error.code === 'topic-not-found' ? {} : Promise.reject(new Error(error.message)),
+    );
+    const changed = names.filter((name) => JSON.stringify(current[name]) !== JSON.stringify(seen[name]));
+    if (changed.length > 0) throw new Error(`Somebody has changed ${changed.join(', ')} of ${topic} meanwhile.`);
+    return ownOf(await call<TopicInfo>('PUT', path('topics', topic), change), names);
   };
-  await call('PUT', path('topics', topic), patch);
+  const before = ownOf(shown, names);
+  const after = await putIfUnchanged(before, patch);
+  const inverse = { ...before, unset: names.filter((name) => !(name in before)) };
   return {
     text: `Changed ${names.join(', ')} of ${topic}.`,
-    undo: () => call('PUT', path('topics', topic), inverse).then(() => `Restored the settings of ${topic}.`),
+    undo: () => putIfUnchanged(after, inverse).then(() => `Restored the settings of ${topic}.`),
   };
 }
