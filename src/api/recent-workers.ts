@@ -10,7 +10,10 @@ const SELECTORS = 10_000;
 
 /** Tracks recent workers in bounded caches: the workers of each topic, and the topics and prefixes of lease calls. */
 export class RecentWorkers {
-  /** For each topic, when each worker last got a task. A plain Map is ten times faster to create than an LRUCache. */
+  /**
+   * For each topic, when each worker last got a task. The inner maps are plain Maps, which are ten times faster to
+   * create than LRUCaches.
+   */
   readonly #topics = new LRUCache<string, Map<string, number>>({ max: TOPICS });
 
   /** When a lease call last named each topic or prefix. The cache uses `maxSize`, because `max` would preallocate it. */

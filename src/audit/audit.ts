@@ -62,7 +62,7 @@ const PAGE_ROWS = 1_000;
 /** The number of logs or message ids that the audit checks at once. Each check holds at most one page. */
 const CONCURRENCY = 16;
 
-/** The number of tasks in one read, from an id on. On Cassandra, a row includes its payload. */
+/** How many tasks to fetch in a read that starts at `id`. Bytes limit it too, because Cassandra rows hold payloads. */
 const pageRowsAt = (log: CheckpointRow, id: number): number => Math.min(PAGE_ROWS, rowsWithinBytes(log, id));
 
 export const auditStore = (store: AuditableStore, options: AuditOptions = {}): Promise<AuditReport> =>
@@ -141,7 +141,7 @@ class StoreAudit {
     await this.#repair({ table, before, after } as Change);
   }
 
-  /** Checks that the indexes have the entries that each active checkpoint names. */
+  /** Checks that each active checkpoint has its entries in the indexes. */
   async #checkIndex(logs: readonly CheckpointRow[]): Promise<void> {
     const { checkpoints } = this.#store;
     for (const { topic, tier } of await checkpoints.unindexed(logs.filter(isActive))) {
@@ -260,7 +260,7 @@ class StoreAudit {
     }
   }
 
-  /** Returns the tasks that were purged, but are not cancelled yet. @param tasks all of one topic */
+  /** Returns the tasks that were purged, but are not cancelled yet. @param tasks must belong to the same topic */
   async #purgedAmong(tasks: readonly AnyTask[]): Promise<readonly AnyTask[]> {
     const waiting = tasks.find(({ status }) => status === 'ready');
     const [topic] = waiting === undefined ? [] : await this.#store.read('topic', [{ topic: waiting.topic }]);
@@ -288,8 +288,8 @@ class StoreAudit {
   }
 
   /**
-   * Checks the large content of tasks, and their `message` rows. An unsettled task needs a row that points to it if it
-   * has a message id or has moved.
+   * Checks the large content of tasks, and their `message` rows. If an unsettled task has a message id, or keeps its id
+   * from before a move (`taskId`), a `message` row must point to the task.
    */
   async #checkTasks(tasks: readonly AnyTask[]): Promise<void> {
     this.#entries += tasks.length;
@@ -330,8 +330,8 @@ class StoreAudit {
   }
 
   /**
-   * Whether a `message` row under the task's uid points to it. A task gets that row when another task takes its message
-   * id.
+   * Whether the task can be found by its uid. When another task takes over its message id, a task gets a `message` row
+   * with its uid as the key.
    */
   async #isFoundByUid(task: AnyTask): Promise<boolean> {
     const [row] = await this.#store.read('message', [{ topic: task.topic, key: uidKey(task.uid) }]);

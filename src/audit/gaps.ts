@@ -1,9 +1,9 @@
 /**
  * A gap is a range of ids without rows in a log. It means lost tasks, unless the log trimmer may have deleted them.
  *
- * The trimmer deletes all ids below `trimmed`. It also deletes whole segments (runs of ids) between `trimmed` and the
- * scan cursor, if all their tasks are settled. It never deletes the log's first segment in this way. It deletes a
- * segment from its first id on, and may not have finished.
+ * The trimmer deletes all ids below `trimmed`. Between `trimmed` and the scan cursor, it also deletes whole segments
+ * (runs of ids) whose tasks are all settled, except the log's first segment. It deletes a segment from front to back,
+ * so an unfinished deletion leaves a gap at the segment's start.
  */
 import { isSettled } from '../engine/state/task-row.ts';
 import type { CheckpointRow, TaskRow } from '../storage/tables.ts';
@@ -19,8 +19,8 @@ export class GapFinder {
   readonly #segmentSize: number;
   #lost: Gap | null = null;
   /**
-   * The latest gap that the trimmer may have caused. If an unsettled task follows in the same segment, the trimmer
-   * cannot have, and the gap is a loss.
+   * The latest gap that the trimmer may have caused. It turns out to be a loss if an unsettled task follows in the same
+   * segment, because the trimmer deletes only fully settled segments.
    */
   #doubtful: Gap | null = null;
 
@@ -50,7 +50,8 @@ export class GapFinder {
     const { trimmed, completionCursor, scanCursor } = this.#log;
     const size = this.#segmentSize;
     const beginsSegment = from >= size && (from === trimmed || from % size === 0);
-    // Below the scan cursor, the task at the completion cursor is open. The trimmer never deletes it.
+    // If the completion cursor is below the scan cursor, it points to an open task. The trimmer never deletes an open
+    // task, so a gap that includes one is a loss.
     const hasOpenTask = from <= completionCursor && completionCursor < to;
     if (beginsSegment && !hasOpenTask && this.#segmentEnd(to - 1) <= scanCursor) this.#doubtful = [from, to];
     else this.#lost ??= [from, to];

@@ -24,7 +24,8 @@ export const emptySums = (prefix: string, shard: number): Draft => ({
 /**
  * Yields each row that disagrees with the checkpoints, and its correction. The caller may commit each correction before
  * it asks for the next.
- * @param part the prefixes are split into `parts` buckets by a hash of their names. This call checks only bucket `part`
+ * @param part the bucket that this call checks
+ * @param parts the number of buckets into which a hash of their names splits the prefixes
  */
 export async function* wrongSums(store: AuditableStore, part = 0, parts = 1): AsyncGenerator<WrongSums> {
   const isSelected = (prefix: string): boolean => bucketOf(prefix, parts) === part;
@@ -73,7 +74,7 @@ async function sumsOf(store: AuditableStore, isSelected: (prefix: string) => boo
     for (const prefix of prefixesOf(log.topic).filter(isSelected)) {
       const row = rows.get(`${shard}/${prefix}`) ?? emptySums(prefix, shard);
       rows.set(`${shard}/${prefix}`, row);
-      // The scan returns all checkpoints of a topic in a row, so this counts each topic once.
+      // The scan returns a topic's checkpoints one after another, so this counts each topic once.
       if (log.topic !== lastTopic) row.topics++;
       addLog(row, log);
     }

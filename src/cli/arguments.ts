@@ -44,10 +44,10 @@ export function topicSelector(text: string): string {
   return text;
 }
 
-/** A prefix of topics, with or without the `*` that lists show. Returns it without. */
+/** Parses a prefix of topics, and removes a trailing `*`. Lists show prefixes with one, so users may type it. */
 export const topicPrefix = (text: string): string => topicName(text.length > 1 ? text.replace(/\*$/, '') : text);
 
-/** Parses JSON. @throws SyntaxError; RangeError for a number that JavaScript would change, as the server does */
+/** Parses JSON. Like the server, it refuses integers that would lose digits. @throws SyntaxError, RangeError */
 export function parseJson(text: string): JsonValue {
   const value = JSON.parse(text) as JsonValue;
   if (!losesDigits(Buffer.from(text))) return value;

@@ -33,7 +33,7 @@ export async function connect(flags: Flags, env: Environment): Promise<Connectio
   // A lazy import, so that commands to a running server start faster.
   const { openLocalQueue } = await import('../open.ts');
   const { tls } = readCallerTls(readSettings(CALL_SETTINGS, flags, env), flags);
-  // Creates a missing SQLite file, but never a keyspace. That is left to `ebbmark migrate` and to servers.
+  // Migrates only a SQLite store. Creating a keyspace is left to `ebbmark migrate` and to servers.
   const queue = await openLocalQueue({ ...options, migrate: address.kind === 'sqlite', tls }).catch(
     (error: unknown) => {
       throw storeFailure(error, address, 'calls');
@@ -56,8 +56,8 @@ export interface KeyConnection {
 }
 
 /**
- * Connects to the running server, or with `--store` to the store itself. If a server has locked that store and an API key is set,
- * connects to that server instead. This cannot reach the wrong store, because a server accepts only its own keys.
+ * Connects to the running server, or with `--store` to the store itself. If that store is locked and an API key is set,
+ * it falls back to the server. A server of a different store would refuse the key, so the fallback is safe.
  * @param purpose `create` also creates a missing store
  * @throws ConfigError, CommandError
  */

@@ -13,7 +13,10 @@ import { note, print, WARNINGS, word } from './output.ts';
 export type CopyFlags = Flags & { readonly keep?: boolean };
 type Tables = Awaited<ReturnType<typeof openTables>>;
 
-/** A keyspace counts a killed process as running for ten seconds. So a copy that goes on after a kill waits a little longer. */
+/**
+ * How long to wait for a store to become unused. A killed process still counts as a user of its keyspace for ten
+ * seconds, and a resumed copy must outwait that.
+ */
 const IDLE_WAIT_MS = 15_000;
 const RETRY_MS = 1_000;
 const PROGRESS_MS = 5_000;

@@ -13,7 +13,7 @@ import { print, word } from './output.ts';
 import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue } from './shared-flags.ts';
 import { wholeId } from './task-id.ts';
 
-/** The operations whose commands have tables, short ids or notations of their own. */
+/** The operations with hand-written commands, which print tables, accept short ids, or parse special notations. */
 const HAND_WRITTEN: ReadonlySet<string> = new Set<ClientOperation>([
   ...(['tasks', 'task', 'taskByMessageId', 'cancel', 'reschedule'] as const),
   ...(['topics', 'topic', 'configure', 'pause', 'resume', 'purge', 'redrive', 'cursors', 'why'] as const),

@@ -15,7 +15,7 @@ const MOST = 20_000;
 export const shortId = (id: string, { wide = false }: OutputOptions = {}): string =>
   wide || id.length <= WHOLE ? safeText(id, 500) : `${id.slice(0, 26)}…`;
 
-/** The message id that the publisher has set. Null if there is none, or if it was generated from an idempotency key. */
+/** The message id that the publisher chose. Null if there is none, or if it was derived from an idempotency key. */
 export const chosenMessageId = ({ messageId }: { readonly messageId: string | null }): string | null =>
   messageId === null || isFromKey(messageId) ? null : messageId;
 

@@ -21,8 +21,8 @@ const CALLS = 4;
 /**
  * A batcher combines single items into batch calls.
  *
- * An idle batcher sends at the end of the current event loop iteration. While a call is in flight, new items wait for
- * its response, for 3 ms, or for a full batch.
+ * An idle batcher sends at the end of the current event loop iteration. While a call is in flight, new items wait until
+ * it returns, 3 ms have passed, or a batch is full.
  *
  * If the server rejects a whole batch, the batcher resends each half. So one bad item does not fail the others, and a
  * proxy's size limit fails none. It skips that step if the error applies to every item, as `topic-full` does.

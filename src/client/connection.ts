@@ -49,7 +49,7 @@ export class Connection {
     send: () => Promise<T>,
     { forMs, signal, backoffSignal = signal, isRepeatable = () => true }: RetryOptions,
   ): Promise<T> {
-    // `forMs` applies twice: to the initial wait for a shared back-off, and again from the call's first failure.
+    // The call may first wait up to `forMs` for a back-off that is under way. Its own first failure restarts that time.
     let until = performance.now() + forMs;
     let hasFailed = false;
     let refusals = 0;

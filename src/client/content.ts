@@ -1,4 +1,4 @@
-/** The client sends a value some time after its caller has passed it. A copy keeps the caller's later changes out of the call. */
+/** Copies the values that a caller passes. The client sends them later, and the caller may change them meanwhile. */
 import type { TaskPayload } from '../api/queue.ts';
 import { jsonText } from '../core/json.ts';
 

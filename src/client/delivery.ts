@@ -57,8 +57,8 @@ export class Delivery implements Task, LeaseListener {
   readonly #lease: ActiveLease;
   readonly #host: DeliveryHost;
   /**
-   * Receives the refusal of a settlement that was still in flight when its handler returned. No other code would learn
-   * of it.
+   * Called if the queue refuses a settlement after the handler that made it has returned. No other code would see that
+   * error.
    */
   onRefused: ((error: QueueError) => void) | null = null;
   #payload: unknown;

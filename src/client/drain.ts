@@ -116,16 +116,15 @@ export class Drain {
   }
 
   /**
-   * Handles a handler that awaits this drain, while the drain waits for that handler. To avoid the deadlock, the
-   * handler's wait ends once no other work is left. The drain then continues until the handler has returned.
+   * Returns the promise for a handler that awaits this drain. The drain also waits for that handler, which would be a
+   * deadlock. So this promise resolves once no other work is left, and the drain goes on until the handler returns.
    */
   #allBut(scope: HandlerScope, over: Promise<void>): Promise<void> {
     if (!this.#host.parts().some((part) => part === scope.owner)) return over;
     this.#waiting.add(scope);
     const total = (pieces: Iterable<{ work(): number }>) => [...pieces].reduce((sum, piece) => sum + piece.work(), 0);
     return new Promise((resolve, reject) => {
-      // The first check comes after `ABORT_GRACE_MS`, because a handler that started the wait without awaiting it may
-      // be about to return.
+      // Waits `ABORT_GRACE_MS` before the first check. The handler may only have called `then`, and be about to return.
       const timer = setInterval(() => {
         if (scope.work() > 0 && total(this.#host.parts()) <= total(this.#waiting)) resolve();
       }, ABORT_GRACE_MS);
@@ -146,8 +145,8 @@ async function finish(parts: () => readonly DrainPart[]): Promise<void> {
 type WaitInHandler = (scope: HandlerScope, over: Promise<void>) => Promise<void>;
 
 /**
- * The promise of a drain. It detects whether a handler awaits it: `await` calls the `then` of a Promise subclass in the
- * asynchronous context of the awaiting code.
+ * The promise that `drain()` returns. It subclasses Promise to detect whether a handler awaits it. For a subclass,
+ * `await` calls `then`, in the asynchronous context of the awaiting code.
  */
 class DrainPromise extends Promise<void> {
   static override readonly [Symbol.species] = Promise;

@@ -45,8 +45,8 @@ export interface Parent {
 /**
  * The common part of publishers and subscribers. It counts their work, for their own drain and for that of their client.
  *
- * The client refers to a publisher only while it has work, so a program can make one for each request. An idle publisher
- * learns of the client's phase when it is used again.
+ * The client holds a reference to a publisher only while that publisher has work. So a program can make one for each
+ * request without a leak. An idle publisher adopts the client's phase at its next use.
  *
  *     open ──startDraining()──▶ draining ──drain()──▶ winding down ──(the drain ends)──▶ closed
  *       └──────────────────────────┴──────────────────────┴──────────close()───────────▶ closed
@@ -123,7 +123,7 @@ export abstract class Drainable implements TwoPhase {
     return this.#closing.signal;
   }
 
-  /** A signal that is aborted at the deadline of a drain, or else after `closing`. */
+  /** A signal that is aborted at the deadline of a drain, or on close, right after `closing`. */
   protected get interrupted(): AbortSignal {
     return this.#interrupted.signal;
   }
@@ -144,8 +144,8 @@ export abstract class Drainable implements TwoPhase {
   }
 
   /**
-   * Whether the caller may be working on a task, whose attempt a refusal would fail. The handler's scope alone does not tell: the
-   * body of a `for await` loop has none, and neither has the callback of a shared pool or emitter.
+   * Whether the call may come from code that works on a task. Refusing such a call would fail the task's attempt.
+   * Checking for a handler scope is not enough: `for await` loops and callbacks of shared pools or emitters have none.
    */
   #mayComeFromTask(): boolean {
     return runningHandler() !== null || (this.#parent.phase() === 'draining' && this.#parent.hasRunningTasks());

@@ -26,8 +26,7 @@ const MIN_POLL_MS = 100;
 const STALE_MS = 500;
 
 /**
- * A task's time-out starts with its lease. So a task waits for its batch to fill for at most this share of the
- * time-out.
+ * The fraction of its time-out that a task may spend waiting for a full batch. The time-out starts with the lease.
  */
 const BATCH_WAIT_SHARE = 0.1;
 
@@ -132,7 +131,7 @@ export class Fetcher {
       return delivery === null ? [] : [delivery];
     }
     const takers = new Set<Taker>();
-    // These takers can ignore an error, because it also rejects the first taker of this batch or of the next one.
+    // The other takers ignore errors. The same error also reaches the first taker of this batch, or of the next one.
     const others = Array.from(
       { length: size - 1 },
       () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
@@ -151,8 +150,8 @@ export class Fetcher {
   }
 
   /**
-   * Leases ready tasks of the topics whose results draining handlers wait for, although the fetcher has stopped. Never
-   * rejects.
+   * Leases tasks during a drain, although the fetcher has stopped. A handler may be waiting for another task's result,
+   * so this leases from the topics of such tasks. Never rejects.
    */
   async takeAwaited(max: number): Promise<readonly Delivery[]> {
     const topics = [...topicsAwaitedByDrains()].filter((topic) => this.#subscribesTo(topic)).slice(0, LEASE_TOPICS);
@@ -241,8 +240,8 @@ export class Fetcher {
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
     if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
-    // A call that only prefetches must not long-poll. It would block the next regular call, which can also lease from topics with
-    // limits.
+    // A call that only prefetches must not long-poll. It gets no tasks of topics with limits, and would hold up the
+    // next regular call, which does.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 
@@ -303,7 +302,10 @@ export class Fetcher {
     else void delivery.giveBack();
   }
 
-  /** The queue applies the rules of prefetching too. But a taker can leave during the call, as those of a batch do. */
+  /**
+   * Whether a task may wait in the buffer. The queue checks this for prefetched tasks. But a task that was leased for a
+   * taker also arrives here if that taker has left during the call, for example because its batch has started.
+   */
   #mayBuffer({ maxRunMs, isLastAttempt }: Delivery): boolean {
     const hasRoom = this.#buffer.size < (this.#settings.prefetch ?? Number.POSITIVE_INFINITY);
     return hasRoom && maxRunMs === null && !isLastAttempt;

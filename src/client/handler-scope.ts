@@ -50,7 +50,7 @@ export function noteResultWait<T>(topic: string, wait: Promise<T>): Promise<T> {
   return wait.finally(() => resultWaits.delete(entry));
 }
 
-/** The topics that a drain depends on, because a draining handler waits for the result of one of their tasks. */
+/** The topics of the tasks whose results a handler waits for while its subscriber drains. */
 export const topicsAwaitedByDrains = (): ReadonlySet<string> =>
   new Set(
     [...resultWaits].filter(({ scope }) => scope.work() > 0 && scope.owner.isWindingDown()).map(({ topic }) => topic),

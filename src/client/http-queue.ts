@@ -55,7 +55,7 @@ const DRAINED_POLL_MS = 20_000;
 /** The additional time for a call that may process millions of tasks. */
 const BULK_MS = 3_600_000;
 
-/** The statuses with which a proxy refuses the request itself. Any other answer of a proxy counts as an outage. */
+/** The error code for each status by which a proxy rejects a request. Its other answers count as an outage. */
 const PROXY_REFUSALS: Readonly<Record<number, ErrorCode>> = {
   400: 'invalid-input',
   401: 'unauthenticated',

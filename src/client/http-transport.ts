@@ -36,14 +36,15 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
 /**
- * A reverse proxy treats a half-close as an abort, and drops an answer that is in transit. So behind a proxy, a long
- * poll is half-closed only once it is this old. A busy queue answers earlier.
+ * The client cancels a long poll by half-closing its socket. A reverse proxy treats that as an abort, and drops an
+ * answer in transit. So behind a proxy, the client first waits until the poll is this old. By then, a queue with ready
+ * tasks has normally answered.
  */
 const PROXIED_POLL_MS = 1_000;
 
 /**
- * After a burst, a client keeps few connections, because all clients share the server's limit. It closes them before a load
- * balancer would drop them silently.
+ * The pool keeps few idle connections, because all clients share the server's connection limit. It closes idle ones
+ * after 30 seconds, before a load balancer would drop them silently.
  */
 const POOL = { keepAlive: true, maxFreeSockets: 8, timeout: 30_000 } as const;
 
@@ -167,7 +168,8 @@ export class HttpTransport {
         response.on('error', fail);
         response.once('end', () => {
           end();
-          // The server has refused a body that is still being sent. If that write failed, Node would throw an uncaught error.
+          // The server has answered before the whole body was sent. Stops sending, because a failed write would now
+          // cause an uncaught error.
           if (!request.writableFinished) request.destroy();
           resolve({ status: response.statusCode!, text });
         });

@@ -1,9 +1,9 @@
 /**
  * The lease keeper extends the leases of one subscriber, and finds out when one of them ends.
  *
- * The clocks of the worker and the queue may differ, so the worker times each lease on its own monotonic clock. A lease
- * starts when the response arrives, so its local end is late by that response's latency. That is safe: the queue
- * rejects settlements after the true end.
+ * The clocks of the worker and the queue may differ, so the worker times each lease on its own monotonic clock. It
+ * counts from the arrival of the response, so it sees the lease end slightly too late. That is safe: the queue rejects
+ * settlements after the true end.
  */
 import type { LeasedTask, SettleItem } from '../api/queue.ts';
 import type { EndCause } from '../core/attempt-history.ts';
@@ -96,7 +96,7 @@ export class ActiveLease {
     return Math.min(this.#extendAt, this.#endsAt, this.timesOutAt);
   }
 
-  /** The time of the earlier time-out, on the monotonic clock. Infinity: there is none. */
+  /** When the task's or the subscriber's time-out is first reached, on the monotonic clock. Infinity: never. */
   get timesOutAt(): number {
     return Math.min(this.arrivedAt + this.#maxRunMs, this.#ownLimit?.at ?? NEVER);
   }

@@ -81,7 +81,7 @@ export class LeaseWatcher {
       const { ended } = await callIn(ROOT_CONTEXT, () => this.#backend.watchLeases(request));
       for (const { leaseId, cause, detail } of ended) watch.leases.get(leaseId)?.end(cause, detail);
     } catch {
-      // A failed watch only delays the notice: extensions find ended leases too, and they report an outage.
+      // The error needs no report. The next extension also detects an ended lease, and reports an outage.
       if (this.#watch === watch) this.#pausedUntil = performance.now() + PAUSE_AFTER_ERROR_MS;
     }
     if (this.#watch === watch) this.#endWatch();

@@ -8,7 +8,8 @@ const SHORTEST_MS = 100;
  * Shares a limited number of connections among the waits of a client, such as `result()`. Each poll occupies one connection.
  *
  * - Half of the connections serve long polls. Every call uses one of these while any is free.
- * - A quarter serves the first poll of further calls, which does not wait. So a finished task is found at once.
+ * - A quarter serves the first poll of each call that finds those busy. This poll returns at once, so a task that has
+ *   already finished is found without delay.
  * - A quarter serves short polls, round-robin. They get shorter as more calls wait.
  */
 export class LongPollPool {

@@ -44,7 +44,10 @@ type Loose<List extends readonly unknown[]> = { [I in keyof List]: WithUnits<Lis
 type Typed = 'task' | 'taskByMessageId';
 type OfQueue = Pick<QueueMethods, Exclude<ClientOperation & keyof QueueMethods, Typed>>;
 
-/** Mapping over `QueueMethods` keeps its documentation. Operations with the scope `filter` lose their server-side argument. */
+/**
+ * The client's methods. The type maps over `QueueMethods`, so that editors show the docstrings of those methods. For
+ * operations with the scope `filter`, it omits the argument that only the server passes.
+ */
 type Methods = {
   readonly [N in keyof OfQueue]: (
     ...args: Loose<N extends NamesWith<{ scope: 'filter' }> ? Args<N> : Parameters<OfQueue[N]>>
@@ -56,7 +59,10 @@ type Methods = {
 /** The base class of the client. */
 export const ClientBase = classWith<Methods, ClientOperation>(CLIENT_OPERATIONS);
 
-/** The maximum number of concurrent calls to a server, without long polls. Further calls wait, so that a loop cannot take all its connections. */
+/**
+ * The maximum number of concurrent calls, not counting long polls. Further calls wait, so that a loop in the user's
+ * code cannot take all of the server's connections.
+ */
 const CONNECTIONS = 8;
 
 /** Carries out the operations of one client. */

@@ -2,8 +2,8 @@
 const AHEAD_MS = 100;
 
 /**
- * Estimates how many tasks to prefetch: as many as the handlers finish in 100 ms.
- * Slower handlers do not count, because another worker could start the task sooner.
+ * Estimates how many tasks to prefetch: as many as the handlers finish in 100 ms. It ignores handler calls that take
+ * longer, because a task should go to another worker instead of waiting behind them.
  */
 export class PrefetchEstimator {
   #since = Number.NEGATIVE_INFINITY;

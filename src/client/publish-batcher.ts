@@ -110,8 +110,8 @@ export class PublishBatcher {
     try {
       if (batch.length > 0) await this.#send(batch, producer);
     } catch (error) {
-      // A copy of this process, such as a restored snapshot, has used the same producer id. So the batcher takes a new
-      // one.
+      // `sequence-reused` means that a copy of this process, such as a restored snapshot, has used the same producer
+      // id. So the batcher switches to a new id.
       if (isInstance(error, QueueError) && error.code === 'sequence-reused') id = randomUUID();
       for (const { reject } of batch) reject(error);
       if (isTransient(error)) this.#rejectOverdue(error);

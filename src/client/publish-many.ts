@@ -1,4 +1,4 @@
-/** Publishes the tasks of an iterable with backpressure: it reads the next task only while few are under way. */
+/** Publishes the tasks of an iterable with backpressure: it stops reading while too many publishes are in flight. */
 import { invalid, type QueueError } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { isRefusal } from './errors.ts';
@@ -18,7 +18,7 @@ export interface PublishCounts {
 }
 
 const OPTIONS: ReadonlySet<string> = new Set<keyof PublishManyOptions<never>>(['onRefused']);
-/** The limits of the tasks under way. They keep all calls of the batcher full. */
+/** The limits on publishes in flight. They are high enough to keep all calls of the batcher full. */
 const AHEAD = { tasks: 2_000, bytes: 16 * 1024 * 1024 } as const;
 
 /** @param batcher tells the size of the tasks under way */

@@ -62,7 +62,7 @@ export interface TaskHandle<R = ResultOf<AnyTopics, string>> {
 const RESULT_OPTIONS: ReadonlySet<string> = new Set<keyof ResultOptions>(['timeoutMs', 'signal']);
 const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => field !== 'payload'));
 const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
-/** Even a time-out of 0 leaves the queue this long for one answer. Otherwise a finished task would seem unsettled. */
+/** The minimum time for the queue to answer, even with `timeoutMs: 0`. Otherwise a finished task would time out. */
 const ANSWER_MS = 1_000;
 
 /** Adds tasks to topics, and waits for their results. */

@@ -29,7 +29,10 @@ export const eachBatch =
     return Array.from(values, (value) => (isError(value) ? { error: value } : { result: value }));
   };
 
-/** The handler has done its work, but returned an unusable value. A retry would repeat both. */
+/**
+ * The error for a handler that has finished, but returned an unusable value. The task is not retried, because a retry
+ * would repeat the work and fail in the same way.
+ */
 const finishedBadly = (error: unknown): Error =>
   new UnrecoverableError(`${textOfError(error)} (the handler had finished)`);
 
@@ -62,7 +65,7 @@ export class Runner {
     return this.#running.size;
   }
 
-  /** The tasks of those handlers, also the settled ones. */
+  /** The tasks of all handlers that occupy a slot, including tasks that are already settled. */
   get tasks(): readonly Delivery[] {
     return [...this.#running].flat();
   }
@@ -106,8 +109,8 @@ export class Runner {
   }
 
   /**
-   * Waits until a handler returns. It counts as hung if it still runs `ABORT_GRACE_MS` after all its tasks were aborted
-   * or settled, with at least one aborted.
+   * Waits until a handler returns or hangs. A timer starts when none of its tasks is open any more, and at least one
+   * was aborted. The handler counts as hung if it still runs `ABORT_GRACE_MS` later.
    */
   #untilHung(tasks: readonly Delivery[], call: () => ReturnType<Work>): ReturnType<Work> {
     return new Promise((resolve) => {

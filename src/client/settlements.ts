@@ -35,8 +35,8 @@ export class Settlements {
     this.#backend = backend;
     this.#connection = connection;
     this.#closing = closing;
-    // Settlements are retried for at least the lease time, because a late one still keeps finished work from running
-    // again. An extension is useless after `leadMs`, when the lease has expired.
+    // Settlements are retried for at least the lease time, because even a late one prevents finished work from running
+    // again. Extensions are retried only for `leadMs`, because the lease has expired by then.
     this.#retryMs = Math.max(retryMs, leaseMs);
     this.#extendForMs = leadMs;
   }

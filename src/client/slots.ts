@@ -18,7 +18,9 @@ export class Slots {
   readonly #work: Work;
   /** The number of loops that occupy a slot. */
   #loops = 0;
-  /** Set once `run` has rejected. The busy slots then end too, so that they do not add to the slots of a later run. */
+  /**
+   * Set once `run` has rejected. Busy slots then take no further tasks, or a later run would exceed its concurrency.
+   */
   #hasFailed = false;
 
   constructor(host: SlotsHost, work: Work, settings: RunSettings) {
@@ -41,7 +43,7 @@ export class Slots {
     await runner.allSettled();
   }
 
-  /** During a drain, lends a free slot to the tasks that the draining handlers wait for. Never rejects. */
+  /** During a drain, uses a free slot to run tasks whose results other handlers are waiting for. Never rejects. */
   async serveAwaited(): Promise<void> {
     const { concurrency, size } = this.settings;
     if (this.#loops < concurrency) await this.#loop(() => this.#host.fetcher.takeAwaited(size));

@@ -79,7 +79,8 @@ export function subscriberSettings(topics: readonly string[], options: Subscribe
     request: {
       ...filters,
       topics,
-      // With `returnAfterMs`, the name gets a random suffix. A restarted container has the same host name and process id.
+      // With `returnAfterMs`, the name gets a random suffix. Otherwise a restarted container, which has the same host
+      // name and process id, would look like the old worker reconnecting.
       worker: presenceMs === null ? worker : `${worker}/${randomBytes(3).toString('hex')}`,
       leaseMs: optionalInteger(leaseMs, '/leaseMs', LEASE_MS.min, LEASE_MS.max) ?? 30_000,
       waitMs: optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 20_000,

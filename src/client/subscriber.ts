@@ -53,7 +53,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   readonly #fetcher: Fetcher;
   readonly #runner: Runner;
   readonly #presence: Presence | null;
-  /** The slots of each run. They stay after a drain has ended the run, to serve awaited tasks. */
+  /** The slots of each run. They are kept during a drain, to run tasks whose results handlers are waiting for. */
   readonly #runs = new Set<Slots>();
   /** The number of active runs and iterators. The subscriber leases tasks only while there is one. */
   #consumers = 0;

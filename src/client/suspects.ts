@@ -1,7 +1,7 @@
 /**
  * A suspect is a task whose workers have died while they had it (`LeasedTask.suspect`). It may have caused the crashes,
- * or only have run beside the task that did. A process runs one suspect at a time, so further crashes cost the innocent
- * suspects no attempt.
+ * or only have run beside the task that did. A process runs one suspect at a time, so that a further crash does not use
+ * up an attempt of the other suspects.
  *
  * The state belongs to the module, because a crash ends all subscribers of the process.
  */
@@ -14,8 +14,9 @@ let current: Delivery | null = null;
 const snoozes = new Set<Promise<void>>();
 
 /**
- * Admits a suspect, or snoozes it if the process already has one. It must not wait in this process, where a crash would
- * end its lease too.
+ * Admits a suspect, unless this process already has another. In that case it snoozes the new one: if that task waited
+ * here, a crash would end its lease too.
+ * @returns whether the suspect was admitted
  */
 export function admitSuspect(delivery: Delivery): boolean {
   if (current === null || current.hasEnded) {

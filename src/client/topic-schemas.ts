@@ -54,8 +54,8 @@ export class SchemaRegistry {
   }
 
   /**
-   * Replaces a prefix that has no schema by the defined topics below it. So a worker leaves other topics to the workers that
-   * know them.
+   * Expands a prefix without a schema into the defined topics below it. So the worker leases no tasks of topics that it
+   * does not know.
    */
   select(selector: string): readonly string[] {
     const { text, prefix } = checkSelector(selector);

@@ -33,7 +33,10 @@ export class Warnings {
     this.show(SUBJECTS[during], error, task);
   }
 
-  /** Emits a warning, unless it is a duplicate or over the limit. `where` names the task, and is ignored for duplicates. */
+  /**
+   * Emits a warning, unless it is a duplicate or over the limit.
+   * @param where names the task. Warnings that differ only in `where` count as duplicates
+   */
   show(subject: string, error: unknown, where = ''): void {
     const now = performance.now();
     if (now - this.#since >= WINDOW_MS) {

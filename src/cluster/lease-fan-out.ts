@@ -252,7 +252,7 @@ function unlessQuiet(source: Source, watch: Watch): readonly Source[] {
   return [{ ...source, lease, readyNow }];
 }
 
-/** The size of a task in an answer. Bytes count without their encoding, as they do in the engine. */
+/** The size of a task in an answer. Binary values count with their raw length, as in the engine, not as base64. */
 function bytesOf({ payload, progress, ...rest }: LeasedTask): number {
   const sizeOf = (value: unknown): number =>
     value instanceof Uint8Array ? value.length : Buffer.byteLength(JSON.stringify(value));

@@ -79,8 +79,9 @@ function withinSize(attempts: readonly PastAttempt[]): string {
 }
 
 /**
- * Whether a task may be what kills its workers: its last two attempts lapsed. One lapse is enough before the last attempt.
- * Otherwise it proves nothing, because a worker that dies loses all of its leases.
+ * Whether a task may be crashing its workers: its last two attempts lapsed (their leases ran out). A single lapse
+ * proves little, because a worker that dies loses all of its leases. But it is enough if the task has only one attempt
+ * left.
  */
 export function isSuspect(history: string | null, isLastAttempt: boolean): boolean {
   if (history === null || !history.includes('"lapsed"')) return false;

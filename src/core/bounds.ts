@@ -3,8 +3,8 @@
 /** The number of tasks in one segment of a log (one Cassandra partition). Changing it would break existing stores. */
 export const SEGMENT_SIZE = 10_000;
 /**
- * The range and the default of the number of shards in a keyspace. 32 spread evenly over a dozen servers. With more, fewer index
- * entries share a batch. A store with a single shard belongs to one process.
+ * The range and the default of the number of shards in a keyspace. 32 shards spread evenly over a dozen servers. More
+ * shards mean smaller batches of index writes. A store with a single shard belongs to one process.
  */
 export const KEYSPACE_SHARDS = { min: 2, default: 32, max: 1_024 } as const;
 /** The maximum number of items that the client sends in one call. */
@@ -71,7 +71,8 @@ export const KEY_DESCRIPTION_BYTES = 1024;
 export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
 /**
- * One API key may take this fraction of a budget's capacity that no other key uses. `confined` applies to keys with prefixes.
+ * An API key may use this fraction of the capacity that other keys leave free in a budget. `confined` applies to keys
+ * with prefixes.
  */
 export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
 /** How keys share the time of a server. See `http/overload/key-scheduler.ts`. */

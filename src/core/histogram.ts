@@ -20,7 +20,7 @@ export function observe(histogram: number[], ms: number, by: number): void {
 export const addHistograms = (a: Histogram, b: Histogram): Histogram =>
   Array.from({ length: Math.max(a.length, b.length) }, (_, bucket) => (a[bucket] ?? 0) + (b[bucket] ?? 0));
 
-/** The duration in milliseconds that this share (0 to 1) of all durations stays within. Null: the histogram is empty. */
+/** Returns a percentile in milliseconds: `share` 0.95 gives the 95th. Null: the histogram is empty. */
 export function percentile(histogram: Histogram, share: number): number | null {
   let left = share * histogram.reduce((sum, count) => sum + count, 0);
   for (const [bucket, count] of histogram.entries()) {

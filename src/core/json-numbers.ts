@@ -1,6 +1,6 @@
-/** The numbers in JSON text, as they are written. `JSON.parse` rounds each to a 64-bit float, without a warning. */
+/** Inspects the original text of numbers in JSON. `JSON.parse` silently rounds each number to a 64-bit float. */
 
-/** A number that a float may change has 16 digits or more, or an exponent of three digits. */
+/** Matches numbers that parsing may round: those with 16 or more digits, or with an exponent of three digits. */
 const MAY_ROUND = /\d[\d.]{15}|\d[eE][+-]?\d{3}/;
 const INTEGER = /^-?\d+$/;
 
@@ -22,8 +22,8 @@ export function* numbersIn(json: string): Generator<{ readonly number: string; r
 }
 
 /**
- * Whether a 64-bit float keeps the digits of a number. This includes a float that was printed with more digits than it needs,
- * such as 0.10000000000000001.
+ * Whether a number survives parsing as a 64-bit float. That is also true for a float that was printed with more digits
+ * than necessary, such as 0.10000000000000001.
  */
 export function fitsFloat(number: string): boolean {
   const float = Number(number);

@@ -2,8 +2,8 @@
  * A knob is an internal threshold: the size of a page, a batch or a step, or the period of a job. Knobs affect speed and
  * memory, never a promise. Users cannot set them.
  *
- * The simulator draws small values for each seed, as FoundationDB's does. So a rule that begins at 10,000 rows also runs in
- * a world of 20. Read a knob where you use it, and never copy it into a constant.
+ * The simulator picks small values for each seed, as FoundationDB's does. So a simulation with 20 rows reaches code
+ * that normally needs 10,000. Read a knob where you use it, and never copy it into a constant.
  */
 import { SEGMENT_SIZE } from './bounds.ts';
 
@@ -16,15 +16,15 @@ export const KNOBS = {
   stepRows: 200,
   /** The maximum number of tasks to read ahead in a log. The loader reads fewer if the cache is short of room. */
   readAheadTasks: 200,
-  /** The maximum number of new tasks after a scan cursor that stay cached once the cache is half full. */
+  /** Once the cache is half full, it keeps only this many never-leased tasks after each scan cursor. */
   frontTasks: 1_000,
   /** A checkpoint stores at most this many ranges of open tasks. */
   openRanges: 64,
   /** The minimum run of settled ids that splits a range of open tasks. Reading a shorter run is cheaper than one more query. */
   openRangeGap: 100,
   /**
-   * The maximum number of retries that stay in their rows in one topic. Further ones move to new rows. Each takes
-   * memory, and one call can load a thousand topics.
+   * The maximum number of tasks in one topic that wait for a retry in their original rows. Further retries move to new
+   * rows. The limit saves memory, because one call can load a thousand topics with all such rows.
    */
   retriesInPlace: 2_000,
   /** The maximum number of timers that fire in one turn of the event loop. */
@@ -39,13 +39,15 @@ export const KNOBS = {
   scannerPageRows: 200,
   /** The number of topics that one step loads through an index. */
   indexPageTopics: 200,
-  /** The number of parked topics that a selection may add to the ready topics after a lease has found too few. */
+  /** When a lease call finds too few ready topics, the feeder may add this many parked topics for each of its feeds. */
   admittedTopics: 20,
   /** The maximum number of selections for which the feeder keeps its place in memory. */
   selections: 2_000,
-  /** The index entries of a loaded topic are exact for this many commits. A busier topic keeps stale entries longer. */
+  /**
+   * After a topic is loaded, this many commits update its index entries exactly. Later commits may leave stale ones.
+   */
   exactCommits: 4,
-  /** A timer in the store that has fired is replaced after this time, if its topic is still busy. */
+  /** If a topic is still busy this long after its stored timer has fired, the engine replaces that timer. */
   timerRenewalMs: 15_000,
   /** The page size for lists in a shared store. It is small, so calls during a failover wait less. */
   sharedPageRows: 100,
@@ -94,7 +96,10 @@ export const KNOBS = {
   readKeys: 100,
   /** The maximum number of topics in one read of checkpoints. */
   readTopics: 40,
-  /** The smallest limit of a range read. Chunks of large content count as rows, so less would often yield no whole task. */
+  /**
+   * The minimum row limit of a range read. Chunks of large content count as rows, so a lower limit would often return
+   * no complete task.
+   */
   leastReadRows: 10,
 
   // ── Several servers

@@ -7,8 +7,9 @@ export const uidKey = (uid: string): string => `u${uid}`;
 export const messageIdKey = (messageId: string): string => `m${messageId}`;
 
 /**
- * Returns the deduplication window: how long a message id stays taken after its task is settled. Null means for ever. For
- * schedules and the outbox it is at least a day, so that their retries create no second task.
+ * Returns the deduplication window: how long a message id stays taken after its task is settled. Null means for ever.
+ * For tasks from schedules and the outbox, the window is at least a day, so that a repeated enqueue creates no second
+ * task.
  */
 export const dedupWindowOf = (messageId: string, { dedupWindowMs }: TopicSettings): number | null =>
   dedupWindowMs === null || !(isFiringId(messageId) || messageId.startsWith('outbox:'))

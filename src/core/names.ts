@@ -61,8 +61,8 @@ export function checkTopics(name: unknown, path = '/topic'): string {
 }
 
 /**
- * Whether the names that start with this text form a prefix, which has sums, settings and charts: the text is empty, or
- * ends with one of its first `PREFIX_DEPTH` slashes.
+ * Whether `begin` is a prefix that can have sums, settings and charts. It must be empty, or end with a slash and have
+ * at most `PREFIX_DEPTH` slashes.
  */
 export const hasSums = (begin: string): boolean => isPrefix(`${begin}*`) && begin.split('/').length <= PREFIX_DEPTH + 1;
 
@@ -83,7 +83,7 @@ export function checkSelector(topic: unknown, path = '/topic'): { readonly text:
   return { text: checkTopic(topic, path), prefix: false };
 }
 
-/** Moves surrogates above all other code units, where their code points are. */
+/** Ranks a UTF-16 code unit so that surrogates sort last, because they encode the highest code points. */
 const codePointRank = (unit: number): number => (unit < 0xd800 ? unit : unit < 0xe000 ? unit + 0x2000 : unit - 0x800);
 
 /** Compares names as the databases do: by their bytes in UTF-8. The operator `<` would sort emoji before U+E000. */

@@ -1,4 +1,4 @@
-/** The kind of a failure is what tasks with the same fault have in common. Dead letters are grouped by it. */
+/** A failure's kind is its description without the details that vary between tasks. It groups dead letters. */
 
 import { parseHistory } from './attempt-history.ts';
 
@@ -50,7 +50,7 @@ const PYTHON_FRAME = /^ +File "([^"]+)", line (\d+)/;
 const LIBRARY = /^node:|node_modules|(?:site|dist)-packages|[\\/]lib[\\/]python\d/;
 /** A hash or a time in a path, such as that of a release. It would split a group at each deployment. */
 const RELEASE = /\b[0-9a-f]{8,}\b/g;
-/** A line that reaches this column is minified, and holds many places. */
+/** A stack frame at this column or beyond comes from minified code, where the line alone does not identify a place. */
 const MINIFIED_COLUMN = 200;
 const PATH_LENGTH = 200;
 

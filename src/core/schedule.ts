@@ -35,7 +35,10 @@ interface ShownSchedule<P> {
   readonly updatedAt: number;
 }
 
-/** Converts a schedule from an answer into the input that sets it again, unless another call has changed it since. */
+/**
+ * Converts a schedule, as the API returns it, into the input that sets it again. The server refuses that input if
+ * another call has changed the schedule meanwhile.
+ */
 export function scheduleInputOf<P>(schedule: ShownSchedule<P>) {
   const { topic, pattern, timeZone, payload, metadata, catchUpMs, priority, ttlMs, maxAttempts } = schedule;
   const limits = Object.entries({ priority, ttlMs, maxAttempts }).filter(([, value]) => value !== null);

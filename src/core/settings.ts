@@ -135,7 +135,7 @@ const UNITS: Partial<Record<keyof Values, string>> = {
 /** Returns the description of a setting with its unit added, for APIs that take plain numbers. */
 export const describeSetting = ({ about, type }: Setting): string => about.replace(/(?= Null: )|$/, UNITS[type] ?? '');
 
-/** The settings that take the place of unreadable ones. The lost settings may have had limits, so no task is leased. */
+/** Replaces unreadable settings. It pauses the topic, because the lost settings may have had limits. */
 export const FALLBACK_SETTINGS = { paused: true } as const;
 
 /** Parses the stored settings of a topic or prefix. Null: the text is not a JSON object. */

@@ -7,7 +7,10 @@ const UID_LENGTH = 26;
 /** @param id a task id or a uid */
 export const shortIdOf = (id: string): string => `${fourDigits(id, 0x811c9dc5)}-${fourDigits(id, 0x9e3779b9)}`;
 
-/** Reads a short id as people type it: in any case, with or without the hyphen, with O for 0, and I or L for 1. Null: it is none. */
+/**
+ * Parses a short id as people type it: in upper or lower case, with or without the hyphen, with O for 0, and I or L for
+ * 1. Null: the text is not a short id.
+ */
 export function parseShortId(text: string): string | null {
   const parts = /^([0-9a-z]{4})[- ]?([0-9a-z]{4})$/i.exec(text);
   return parts && `${parts[1]}-${parts[2]}`.toUpperCase().replaceAll('O', '0').replace(/[IL]/g, '1');

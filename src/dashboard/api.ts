@@ -43,11 +43,11 @@ export const withQuery = (path: string, query: Query): string => [path, queryTex
 
 /** How long a call waits for its answer. A read may wait for a failover, and a change may concern millions of tasks. */
 const TIMEOUT_MS = { read: 20_000, change: 300_000 };
-/** The header `Date` has whole seconds, and travels for a while. So a smaller difference of the clocks means nothing. */
+/** Smaller clock differences are ignored, because the `Date` header has only whole seconds and arrives with a delay. */
 const SKEW_MS = 5_000;
 
 let skewMs = 0;
-/** The server's time of day, in milliseconds since 1970. The browser's clock may be wrong, and would distort each age. */
+/** The current time on the server's clock, in milliseconds since 1970. The browser's clock may be wrong. */
 export const serverNow = (): number => Date.now() + skewMs;
 
 /** @returns the answer, and its length in characters */

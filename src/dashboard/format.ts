@@ -10,7 +10,7 @@ export { count, size } from '../core/text.ts';
 /** `1 task`, `1,200 tasks`. */
 export const counted = (number: number, noun: string): string => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
 
-/** The words before a number that may be too low. */
+/** The text to put before a count that is only a lower bound. */
 export const atLeast = (isLowerBound: boolean): string => (isLowerBound ? 'at least ' : '');
 
 /** `202 of 500,603 topics`. Null: the answer covers all topics. @param total the number of active topics */
@@ -27,7 +27,7 @@ export const sampleOf = (
 /** Formats a duration in at most two units. It omits fractions, which would flicker. */
 export const brief = (ms: number): string => duration(ms < 1000 ? ms : Math.floor(ms / 1000) * 1000);
 
-/** Formats a duration in whole minutes from the first minute on, for columns of times. */
+/** Formats a duration for a table column. From one minute upwards, it omits the seconds. */
 export const roughly = (ms: number): string => brief(ms < 60_000 ? ms : ms - (ms % 60_000));
 
 /** `17:03:12`. */

@@ -3,7 +3,7 @@ import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { type CallError, request, serverNow } from './api.ts';
 import { joinRounds, repeat, type Show } from './rounds.ts';
 
-/** A poll loads at most this much on average, 50 KB a second. So a page with a large payload is read less often. */
+/** Limits each poll to 50 KB a second on average. So a page with a large payload refreshes less often. */
 const CHARACTERS_PER_MS = 50;
 
 /** Called after a change, so that the page reads all of its data again. */
@@ -19,10 +19,11 @@ export interface Live<T> {
 const NOTHING: Live<never> = { data: null, error: null, at: 0 };
 
 /**
- * Reads a path at once, and again in the page's rounds. It never returns the data of an earlier path, so no page can show
- * them under the name of another topic or task.
+ * Fetches a path at once, and then polls it (see `rounds.ts`). When the path changes, it drops the old data, so that a
+ * page never shows them under the name of another topic or task.
  * @param path null: read nothing
- * @param everyMs the interval of a costly read. Default: each round. Such a read lags behind the others, so show its time
+ * @param everyMs a longer interval, for a costly read. Default: each round. Its data are then older than the rest of
+ *   the page, so show their time
  */
 export function useLive<T>(path: string | null, everyMs = 0): Live<T> {
   const [last, setLast] = useState<Live<T> & { readonly path?: string }>(NOTHING);

@@ -94,7 +94,7 @@ function Frame({ route }: { readonly route: Route }) {
   // The page renders before /me has answered, but without buttons.
   const caller = me.data ?? NOBODY;
   const { name } = caller;
-  // The address of a task lies below its topic, but the menu counts it among the tasks.
+  // A task's URL begins with its topic, but the menu highlights "Tasks" for it.
   const current = route.path[2] !== undefined && seesTopics(caller) ? 'tasks' : route.path[0];
   return (
     <MeContext.Provider value={caller}>
@@ -173,7 +173,7 @@ function Page({ route }: { readonly route: Route }) {
   return page === '' ? <Topics query={route.query} /> : <p>This key does not open this page.</p>;
 }
 
-/** The search waits for this pause in the typing, because each one reads many topics. */
+/** The debounce delay of the search box. Each search reads many topics. */
 const TYPING_MS = 200;
 
 /** The search on every page. The key `/` moves the focus here. */
@@ -200,7 +200,7 @@ function SearchBox({ route }: { readonly route: Route }) {
     const address = mayObserve
       ? to(['search'], { q: text, prefix: isShown ? route.query.get('prefix') : null })
       : toPrefix(text);
-    // The results are seldom read again by themselves, so a repeated search must do it.
+    // Results are polled rarely, so submitting the same search again must refresh them.
     if (new URL(address, location.href).hash === location.hash) refresh();
     // Only the first search makes an entry in the browser's history.
     else location[isShown ? 'replace' : 'assign'](address);
@@ -238,7 +238,8 @@ function Login() {
         class="card"
         onSubmit={(event) => {
           event.preventDefault();
-          // A browser refuses to send other characters in a header, so the server could never reject them.
+          // Refuses a key that is not printable ASCII. The browser may fail to send it, so the server could not reject
+          // it.
           const isSendable = /^[ -~]+$/.test(key.trim());
           storeKey(isSendable ? key.trim() : null, !isSendable);
           if (!isSendable) setKey('');

@@ -14,7 +14,7 @@ interface Risk {
   readonly warning: (topics: string) => string;
 }
 
-/** With `stopAtDead`, no task has overtaken a dead letter. */
+/** Whether a topic is ordered, and goes on with later tasks after one has become a dead letter. */
 const goesOnAfterDead: Risk['applies'] = ({ ordered, stopAtDead }) => ordered && !stopAtDead;
 
 const RISKS = {
@@ -37,8 +37,8 @@ const RISKS = {
 } satisfies Record<string, Risk>;
 
 /**
- * @param isAll false: the action concerns other topics too
- * @returns the warning. It is conditional if some topics are unchecked. Null: the action breaks no order
+ * @param isAll whether `topics` lists all topics that the action affects
+ * @returns the warning, which also mentions any unchecked topics. Null: the action breaks no order
  */
 export async function checkOrder(action: keyof typeof RISKS, topics: readonly string[], isAll = true) {
   const { applies, warning } = RISKS[action];

@@ -10,7 +10,7 @@ export interface Me {
   readonly prefixes: readonly string[] | null;
 }
 
-/** The caller until the server has told its rights. */
+/** A placeholder for the caller, until `/me` has answered. */
 export const NOBODY: Me = { requiresKeys: false, name: null, roles: [], prefixes: null };
 export const MeContext = createContext(NOBODY);
 

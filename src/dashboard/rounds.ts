@@ -5,7 +5,10 @@
 
 /** The pause between two rounds, before jitter. */
 const ROUND_MS = 3_000;
-/** A round waits this long for its slowest answer. A later answer appears by itself, so a hanging call blocks no other. */
+/**
+ * How long a round waits for its slowest answer. Later answers are shown as they arrive, so a hanging call blocks no
+ * other.
+ */
 const PATIENCE_MS = 1_000;
 
 /** Puts an answer on the page. */
@@ -31,7 +34,7 @@ export function joinRounds(poll: Poll): () => void {
 
 const outdated = new Set<Poll>();
 
-/** Runs a poll again, because a change has overtaken its answer. The polls of one round repeat together. */
+/** Runs a poll again, because the data changed during its call. Polls of the same round are repeated together. */
 export function repeat(poll: Poll): void {
   if (outdated.add(poll).size > 1) return;
   void Promise.resolve().then(() => {
@@ -73,5 +76,5 @@ function runRound(isDue: (poll: Poll) => boolean, isUrgent: boolean): void {
 const readAll = (): void => runRound(() => true, true);
 window.addEventListener('refresh', readAll);
 document.addEventListener('visibilitychange', readAll);
-// Another tab of the page loads its table at once, so the figures that stay must not be older.
+// Switching tabs within a page loads a new table at once. Refreshes the rest of the page too, so that both agree.
 window.addEventListener('hashchange', () => runRound(({ everyMs }) => everyMs === 0, false));

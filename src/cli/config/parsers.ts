@@ -4,8 +4,9 @@ import { QueueError } from '../../core/errors.ts';
 import { parseCassandraAddress } from '../../storage/cassandra/cql/address.ts';
 
 /**
- * The result of parsing a setting: a value, or an error. `message` is the whole error text. `fault` replaces only the words "is
- * not RULE" in the standard text, unless it is empty.
+ * The result of parsing a setting: a value, or one of two kinds of error.
+ * - `message` is the whole error text.
+ * - `fault` replaces the words "is not RULE" in the standard error text. An empty `fault` keeps them.
  */
 type Read<T> = { readonly value: T } | { readonly fault: string } | { readonly message: string };
 

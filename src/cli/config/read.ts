@@ -63,7 +63,7 @@ export const isGiven = (name: SettingName, flags: Flags, env: Environment): bool
 export const withoutSecrets = (text: string): string =>
   text.replace(/^([a-z][a-z0-9+.-]*:\/\/)?.*@/is, '$1…@').replace(/([?#]).+$/s, '$1…');
 
-/** The part of the options of openQueue and migrateStore that names the store. */
+/** The options of `openQueue` and `migrateStore` that select the store. */
 export interface StoreOptions {
   readonly store: string;
   readonly cassandra?: CassandraCredentials;

@@ -1,9 +1,9 @@
-/** Makes rows of records, for any database. No field is dropped, and no number is rounded, unless the settings say so. */
+/** Converts records to rows, for any database. By default, it drops no field and rounds no number. */
 import { show } from '../../core/errors.ts';
 import { UnrecoverableError } from '../../ingest/index.ts';
 import { usage } from '../failure.ts';
 
-/** A number of a JSON record, as it is written. */
+/** A number in a JSON record, kept as its original text so that it is not rounded. */
 export class JsonNumber {
   readonly text: string;
 
@@ -17,9 +17,12 @@ export type Row = ReadonlyMap<string, unknown>;
 
 export interface Layout {
   readonly table: string;
-  /** The path of a field for each column, such as `request.url`. `.` is the whole record. Null: columns by name. */
+  /**
+   * For each column, the path of the field that fills it, such as `request.url`. `.` is the whole record. Null: each
+   * field goes into the column of the same name.
+   */
   readonly columns: Readonly<Record<string, string>> | null;
-  /** CSV has only text. Its empty fields are NULL in columns of other types. */
+  /** Whether the records come from CSV. An empty CSV field becomes NULL, unless its column holds text. */
   readonly isCsv: boolean;
 }
 
@@ -27,7 +30,8 @@ const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null && !(value instanceof JsonNumber) && !(value instanceof Uint8Array);
 
 /**
- * Makes a function from records to rows. It throws UnrecoverableError for a record that does not fit.
+ * Returns a function that converts a record to a row. That function throws UnrecoverableError if the record does not
+ * fit the table.
  * @param known the columns of the table
  * @throws CommandError if the table, or a column of the settings, does not exist
  */
@@ -58,7 +62,7 @@ export function rowMaker({ table, columns }: Layout, known: readonly string[]): 
   };
 }
 
-/** The field at a path. A field whose own name has dots comes first. */
+/** Reads the field at a path. For `a.b`, a field named "a.b" takes precedence over the field `b` inside `a`. */
 function fieldAt(record: unknown, path: string): unknown {
   if (path === '.') return record;
   const child = (value: unknown, name: string): unknown =>
@@ -67,7 +71,7 @@ function fieldAt(record: unknown, path: string): unknown {
   return whole === undefined ? path.split('.').reduce(child, record) : whole;
 }
 
-/** The JSON of a value, with each number as it was written. */
+/** Serializes a value as JSON. Numbers keep their original text. */
 export function jsonOf(value: unknown): string {
   if (value instanceof JsonNumber) return value.text;
   if (value instanceof Uint8Array) throw new UnrecoverableError('bytes need a column for bytes, or a format');

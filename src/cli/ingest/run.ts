@@ -27,7 +27,7 @@ export interface IngestFlags extends Flags {
 }
 
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
-/** After the pipeline has ended, a silent connection may still keep the process alive. It exits after this time. */
+/** The process exits this long after the pipeline has ended, even if a hanging connection is still open. */
 const EXIT_MS = 2_000;
 
 /** Runs until a signal comes, or until the redrive or backfill has ended. @throws CommandError, QueueError `invalid-input` */
@@ -95,7 +95,7 @@ async function readerOf({ read, format }: IngestSettings): Promise<Reader<unknow
   if (format === null) return payloads();
   if (read !== 's3') return { payloads, files, http }[read]({ format });
   const { S3 } = await optional('@aws-sdk/client-s3', import('@aws-sdk/client-s3'));
-  // Other servers than AWS rarely have a host name for each bucket.
+  // S3-compatible servers rarely have a host name for each bucket, as AWS has.
   const forcePathStyle = Boolean(process.env.AWS_ENDPOINT_URL_S3 ?? process.env.AWS_ENDPOINT_URL);
   return s3Objects({ client: new S3({ forcePathStyle }), format });
 }

@@ -1,4 +1,4 @@
-/** The file of settings of `ebbmark ingest`. Values that it only passes on are checked by the pipeline and the formats. */
+/** Reads the settings file of `ebbmark ingest`. The pipeline and the formats validate their own options. */
 import { readFile } from 'node:fs/promises';
 import { parse } from 'yaml';
 import { invalid, textOfError } from '../../core/errors.ts';
@@ -63,12 +63,13 @@ export async function readIngestSettings(path: string): Promise<IngestSettings> 
   const messages = oneOf(all.messages ?? 'inline', '/messages', ['inline', 'raw-uri', 's3-notification']);
   const read = oneOf(all.read ?? READERS[messages][0], '/read', READERS[messages]);
   const from = sourceOf(all.from);
-  // A message of SQS is text, so it needs a format to have fields.
+  // An SQS message is plain text, so it is parsed as JSON by default.
   const format = all.format ?? (messages === 'inline' && 'sqs' in from ? 'json' : null);
   const { type, ...options } = (typeof format === 'object' && format !== null ? format : { type: format }) as Fields;
   const isWhole = format === null && messages === 'inline';
   const [include, exclude] = [patternOf(all.include, '/include'), patternOf(all.exclude, '/exclude')];
-  // An inline message has no address, so `include` would acknowledge every message unread.
+  // `include` and `exclude` match addresses, and an inline message has none. With `include`, every message would be
+  // skipped and acknowledged.
   if (messages === 'inline' && (include ?? exclude) !== null) {
     throw invalid('/messages', messages, 'a kind with addresses, which include and exclude need', 's3-notification');
   }

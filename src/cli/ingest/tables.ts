@@ -63,10 +63,16 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
 
 const NUMBER = /^[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?$/;
 
-/** Declared types that ask for a number. SQLite also converts text in columns of unknown types, such as STRING or UUID. */
+/**
+ * Column types that are meant for numbers. SQLite also converts numeric text to a number in a column whose type it does
+ * not know, such as STRING or UUID.
+ */
 const NUMBER_TYPE = /INT|REAL|FLOA|DOUB|NUM|DEC|BOOL|MONEY/i;
 
-/** Converts a value for a column. It follows SQLite's rules of type affinity, by which a numeric column rounds even a text. */
+/**
+ * Converts a value for a column. By SQLite's type affinity, a numeric column turns even numeric text into a number,
+ * which may round it.
+ */
 function sqliteValue(value: unknown, type: string, isCsv: boolean): unknown {
   if (value === null || value instanceof Uint8Array) return value;
   const text = textOf(value);
@@ -140,7 +146,10 @@ interface Column {
   readonly name: string;
   /** `S` for strings, `A` for arrays. */
   readonly category: string;
-  /** Whether the values, or the elements of an array, are JSON. A domain has the output function of its base type. */
+  /**
+   * Whether the column holds JSON, or an array of JSON. The query checks the type's output function, so that it also
+   * recognises domains over JSON.
+   */
   readonly isJson: boolean;
 }
 
@@ -148,7 +157,7 @@ interface Column {
 function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown {
   if (value === null || (isCsv && value === '' && column.category !== 'S')) return null;
   if (column.category === 'A' && Array.isArray(value)) {
-    // An array inside an array of JSON is an element, not a further dimension.
+    // In a column of type `json[]`, a nested array is one JSON element, not a further dimension.
     const element = column.isJson ? { ...column, category: 'U' } : column;
     return value.map((item) => postgresValue(item, element, isCsv));
   }

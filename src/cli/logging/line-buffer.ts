@@ -84,7 +84,7 @@ export class LineBuffer {
       setTimeout(() => this.#resume(), AGAIN_MS).unref();
       return;
     }
-    // Reports dropped lines only when the buffer is half empty, so that the report is not dropped too.
+    // Waits until the buffer is half empty before it reports dropped lines. Otherwise the report could be dropped too.
     if (this.#unreported > 0 && this.#bytes <= WAITING_BYTES / 2) {
       const unreported = this.#unreported;
       this.#unreported = 0;

@@ -3,10 +3,10 @@ import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os';
 type Interfaces = NodeJS.Dict<readonly Pick<NetworkInterfaceInfo, 'address' | 'family' | 'internal'>[]>;
 
 /**
- * The URL that other servers use for this one. A server that listens on all addresses takes the machine's first address
- * beside loopback.
+ * The URL at which other servers reach this one. If it listens on all addresses, the URL has the machine's first
+ * non-loopback address.
  * @param host the address in the setting `listen`
- * @param url the URL that Fastify reports. It does not tell `0.0.0.0` from `127.0.0.1`
+ * @param url the URL that Fastify reports. It can show `127.0.0.1` although the server listens on `0.0.0.0`
  */
 export function advertisedUrl(host: string, url: string, interfaces: Interfaces = networkInterfaces()): string {
   if (host !== '0.0.0.0' && host !== '::') return url;

@@ -15,7 +15,7 @@ import { MeContext, useCoversPrefix } from '../rights.ts';
 import { to, toTopic } from '../route.ts';
 
 const TOPICS_SHOWN = 2;
-/** A group's count and its list have one interval, so they change together. */
+/** A group's count and its list are polled at the same interval, so that they change together. */
 const EVERY_MS = 15_000;
 const titleOf = (reason: string): string => reason || 'No reason given';
 
@@ -146,7 +146,7 @@ function Buttons({
     const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), {
       prefix,
       reason,
-      // The question has named an exact number, so later letters must stay.
+      // The dialog has shown an exact count, so dead letters that arrived later must not be discarded.
       ...(isAll && { until: group.last.at }),
     });
     return `Discarded ${counted(discarded, 'task')}.`;

@@ -14,7 +14,7 @@ import { Slower } from '../parts/trends.tsx';
 import { MeContext } from '../rights.ts';
 import { to } from '../route.ts';
 
-/** The overview reports a server that is gone for this time. The page of the servers reports it for longer. */
+/** How long the overview reports a departed server. The servers page reports it for longer. */
 const NEWS_MS = 3_600_000;
 const SHOWN = 5;
 export const FIRST_TASK = `npx ebbmark enqueue mail '{"to":"ada@example.org"}'`;
@@ -25,7 +25,7 @@ export function Overview({ query }: { readonly query: URLSearchParams }) {
   const all = useLive<Cluster>(prefixes === null ? path('admin', 'servers') : null).data;
   const cluster = all && { ...all, gone: all.gone.filter(({ lastSeenAt }) => serverNow() - lastSeenAt < NEWS_MS) };
   const outages = cluster && <Outages cluster={cluster} />;
-  // The overview waits while a shard has no owner, so show the outage meanwhile.
+  // The overview's data do not arrive while a shard has no owner, so the outage is shown without them.
   if (live.data === null)
     return (
       <>

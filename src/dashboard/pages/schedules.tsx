@@ -79,10 +79,10 @@ function Runs({ of: { name, topic, fired, missed, lastFiredFor, lastTask } }: { 
   const filters = { contains: `schedule:${name}:`, order: 'newest', limit: RUNS_SHOWN, preview: 'true' };
   const useRuns = (state: 'dead' | null) =>
     useLive<TaskPage>(withQuery(path('topics', topic, 'tasks'), { ...filters, state }), 30_000).data?.tasks ?? [];
-  // In a busy topic, the lists may not reach the last run.
+  // Reads the last run by its id, because in a busy topic the search of the lists may stop before finding it.
   const last = useLive<WireTask>(lastTask === null ? null : path('topics', topic, 'tasks', lastTask));
   const isGone = last.error?.code.endsWith('-found') === true;
-  // A list of all states ends with the dead letters, and may never reach them.
+  // Dead letters need their own query. The list of all states has them last, and may be cut off before them.
   const runs = [
     ...new Map(
       [...useRuns(null), ...useRuns('dead'), ...(last.data ? [last.data] : [])].map((task) => [task.id, task]),
@@ -93,7 +93,7 @@ function Runs({ of: { name, topic, fired, missed, lastFiredFor, lastTask } }: { 
     .slice(-RUNS_SHOWN);
   const settings = useLive<TopicInfo>(path('topics', topic), 60_000).data?.settings;
   const isOlder = (at: number, keptMs: number): boolean => serverNow() - at > keptMs;
-  // A dead letter would still be there, unless its retention is over too.
+  // A run that is gone was not a dead letter, unless it is also older than the retention of dead letters.
   const isNotDead = settings !== undefined && !isOlder(lastFiredFor!, settings.deadRetentionMs);
   const hasGaps =
     settings !== undefined && fired > runs.length && runs.some((run) => isOlder(run.enqueuedAt, settings.retentionMs));

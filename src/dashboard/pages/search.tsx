@@ -36,7 +36,7 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
     REPEAT_MS,
   );
   const found = byId.data;
-  // The index answers this at once, while the search of a million names takes a moment.
+  // Also lists topics that begin with the text. The index answers that at once, while the full search takes a moment.
   const start = withoutStar(text);
   const isName = text !== '' && prefix === '' && start.length <= TOPIC_BYTES;
   const byStart = useLive<TopicPage>(

@@ -55,7 +55,8 @@ function Diagnosis({ info, why, cursors }: TopicSnapshot) {
   const { topic, counts } = info;
   // The headline already reports `no-ready-task`, so the list omits it.
   const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
-  // Running tasks block a topic only if they take long. Otherwise its limit or its order works as intended.
+  // In a topic that is ordered or has a limit, it is normal that running tasks hold others back. So the page reads the
+  // running task, and shows the topic as blocked only if that task is slow (`SLOW_MS`).
   const oldest = cursors.priorities.find(({ oldestUnsettled }) => oldestUnsettled?.leaseUntil)?.oldestUnsettled?.task;
   const running = blockers.flatMap(({ leases }) => leases)[0]?.id ?? oldest;
   const task = useOpenTask(topic, running);

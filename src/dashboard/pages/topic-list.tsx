@@ -46,7 +46,11 @@ export function Topics({ query }: Pick<Props, 'query'>) {
   );
 }
 
-/** @param props.ranked topics from the answer that gave the page's sums. Their counts replace those of the list */
+/**
+ * Lists topics by name.
+ * @param props.ranked topics from the same answer as the page's totals. The list shows their counts, so that it agrees
+ *   with the totals
+ */
 function ByName({ prefix, query, ranked = [] }: Props & { readonly ranked?: readonly TopicSummary[] }) {
   const live = useLive<TopicPage>(withQuery(path('topics'), { prefix, after: query.get('after'), limit: LIMIT }));
   if (live.data === null) return <Missing live={live} />;

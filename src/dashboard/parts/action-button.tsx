@@ -20,12 +20,15 @@ interface Props {
   readonly ask?: ComponentChildren;
   /** Looks up what the action would break. If it returns a warning, the button asks first even without `ask`. */
   readonly check?: () => Promise<string | null>;
-  /** A text that the user must type first, if the action changes very much. */
+  /** A text that the user must type to confirm, for actions that affect many tasks. */
   readonly typed?: string | undefined;
   readonly kind?: 'main' | 'danger' | undefined;
 }
 
-/** A question keeps the text and the action of the click, so they stay together whatever the polls bring. */
+/**
+ * The contents of a confirmation dialog. Its text and action are captured at the click, so a later refresh of the
+ * page's data changes neither.
+ */
 interface Asked extends Props {
   readonly warning: string | null;
   readonly confirm: (fields: FormData) => void;
@@ -58,12 +61,12 @@ export function Action(props: Props) {
   );
 }
 
-/** Shows the open question. It outlives its button, which a poll may remove, but it closes with its page. */
+/** Shows the confirmation dialog. It stays open if a refresh removes its button, and closes on navigation. */
 export function Questions() {
   const [asked, setAsked] = useState<Asked | null>(null);
   const close = (): void => setAsked(null);
   useLayoutEffect(() => {
-    // The slow check of another button must not replace a question that the user is reading.
+    // Keeps a dialog that is already open. Another button's slow `check` may finish while the user is reading it.
     const open = (event: Event): void => setAsked((first) => first ?? (event as CustomEvent<Asked>).detail);
     window.addEventListener('ask', open);
     window.addEventListener('hashchange', close);

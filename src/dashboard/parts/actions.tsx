@@ -16,7 +16,7 @@ export const admin = (topic: string, verb: string): string => path('admin', 'top
 /** The user must type the name of the topic to purge or redrive more tasks than this. */
 export const MANY = 1_000;
 
-/** Each question names a count, but a purge or a redrive takes all tasks that it finds. */
+/** A dialog shows a count, but a purge or a redrive also affects tasks that arrive before the user confirms. */
 export const LATER_TASKS = 'This includes any that arrive while this question is open.';
 
 export function Pause({ topic, ask }: { readonly topic: string; readonly ask?: ComponentChildren }) {
@@ -182,8 +182,8 @@ const ownOf = ({ topic, settings, sources }: TopicInfo, names: readonly SettingN
   Object.fromEntries(names.filter((name) => sources?.[name] === topic).map((name) => [name, settings[name]]));
 
 /**
- * Changes settings, unless somebody has changed them since the page showed them. The undo restores the topic's own
- * values, and lets it inherit the others again.
+ * Changes settings, unless another call has changed them since the page showed them. An undo restores the values that
+ * the topic had set itself, and unsets those that it inherited.
  */
 export async function changeSettings(shown: TopicInfo, patch: SettingsPatch): Promise<Outcome> {
   const { topic } = shown;

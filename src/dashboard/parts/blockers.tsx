@@ -10,7 +10,7 @@ import { admin, Cancel, changeSettings, EndAttempt, Redrive, Resume, SetTimeout 
 import { Ago } from './basics.tsx';
 import { Consequences } from './settings.tsx';
 
-/** Whether a blocker ends within a minute, so that it needs no remedy. */
+/** A blocker that ends within this time needs no remedy. */
 const SOON_MS = 60_000;
 export const isSoon = ({ until }: Pick<Blocker, 'until'>): boolean => until !== null && until < serverNow() + SOON_MS;
 
@@ -32,7 +32,7 @@ export const Blockers = ({ info, blockers }: { readonly info: TopicInfo; readonl
   </>
 );
 
-/** One read gives both the text about the blocking task and the target of the buttons. */
+/** Shows one blocker. Its text and its buttons use the same read of the blocking task, so they mean the same task. */
 function Cause({ info, blocker }: Props) {
   const { detail, until, leases } = blocker;
   const task = useOpenTask(info.topic, useBlockingId(info.topic, blocker));
@@ -77,7 +77,7 @@ function useBlockingId(topic: string, { code, until, leases }: Blocker): string 
   return leases[0]?.id ?? dead?.tasks[0]?.id ?? retried?.oldestUnsettled?.task;
 }
 
-/** Reads a task. Null: it has not arrived yet, or it has ended and blocks nothing any more. */
+/** Reads a blocking task. Null: the answer has not arrived yet, or the task has ended and is no dead letter. */
 export function useOpenTask(topic: string, id: string | undefined): WireTask | null {
   const task = useLive<WireTask>(id === undefined ? null : path('topics', topic, 'tasks', id)).data;
   return task?.settledAt === null || task?.state === 'dead' ? task : null;

@@ -14,7 +14,7 @@ const DURATIONS = [
 const MOST_LABELS = 5;
 /** The space above the highest value. */
 const HEADROOM = 1.12;
-/** A peak is a burst if it is this many times as high as nineteen in twenty values. */
+/** A peak counts as a burst if it exceeds this multiple of the 95th percentile. */
 const BURST = 4;
 
 /**

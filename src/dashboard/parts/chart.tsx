@@ -33,7 +33,7 @@ export function Chart(props: Props) {
   // A logarithmic scale has no zero.
   const drawn = (values: Line['values']) =>
     values.map((value) => (value === 0 && props.axis === 'duration' ? 1 : value));
-  // The options hold only what stays the same for the life of a chart.
+  // Creates the chart once. Its options must not depend on props that change.
   useLayoutEffect(() => {
     const chart = new uPlot(
       optionsOf(props, box.current!.clientWidth, setPointer),
@@ -91,7 +91,10 @@ function tickText(at: number, stepMs: number): string {
   return date.toLocaleTimeString('en-GB', { timeStyle: stepMs < 60_000 ? 'medium' : 'short' });
 }
 
-/** A canvas knows no CSS, so each drawing reads the colour anew. @param alpha two hexadecimal digits */
+/**
+ * Returns a function that reads a colour for each redraw, because a canvas cannot use CSS variables.
+ * @param alpha two hexadecimal digits
+ */
 const colour =
   (name: string, alpha = '') =>
   (): string =>

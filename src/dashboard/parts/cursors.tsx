@@ -7,7 +7,7 @@ import { brief, counted, timeOfDay } from '../format.ts';
 import { toTask } from '../route.ts';
 import { Card, Icon, NumberCell, Table } from './basics.tsx';
 
-/** More priorities are folded, so that the tasks stay in view. */
+/** The number of priorities to show. The others are collapsed, so that the task list stays in view. */
 const SHOWN = 3;
 
 export function Cursors({ cursors: { topic, priorities, scanner } }: { readonly cursors: TopicCursors }) {
@@ -70,9 +70,10 @@ const isFinished = ({ completionCursor, nextId }: PriorityCursors): boolean => c
 const overtaken = ({ lag, openCount }: PriorityCursors): number => lag - openCount;
 
 /**
- * Draws the tasks that a log still keeps, by their ids. Each colour has its true total width. The server lists only
- * the first open ids and no ready ones, so the other tasks of a colour are drawn as one block.
- * @param scale the ids of a full width
+ * Draws a log as a bar, with its tasks in the order of their ids. The total width of each colour is exact, but not
+ * every position is. The server lists only the ids of the first open tasks, so the other tasks of each state are drawn
+ * as one block.
+ * @param scale the number of ids that fills the whole width
  */
 function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: number }) {
   const { trimmed, completionCursor, scanCursor, nextId, ready, open, openCount } = of;

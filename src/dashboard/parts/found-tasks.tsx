@@ -9,7 +9,7 @@ import { useLive } from '../live.ts';
 import { Empty, Missing, Problem } from './basics.tsx';
 import { TaskTable } from './task-table.tsx';
 
-/** A scan pauses after this many pages: if it has started by itself, and after a click. */
+/** A scan pauses after this many pages: `unasked` if it has started automatically, `asked` if the user started it. */
 const PAGES = { unasked: 10, asked: 200 };
 /** A scan also pauses when it has found this many more tasks. */
 const STEP = 50;
@@ -19,7 +19,7 @@ interface Scan {
   readonly stage: 'idle' | 'running' | 'paused' | 'done';
   readonly tasks: readonly TaskInfo[];
   readonly searchedTasks: number;
-  /** When the scan has started. It does not read its tasks again. */
+  /** When the scan started. Its results are never refreshed. */
   readonly at?: number;
   readonly after?: string | undefined;
   readonly error?: CallError | undefined;

@@ -14,7 +14,7 @@ const SPANS: Readonly<Record<HistorySpan, string>> = { '5m': '5 min', '1h': 'Hou
 
 interface Props {
   readonly scope: string;
-  /** The counts that the page shows above the charts, and their time. The backlog ends with them, so both agree. */
+  /** The counts above the charts, and their time. They are the last point of the backlog chart, so that both agree. */
   readonly figures: { readonly counts: TopicCounts; readonly at: number };
 }
 
@@ -65,7 +65,7 @@ function Grid({ history, scope, figures }: Props & { readonly history: History }
     { name: 'Completed', tone: 'done', values: per(1_000, history.completed) },
     { name: 'Enqueued', tone: 'ready', values: per(1_000, history.enqueued) },
   ];
-  // A count belongs to the end of its step.
+  // Each count was taken at the end of its time step, so it is plotted there.
   const countedAt = [...at.slice(1), until, Math.max(until + 1, figures.at)];
   const backlog: readonly Line[] = [
     { name: 'Ready', tone: 'ready', values: [...history.ready, figures.counts.ready] },

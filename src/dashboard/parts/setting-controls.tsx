@@ -15,7 +15,7 @@ interface Props<T> {
 
 const typeOf = (name: SettingName) => (name.endsWith('Bytes') ? 'bytes' : TOPIC_SETTINGS[name].type);
 
-/** The controls keep the user's typing. To show another value, give the control a new `key`. */
+/** Text fields keep what the user has typed, whatever `value` is. To reset a control, give it a new `key`. */
 export function Control({ name, ...props }: Props<Value> & { readonly name: SettingName }) {
   const inputs = {
     boolean: Switch,

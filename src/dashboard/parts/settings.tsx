@@ -49,7 +49,7 @@ const RETENTIONS: readonly SettingName[] = ['retentionMs', 'deadRetentionMs', 'd
 const LABELS: Labels = Object.assign({}, ...Object.values(NAMED));
 const labelOf = (name: SettingName): string => LABELS[name] ?? name;
 
-/** A setting without a label gets a group of its own. The page has a button for `paused`. */
+/** Settings without a label go into the group "Other". `paused` is left out, because the page has a button for it. */
 const GROUPS = [
   ...Object.entries(NAMED).map(([title, labels]) => ({ title, names: Object.keys(labels) as SettingName[] })),
   { title: 'Other', names: SETTING_NAMES.filter((name) => !(name in LABELS) && name !== 'paused') },

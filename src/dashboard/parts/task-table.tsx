@@ -13,7 +13,7 @@ import { Ago, NumberCell, State, Table } from './basics.tsx';
 import { failureText, isUnknown, type Outcome } from './toast.tsx';
 
 interface Selection {
-  /** The rows at the first tick. They stay in place, so that a poll cannot move another task under the pointer. */
+  /** The rows when the user ticked the first box. They are frozen, so that a refresh moves no row under the pointer. */
   readonly rows: readonly WireTask[];
   readonly ids: readonly string[];
 }

@@ -1,4 +1,7 @@
-/** The messages after actions. An offer to undo has its own place, so that a later message does not replace it. */
+/**
+ * Toasts report the outcome of actions. A toast with an undo button has its own slot, so that a later toast does not
+ * replace it.
+ */
 import { X } from 'lucide-preact';
 import { useLayoutEffect, useState } from 'preact/hooks';
 import type { CallError } from '../api.ts';

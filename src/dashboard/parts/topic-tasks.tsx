@@ -24,7 +24,7 @@ export function TopicTasks(props: {
 }) {
   const { topic, counts, query } = props;
   const find = query.get('find') || null;
-  // A search includes all states. The first state stays, although the counts change.
+  // The default state is chosen once, so that changing counts do not switch the list. A search covers all states.
   const [fullest] = useState<TaskState>(COUNTED.find((one) => counts[one] > 0) ?? 'done');
   const state = (query.get('state') as TaskState | null) ?? (find === null ? fullest : null);
   const base = path('topics', topic, 'tasks');

@@ -7,9 +7,9 @@ import { useLive } from '../live.ts';
 import { toScope } from '../route.ts';
 import { Badge, Card, NumberCell, Table } from './basics.tsx';
 
-/** A duration counts as slower from this factor and this difference on. Smaller changes are noise. */
+/** A duration counts as slower if it has grown by at least this factor, and by at least `ms`. Less is noise. */
 const SLOWER = { factor: 1.5, ms: 50 };
-/** The percentile of fewer attempts varies more, so it needs a larger change. */
+/** Higher thresholds for scopes with few attempts, whose percentiles vary more. */
 const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
 const SHOWN = 6;
@@ -27,7 +27,7 @@ export function Slower() {
     )
     .filter(({ now, before, factor, least }) => factor >= least.factor && now - before >= least.ms)
     .sort((a, b) => b.factor - a.factor);
-  // A slow topic explains its prefixes.
+  // Omits a prefix if a topic or prefix below it is slower too, because that is the likely cause.
   const causes = slower.filter(
     ({ scope, measure }) =>
       !scope.endsWith('*') ||

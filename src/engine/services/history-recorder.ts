@@ -117,7 +117,8 @@ export class HistoryRecorder {
     const sums = sumByScope<ScopeEvents>([
       ...[...this.#weights.keys()].map(noEvents),
       ...(current === null ? [] : samplesOf(current)),
-      // Adds the runners-up only if this server wrote the row last. Another server's row may already count them.
+      // Adds the counts kept in memory (`runnersUp`) only if this server was the last to write the row. If another
+      // server has written it since, the row may already include them.
       ...(current !== null && last?.row.endsAt === current.endsAt ? last.runnersUp : []),
       ...events,
     ]);

@@ -45,7 +45,7 @@ const NOWHERE = `nowhere-${randomUUID()}`;
 /** A lease id that is never valid. A settlement for a topic outside the key's prefixes uses this id instead. */
 const NO_LEASE = '';
 
-/** Whether a call on a prefix stores a row for it. Such a row stays in the memory of each server (Q10). */
+/** Whether the call stores settings if its target is a prefix. Every server keeps such settings in memory (Q10). */
 const storesSettings = (name: QueueOperation, [, options]: readonly unknown[]): boolean =>
   ['configure', 'pause', 'resume'].includes(name) ||
   (name === 'purge' && (options as { forget?: boolean }).forget === true);

@@ -78,7 +78,7 @@ export class Presence {
     this.#drop(account, worker);
     if (this.#isStopped) return;
     if (Math.min(account.room('absences', ABSENT_WORKERS), ABSENT_WORKERS - account.holds('absences')) < 1) {
-      // The key has too many timers, so drops its oldest one. The leases of that timer's worker then expire normally.
+      // The key has too many timers, so its oldest timer is dropped. That worker's leases then expire normally.
       const [oldest] = this.#absent.get(account)?.timers.keys() ?? [];
       if (oldest === undefined) return;
       this.#drop(account, oldest);

@@ -12,7 +12,7 @@ export interface ProblemDocument {
   readonly errors?: readonly InputIssue[];
 }
 
-/** The reason why one task was refused. An enqueue whose tasks were all refused lists one for each task. */
+/** Why one task was refused. If an enqueue refuses all of its tasks, the error has one such issue for each task. */
 export interface TaskIssue extends InputIssue {
   readonly code: string;
 }

@@ -25,11 +25,12 @@ interface AdmissionContext {
 
 /** The maximum body size of an urgent call. A settle or presence call of this size runs even while its key is paused. */
 const URGENT_BYTES = 64 * 1024;
-/** Parsing may add this much memory to a body without a reservation. So a full budget still admits usual settlements. */
+/** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
 /**
- * While this many handlers of a key run without a client, the key may start no further call that has no budget of its own.
- * Nothing else counts such calls, and a purge or a redrive can run for minutes.
+ * The limit on a key's abandoned calls, whose handlers still run although the client has disconnected. At the limit,
+ * the server refuses the key's calls to routes without a budget. Nothing else bounds those calls, and a purge or a
+ * redrive can run for minutes.
  */
 const MAX_ABANDONED = 64;
 
@@ -139,7 +140,11 @@ export class Admission {
     this.#releaseIfOver();
   }
 
-  /** Raises the request's reservation to this total of tasks to enqueue. @throws QueueError `busy`, `body-too-large` */
+  /**
+   * Reserves capacity for the tasks that the request enqueues.
+   * @param tasks the request's total, so a later call reserves only the increase
+   * @throws QueueError `busy`, `body-too-large`
+   */
   enqueues(tasks: number): void {
     if (this.#isWorking) this.#setUncommitted(this.#bodyBytes + tasks * KEY_TIME.taskBytes);
     const more = tasks - this.#enqueued;

@@ -32,10 +32,13 @@ export interface BudgetUsage {
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
 const ENQUEUES_OF_TASKS = 1 / 4;
-/** The minimum number of tasks that all enqueues together may reserve. It holds even while enqueues are throttled. */
+/** All enqueues together may reserve at least this many tasks, even while they are throttled. */
 const ENQUEUES_AT_LEAST = 16;
 
-/** How long enqueues are throttled after a lease call lacked capacity. The throttle expires because that worker may stop. */
+/**
+ * How long enqueues are throttled after a lease call lacked capacity. The throttle must expire by itself, because the
+ * worker may never call again.
+ */
 const SHORT_MS = 1_000;
 /** While other lease calls run, a lease call may reserve at most 1/PARTS of the free task budget. */
 const PARTS = 8;

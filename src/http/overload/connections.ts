@@ -4,8 +4,9 @@
  * A connection over the limit is a *guest*: the server reads its first request, so that health checks work on a full server.
  * A guest with a valid key evicts the oldest connection without a key. Other guests get `busy`, and are closed.
  *
- * A peer's connection leaves the limit once the peer has shown its secret. The peer has charged the forwarded calls to their
- * keys already. If they counted here too, one key could fill this server through a peer, and make pings fail.
+ * A peer's connection no longer counts against the limit once the peer has shown its secret. The peer has already
+ * charged the forwarded calls to their keys. If its connections counted, one key could fill this server through a peer,
+ * and make pings fail.
  */
 import type { IncomingMessage, Server } from 'node:http';
 import type { Socket } from 'node:net';

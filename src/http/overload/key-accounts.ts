@@ -62,7 +62,10 @@ export class Accounts {
   /** The account of all callers without a key. If the server requires no keys, this account may fill each budget. */
   readonly anonymous: Account;
   readonly #all = noAmounts();
-  /** The account of other servers, for calls without a key. Its share leaves memory for this server's own clients, whatever the peers forward. */
+  /**
+   * The account for calls from other servers that name no key. Its share is limited, so that those calls cannot take
+   * all memory from this server's own clients.
+   */
   readonly peers = new Account(null, KEY_SHARE.allTopics, this.#all);
   /** The accounts, by key id. The map is bounded, because `close` removes the accounts of revoked and expired keys. */
   readonly #byKey = new Map<string, Account>();

@@ -5,8 +5,9 @@
  * - **Round robin.** In each round of the event loop, each key runs calls for one slice. So a flood delays mostly its own key.
  * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. After such a stall, the scheduler pauses the
  *   calling key. This applies only to a key with prefixes, and only while another tenant is active.
- * - **Pacing.** During a pause, the server still runs the key's urgent calls and refuses its other calls. Both cost time, so
- *   each of the two lanes rests after a call, in proportion to the cost of that call.
+ * - **Pacing.** During a pause, the server still runs the key's urgent calls and refuses its other calls. Both cost
+ *   time. So urgent and other calls wait in separate lanes, and after each call its lane rests in proportion to the
+ *   cost.
  * - **Window.** Commits run in order, so a key's large enqueues would delay all later calls on a slow store. While another
  *   tenant is active, a key with prefixes waits for its commits once they exceed a window of bytes.
  */
@@ -43,7 +44,7 @@ interface KeyState {
   readonly urgent: Lane;
   readonly normal: Lane;
   lastCallAt: number;
-  /** When the key's penalty for blocking the event loop ends. The key is paused while this is over `creditMs` away. */
+  /** When the key's penalty for blocking the event loop ends. The key is paused while more than `creditMs` is left. */
   paidAt: number;
 }
 
@@ -158,7 +159,7 @@ export class KeyScheduler {
     this.#charge(account, stallOf(costMs));
     if (isPaused) {
       const restMs = (costMs + call.bytes / KEY_TIME.bytesPerMs) * KEY_TIME.restFactor;
-      // The rest may start up to one tick in the past. Otherwise the timer would limit the lane to one call per tick.
+      // Backdates the rest period by up to one tick. Otherwise the timer would limit the lane to one call per tick.
       lane.restsUntil = Math.max(lane.restsUntil, begunAt - TICK_MS) + Math.min(restMs, KEY_TIME.longestRestMs);
     }
     return true;

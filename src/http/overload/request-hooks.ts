@@ -40,7 +40,8 @@ export function skipClosedConnections(app: App): void {
  */
 export function admitRequests(app: App, context: RouteContext, maxBodyBytes: number): void {
   const { budgets, waits, answers, connections } = context;
-  // Makes Node drop excess headers while parsing, to save memory. The one extra header reveals that the limit was exceeded.
+  // Makes Node drop excess headers while parsing, to save memory. Node keeps one more than the limit, so that `admit`
+  // can tell that there were too many.
   app.server.maxHeadersCount = MAX_HEADERS + 1;
   app.decorateRequest('admission');
   app.addHook('onRoute', (route) => {

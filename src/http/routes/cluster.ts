@@ -18,7 +18,7 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
           if (isFromPeer(request, peers)) done();
           else done(new QueueError('unauthenticated', 'Only other servers on the same store can use this address'));
         },
-        // A forwarded call takes its key's turn. Other calls, such as pings, never wait.
+        // A forwarded call waits for a time slice of its API key. Other calls, such as pings, never wait.
         preHandler: ({ caller, admission }, _reply, done) =>
           caller.key === null ? done() : admission.schedule(done, done),
       },

@@ -113,7 +113,10 @@ function keyHandlers(
   { log }: RouteContext,
   keys: Keyring | null,
 ): HandlersOf<'me' | 'createKey' | 'listKeys' | 'revokeKey'> {
-  /** Returns the keyring, or refuses the call if keys are off. Otherwise any caller could create a key for later use. */
+  /**
+   * Returns the keyring. A server that requires no keys refuses the call, because anyone could create a key that stays
+   * valid once keys are required.
+   */
   const keyring = (): Keyring => {
     if (keys !== null) return keys;
     throw new QueueError(

@@ -94,7 +94,7 @@ export class Journal {
     if (records.length > 0) this.#deleteBefore.run(Number.MAX_SAFE_INTEGER);
   }
 
-  /** Commits and deletes a record without updates, to test the disk. Call it between two transactions. */
+  /** Tests the disk: writes an empty record, padded to `bytes`, and deletes it again. Call it outside a transaction. */
   probe(bytes: number): void {
     this.#deleteBefore.run(0);
     this.#append.run(-1, '{}'.padEnd(bytes));

@@ -155,7 +155,7 @@ export class Servers {
     this.#loop.after(this.#random.exponential(this.#context.scenario.restartMs), () => this.#boot());
   }
 
-  /** Calls a server outside the history, after faults have ended. */
+  /** Calls a random server, without recording the call in the history. Use it only after the faults have ended. */
   async direct<T>(invoke: (queue: ServerQueue) => Promise<T>): Promise<T> {
     const { process, queue } = this.pick(this.#random)!;
     return (await process.ask(() => invoke(queue))) as T;
