@@ -93,7 +93,7 @@ export const KEY_TIME = {
   refusalDelayMs: 1_000,
   /** The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key. */
   bytesPerMs: 100_000,
-  /** A key starts no call while its enqueues have this many bytes uncommitted. Each task adds `taskBytes` for its rows. */
+  /** A lane of a key starts no call while it has this many bytes uncommitted. Each task adds `taskBytes` for its rows. */
   windowBytes: 256 * 1024,
   taskBytes: 256,
 } as const;

@@ -65,13 +65,13 @@ it('paces the urgent calls of a paused key by their cost', async () => {
 
 it('holds back a key with a full window until its commits are done, but not its urgent calls', async () => {
   const { begun, evil, good } = setUp();
-  evil.account.uncommittedBytes = KEY_TIME.windowBytes;
+  evil.account.uncommittedBytes.normal = KEY_TIME.windowBytes;
   await evil.call('alone');
   await good.call('first');
   const held = evil.call('held');
   await evil.call('urgent', { isUrgent: true });
   await good.call('other');
-  evil.account.uncommittedBytes = 0;
+  evil.account.uncommittedBytes.normal = 0;
   expect(await held).toBe('served');
   expect(begun).toEqual(['alone', 'first', 'urgent', 'other', 'held']);
 });

@@ -1,7 +1,9 @@
 /** One API key cannot hold a whole budget, and the server releases everything that a call or a revoked key held (Q10). */
 import { EventEmitter, once } from 'node:events';
 import { expect, it } from 'vitest';
+import type { LeasedTask } from '../../src/api/queue.ts';
 import { KEY_TIME } from '../../src/core/bounds.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { connectRaw, eventually, serverForTest, type TestServerOptions } from './support/server.ts';
 
 async function start(options: TestServerOptions) {
@@ -51,6 +53,30 @@ it('large enqueues of a key reach the store one at a time while another tenant i
   const tasks = [{ topic: 'evil/t', payload: 'x'.repeat(KEY_TIME.windowBytes) }];
   const answers = await Promise.all([1, 2, 3, 4].map(() => evil.call('/v1/tasks', { tasks })));
   expect([answers.map(({ status }) => status), most]).toEqual([[200, 200, 200, 200], 1]);
+});
+
+it.each([
+  ['small', 1, 5],
+  ['large', 5, 1],
+])('%s settlements of a key fill its window too', async (_, items, expected) => {
+  const { queue, evil, good } = await start({});
+  await queue.enqueue('evil/t', { payload: 1 });
+  const [{ leaseId }] = (await queue.lease({})) as [LeasedTask];
+  const settle = queue.settle.bind(queue);
+  let [running, most] = [0, 0];
+  const isFull = deferred<void>();
+  // No settlement ends before the window is full, and a call of the other tenant has passed.
+  queue.settle = async (...args) => {
+    most = Math.max(most, ++running);
+    if (running === expected) isFull.resolve();
+    await isFull.promise;
+    await good.call('/v1/leases', {});
+    return settle(...args).finally(() => running--);
+  };
+  await good.call('/v1/leases', {});
+  const progress = Array(items).fill({ leaseId, position: 'x'.repeat(60_000) });
+  const answers = await Promise.all(Array.from({ length: 7 }, () => evil.call('/v1/leases/settle', { progress })));
+  expect([answers.every(({ status }) => status === 200), most]).toEqual([true, expected]);
 });
 
 it("a body counts against its key's share with its parsed size", async () => {

@@ -93,7 +93,7 @@ export class Admission {
     else if (this.#isGone) refuse(clientGone());
     else {
       const announced = Number(this.#response.req.headers['content-length']);
-      const isUrgent = this.#budget === 'settle' && Math.max(announced, this.#bodyBytes) <= URGENT_BYTES;
+      const isUrgent = this.#isUrgent(Math.max(announced, this.#bodyBytes));
       const bytes = this.#bodyBytes > 0 ? 0 : announced || 0;
       // A promise keeps the asynchronous context of the request, which traces need.
       void new Promise<Error | null>((begin) => {
@@ -146,7 +146,7 @@ export class Admission {
    * @throws QueueError `busy`, `body-too-large`
    */
   enqueues(tasks: number): void {
-    if (this.#isWorking) this.#setUncommitted(this.#bodyBytes + tasks * KEY_TIME.taskBytes);
+    if (this.#isWorking) this.writes(tasks);
     const more = tasks - this.#enqueued;
     if (more <= 0) return;
     this.#checkShare('enqueued', more, this.#enqueued);
@@ -156,6 +156,11 @@ export class Admission {
     this.#account.add('tasks', more);
     this.#enqueued = tasks;
     this.#releaseIfOver();
+  }
+
+  /** Counts the body, and the rows of this many tasks, in the key's window until the handler has finished. */
+  writes(tasks: number): void {
+    this.#setUncommitted(this.#bodyBytes + tasks * KEY_TIME.taskBytes);
   }
 
   /** Reserves one unit of the task budget for a long poll. @throws QueueError `busy` */
@@ -228,8 +233,13 @@ export class Admission {
     if (!this.#budgets.fitsShare(this.#account, what, amount, own)) throw this.#budgets.overShare(what, this.#account);
   }
 
+  #isUrgent(bodyBytes: number): boolean {
+    return this.#budget === 'settle' && bodyBytes <= URGENT_BYTES;
+  }
+
   #setUncommitted(bytes: number): void {
-    this.#account.uncommittedBytes += bytes - this.#uncommittedBytes;
+    const lane = this.#isUrgent(this.#bodyBytes) ? 'urgent' : 'normal';
+    this.#account.uncommittedBytes[lane] += bytes - this.#uncommittedBytes;
     this.#uncommittedBytes = bytes;
   }
 

@@ -29,8 +29,8 @@ export class Account {
   hasEnded = false;
   /** The number of handlers that still run, although their clients have disconnected. */
   abandoned = 0;
-  /** The estimated size of the key's enqueues that wait for their commit. */
-  uncommittedBytes = 0;
+  /** The estimated size of the key's enqueues and settlements that wait for their commit, for each lane of the scheduler. */
+  readonly uncommittedBytes = { urgent: 0, normal: 0 };
   readonly #own = noAmounts();
   readonly #all: Amounts;
 

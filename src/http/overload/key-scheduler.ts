@@ -8,8 +8,9 @@
  * - **Pacing.** During a pause, the server still runs the key's urgent calls and refuses its other calls. Both cost
  *   time. So urgent and other calls wait in separate lanes, and after each call its lane rests in proportion to the
  *   cost.
- * - **Window.** Commits run in order, so a key's large enqueues would delay all later calls on a slow store. While another
- *   tenant is active, a key with prefixes waits for its commits once they exceed a window of bytes.
+ * - **Window.** Commits run in order, so a key's large writes would delay all later calls on a slow store. While another
+ *   tenant is active, a key with prefixes waits for its commits once they exceed a window of bytes. Each lane has its own
+ *   window, so enqueues never hold back the calls that keep leases alive.
  */
 import { setImmediate } from 'node:timers/promises';
 import { mayUse } from '../../core/api-key.ts';
@@ -32,6 +33,10 @@ interface Call {
   /** Runs the call, or refuses it with the given error. */
   readonly begin: (refusal: QueueError | null) => void;
 }
+
+/** The queues of a key's calls, in the order in which they are served. */
+const LANES = ['urgent', 'normal'] as const;
+type LaneName = (typeof LANES)[number];
 
 interface Lane {
   /** When each waiting call was queued, the oldest call first. */
@@ -110,8 +115,8 @@ export class KeyScheduler {
     return false;
   }
 
-  #isWindowFull(account: Account, now: number): boolean {
-    return account.uncommittedBytes >= KEY_TIME.windowBytes && this.#isOtherTenantActive(account, now);
+  #isWindowFull(account: Account, lane: LaneName, now: number): boolean {
+    return account.uncommittedBytes[lane] >= KEY_TIME.windowBytes && this.#isOtherTenantActive(account, now);
   }
 
   async #run(): Promise<void> {
@@ -143,8 +148,11 @@ export class KeyScheduler {
     const begunAt = performance.now();
     const pauseMs = key.paidAt - KEY_TIME.creditMs - begunAt;
     const isPaused = pauseMs > 0;
-    const lane = [key.urgent, key.normal].find((lane) => (isPaused ? isRested(lane, begunAt) : lane.calls.size > 0));
-    if (lane === undefined || (lane === key.normal && !isPaused && this.#isWindowFull(account, begunAt))) return false;
+    const mayBegin = (name: LaneName): boolean =>
+      isPaused ? isRested(key[name], begunAt) : key[name].calls.size > 0 && !this.#isWindowFull(account, name, begunAt);
+    const name = LANES.find(mayBegin);
+    if (name === undefined) return false;
+    const lane = key[name];
     const call = lane.calls.keys().next().value!;
     const isRefused = isPaused && !call.isUrgent;
     lane.calls.delete(call);

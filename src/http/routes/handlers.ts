@@ -81,7 +81,10 @@ function leaseHandlers(context: RouteContext): HandlersOf<'lease' | 'settle' | '
       const lease = (signal?: AbortSignal) => leasing.lease(reply, caller, request, signal);
       return { tasks: await (request.waitMs ? context.waits.during(reply, lease) : lease()) };
     },
-    settle: ({ caller }, _reply, request) => caller.queue.settle(request),
+    settle({ admission, caller }, _reply, request) {
+      admission.writes(Object.values(request).flat().length);
+      return caller.queue.settle(request);
+    },
     presence: ({ caller }, reply, request) => context.presence.stay(reply, caller, request) as Promise<never>,
   };
 }
