@@ -330,8 +330,8 @@ class StoreAudit {
   }
 
   /**
-   * Whether the task can be found by its uid. When another task takes over its message id, a task gets a `message` row
-   * with its uid as the key.
+   * Whether a `message` row keyed by the task's uid points to the task. A task gets such a row when, for example,
+   * another task takes over its message id.
    */
   async #isFoundByUid(task: AnyTask): Promise<boolean> {
     const [row] = await this.#store.read('message', [{ topic: task.topic, key: uidKey(task.uid) }]);

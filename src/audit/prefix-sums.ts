@@ -25,7 +25,7 @@ export const emptySums = (prefix: string, shard: number): Draft => ({
  * Yields each row that disagrees with the checkpoints, and its correction. The caller may commit each correction before
  * it asks for the next.
  * @param part the bucket that this call checks
- * @param parts the number of buckets into which a hash of their names splits the prefixes
+ * @param parts the number of buckets that the prefixes are hashed into
  */
 export async function* wrongSums(store: AuditableStore, part = 0, parts = 1): AsyncGenerator<WrongSums> {
   const isSelected = (prefix: string): boolean => bucketOf(prefix, parts) === part;

@@ -14,8 +14,8 @@ let current: Delivery | null = null;
 const snoozes = new Set<Promise<void>>();
 
 /**
- * Admits a suspect, unless this process already has another. In that case it snoozes the new one: if that task waited
- * here, a crash would end its lease too.
+ * Admits a suspect, or snoozes it if this process already has one. It must not wait here, because a crash caused by the
+ * first suspect would cost it an attempt too.
  * @returns whether the suspect was admitted
  */
 export function admitSuspect(delivery: Delivery): boolean {

@@ -42,7 +42,7 @@ export class Router {
   readonly #self: Membership;
   readonly #key: KeyShare | null;
 
-  /** @param key the API key that the calls count for, in the connection pools and on the peers */
+  /** @param key the API key that forwarded calls are charged to, in the connection pools and on the peers */
   constructor(self: Membership, key: KeyShare | null) {
     this.#self = self;
     this.#key = key;

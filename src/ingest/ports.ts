@@ -262,8 +262,9 @@ export interface SinkPort<T> {
    * The guard, an optimistic concurrency check, comes first. It decides which moves pass:
    *
    * - A known input passes if the worker still owns it, and its position is unchanged.
-   * - A new input passes if it still has no row. Also, all pruned inputs must have ended more than two commit time-outs
-   *   before the move's `since`. Otherwise the input could be a finished one whose row was pruned.
+   * - A new input passes if it still has no row, and cannot be a finished input whose row was pruned. To rule that out,
+   *   the move's `since` (a time at which the queue still had the message) must be more than two commit time-outs after
+   *   the latest end of a pruned input.
    *
    * Then the sink stores the rejects of the moves that passed, and calls `write` if any has passed. The transaction that
    * `write` gets must refuse all calls after `write` has ended.

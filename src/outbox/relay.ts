@@ -119,8 +119,8 @@ export class Relay {
     const rows = await this.#database.waiting(PASS_TASKS, skipped);
     const readMs = performance.now() - startedAt;
     await this.#relay(rows);
-    // Schedules the retry of the blocked topics only after a pass that blocked no further topic. With a separate retry
-    // time for each topic, 2,500 full topics filled every pass and starved the others.
+    // Starts the retry timer only once a pass finds no new blocked topic. If topics were unblocked earlier, thousands
+    // of full ones could take up every pass, and starve the others.
     if (skipped.length > 0 && this.#blocked.size === skipped.length) {
       this.#unblockAt = Math.min(this.#unblockAt, performance.now() + RETRY_MS);
     }

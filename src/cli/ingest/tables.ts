@@ -64,8 +64,8 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
 const NUMBER = /^[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?$/;
 
 /**
- * Column types that are meant for numbers. SQLite also converts numeric text to a number in a column whose type it does
- * not know, such as STRING or UUID.
+ * Column types that are meant for numbers. SQLite also turns numeric text into a number for unknown types, such as
+ * STRING or UUID. For those, `sqliteValue` refuses text that this would change, such as `007`.
  */
 const NUMBER_TYPE = /INT|REAL|FLOA|DOUB|NUM|DEC|BOOL|MONEY/i;
 

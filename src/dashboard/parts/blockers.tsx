@@ -131,7 +131,7 @@ function Remedy({ info, blocker, task }: Props & { readonly task: WireTask | nul
     case 'interval':
     case 'cooldown':
     case 'rate':
-      // A limit that lets the next task out soon works as intended.
+      // Offers no removal if the limit admits the next task within a minute: it is working as intended.
       return isSoon(blocker) ? null : (
         <Change info={info} patch={{ [LIMITS[code]]: null }} title="Remove this limit…" />
       );

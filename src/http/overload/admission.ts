@@ -158,7 +158,10 @@ export class Admission {
     this.#releaseIfOver();
   }
 
-  /** Counts the body, and the rows of this many tasks, in the key's window until the handler has finished. */
+  /**
+   * Adds the body's size, plus a fixed amount for each task, to the key's uncommitted bytes until the handler has
+   * finished. `key-scheduler.ts` limits those bytes.
+   */
   writes(tasks: number): void {
     this.#setUncommitted(this.#bodyBytes + tasks * KEY_TIME.taskBytes);
   }

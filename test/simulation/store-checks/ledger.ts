@@ -23,8 +23,9 @@ import type { CommitChecker } from './commit-checker.ts';
 import { isLive } from './rows.ts';
 
 /**
- * The shortest retention in the simulator. If a journal stalls for about this long, its next record can both settle a
- * task and delete it.
+ * The shortest retention in the simulator. After a stall of about this length, one journal record can both settle a
+ * task and delete it. The ledger then never sees the task settled, so it tolerates such deletions shortly after a
+ * stall.
  */
 const RETENTION_MS = 300_000;
 const ALL = Number.POSITIVE_INFINITY;

@@ -25,7 +25,10 @@ import { Nemesis } from './nemesis.ts';
 import { Network } from './network.ts';
 
 const DAY_MS = 86_400_000;
-/** The maximum number of tombstones for each live row: its null cells, and both bounds of each deleted range. */
+/**
+ * The tombstone limit of a read, per row of its page size. It leaves room for null cells, and for both bounds of each
+ * deleted range.
+ */
 const TOMBSTONES_PER_ROW = 16;
 /** The tables have all durable rows within this time, when no fault occurs. */
 const WRITTEN_MS = 15_000;
