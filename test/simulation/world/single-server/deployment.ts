@@ -99,7 +99,13 @@ export class SingleServerDeployment implements Deployment {
     const { segmentSize } = this.#scenario;
     store.isInstant = true;
     try {
-      return await compareWithRestart(queue, process, this.#database.copy(this.#topics), segmentSize, this.#topics);
+      // A query may load a parked topic just before its stored timer fires. A waiting worker then gets a task, and the
+      // copy is out of date. So the comparison is repeated, at most once for each topic.
+      for (let repeats = this.#topics.length; ; repeats--) {
+        const [copy, { taskCommits }] = [this.#database.copy(this.#topics), store];
+        const differences = await compareWithRestart(queue, process, copy, segmentSize, this.#topics);
+        if (store.taskCommits === taskCommits || repeats === 0) return differences;
+      }
     } finally {
       store.isInstant = false;
     }

@@ -92,6 +92,8 @@ export class SimulatedStore implements Store {
   #isRefusing = false;
   /** Turns off delays and faults, while a check queries the server. */
   isInstant = false;
+  /** The number of commits that have changed a task. */
+  taskCommits = 0;
 
   constructor(
     process: ServerProcess,
@@ -222,6 +224,7 @@ export class SimulatedStore implements Store {
           `server ${process.id}: commit ${changes.map(describeChange).join(', ')} ${trimmed.length} trimmed — ${fault}`,
       );
       this.#sent.push(commit);
+      if (changes.some(({ table }) => table === 'task')) this.taskCommits++;
       if (isInstant) {
         this.#answer(commit);
         return;
