@@ -174,13 +174,15 @@ function earliestExpiry(facts: Facts, { payload }: TaskInfo): number {
   return first.call.began.clock + (first.sent.input.ttlMs ?? Number.POSITIVE_INFINITY) - facts.history.clockErrorMs;
 }
 
+/** Whether a purge may have found the task. The order of the calls counts too, because a clock may have been set back. */
 const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>
   facts
     .calls('purge')
+    .filter(({ args }) => args.topic === task.topic)
     .some(
-      (call) =>
-        call.args.topic === task.topic &&
-        (call.answer?.kind === 'ok' ? call.ended!.clock : Number.POSITIVE_INFINITY) >= info.enqueuedAt,
+      (purge) =>
+        (purge.answer?.kind === 'ok' ? purge.ended!.clock : Number.POSITIVE_INFINITY) >= info.enqueuedAt ||
+        task.attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(call, purge)),
     );
 
 /** A lease call that starts after a purge never gets a task that was enqueued before the purge. */
