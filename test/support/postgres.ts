@@ -8,6 +8,8 @@ import { promisify } from 'node:util';
 import pg, { type PoolConfig } from 'pg';
 
 const run = promisify(execFile);
+/** How long a stopping server waits for its clients to disconnect. */
+const CLOSE_MS = 2_000;
 const DEBIAN = '/usr/lib/postgresql';
 
 /** Where `initdb` and `postgres` are. Null: PostgreSQL is not installed. */
@@ -67,12 +69,16 @@ export async function startPostgres(...settings: readonly string[]): Promise<Pos
   const connection = { host: directory, user: 'postgres', database: 'postgres' };
   return {
     connection,
-    // Ignore connection errors: `pool.end()` resolves before its sockets close, and the server may stop in between.
+    // Ignores the errors of connections that are still in use when the server stops.
     pool: () => new pg.Pool(connection).on('connect', (client) => client.on('error', () => {})),
     stop: async () => {
       process.off('exit', kill);
-      server.kill('SIGINT');
+      // `pool.end()` resolves before its sockets close. SIGTERM waits for them. SIGINT ends them with an error, which a
+      // pool throws as an uncaught exception.
+      server.kill('SIGTERM');
+      const timer = setTimeout(() => server.kill('SIGINT'), CLOSE_MS);
       await ended;
+      clearTimeout(timer);
       await rm(directory, { recursive: true });
     },
   };
