@@ -68,7 +68,13 @@ export const SUITES: readonly Suite[] = [
     full: 'vitest run --project slow',
   },
   { name: 'cluster', minutes: 0, short: null, full: 'vitest run --project cluster' },
-  { name: 'package', minutes: 5, short: 'vitest run --project package' },
+  {
+    name: 'package',
+    minutes: 5,
+    // CI has no time to install the web frameworks of the examples.
+    short: 'vitest run --project package package/install package/client-alone package/crawlee',
+    full: 'vitest run --project package',
+  },
   {
     name: 'simulator',
     minutes: 2,
