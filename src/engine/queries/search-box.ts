@@ -18,7 +18,7 @@ import { SEARCH_RESULTS } from './merge-answers.ts';
 import { sampleTopics } from './sample-topics.ts';
 import { summaryOf } from './topic-info.ts';
 
-type KeyPrefixes = readonly string[] | null;
+export type KeyPrefixes = readonly string[] | null;
 
 /** The maximum number of topics that `largestTopics` returns: for tasks in any state, and for tasks in one state. */
 const MAX_LARGEST = { anyState: 5_000, oneState: 200 };

@@ -15,10 +15,8 @@ import { forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
 import { checkState, mayHave, readCursor, readPage } from './list-tasks.ts';
 import { changedAt, mergeFoundTasks, mergeTopicPages, splitScanCursor } from './merge-answers.ts';
-import { largestTopics } from './search-box.ts';
+import { type KeyPrefixes, largestTopics } from './search-box.ts';
 import { topics as listTopics } from './topic-info.ts';
-
-type KeyPrefixes = readonly string[] | null;
 
 /**
  * How many topics one call reads.

@@ -120,10 +120,7 @@ export class Admission {
         `The body is larger than ${this.#maxBodyBytes} bytes (after decompression); send fewer tasks in one call`,
       );
     }
-    const more = bytes - this.#bodyBytes;
-    this.#checkShare(this.#pool.reason, more, this.#bodyBytes);
-    this.#budgets.takeBytes(this.#pool, more, this.#bodyBytes);
-    this.#account.add(this.#pool.reason, more);
+    this.#reserveForBody(bytes - this.#bodyBytes);
     this.#context.keyScheduler?.chargeBytes(this.#account, bytes, this.#bodyBytes);
     this.#bodyBytes = bytes;
     this.#releaseIfOver();
@@ -133,9 +130,7 @@ export class Admission {
   parses(bytes: number): void {
     if (bytes <= FREE_PARSING_BYTES) return;
     const more = Math.min(bytes, this.#pool.limit - this.#bodyBytes);
-    this.#checkShare(this.#pool.reason, more, this.#bodyBytes);
-    this.#budgets.takeBytes(this.#pool, more, this.#bodyBytes);
-    this.#account.add(this.#pool.reason, more);
+    this.#reserveForBody(more);
     this.#parsingBytes = more;
     this.#releaseIfOver();
   }
@@ -234,6 +229,13 @@ export class Admission {
 
   #checkShare(what: Parameters<Budgets['fitsShare']>[1], amount: number, own: number): void {
     if (!this.#budgets.fitsShare(this.#account, what, amount, own)) throw this.#budgets.overShare(what, this.#account);
+  }
+
+  /** Reserves further memory in the request's pool, and charges it to the key. @throws QueueError `busy` */
+  #reserveForBody(more: number): void {
+    this.#checkShare(this.#pool.reason, more, this.#bodyBytes);
+    this.#budgets.takeBytes(this.#pool, more, this.#bodyBytes);
+    this.#account.add(this.#pool.reason, more);
   }
 
   #isUrgent(bodyBytes: number): boolean {

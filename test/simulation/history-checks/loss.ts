@@ -174,6 +174,9 @@ function earliestExpiry(facts: Facts, { payload }: TaskInfo): number {
   return first.call.began.clock + (first.sent.input.ttlMs ?? Number.POSITIVE_INFINITY) - facts.history.clockErrorMs;
 }
 
+const wasAcceptedBefore = ({ attempts }: TaskFacts, later: AnyCall): boolean =>
+  attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(call, later));
+
 /** Whether a purge may have found the task. The order of the calls counts too, because a clock may have been set back. */
 const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>
   facts
@@ -182,7 +185,7 @@ const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>
     .some(
       (purge) =>
         (purge.answer?.kind === 'ok' ? purge.ended!.clock : Number.POSITIVE_INFINITY) >= info.enqueuedAt ||
-        task.attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(call, purge)),
+        wasAcceptedBefore(task, purge),
     );
 
 /** A lease call that starts after a purge never gets a task that was enqueued before the purge. */
@@ -190,8 +193,7 @@ export function purgedIsGone(facts: Facts): readonly string[] {
   return facts.calls('purge').flatMap((purge) => {
     if (purge.answer?.kind !== 'ok') return [];
     const { topic } = purge.args;
-    const wasThere = ({ task }: Delivery): boolean =>
-      facts.task(topic, task.id).attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(call, purge));
+    const wasThere = ({ task }: Delivery): boolean => wasAcceptedBefore(facts.task(topic, task.id), purge);
     const late = facts.deliveries.find(
       (delivery) => delivery.topic === topic && isBefore(purge, delivery.call) && wasThere(delivery),
     );
