@@ -129,7 +129,7 @@ function assertBounds(): void {
 }
 assertBounds();
 
-/** The completion scanner. At 500 rows a second, one server checks a million active topics in about an hour. */
+/** The completion scanner. At 500 rows a second, one server checks a million active topics in 100 minutes. */
 export const SCANNER = {
   rowsPerSecond: { min: 1, default: 500, max: 1_000_000 },
   intervalMs: { min: 100, default: 60_000, max: 7 * 86_400_000 },

@@ -59,7 +59,7 @@ export function entryFault(log: CheckpointRow): string | null {
 }
 
 /** When the first waiting task of a log falls due or expires. */
-function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<CheckpointRow, 'topic'>): number {
+export function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<CheckpointRow, 'topic'>): number {
   const hasWaiting = tier === DELAYED_TIER || scanCursor < nextId;
   return hasWaiting && wakeAt !== null && wakeAt < HELD ? wakeAt : NEVER;
 }

@@ -118,7 +118,8 @@ export class CompletionScanner implements Service {
     if (logs.length === 0) return [];
     const { engine } = this.#context;
     const unindexed = await engine.store.checkpoints.unindexed(logs);
-    await this.#spend(logs.length);
+    // Each log costs two reads: the check of its index entries here, and the owner's own read of its checkpoint.
+    await this.#spend(2 * logs.length);
     const suspects: Suspect[] = [];
     for (const log of logs) {
       const { topic, tier } = log;

@@ -4,7 +4,7 @@
  */
 import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { entryFault, laneOf } from '../parking/index-entries.ts';
+import { entryFault, laneOf, waitingDueAt } from '../parking/index-entries.ts';
 import { withTopics } from '../parking/with-topics.ts';
 import { isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
@@ -22,7 +22,9 @@ export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]
   const stored = absent.length === 0 ? [] : await store.read('checkpoint', absent).finally(state.residents.cache.pin());
   const isLost = (row: CheckpointRow): boolean => {
     const shard = shardOfRow('checkpoint', row, store.shards);
-    const isTimerLost = isOverdue(row.timerAt, env.now()) && timerReader.hasPassed(shard, row.timerAt!);
+    const isTimerSkipped = isOverdue(row.timerAt, env.now()) && timerReader.hasPassed(shard, row.timerAt!);
+    const isTimerLate = isOverdue(waitingDueAt(row), env.now()) && isOverdue(env.now(), row.timerAt ?? 0);
+    const isTimerLost = isTimerSkipped || isTimerLate;
     // Readers of the active index skip the lanes that the shard's root prefix does not list.
     const root = state.prefixes.rootOf(shard);
     const isLaneSkipped = root !== undefined && row.lane !== null && (root.lanes & (1 << row.lane)) === 0;

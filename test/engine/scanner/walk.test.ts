@@ -2,6 +2,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { NO_REPAIRS } from '../../../src/engine/scanner-messages.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { StoreDamagedError } from '../../../src/storage/store.ts';
+import { DELAYED_TIER } from '../../../src/storage/tables.ts';
 import { NO_ROOM } from '../support/parking.ts';
 import { FaultyStore, Server } from '../support/server.ts';
 
@@ -20,21 +21,21 @@ test('a pass stays within its budget of rows, and the next pass waits for the in
   expect((await queue.cursors('t/0')).scanner).toEqual({ lastPass: null, repairs: NO_REPAIRS, lastRepairAt: null });
   await server.pass(80_000);
   const { lastPass, repairs } = (await queue.cursors('t/0')).scanner;
-  // The scanner reads two rows for each active log: its checkpoint and its index entry.
-  expect(queue.status().scannedRows).toBe(2_000);
-  expect(lastPass!.finishedAt - lastPass!.startedAt).toBe(20_000);
+  // The scanner reads three rows for each active log: its checkpoint, its index entry, and the owner's checkpoint.
+  expect(queue.status().scannedRows).toBe(3_000);
+  expect(lastPass!.finishedAt - lastPass!.startedAt).toBe(30_000);
   expect(repairs).toEqual(NO_REPAIRS);
-  await server.pass(40_000);
+  await server.pass(60_000);
   expect((await queue.cursors('t/0')).scanner.lastPass!.startedAt).toBe(lastPass!.finishedAt + SCANNER.intervalMs);
 });
 
 test('a pass goes on after a restart where it was', async () => {
   const server = await serverWith(1_000);
-  await server.pass(20_000);
+  await server.pass(25_000);
   await server.queue.stop();
   const queue = await server.start({ scanner: SCANNER });
   await server.pass(60_000);
-  expect(queue.status().scannedRows).toBe(2 * (1_000 - 2 * 199));
+  expect(queue.status().scannedRows).toBe(3 * (1_000 - 2 * 199));
   expect((await queue.cursors('t/0')).scanner.lastPass).not.toBeNull();
 });
 
@@ -93,7 +94,7 @@ test('a log with many leased tasks costs a pass a bounded number of rows', async
   }
   await server.pass(30_000);
   expect((await queue.cursors('t/0')).scanner.lastPass).not.toBeNull();
-  expect(queue.status().scannedRows).toBe(2 + 1_000);
+  expect(queue.status().scannedRows).toBe(3 + 1_000);
 });
 
 test('the scanner counts a lost index entry, although loading its topic would return the stalled task', async () => {
@@ -160,6 +161,20 @@ test("the scanner finds a topic whose lane is missing from its shard's list of l
   const queue = await server.start({ ...NO_ROOM, scanner: SCANNER });
   await server.pass(150_000);
   expect(await server.store.read('prefixCount', [key])).toMatchObject([{ lanes: before.lanes }]);
+  expect(queue.status().repairs).toBe(1);
+  expect(await queue.lease()).toHaveLength(1);
+});
+
+test('the scanner finds a stored timer that is set too late', async () => {
+  const server = await serverWith(0);
+  await server.queue.enqueue('t/0', { payload: 1, delayMs: 30_000 });
+  await server.queue.stop();
+  const store = new FaultyStore(server.tables, server.clock.environment.now);
+  const before = (await store.read('checkpoint', [{ topic: 't/0', tier: DELAYED_TIER }]))[0]!;
+  const after = { ...before, timerAt: before.timerAt! + 86_400_000, version: before.version + 1 };
+  await store.commit([{ table: 'checkpoint', before, after }], []);
+  const queue = await server.start({ ...NO_ROOM, scanner: SCANNER });
+  await server.pass(150_000);
   expect(queue.status().repairs).toBe(1);
   expect(await queue.lease()).toHaveLength(1);
 });
