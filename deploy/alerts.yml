@@ -67,6 +67,15 @@ groups:
           description: "Some tasks were late because of a bug or a damaged store. The log names the topics."
           runbook_url: docs/monitoring.md#ebbmarkscannerrepairs
 
+      - alert: EbbmarkScannerStuck
+        expr: sum by (job) (increase(ebbmark_scanner_rows_total[1h])) == 0 and sum by (job) (ebbmark_topics_active) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "the completion scanner has read nothing for an hour"
+          description: "Tasks still run, but a lost timer or index entry would not be repaired."
+          runbook_url: docs/monitoring.md#ebbmarkscannerstuck
+
       - alert: EbbmarkFiringsMissed
         expr: sum by (job) (increase(ebbmark_schedule_firings_missed_total[1h])) > 0
         labels: { severity: warning }
