@@ -11,6 +11,7 @@ import { http } from './scenarios/http.ts';
 import { largePayloads } from './scenarios/large-payloads.ts';
 import { manyTopics } from './scenarios/many-topics.ts';
 import { scale } from './scenarios/scale.ts';
+import { scanner } from './scenarios/scanner.ts';
 import { soak } from './scenarios/soak.ts';
 import { type CassandraStores, cassandraStores } from './support/cassandra.ts';
 import { asTable, type Row } from './support/report.ts';
@@ -23,6 +24,7 @@ const ON_SQLITE: Record<ScenarioOn<'sqlite'>, Scenario<Stores>> = {
   http,
   'large-payloads': largePayloads,
   scale,
+  scanner,
   dashboard,
   hostile,
   soak,

@@ -10,6 +10,7 @@ const SCENARIOS = {
   http: { on: ['sqlite', 'cassandra'], about: 'throughput and latency, beside a route that only validates' },
   'large-payloads': { on: ['sqlite', 'cassandra'], about: 'how long a large payload delays small enqueues' },
   scale: { on: ['sqlite'], about: 'start, memory and turns with 30,000,000 topics; needs 20 GB of disk' },
+  scanner: { on: ['sqlite'], about: 'processor time of the completion scanner, with 100,000 waiting topics' },
   dashboard: { on: ['sqlite'], about: 'page load and search with 1,000,000 topics; needs Chromium' },
   hostile: { on: ['sqlite'], about: "a tenant's latency while another API key attacks the server" },
   soak: { on: ['sqlite'], about: 'a steady load through the client, for any length of time' },

@@ -1,0 +1,39 @@
+/**
+ * Measures the share of a core that the completion scanner takes at its default budget. The engine runs on one thread,
+ * so this is also the most throughput that the scanner can cost. Two throughputs would differ by more through noise.
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { BenchOptions } from '../options.ts';
+import { openBuiltQueue } from '../support/build.ts';
+import { atMost, type Row, valueRow } from '../support/report.ts';
+import { median, together } from '../support/rounds.ts';
+import type { Stores } from '../support/stores.ts';
+
+/** The scanner begins ten seconds after a start. */
+const START_MS = 11_000;
+
+export async function scanner(stores: Stores, { quick, rounds, progress }: BenchOptions): Promise<readonly Row[]> {
+  const [topics, roundMs] = quick ? [1_000, 500] : [100_000, 10_000];
+  const store = stores.fresh();
+  progress(`scanner: filling ${topics} topics`);
+  const producer = await openBuiltQueue(store);
+  let filled = 0;
+  await together(500, async () => {
+    while (filled < topics) await producer.enqueue(`t/${filled++}`, { payload: 1 });
+  });
+  await producer.stop();
+
+  // After a restart, the topics are not in memory. The scanner then has the most to read.
+  const queue = await openBuiltQueue(store);
+  await sleep(quick ? 0 : START_MS);
+  const shares: number[] = [];
+  for (let round = 1; round <= rounds; round++) {
+    progress(`scanner, round ${round}/${rounds}`);
+    const before = process.cpuUsage();
+    await sleep(roundMs);
+    const { user, system } = process.cpuUsage(before);
+    shares.push(((user + system) / 1000 / roundMs) * 100);
+  }
+  await queue.stop();
+  return [valueRow('scanner', 'processor time of an idle queue', median(shares), '% of a core', atMost(2))];
+}
