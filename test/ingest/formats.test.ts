@@ -4,7 +4,7 @@ import { gzipSync } from 'node:zlib';
 import { parse } from 'csv-parse/sync';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { RECORD_BYTES } from '../../src/ingest/formats/format.ts';
+import { type Format, RECORD_BYTES } from '../../src/ingest/formats/format.ts';
 import { csv, json, lines, ndjson, payloads } from '../../src/ingest/index.ts';
 import { inline } from '../../src/ingest/messages/inline.ts';
 import { BAD, chunkSizes, read, readEverywhere, STORAGES, storages, zstdCompressSync } from './support/formats.ts';
@@ -62,10 +62,9 @@ describe('any file, resumed anywhere', () => {
   });
 
   test('json: values one after the other', () =>
-    forAll(fc.tuple(values, fc.constantFrom('', ' ', '\r', '\r\n')), async ([all, space], store, size) => {
-      const text = all
-        .map((value) => JSON.stringify(value, null, space) + (/^[[{]/.test(JSON.stringify(value)) ? space : ' '))
-        .join('');
+    forAll(fc.tuple(values, fc.constantFrom('', ' ', '\r', '\r\n')), async ([inner, space], store, size) => {
+      const all = inner.map((value) => (typeof value === 'object' && value !== null ? value : [value]));
+      const text = space + all.map((value) => JSON.stringify(value, null, space) + space).join('');
       const found = await readEverywhere(json(), store(text), size);
       expect([found.records, found.refusal]).toEqual([all, null]);
     }));
@@ -101,7 +100,7 @@ describe('any file, resumed anywhere', () => {
       const text = JSON.stringify(array === true ? all : { before: 12, Records: all, after: 34 });
       for (let length = 1; length < text.length; length++) {
         const { records, refusal } = await readEverywhere(json({ array }), text.slice(0, length), 5);
-        expect([records, refusal]).toEqual([all.slice(0, records.length), expect.stringContaining('ends too early')]);
+        expect(records).toEqual(refusal === null ? [...all.slice(0, records.length - 1), BAD] : []);
       }
     },
   );
@@ -123,7 +122,8 @@ describe('any file, resumed anywhere', () => {
             parse(text, { ...dialect, ...others, relax_quotes, skip_empty_lines });
           expected = rows(rows(false)[0]?.length !== 1);
         } catch {
-          expect(found.records).toContain(BAD);
+          expect(found.records.indexOf(BAD)).toBe(found.records.length - 1);
+          expect(found.errors).toEqual([expect.stringContaining('the rest of the file')]);
           return;
         }
         expect([found.records, found.refusal]).toEqual([expected, null]);
@@ -182,7 +182,7 @@ describe('numbers', () => {
     fc.assert(
       fc.asyncProperty(fc.bigInt(), fc.double({ noNaN: true, noDefaultInfinity: true }), async (integer, float) => {
         const [first, ...floats] = (
-          await read(json(), `${integer} ${float.toExponential()} ${float.toExponential(16)}`)
+          await read(ndjson(), `${integer}\n${float.toExponential()}\n${float.toExponential(16)}`)
         ).records;
         expect([BigInt(first as number), floats]).toEqual([integer, [float + 0, float + 0]]);
       }),
@@ -197,19 +197,17 @@ describe('a bad record is reported with its place, and reading goes on after it'
     ['no JSON', ndjson(), '1\n{"a":\n3\n', 'byte 2 cannot be read: Unexpected end'],
     ['JSON without line ends', ndjson(), '1\n{}{}\n3', 'the format json reads values without line ends'],
     ['a line that is not UTF-8', lines(), 'one\ntw\xf6\nthree\n', 'byte 4 cannot be read: it is not UTF-8'],
-    ['an element that is no JSON', json({ array: true }), '[1,{a},3]', 'byte 3 cannot be read'],
+    ['an element with NaN', json({ array: true }), '[1,{"a":NaN},3]', 'byte 3 cannot be read'],
+    ['a value with a wrong escape and a tab', json(), '{}{"a":"\\"\\x\t}{"}{}', 'byte 2 cannot be read'],
+    ['a value that is not UTF-8', json(), '{}["\xe9"]{}', 'byte 2 cannot be read: it is not UTF-8'],
     ['too few fields', csv(), 'a,b\n1,2\n3\n5,6\n', 'byte 8 cannot be read: it has 1 fields, and there are 2 columns'],
     ['too many fields', csv({ allowShortRows: true }), 'a,b\n1\n3,4,5\n5,6', 'it has 3 fields'],
-    ['a quote that is not closed', csv(), 'a,b\n1,2\n3,"4\n5,6\n', 'byte 8 cannot be read: Quote Not Closed'],
     [
       'a row that is not UTF-8',
       csv({ encoding: 'utf-8' as 'utf8' }),
       'a\n1\n\xe9\n3',
       'byte 4 cannot be read: it is not UTF-8',
     ],
-    ['a quote that is not closed before a quoted field', csv(), 'a,b\n1,2\n3,"4\n5,"6"\n', 'Invalid Closing Quote'],
-    ['a stray quote in the first line of a field', csv(), 'a,b\n1,2\n3,"say "hi\nAda, thanks\nbye"\n5,6', 'byte 8'],
-    ['a stray quote in its last line', csv(), 'a,b\n1,2\n3,"Dear ""Ada""\nAda, thanks\na "b" c"\n5,6', 'byte 8'],
     ['two values for one name', csv(), 'a,,\n1,,\n2,x,y\n3,,', 'two columns have the name ""'],
   ] as const)('%s', async (_, format, text, message) => {
     const { records, errors, refusal } = await readEverywhere(format, latin1(text));
@@ -220,41 +218,62 @@ describe('a bad record is reported with its place, and reading goes on after it'
     ]);
   });
 
-  test('a JSON value that is cut off does not make a reject drop the records after it', async () => {
-    const small = await readEverywhere(json(), '1 {"a":{"b":2}{"c":3}');
-    expect([small.records, small.errors]).toEqual([[1, BAD], [expect.stringContaining('the rest of the file')]]);
-    const { records, refusal } = await read(json(), `1 {"a":${`["${'x'.repeat(2 ** 20)}"]`.repeat(17)}`);
-    expect([records, refusal]).toEqual([[1], expect.stringContaining('the rest of the file')]);
-  });
-
-  test.each([
-    ['lacks its beginning', '"user":{"id":2},"tags":["a"],"n":5}'],
-    ['begins inside a name', '":2,"user":{"id":2}}'],
-    ['begins with an inner object', '{"id":2},"n":5}'],
-    ['has a quote too many', '{"size":"5" disk}","user":{"id":2},"note":"7" disk"}'],
-    ['is a line of text', 'request 42 took 17 ms\n'],
-    ['is indented', '{\n  "a": 1 },\n  "user":\n  {"id": 2}\n}'],
-  ])('no part of a JSON value becomes a record, if the value %s', async (_, damaged) => {
-    for (const space of ['', '\n']) {
-      const found = await readEverywhere(json(), ['{"id":1}', damaged, '{"id":3}'].join(space));
-      expect([found.records, found.refusal]).toEqual([[{ id: 1 }, BAD, { id: 3 }], null]);
-    }
-  });
-
-  test('no name becomes a record, if an element of an array lacks its brace', async () => {
-    const { records, refusal } = await readEverywhere(json({ array: true }), '[{"id":1},"id":2},{"id":3}]');
-    expect([records, refusal]).toEqual([[{ id: 1 }], expect.stringContaining('a part of a damaged record')]);
-  });
-
-  test('a damaged JSON value does not make a reject drop the records after it', async () => {
-    const { records, refusal } = await read(json(), `1 {a} ${`["${'x'.repeat(2 ** 20)}"]`.repeat(17)}`);
-    expect([records, refusal]).toEqual([[1], expect.stringContaining('it is damaged')]);
-  });
-
   test('a record that is too long', async () => {
     const { records, errors } = await read(ndjson(), `1\n"${'x'.repeat(RECORD_BYTES)}"\n3`);
     expect([records, errors]).toEqual([[1, BAD, 3], [expect.stringContaining(`at most ${RECORD_BYTES}`)]]);
   });
+});
+
+describe('after broken syntax, the rest of the file is one bad record', () => {
+  const record = (id: number) => ({ id, user: { id: 9, name: 'a "b" 7' }, tags: [{ k: 1 }, { k: 2 }], n: 5 });
+
+  /** Each way to cut a text's beginning or end, to drop a character, or to add a quote. */
+  const damages = (text: string): readonly string[] =>
+    [...text].flatMap((_, at) => {
+      const [head, tail] = [text.slice(0, at), text.slice(at)];
+      return [head, tail, head + tail.slice(1), `${head}"${tail}`];
+    });
+
+  test.each([
+    ['without line ends', '', 0],
+    ['indented', '\n', 2],
+  ])('no part of a damaged JSON value becomes a record, and no byte is lost: %s', async (_, space, indent) => {
+    const [first, middle, last] = [1, 2, 3].map((id) => JSON.stringify(record(id), null, indent));
+    for (const damaged of damages(middle!).filter((text) => text !== '' && parsed(text) === BAD)) {
+      const text = [first, damaged, last].join(space);
+      const { records, data } = await read(json(), text);
+      expect([[BAD], [record(1), BAD], [record(1), BAD, record(3)]], text).toContainEqual(records);
+      expect(data.join('')).toBe(text);
+    }
+  });
+
+  test.each([
+    ['a line of text', json(), '{"id":1}\n', '{"id":2}\n42 requests took 17 ms\n{"id":3}'],
+    ['a value that is cut off', json(), '{"id":1}', '{"a":{"b":2}{"c":3}'],
+    ['an element without its brace', json({ array: true }), '[{"id":1},', '"id" : 2},{"id":3}]'],
+    ['an element with a brace too few', json({ array: true }), '[{"id":1},', '{"a":["k":1},{"k":2}],{"id":3}]'],
+    ['an array that is cut off', json({ array: 'Records' }), '{"Records":[{"id":1},', '{"id":2}'],
+    ['a quote that is not closed', csv(), 'a,b\n1,2\n', '3,"4\n5,6\n'],
+    ['the same, before a quoted field', csv(), 'a,b\n1,2\n', '3,"4\n5,"6"\n7,8'],
+    ['a stray quote in a field of several lines', csv(), 'a,b\n1,2\n', '3,"say "hi",\nAda, thanks\nbye"\n5,6'],
+    ['a space before the opening quote', csv({ comment: '#' }), 'a,b\n1,2\n#\n', '3, "Dear\nAda, thanks\nbye"\n5,6'],
+  ] as const)('%s', async (_, format: Format<unknown>, good, rest) => {
+    const { records, errors, data, refusal } = await readEverywhere(format, good + rest);
+    expect([records, data[1], refusal]).toEqual([[expect.any(Object), BAD], rest, null]);
+    expect(errors[0]).toMatch(new RegExp(`at byte ${good.length} .* the rest of the file$`, 's'));
+  });
+
+  test.each([
+    ['a damaged value', json(), '{}{a}', ']'],
+    ['a value that is too long to validate', json(), '{}["', '"]{}'],
+    ['a stray quote', csv(), 'a\n1\n2"\n', '\n3'],
+  ] as const)(
+    'the input ends if the rest is too long for a reject: %s',
+    async (_, format: Format<unknown>, start, end) => {
+      const { records, refusal } = await read(format, start + 'x'.repeat(RECORD_BYTES) + end);
+      expect([records, refusal]).toEqual([[expect.any(Object)], expect.stringContaining('as a file of its own')]);
+    },
+  );
 });
 
 describe('encodings and compressions', () => {
@@ -341,7 +360,7 @@ test.each(['\n', '\r', '\r\n'])(
     const records = async (options: Parameters<typeof csv>[0], ...all: string[]) =>
       (await readEverywhere(csv(options), all.map((line) => line + end).join(''))).records;
     const [one, empty] = [{ a: '1' }, { a: '' }];
-    expect(await records({ comment: '#' }, '', 'a', '', '1', '#', '', 'x"', '1', '')).toEqual([
+    expect(await records({ comment: '#' }, '', 'a', '', '1', '#', '', 'x,y', '1', '')).toEqual([
       empty,
       one,
       empty,
@@ -361,13 +380,10 @@ test('a function that returns nothing drops no data silently', async () => {
   expect((await read(ndjson({ parseNumber: nothing }), '{"a":1}')).errors[0]).toContain('the result of parseNumber');
 });
 
-test.each([
-  ['a large message', lines(), ''],
-  ['the rows after a quote that is not closed', csv({ columns: false }), '"'],
-] as const)('only a part of %s is in memory at once', async (_, format, start) => {
-  const [input] = inline({ id: '1', payload: start + `${'x'.repeat(99)}\n`.repeat(5_000) }).inputs;
+test('only a part of a large message is in memory at once', async () => {
+  const [input] = inline({ id: '1', payload: `${'x'.repeat(99)}\n`.repeat(5_000) }).inputs;
   const counts: number[] = [];
-  for await (const steps of payloads<unknown>({ format }).read(input!, null, new AbortController().signal)) {
+  for await (const steps of payloads({ format: lines() }).read(input!, null, new AbortController().signal)) {
     counts.push([steps].flat().length);
   }
   expect(counts.reduce((sum, count) => sum + count)).toBe(5_000);

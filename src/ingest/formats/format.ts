@@ -29,6 +29,23 @@ export const markLength = (start: Buffer): number =>
  */
 export class BadRecord extends Error {}
 
+/**
+ * Thrown if a bracket or a quote is out of place. After that, any guess at the next record could take a part of a
+ * damaged record for a whole one. The only certain boundary is the end of the file. So the rest of the file becomes
+ * one bad record, or ends the input if it exceeds `RECORD_BYTES`.
+ */
+export class BrokenSyntax extends Error {}
+
+/** The error of a bad record that reaches from broken syntax to the end of the file. */
+export const withRest = (reason: string): string =>
+  `${reason}; the next record cannot be found, so this one includes the rest of the file`;
+
+/** Ends the input if the rest of a file with broken syntax is too long for a reject. */
+export function checkRest(at: number, length: number, reason: string): void {
+  if (length <= RECORD_BYTES) return;
+  throw unreadable(at, `${withRest(reason)}. That is too long for a reject; send it, corrected, as a file of its own`);
+}
+
 export function checkUtf8(bytes: Buffer): void {
   if (!isUtf8(bytes)) throw new BadRecord('it is not UTF-8');
 }

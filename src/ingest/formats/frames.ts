@@ -3,7 +3,7 @@
  */
 import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
-import { BadRecord, markLength, RECORD_BYTES, stepOf } from './format.ts';
+import { BadRecord, BrokenSyntax, checkRest, markLength, RECORD_BYTES, stepOf, withRest } from './format.ts';
 
 /** If a frame exceeds `RECORD_BYTES`, its reject stores only this many bytes. */
 const KEPT_BYTES = 65_536;
@@ -15,11 +15,9 @@ export interface Framing<R> {
    * Parses the frame that has just ended.
    * @param bytes returns the frame. It throws BadRecord if the frame is too long
    * @returns undefined for a frame without a record
-   * @throws BadRecord
+   * @throws BadRecord or BrokenSyntax
    */
   parse(bytes: () => Buffer, at: number): R | undefined;
-  /** Set by `parse` if the frame extends beyond the end that `end` reported. `framed` then calls `end` again. */
-  readonly goesOn?: boolean;
 }
 
 /** Divides content into frames, and parses them. It skips a byte order mark at the start. */
@@ -31,38 +29,53 @@ export async function* framed<R>(
   let parts: Buffer[] = [];
   let length = 0;
   let steps: (Step<R> | BadStep)[] = [];
+  /** The syntax error that has extended the current frame to the end of the content. */
+  let damage = null as string | null;
   const add = (part: Buffer): void => {
     length += part.length;
     parts.push(part);
     if (length > RECORD_BYTES) parts = [Buffer.concat(parts, KEPT_BYTES)];
   };
-  const close = (isLast: boolean): void => {
+  const close = (): void => {
     const bytes = parts.length === 1 ? parts[0]! : Buffer.concat(parts);
     const whole = (): Buffer => {
       if (length > RECORD_BYTES) throw new BadRecord(`it has ${length} bytes; at most ${RECORD_BYTES} are allowed`);
       return bytes;
     };
-    const step = stepOf(content, { bytes, at, end: at + length }, () => framing.parse(whole, at));
-    if (framing.goesOn && !isLast) return;
-    if (step !== undefined) steps.push(step);
-    [at, parts, length] = [at + length, [], 0];
+    const parse = (): R | undefined => {
+      if (damage !== null) throw new BadRecord(withRest(damage));
+      return framing.parse(whole, at);
+    };
+    try {
+      const step = stepOf(content, { bytes, at, end: at + length }, parse);
+      if (step !== undefined) steps.push(step);
+      [at, parts, length] = [at + length, [], 0];
+    } catch (error) {
+      if (!(error instanceof BrokenSyntax)) throw error;
+      damage = error.message;
+    }
   };
   try {
     for await (const chunk of content.bytes(at)) {
       let from = at + length === 0 ? markLength(chunk) : 0;
       at += from;
       while (from < chunk.length) {
-        const end = framing.end(chunk, from);
+        const end = damage === null ? framing.end(chunk, from) : -1;
         add(chunk.subarray(from, end === -1 ? chunk.length : end));
         if (end === -1) break;
-        close(false);
+        close();
         from = end;
       }
+      if (damage !== null) checkRest(at, length, damage);
       const full = steps;
       steps = [];
       yield full;
     }
-    if (length > 0) close(true);
+    if (length > 0 && damage === null) close();
+    if (damage !== null) {
+      checkRest(at, length, damage);
+      close();
+    }
   } catch (error) {
     // Yields the records before the failure first, so that they are committed.
     yield steps;

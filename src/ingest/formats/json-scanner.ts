@@ -1,58 +1,40 @@
 const [QUOTE, BACKSLASH] = [0x22, 0x5c];
 export const byteSet = (characters: string): ReadonlySet<number> => new Set(Buffer.from(characters));
-const [SPACE, OPENING, CLOSING] = [byteSet(' \t\r\n'), byteSet('[{'), byteSet(']}')];
-export const PUNCTUATION = byteSet('[]{}:,');
+export const [SPACE, OPENING, PUNCTUATION] = [byteSet(' \t\r\n'), byteSet('[{'), byteSet('[]{}:,')];
+const CLOSING = byteSet(']}');
 
-/** Finds the end of the next token: white space, a punctuation mark, or a whole value. It does not validate. */
+/**
+ * Finds the end of the next token: a punctuation mark or a whole value, with the white space after it. White space at
+ * the start of a file is a token of its own. The scanner does not validate.
+ */
 export class Scanner {
-  /** Whether the latest token is white space. */
-  isSpace = false;
   /** The byte after the latest token. Undefined at the end of the file. */
   following: number | undefined;
-  /** True if the latest token ended exactly at the end of a chunk, so that `following` is not known yet. */
-  #awaitsFollowing = false;
-  #inside: 'nothing' | 'space' | 'word' | 'value' = 'nothing';
+  #inside: 'nothing' | 'word' | 'value' | 'space' = 'nothing';
   #depth = 0;
   #isInString = false;
   #isEscaped = false;
 
-  /** Whether the latest token is a value that has not ended. */
-  get isOpen(): boolean {
-    return this.#inside === 'value';
-  }
-
-  /** Whether the latest token may go on. At the end of a file, `23` can be the beginning of `234`. */
-  get isUnfinished(): boolean {
-    return this.#inside !== 'nothing';
-  }
-
-  /** @param isValue whether a bracket begins a value, instead of being a token by itself */
+  /**
+   * @param isValue whether a bracket begins a value, instead of being a token by itself
+   * @returns the index after the token, or -1 if it may go on in the next chunk
+   */
   end(chunk: Buffer, from: number, isValue: boolean): number {
-    const end = this.#awaitsFollowing ? from : this.#endOfToken(chunk, from, isValue);
-    this.#awaitsFollowing = end === chunk.length;
-    this.following = chunk[end];
-    return this.#awaitsFollowing ? -1 : end;
-  }
-
-  #endOfToken(chunk: Buffer, from: number, isValue: boolean): number {
+    let at = from;
     if (this.#inside === 'nothing') {
-      const first = chunk[from]!;
-      this.isSpace = SPACE.has(first);
+      const first = chunk[at]!;
       if (first === QUOTE || (isValue && OPENING.has(first))) this.#inside = 'value';
-      else if (PUNCTUATION.has(first)) return from + 1;
-      else this.#inside = this.isSpace ? 'space' : 'word';
+      else if (PUNCTUATION.has(first)) at++;
+      else this.#inside = 'word';
     }
-    const end = this.#inside === 'value' ? this.#endOfValue(chunk, from) : this.#endOfRun(chunk, from);
-    if (end !== -1) this.#inside = 'nothing';
-    return end;
-  }
-
-  #endOfRun(chunk: Buffer, from: number): number {
-    for (let at = from; at < chunk.length; at++) {
-      const byte = chunk[at]!;
-      if (SPACE.has(byte) !== this.isSpace || byte === QUOTE || PUNCTUATION.has(byte)) return at;
-    }
-    return -1;
+    if (this.#inside === 'value') at = this.#endOfValue(chunk, at);
+    else if (this.#inside === 'word') at = endOfWord(chunk, at);
+    this.following = undefined;
+    if (at === -1) return -1;
+    while (SPACE.has(chunk[at]!)) at++;
+    this.following = chunk[at];
+    this.#inside = at < chunk.length ? 'nothing' : 'space';
+    return at < chunk.length ? at : -1;
   }
 
   #endOfValue(chunk: Buffer, from: number): number {
@@ -66,5 +48,27 @@ export class Scanner {
       if (this.#depth === 0 && !this.#isInString) return at + 1;
     }
     return -1;
+  }
+}
+
+function endOfWord(chunk: Buffer, from: number): number {
+  for (let at = from; at < chunk.length; at++) {
+    const byte = chunk[at]!;
+    if (SPACE.has(byte) || byte === QUOTE || PUNCTUATION.has(byte)) return at;
+  }
+  return -1;
+}
+
+/** Whether the brackets, quotes, colons and commas of a value are in place. It may still have a `NaN`, or a wrong escape. */
+export function isWellFormed(value: Buffer): boolean {
+  const skeleton = value
+    .toString('latin1')
+    .replace(/\\[\s\S]/g, '_')
+    .replace(/"[^"]*"|[^ \t\r\n"[\]{}:,]+/g, (scalar) => (scalar[0] === '"' ? '""' : '0'));
+  try {
+    JSON.parse(skeleton);
+    return true;
+  } catch {
+    return false;
   }
 }

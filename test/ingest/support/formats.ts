@@ -13,6 +13,8 @@ export const BAD = Symbol('bad');
 export interface Read {
   readonly records: unknown[];
   readonly positions: string[];
+  /** The bytes of all records, good and bad, as text. */
+  readonly data: string[];
   /** The errors of the bad records. */
   readonly errors: string[];
   /** The error that has ended the reading. Null: the input is done. */
@@ -31,7 +33,7 @@ export async function read(
   }
   // Half of the files have no version, so their positions have a checksum.
   const tag = bytes.length % 2 === 0 ? '' : 'version';
-  const found: Read = { records: [], positions: [], errors: [], refusal: null };
+  const found: Read = { records: [], positions: [], data: [], errors: [], refusal: null };
   try {
     for await (const steps of format(
       new Content(async (start) => ({ stream: Readable.from(chunks(start)), start, tag }), from),
@@ -39,6 +41,7 @@ export async function read(
       for (const step of steps) {
         found.records.push('record' in step ? step.record : BAD);
         found.positions.push(step.next);
+        found.data.push(Buffer.from(step.data!).toString());
         if ('error' in step) found.errors.push(step.error);
       }
     }
