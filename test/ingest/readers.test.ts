@@ -3,6 +3,7 @@ import { appendFile, writeFile } from 'node:fs/promises';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
+import { brotliCompressSync } from 'node:zlib';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { csv } from '../../src/ingest/formats/csv.ts';
 import { lines, ndjson } from '../../src/ingest/formats/lines.ts';
@@ -78,6 +79,9 @@ describe('http', () => {
   beforeAll(async () => {
     server = createServer((request, response) => {
       if (request.url === '/moved') return void response.writeHead(302, { location: '/data' }).end();
+      if (request.url!.startsWith('/bucket/brotli')) {
+        return void response.writeHead(200, { 'content-encoding': 'br' }).end(brotliCompressSync('1\n'));
+      }
       if (request.url === '/export') {
         const headers = { 'last-modified': new Date(1_000 * exports++).toUTCString(), 'cache-control': 'no-store' };
         return void response.writeHead(200, headers).end('1\n');
@@ -119,6 +123,14 @@ describe('http', () => {
     const reader = s3Objects({ client, format: lines() });
     const [first, ...others] = await read(reader, 's3://bucket/data');
     expect(await read(reader, 's3://bucket/data', first!.next)).toEqual(others);
+  });
+
+  it('takes no page or object for text if only its header reveals a compression', async () => {
+    const client = s3Of({ url, stop: async () => {} });
+    onTestFinished(() => client.destroy());
+    const format = lines({ encoding: 'latin1' });
+    await expect(read(http({ format }), `${url}/bucket/brotli`)).rejects.toThrow('Content-Encoding br');
+    await expect(read(s3Objects({ client, format }), 's3://bucket/brotli')).rejects.toThrow('Content-Encoding br');
   });
 
   it('reports the status of a failed request', async () => {

@@ -23,7 +23,16 @@ export type Open = (
   offset: number,
   /** The expected version of the content, such as an ETag. Empty means any version. */
   tag: string,
-) => Promise<{ readonly stream: Readable; readonly start: number; readonly tag: string }>;
+) => Promise<{
+  readonly stream: Readable;
+  readonly start: number;
+  readonly tag: string;
+  /** The header Content-Encoding, if there is one. */
+  readonly encoding?: string | undefined;
+}>;
+
+/** Compressions that their first bytes do not reveal. A format would take their bytes for text. */
+const UNREADABLE_ENCODING = /\b(?:br|deflate|compress)\b/i;
 
 export class Content {
   /** The offset at which reading begins. */
@@ -60,8 +69,14 @@ export class Content {
    */
   async *bytes(from: number): AsyncGenerator<Buffer, void, undefined> {
     let expected = from === this.from ? this.#expected : undefined;
-    const { stream, start, tag } = await this.#open(this.#isPlain && expected === undefined ? from : 0, this.#tag);
+    const offset = this.#isPlain && expected === undefined ? from : 0;
+    const { stream, start, tag, encoding = '' } = await this.#open(offset, this.#tag);
     try {
+      if (UNREADABLE_ENCODING.test(encoding)) {
+        // An unread stream reports its destruction as an error.
+        stream.on('error', () => {});
+        throw new UnrecoverableError(`The data has the Content-Encoding ${encoding}; only gzip and zstd can be read.`);
+      }
       this.#tag = tag;
       this.#checksum = start === 0 && (tag === '' || expected !== undefined) ? new PrefixChecksum() : null;
       const stored = new ByteReader(stream);

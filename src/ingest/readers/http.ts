@@ -42,7 +42,10 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
     const found = versionOf(answer);
     const error = errorOf(uri, answer, start, tag !== '' && tag !== found);
     // A server may ignore the range, and send the whole content with status 200.
-    if (error === null) return { stream: answer.body, start: answer.statusCode === 206 ? start : 0, tag: found };
+    if (error === null) {
+      const encoding = answer.headers['content-encoding']?.toString();
+      return { stream: answer.body, start: answer.statusCode === 206 ? start : 0, tag: found, encoding };
+    }
     await answer.body.dump();
     throw error;
   });

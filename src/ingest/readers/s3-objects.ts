@@ -11,7 +11,12 @@ export interface S3Calls {
   getObject(
     request: { Bucket: string; Key: string; VersionId?: string; IfMatch?: string; Range?: string },
     options: { abortSignal: AbortSignal },
-  ): Promise<{ Body?: unknown; ETag?: string | undefined; ContentRange?: string | undefined }>;
+  ): Promise<{
+    Body?: unknown;
+    ETag?: string | undefined;
+    ContentRange?: string | undefined;
+    ContentEncoding?: string | undefined;
+  }>;
   listObjectVersions(
     request: {
       Bucket: string;
@@ -87,6 +92,7 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
         // A server may ignore the range. Google Cloud Storage does so for objects that it decompresses.
         start: answer.ContentRange === undefined ? 0 : offset,
         tag: answer.ETag?.replaceAll('"', '') ?? '',
+        encoding: 'ContentEncoding' in answer ? answer.ContentEncoding : undefined,
       };
     };
   });
