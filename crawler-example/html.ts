@@ -63,8 +63,8 @@ export function parseHtml(html: string, robotsTags: readonly string[]): Parsed {
   });
   parser.end(html);
 
-  // `max-image-preview: none` forbids neither.
-  const words = directives.toLowerCase().replace(/preview:\s*none/g, '');
+  // A limit, such as `max-image-preview: none`, forbids neither.
+  const words = directives.toLowerCase().replace(/(preview|snippet)\s*:\s*none/g, '');
   return {
     hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs.flat(), ...cssLinks(styles)],
     title: /\b(noindex|none)\b/.test(words) ? null : title.replace(/\s+/g, ' ').trim().slice(0, TITLE_CHARS) || null,

@@ -105,7 +105,7 @@ describe('readLinks', () => {
     ['<meta name="robots" content="nofollow">', false, true],
     ['<meta name="ROBOTS" content="NONE">', true, true],
     ['<meta name="ebbmark-crawler" content="noindex">', true, false],
-    ['<meta name="robots" content="max-image-preview:none">', false, false],
+    ['<meta name="robots" content="max-image-preview:none, max-snippet:none">', false, false],
     ['<meta name="otherbot" content="noindex,nofollow">', false, false],
   ])('%s', (html, noindex, nofollow) => {
     const page = parse(`${html}<title>t</title><a href="b"></a>`);
