@@ -189,7 +189,8 @@ test('each request is settled by its own lease, keeps its data, and a foreign ta
      assert.deepEqual({ ...a.userData }, userData);
      a.url = 'http://mirror.example/';
      await queue.markRequestHandled(a);
-     await queue.reclaimRequest(b);`,
+     await queue.reclaimRequest(b);
+     await queue.addRequest({ url: 'http://*.example/' });`,
   );
   await project.node(program);
   const states = ['0', 'a', 'b'].map(
@@ -217,21 +218,29 @@ test('a page that Crawlee gives up becomes a dead letter, and one that succeeds 
   expect(await Promise.all(states)).toEqual(['dead', 'done']);
 });
 
-test('a request that Crawlee abandons after a critical error comes back while its process lives', async () => {
+test.each([
+  ['a critical error', "requestHandler: () => Promise.reject(new CriticalError('stop'))", ''],
+  [
+    'an error before its handler',
+    'requestHandler() {}, sessionPoolOptions: { createSessionFunction: () => Promise.reject(new Error()) }',
+    'Object.assign(requestQueue, { requestLockSecs: 1, internalTimeoutMillis: 0 });',
+  ],
+])('a request that Crawlee abandons after %s comes back while its process lives', async (_, options, timeOuts) => {
   const server = await serverForTest();
   const program = await project.write(
-    'critical.mjs',
+    'abandoned.mjs',
     `import { BasicCrawler, CriticalError } from 'crawlee';
      import { EbbmarkRequestManager } from 'ebbmark-crawlee';
-     const requestQueue = new EbbmarkRequestManager({ name: 'critical', url: '${server.url}', leaseMs: 1500 });
-     const requestHandler = () => Promise.reject(new CriticalError('stop'));
-     await new BasicCrawler({ requestQueue, requestHandler }).run(['http://a/']).catch(() => {});
+     const requestQueue = new EbbmarkRequestManager({ name: 'abandoned', url: '${server.url}', leaseMs: 1500 });
+     const crawler = new BasicCrawler({ requestQueue, ${options} });
+     ${timeOuts}
+     await crawler.run(['http://a/']).catch(() => {});
      process.stdin.resume();`,
   );
   const child = spawn(process.execPath, [program], { cwd: project.path, stdio: ['pipe', 'ignore', 'ignore'] });
   onTestFinished(() => void child.kill('SIGKILL'));
-  const failed = { attempts: [{ reason: 'the crawler stopped with an error' }] };
-  await vi.waitFor(async () => expect((await server.queue.tasks('critical/a')).tasks).toMatchObject([failed]), {
+  const failed = { attempts: [{ reason: 'the crawler abandoned the request' }] };
+  await vi.waitFor(async () => expect((await server.queue.tasks('abandoned/a')).tasks).toMatchObject([failed]), {
     timeout: 60_000,
   });
 });

@@ -6,12 +6,23 @@ import { retry } from './retry.ts';
 export const MAX_BATCH = 1_000;
 
 type LeasedTask = Awaited<ReturnType<HttpQueue['lease']>>[number];
-type ActiveTask = LeasedTask & { readonly request: Request };
+type ActiveTask = LeasedTask & {
+  readonly request: Request;
+  /** After this time of `performance.now()`, the request counts as abandoned. */
+  readonly deadline: number;
+};
 type SettleRequest = Parameters<HttpQueue['settle']>[0];
 
 /**
+ * Crawlee does not settle a request after a fatal error, or after a time-out of its fetch. Some errors leave the state
+ * ERROR, such as a CriticalError. The deadline covers all others.
+ */
+const isAbandoned = ({ request, deadline }: ActiveTask): boolean =>
+  request.state === RequestState.ERROR || performance.now() > deadline;
+
+/**
  * The leases of one crawler. Crawlee polls for requests and expects an immediate answer, so this class leases without
- * waiting, where a `Subscriber` would long-poll. It extends all leases until they are settled.
+ * waiting, where a `Subscriber` would long-poll. It extends all leases until they are settled or abandoned.
  */
 export class Leases {
   /** The tasks that the crawler works on, by their id. Requests for different hosts can have the same unique key. */
@@ -62,7 +73,7 @@ export class Leases {
   async releaseAll(): Promise<void> {
     const tasks = [...this.#prefetched.splice(0), ...this.active.values()];
     this.active.clear();
-    await this.#inBatches(tasks, (release) => ({ release }));
+    await retry(() => this.#inBatches(tasks, (release) => ({ release })));
   }
 
   /** Prefetches at most as many tasks as the crawler works on, which leaves tasks for other crawlers. */
@@ -73,16 +84,18 @@ export class Leases {
     if (tasks.length > 0) this.#timer ??= setInterval(() => this.#heartbeat(), this.#leaseMs / 3).unref();
   }
 
-  /** Extends all leases. It ignores errors: a lease that is not extended expires, and its task returns to the queue. */
+  /**
+   * Extends all leases. It does not retry, because the calls would pile up during an outage. The next heartbeat still
+   * comes in time, and a lease that is not extended returns its task to the queue.
+   */
   #heartbeat(): void {
     // Crawlee does not tell its request manager when it stops, so a pause in polling counts as a stop.
     const unwanted = this.#hasPolled ? [] : this.#prefetched.splice(0);
     this.#hasPolled = false;
     this.#inBatches(unwanted, (release) => ({ release })).catch(() => {});
-    // After a CriticalError, or an error in an error handler, Crawlee leaves a request in this state without settling it.
-    const abandoned = [...this.active.values()].filter(({ request }) => request.state === RequestState.ERROR);
+    const abandoned = [...this.active.values()].filter(isAbandoned);
     for (const task of abandoned) this.forget(task);
-    const reason = 'the crawler stopped with an error';
+    const reason = 'the crawler abandoned the request';
     this.#inBatches(abandoned, (leases) => ({ nack: leases.map((lease) => ({ ...lease, reason })) })).catch(() => {});
     const tasks = [...this.active.values(), ...this.#prefetched];
     if (tasks.length === 0 && this.#timer !== null) {
@@ -96,7 +109,7 @@ export class Leases {
   async #inBatches(tasks: LeasedTask[], requestOf: (leases: { leaseId: string }[]) => SettleRequest): Promise<void> {
     for (let start = 0; start < tasks.length; start += MAX_BATCH) {
       const leases = tasks.slice(start, start + MAX_BATCH).map(({ leaseId }) => ({ leaseId }));
-      await retry(() => this.#queue.settle(requestOf(leases)));
+      await this.#queue.settle(requestOf(leases));
     }
   }
 }

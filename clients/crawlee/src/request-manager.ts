@@ -48,9 +48,12 @@ interface BatchOptions extends AddOptions {
 export class EbbmarkRequestManager {
   readonly name: string;
   readonly id: string;
-  /** Crawlee sets these two fields. The adapter ignores them, because it extends leases while handlers run. */
-  requestLockSecs = 0;
-  internalTimeoutMillis = 0;
+  /**
+   * The time-outs of a request's handler and of its error handler. After their sum, the request counts as abandoned.
+   * Crawlee sets both for its option `requestQueue`.
+   */
+  requestLockSecs = 3_600;
+  internalTimeoutMillis = 300_000;
 
   readonly #queue: HttpQueue;
   readonly #prefix: string;
@@ -128,7 +131,8 @@ export class EbbmarkRequestManager {
       return this.fetchNextRequest();
     }
     request.id = task.id;
-    this.#leases.active.set(task.id, { ...task, request });
+    const deadline = performance.now() + 1000 * this.requestLockSecs + this.internalTimeoutMillis;
+    this.#leases.active.set(task.id, { ...task, request, deadline });
     return request as R;
   }
 

@@ -47,7 +47,9 @@ export const hasFailed = ({ state }: Request): boolean =>
 export function topicOf(queueName: string, url: string): string {
   const { hostname } = new URL(url);
   const topic = `${queueName}/${hostname || '-'}`;
-  return Buffer.byteLength(topic) <= MAX_TOPIC_BYTES ? topic : `${queueName}/${sha256(hostname)}`;
+  // The URL parser accepts a `*` in a host, but a topic cannot have one.
+  const isValid = Buffer.byteLength(topic) <= MAX_TOPIC_BYTES && !hostname.includes('*');
+  return isValid ? topic : `${queueName}/${sha256(hostname)}`;
 }
 
 export const messageIdOf = ({ uniqueKey }: Request): string =>

@@ -20,6 +20,7 @@ import pytest
 from crawlee import Request, RequestState
 from crawlee.crawlers import BasicCrawler, BasicCrawlingContext
 from crawlee.errors import UserDefinedErrorHandlerError
+from crawlee.proxy_configuration import ProxyConfiguration
 from crawlee.storages import RequestQueue
 from support import PATIENCE, REPOSITORY, Server, Site, eventually, programs_of
 
@@ -134,22 +135,25 @@ def test_a_page_that_crawlee_gives_up_becomes_a_dead_letter(server: Server) -> N
     assert [server.tasks(f"given-up/{host}")[0]["state"] for host in ("bad", "good")] == ["dead", "done"]
 
 
-def test_a_request_that_crawlee_abandons_comes_back_while_its_process_lives(server: Server) -> None:
+@pytest.mark.parametrize("culprit", ["error-handler", "proxy"])
+def test_a_request_that_crawlee_abandons_comes_back_while_its_process_lives(server: Server, culprit: str) -> None:
+    async def fail(*_: object, **__: object) -> None:
+        raise OSError("no room")
+
     async def main() -> None:
-        queue = await RequestQueue.open(name="abandoned", storage_client=EbbmarkStorageClient())
-        crawler = BasicCrawler(request_manager=queue, configure_logging=False)
-
-        async def fail(*_: object) -> None:
-            raise OSError("no room")
-
+        crawler = BasicCrawler(
+            request_manager=await RequestQueue.open(name=culprit, storage_client=EbbmarkStorageClient()),
+            proxy_configuration=ProxyConfiguration(new_url_function=fail) if culprit == "proxy" else None,
+            configure_logging=False,
+        )
         crawler.router.default_handler(fail)
         crawler.error_handler(fail)
-        with pytest.raises(UserDefinedErrorHandlerError):
+        with pytest.raises(ValueError if culprit == "proxy" else UserDefinedErrorHandlerError):
             await crawler.run(["http://a/"])
-        eventually(lambda: server.tasks("abandoned/a")[0]["state"] != "leased")
+        eventually(lambda: server.tasks(f"{culprit}/a")[0]["state"] != "leased")
 
     asyncio.run(main())
-    assert server.tasks("abandoned/a")[0]["attempts"][0]["reason"] == "the crawler stopped with an error"
+    assert server.tasks(f"{culprit}/a")[0]["attempts"][0]["reason"] == "the crawler stopped with an error"
 
 
 def test_a_restart_keeps_the_key_value_store_of_a_named_queue() -> None:

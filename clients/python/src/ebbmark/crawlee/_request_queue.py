@@ -37,6 +37,8 @@ _LONGEST_KEY = 1500
 _WATCH_SECONDS = 1.0
 _BACKGROUND_ADD = "request_queue_process_remaining_batches_task"
 """Crawlee adds the first 1,000 requests of a call at once, and the others in a task with this name."""
+_WORKER = "autoscaled pool worker task"
+"""A crawler fetches, handles and settles each request in one task with this name."""
 _JSON = TaggedJson()
 
 
@@ -80,7 +82,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         for request, answer in zip(requests, answers, strict=True):
             if isinstance(answer, BaseException):
                 log.error("failed to add %.300s: %s", request.url, answer)
-                if asyncio.current_task() in _background_adds():
+                if asyncio.current_task() in _tasks_named(_BACKGROUND_ADD):
                     self._background_error = answer
                 raise answer
             processed.append(_processed(request, answer["deduplicated"], answer.get("settled", False)))
@@ -123,25 +125,27 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
             log.error("failed to read a request of %s, which becomes a dead letter: %s", task["topic"], error)
             await self._settle(lease, "nack", encode_fields(dead=True, reason=reason_of(error)))
             return None
-        self._in_progress[request.unique_key, request.url] = _InProgress(lease, _background_adds())
-        self._leasing.core.engine.submit(self._watch, request, lease)
+        self._in_progress[request.unique_key, request.url] = _InProgress(lease, _tasks_named(_BACKGROUND_ADD))
+        if workers := _tasks_named(_WORKER):
+            self._leasing.core.engine.submit(self._watch, request, lease, workers)
         return request
 
-    def _watch(self, request: Request, lease: Lease) -> None:
-        """Fails a request that Crawlee has abandoned, as it does if an error handler raises.
+    def _watch(self, request: Request, lease: Lease, workers: set[asyncio.Task[Any]]) -> None:
+        """Fails a request whose worker task has ended without settling it. This runs on the client's thread.
 
-        Its lease would be extended for as long as the process lives. This runs on the client's thread.
+        Crawlee abandons a request after any fatal error. Its lease would be extended for as long as the process lives.
+        workers: includes the request's own task. `current_task` cannot name it, because `wait_for` may add a task.
         """
         if not lease.is_open:
             return
-        if request.state == RequestState.ERROR and self._take(request) is not None:
+        if all(worker.done() for worker in workers) and self._take(request) is not None:
             self._leasing.drop(lease, "the crawler stopped with an error")
         else:
-            self._leasing.core.loop.call_later(_WATCH_SECONDS, self._watch, request, lease)
+            self._leasing.core.loop.call_later(_WATCH_SECONDS, self._watch, request, lease, workers)
 
     async def mark_request_as_handled(self, request: Request) -> ProcessedRequest | None:
         entry = self._in_progress.get((request.unique_key, request.url))
-        if entry is not None and (adds := _background_adds() - entry.earlier_adds):
+        if entry is not None and (adds := _tasks_named(_BACKGROUND_ADD) - entry.earlier_adds):
             # A crash after the acknowledgement would lose the links that are still on their way.
             await asyncio.wait(adds)
         if self._background_error is not None:
@@ -258,8 +262,8 @@ def _id_of(unique_key: str) -> str:
     return unique_key if len(unique_key.encode()) <= _LONGEST_KEY else hashlib.sha256(unique_key.encode()).hexdigest()
 
 
-def _background_adds() -> set[asyncio.Task[Any]]:
-    return {task for task in asyncio.all_tasks() if task.get_name() == _BACKGROUND_ADD}
+def _tasks_named(name: str) -> set[asyncio.Task[Any]]:
+    return {task for task in asyncio.all_tasks() if task.get_name() == name}
 
 
 def _payload_of(request: Request) -> Any:
