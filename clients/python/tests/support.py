@@ -124,7 +124,8 @@ class Site:
                 if site.detours:
                     status, location = site.detours.pop(0)
                     self.send_response(status)
-                    self.send_header("location", location)
+                    if location:
+                        self.send_header("location", location)
                     self.send_header("content-length", "0")
                     self.end_headers()
                     return

@@ -271,13 +271,32 @@ def test_a_page_that_cannot_be_downloaded_becomes_a_dead_letter(server: Server, 
 
 def test_a_refused_page_becomes_a_dead_letter_unless_the_spider_handles_its_status(server: Server, topic: str) -> None:
     with site_of({}) as site:
-        site.detours = [(status, "/") for status in (401, 403, 410, 451, 520)]
-        change("quotes.py", f'["{site.url}"]', f'["{site.url}"] * 5\n    handle_httpstatus_list = [451]')
+        site.detours = [(status, "/") for status in (401, 403, 410, 451, 520)] + [(302, "")]
+        change("quotes.py", f'["{site.url}"]', f'["{site.url}"] * 6\n    handle_httpstatus_list = [451]')
         change("quotes.py", "def parse(self, response):", "def parse(self, response):\n        return")
         with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
-            assert "3 pages failed and are dead letters" in log_of(crawler)
+            assert "4 pages failed and are dead letters" in log_of(crawler)
     dead = [task["reason"] for task in server.tasks(f"{topic}/127.0.0.1") if task["state"] == "dead"]
-    assert sorted(dead) == ["status 401", "status 403", "status 520"]
+    assert sorted(dead) == ["status 302", "status 401", "status 403", "status 520"]
+
+
+BOMB = """
+
+class Bomb:
+    def process_response(self, request, response):
+        body = __import__("gzip").compress(b" " * 10_000)
+        return response.replace(body=body, headers={"content-encoding": "gzip"}) if response.status == 200 else response
+"""
+
+
+def test_a_page_that_scrapy_ignores_after_a_failure_becomes_a_dead_letter(topic: str) -> None:
+    with site_of({"/": []}) as site:
+        site.detours = [(302, "/")]
+        change("quotes.py", f'["{site.url}"]', f'["{site.url}"] * 2')
+        Path("quotes.py").write_text(Path("quotes.py").read_text() + BOMB)
+        limits = ("REDIRECT_MAX_TIMES=0", "DOWNLOAD_MAXSIZE=1000", 'DOWNLOADER_MIDDLEWARES={"quotes.Bomb": 900}')
+        with crawling(topic, "DOWNLOAD_DELAY=0", *limits) as crawler:
+            assert "2 pages failed and are dead letters" in log_of(crawler)
 
 
 @pytest.mark.parametrize(
@@ -332,9 +351,31 @@ def test_start_requests_are_not_duplicates_of_each_other_and_have_the_session(to
         Path("members.py").write_text(Path("members.py").read_text() + JARS)
         for _ in range(2):
             with crawling(topic, "DOWNLOAD_DELAY=0", run="members.py") as crawler:
-                log_of(crawler)
+                assert "without the cookies" not in log_of(crawler)
         assert Counter(path for path, _, _ in site.fetched) == {"/": 3, "/1": 1}
         assert site.cookies == {"/": None, "/1": "session=1"}
+
+
+LOGIN = """
+    async def start(self):
+        yield scrapy.Request(self.start_urls[0], self.logged_in, method="POST", body="ada")
+
+    def logged_in(self, response):
+        self.crawler.engine.pause()
+        yield scrapy.Request(self.start_urls[0])
+        raise scrapy.exceptions.CloseSpider
+"""
+
+
+def test_a_crawler_warns_of_pages_whose_cookies_it_lacks(server: Server, topic: str) -> None:
+    with site_of({"/": []}) as site:
+        Path("quotes.py").write_text(Path("quotes.py").read_text() + LOGIN)
+        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+            assert "without the cookies" not in log_of(crawler)
+        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+            log = log_of(crawler)
+        assert f"fetching {site.url} without the cookies" in log and "fetched 1 pages without the cookies" in log
+    assert "session=1" not in json.dumps(server.tasks(f"{topic}/127.0.0.1"))
 
 
 def test_a_crawler_whose_key_cannot_lease_stops(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

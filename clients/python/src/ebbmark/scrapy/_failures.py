@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from scrapy import Request
     from scrapy.crawler import Crawler
 
-_MISSING = (404, 410)
-"""These statuses are final. After another error, such as 403 for a lost session or a ban, the page may still exist."""
+_FINAL = (304, 404, 410)
+"""After another status, such as 403 for a lost session or a ban, the page may still have content to fetch."""
 
 
 class Failures:
@@ -47,7 +47,7 @@ class Failures:
         if isinstance(result, Response):
             if result.status in self._retried:
                 self._on_failed(request, f"status {result.status}")
-        elif not isinstance(result.value, (IgnoreRequest, StopDownload)):
+        elif not _is_on_purpose(result.value):
             self._on_failed(request, result.value)
         elif result.check(IgnoreRequest) and self._is_offsite(request):
             # Scrapy queues no offsite request, so it comes from a spider with other arguments, which still wants it.
@@ -61,7 +61,7 @@ class Failures:
     def _on_call_spider(self, result: Any, request: Request, *others: object) -> Any:
         """Gets an HttpError in place of a response whose status the callback does not handle."""
         error = getattr(result, "value", None)
-        if isinstance(error, HttpError) and error.response.status >= 400 and error.response.status not in _MISSING:
+        if isinstance(error, HttpError) and not _is_final(error.response):
             self._on_failed(request, f"status {error.response.status}")
         return self._call_spider(result, request, *others)
 
@@ -72,3 +72,15 @@ class Failures:
 
     def _on_item_error(self, failure: Any, response: object) -> None:
         self.fail_page(response, failure.value)
+
+
+def _is_on_purpose(error: BaseException) -> bool:
+    """Scrapy also raises IgnoreRequest for two failures: too many redirects, and a compressed body that is too big."""
+    if isinstance(error, IgnoreRequest):
+        return str(error) != "max redirections reached" and "DOWNLOAD_MAXSIZE" not in str(error)
+    return isinstance(error, StopDownload)
+
+
+def _is_final(response: Response) -> bool:
+    """Whether a status that the spider does not handle is a real answer. A redirect without a target is none."""
+    return response.status in _FINAL or (response.status < 400 and bool(response.headers.get("Location")))

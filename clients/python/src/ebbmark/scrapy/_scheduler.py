@@ -29,6 +29,7 @@ from ._failures import Failures
 from ._feeds import Feeds
 from ._prefetcher import Prefetcher
 from ._requests import RequestCodec
+from ._sessions import Sessions
 from ._slots import drop_inherited_slot, mark_default_slot, slot_of
 
 if TYPE_CHECKING:
@@ -78,6 +79,7 @@ class Scheduler(BaseScheduler):
         assert self.crawler.stats is not None and self.crawler.request_fingerprinter is not None
         self._count = self.crawler.stats.inc_value
         self._duplicates = Duplicates(self.crawler.request_fingerprinter)
+        self._sessions = Sessions(self.crawler)
         self._failures = Failures(self.crawler, self._fail_request)
         self.crawler.signals.connect(self._store_item, signals.item_scraped)
         self._client = Client(settings.get("EBBMARK_URL"), retry_for=PATIENCE)
@@ -100,6 +102,7 @@ class Scheduler(BaseScheduler):
         if self._dead_letters > 0:
             advice = f"remove the cause, run npx ebbmark redrive '{self._frontier.prefix}*', and crawl again"
             log.warning("%d pages failed and are dead letters; %s", self._dead_letters, advice)
+        self._sessions.report()
         self._finish_requests()
         self._flush()
         return self._deferred(self._end())
@@ -141,7 +144,7 @@ class Scheduler(BaseScheduler):
             payload = self._codec.write(request)
             answer = self._frontier.add(
                 slot_of(request),
-                payload,
+                self._sessions.mark(request, payload),
                 message_id=self._duplicates.message_id(request, payload),
                 priority=bisect_right(_PRIORITIES, request.priority),
                 submit=self._submit,
@@ -161,7 +164,9 @@ class Scheduler(BaseScheduler):
         self._is_waiting = True
         while lease := self._prefetcher.take():
             try:
-                request = self._codec.read(lease.task.get("payload"))
+                payload: Any = lease.task.get("payload")
+                request = self._codec.read(payload)
+                self._sessions.check(request, payload)
             except Exception as error:
                 log.error("failed to read a request of the crawl %s: %s", self._name, error)
                 self._give_up(lease, error)
