@@ -26,17 +26,28 @@ const RATE_FIELDS: ReadonlySet<string> = new Set(Object.keys(RATE_BOUNDS));
  * @throws QueueError `invalid-input`, also if the new values conflict with other settings
  */
 export function checkSettings(settings: TopicSettings, patch: SettingsPatch): Partial<TopicSettings> {
+  const changes = checkChanges(patch, '');
+  checkConflicts({ ...settings, ...changes }, changes);
+  return changes;
+}
+
+/**
+ * Validates each setting of a patch by itself. It skips the patch's precondition.
+ * @param path the JSON pointer of the patch in the input
+ * @returns as `checkSettings`
+ */
+export function checkChanges(patch: SettingsPatch, path: string): Partial<TopicSettings> {
   if (typeof patch !== 'object' || patch === null || Array.isArray(patch)) {
-    throw invalid('', patch, 'an object of settings', PATCH_EXAMPLE);
+    throw invalid(path, patch, 'an object of settings', PATCH_EXAMPLE);
   }
   const changes: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(patch)) {
-    if (value === undefined) continue;
-    if (name === 'unset') for (const unset of checkNames(value)) changes[unset] = undefined;
-    else if (isSettingName(name)) changes[name] = checkValue(TOPIC_SETTINGS[name], value, `/${name}`);
-    else throw invalid(`/${name}`, name, `a setting (${SETTING_NAMES.join(', ')})`, PATCH_EXAMPLE);
+    const at = `${path}/${name}`;
+    if (value === undefined || at === '/ifOwn') continue;
+    if (name === 'unset') for (const unset of checkNames(value, at)) changes[unset] = undefined;
+    else if (isSettingName(name)) changes[name] = checkValue(TOPIC_SETTINGS[name], value, at);
+    else throw invalid(at, name, `a setting (${SETTING_NAMES.join(', ')})`, PATCH_EXAMPLE);
   }
-  checkConflicts({ ...settings, ...changes }, changes);
   return changes;
 }
 
@@ -76,9 +87,9 @@ export function checkBoolean(value: unknown, path: string): boolean {
   return value;
 }
 
-function checkNames(names: unknown): readonly SettingName[] {
+function checkNames(names: unknown, path: string): readonly SettingName[] {
   if (Array.isArray(names) && names.every(isSettingName)) return names;
-  throw invalid('/unset', names, 'a list of settings', '["maxInFlight"]');
+  throw invalid(path, names, 'a list of settings', '["maxInFlight"]');
 }
 
 function checkRate(value: unknown, path: string, example: string): RateSettings {

@@ -1,5 +1,6 @@
 /** Settings and counts of all topics below a prefix. */
 import { expect, test } from 'vitest';
+import type { SettingsPatch } from '../../src/api/queue.ts';
 import { auditStore } from './support/audit.ts';
 import { type Server, started } from './support/server.ts';
 
@@ -129,4 +130,18 @@ test('a purge with `forget` lets a crawl begin anew, also in idle topics', async
   expect(await add('crawl/a')).toMatchObject({ deduplicated: false });
   expect(await add('crawl/b')).toMatchObject({ deduplicated: true });
   expect(await auditStore(server.store)).toEqual([]);
+});
+
+test.each(['mail/a', 'mail/*'])('a precondition guards the own settings of %s', async (name) => {
+  const { queue } = await started();
+  await queue.configure('*', { maxInFlight: 5 });
+  const refusal = (patch: SettingsPatch) => queue.configure(name, patch).catch(({ code }) => code);
+  expect(await refusal({ weight: 2, ifOwn: { maxInFlight: 5 } })).toBe('settings-conflict');
+  expect(await refusal({ weight: 2, ifOwn: { maxInFlight: null } })).toBe('settings-conflict');
+  expect(await refusal({ weight: 2, ifOwn: { wait: 1 } as SettingsPatch })).toBe('invalid-input');
+  const race = [1, 2].map((maxInFlight) => refusal({ maxInFlight, ifOwn: { unset: ['maxInFlight'] } }));
+  expect(await Promise.all(race)).toMatchObject([{ settings: { maxInFlight: 1, weight: 1 } }, 'settings-conflict']);
+  const undo = { unset: ['maxInFlight'], ifOwn: { maxInFlight: 1, paused: false } } as const;
+  for (const _ of ['first call', 'repeated call'])
+    expect((await queue.configure(name, undo)).settings.maxInFlight).toBe(5);
 });

@@ -1,7 +1,19 @@
 /** The schemas of topic settings, derived from the table in `core/settings.ts`. */
 import { TIERS } from '../../core/bounds.ts';
 import * as Settings from '../../core/settings.ts';
-import { Flag, HttpOnly, List, Nullable, OneOf, Optional, type Schema, Strict, Time, Within } from './schema.ts';
+import {
+  Flag,
+  HttpOnly,
+  List,
+  Nullable,
+  OneOf,
+  Optional,
+  type Schema,
+  Strict,
+  Time,
+  TRAITS,
+  Within,
+} from './schema.ts';
 
 function valueSchema(setting: Settings.Setting): Schema {
   switch (setting.type) {
@@ -38,6 +50,8 @@ export const TopicSettings = Strict({
   purgedAt: Nullable(Time('When the topic was last purged. Null: never.')),
 }) as Schema<Settings.TopicSettings>;
 
+type SettingsChange = Partial<Settings.SettingValues> & { readonly unset?: readonly Settings.SettingName[] };
+
 export const SettingsPatch = Strict(
   {
     ...fieldsOf(Optional),
@@ -50,9 +64,17 @@ export const SettingsPatch = Strict(
         },
       ),
     ),
+    ifOwn: Optional({
+      type: 'object',
+      additionalProperties: {},
+      [TRAITS]: { typeText: "Omit<SettingsPatch, 'ifOwn'>" },
+      description:
+        'A precondition, in the form of a change. Fails with `settings-conflict`, unless the topic itself sets these values, and none of the settings in `unset`.',
+      examples: [{ unset: ['maxInFlight'] }],
+    }),
     // Allows the read-only `purgedAt`, so that a caller can send back the settings that it has read.
     purgedAt: HttpOnly(Nullable(Time('Accepted as an answer gave it, and ignored.'))),
   },
   'The settings to change. Absent ones stay as they are; null removes a limit.',
   { minProperties: 1, examples: [{ maxInFlight: 1, cooldownMs: 1000 }] },
-) as Schema<Partial<Settings.SettingValues> & { readonly unset?: readonly Settings.SettingName[] }>;
+) as Schema<SettingsChange & { readonly ifOwn?: SettingsChange }>;

@@ -1,9 +1,10 @@
 /** Changes the settings of a topic, or of a prefix. */
 
-import { checkSettings } from '../../api/check-settings.ts';
+import { checkChanges, checkSettings } from '../../api/check-settings.ts';
 import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
+import { QueueError } from '../../core/errors.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
-import type { TopicSettings } from '../../core/settings.ts';
+import { SETTING_NAMES, type TopicSettings } from '../../core/settings.ts';
 import type { PrefixRow, TopicRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { infoOf, prefix } from '../queries/topic-info.ts';
@@ -55,9 +56,23 @@ export async function reschedulePrefix(
 /**
  * Applies a patch to the own settings of a topic or prefix.
  * @param all the effective settings, inherited ones included
+ * @throws QueueError `invalid-input`, `settings-conflict`
  */
 function patched(own: Own, all: TopicSettings, patch: SettingsPatch): Own {
-  const { paused, ...next } = { ...own, ...checkSettings(all, patch) };
+  const next = merged(own, checkSettings(all, patch));
+  if (patch.ifOwn === undefined) return next;
+  const changed = differences(own, merged(own, checkChanges(patch.ifOwn, '/ifOwn')));
+  // A patch that changes nothing succeeds, so that a caller can repeat it after a lost answer.
+  if (changed.length > 0 && differences(own, next).length > 0)
+    throw new QueueError('settings-conflict', `Another call has changed ${changed.join(', ')} meanwhile.`);
+  return next;
+}
+
+const differences = (a: Own, b: Own): readonly string[] =>
+  SETTING_NAMES.filter((name) => JSON.stringify(a[name]) !== JSON.stringify(b[name]));
+
+function merged(own: Own, changes: Own): Own {
+  const { paused, ...next } = { ...own, ...changes };
   // `paused: false` is never stored, so a topic cannot override the pause of its prefix.
   return paused ? { ...next, paused } : next;
 }
