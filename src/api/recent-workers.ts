@@ -6,33 +6,31 @@ import type { CheckedLease } from './validate.ts';
 const SEEN_MS = 60_000;
 const TOPICS = 256;
 const WORKERS_PER_TOPIC = 256;
-const SELECTORS = 10_000;
+/** How many topics and prefixes are remembered: of calls for all priorities, and of calls for each single one. */
+const SELECTORS = { all: 10_000, tier: 1_000 };
 
-/** Tracks recent workers in bounded caches: the workers of each topic, and the topics and prefixes of lease calls. */
-export class RecentWorkers {
-  /**
-   * For each topic, when each worker last got a task. The inner maps are plain Maps, which are ten times faster to
-   * create than LRUCaches.
-   */
-  readonly #topics = new LRUCache<string, Map<string, number>>({ max: TOPICS });
+/** The topics and prefixes that lease calls have named recently. */
+class Selectors {
+  /** When a call last named each. The cache uses `maxSize`, because `max` would preallocate it. */
+  readonly #asked: LRUCache<string, number>;
 
-  /** When a lease call last named each topic or prefix. The cache uses `maxSize`, because `max` would preallocate it. */
-  readonly #asked = new LRUCache<string, number>({ maxSize: SELECTORS, sizeCalculation: () => 1 });
+  constructor(maxSize: number) {
+    this.#asked = new LRUCache({ maxSize, sizeCalculation: () => 1 });
+  }
 
-  noteRequest({ names, prefixes }: Pick<CheckedLease, 'names' | 'prefixes'>, now: number): void {
+  note({ names, prefixes }: Pick<CheckedLease, 'names' | 'prefixes'>, now: number): void {
     for (const name of names ?? []) this.#asked.set(name, now);
     for (const prefix of prefixes) this.#asked.set(`${prefix}*`, now);
   }
 
-  /** Whether a worker has asked for the topic within a minute. */
-  hasAsked(topic: string, now: number): boolean {
+  matches(topic: string, now: number): boolean {
     const isRecent = (selector: string): boolean => now - (this.#asked.peek(selector) ?? 0) < SEEN_MS;
     if (isRecent(topic)) return true;
     for (let end = 0; end <= topic.length; end++) if (isRecent(`${topic.slice(0, end)}*`)) return true;
     return false;
   }
 
-  /** Returns a faster `hasAsked` for checking many topics. The caller must pass the topics in ascending order. */
+  /** Returns a faster `matches` for checking many topics. The caller must pass the topics in ascending order. */
   inOrder(now: number): (topic: string) => boolean {
     const recent = [...this.#asked].flatMap(([selector, at]) => (now - at < SEEN_MS ? [selector] : []));
     const names = new Set(recent);
@@ -42,6 +40,40 @@ export class RecentWorkers {
       while (next < prefixes.length && prefixes[next]! < topic && !topic.startsWith(prefixes[next]!)) next++;
       return names.has(topic) || (next < prefixes.length && topic.startsWith(prefixes[next]!));
     };
+  }
+}
+
+/** Tells whether a worker that asks only for this tier is of use. */
+export type TierFilter = (tier: number) => boolean;
+
+/** Tracks recent workers in bounded caches: the workers of each topic, and the topics and prefixes of lease calls. */
+export class RecentWorkers {
+  /**
+   * For each topic, when each worker last got a task. The inner maps are plain Maps, which are ten times faster to
+   * create than LRUCaches.
+   */
+  readonly #topics = new LRUCache<string, Map<string, number>>({ max: TOPICS });
+  /** The selectors of the calls for each tier. The key null stands for calls that take all tiers. */
+  readonly #selectors = new Map<number | null, Selectors>();
+
+  noteRequest(request: Pick<CheckedLease, 'names' | 'prefixes' | 'tiers'>, now: number): void {
+    for (const tier of request.tiers ?? [null]) {
+      if (!this.#selectors.has(tier))
+        this.#selectors.set(tier, new Selectors(SELECTORS[tier === null ? 'all' : 'tier']));
+      this.#selectors.get(tier)!.note(request, now);
+    }
+  }
+
+  /** Whether a worker has asked for the topic within a minute, for all tiers or for a useful one. */
+  hasAsked(topic: string, isUseful: TierFilter, now: number): boolean {
+    return [...this.#selectors].some(([tier, asked]) => (tier === null || isUseful(tier)) && asked.matches(topic, now));
+  }
+
+  /** Returns a faster `hasAsked` for checking many topics. The caller must pass the topics in ascending order. */
+  inOrder(now: number): (topic: string, isUseful: TierFilter) => boolean {
+    const matchers = [...this.#selectors].map(([tier, asked]) => ({ tier, matches: asked.inOrder(now) }));
+    return (topic, isUseful) =>
+      matchers.some(({ tier, matches }) => matches(topic) && (tier === null || isUseful(tier)));
   }
 
   noteLease(worker: string, topic: string, now: number): void {

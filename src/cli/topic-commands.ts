@@ -235,9 +235,9 @@ function cursorsText({ topic, priorities, scanner }: TopicCursors): string {
 export function whyText({ topic, task, servable, blockers, hasWorkers }: Explanation): string {
   const what = task === null ? safeText(topic) : `Task ${shortId(task.id)} of ${safeText(topic)} (${task.state})`;
   if (servable && hasWorkers === false)
-    return `${what} is ready, but no worker has asked for this topic within the last minute: start one that subscribes to it.`;
+    return `${what} is ready, but no worker has asked for this topic within the last minute, or only for other priorities: start one that subscribes to it.`;
   if (servable)
-    return `${what} is ready: the next worker that asks gets ${task === null ? 'a task' : 'it'}. If none does, all workers are busy, or none subscribes to this topic: see ebbmark status.`;
+    return `${what} is ready: the next worker that asks gets ${task === null ? 'a task' : 'it'}. If none does, all workers are busy, also with other topics, or none subscribes to this topic: see ebbmark status.`;
   const text = blockers.map(blockerText).join('\n\n');
   // Shortens the task's id in the commands that the server suggests.
   return `${what} is not handed out now:\n\n${task === null ? text : text.replaceAll(task.id, shortId(task.id).replace('…', ''))}`;

@@ -179,8 +179,10 @@ describe('/v1/admin/topics/{topic}', () => {
       hasWorkers: false,
     });
     await server.lease('a-*', { priorities: [9] });
-    expect((await server.get(admin('a-why', 'why'))).json.hasWorkers).toBe(true);
+    expect((await server.get(admin('a-why', 'why'))).json.hasWorkers).toBe(false);
     await server.post(admin('a-why', 'pause'));
+    await server.lease('a-why');
+    expect((await server.get(admin('a-why', 'why'))).json.hasWorkers).toBe(true);
     const answer = await server.get(`${admin('a-why', 'why')}?task=${encodeURIComponent(ids[0]!)}`);
     expect(answer.status, answer.text).toBe(200);
     expect(answer.json).toMatchObject({ task: { id: ids[0], state: 'ready' }, blockers: [{ code: 'paused' }] });

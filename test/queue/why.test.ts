@@ -12,6 +12,25 @@ describe('a topic', () => {
     expect(await queue.why('t')).toMatchObject({ topic: 't', task: null, servable: true, blockers: [] });
   });
 
+  test('whose workers ask only for other priorities', async () => {
+    const { queue } = await testQueue();
+    const [low] = await queue.enqueue('t', [{ payload: 1, priority: 2 }]);
+    const diagnosis = async () => [
+      (await queue.why('t')).hasWorkers,
+      (await queue.why('t', { task: low!.id! })).hasWorkers,
+      (await queue.overview()).topics.stuck.length,
+    ];
+    await queue.lease({ topics: ['t*'], priorities: [9] });
+    expect(await diagnosis()).toEqual([false, false, 1]);
+    await queue.enqueue('t', [
+      { payload: 2, priority: 9 },
+      { payload: 3, priority: 9 },
+    ]);
+    expect((await diagnosis()).slice(0, 2)).toEqual([true, false]);
+    await queue.lease({ topics: ['t'], priorities: [2, 9] });
+    expect((await diagnosis()).slice(0, 2)).toEqual([true, true]);
+  });
+
   test('that was never used', async () => {
     const { queue } = await testQueue();
     await expect(queue.why('t')).rejects.toMatchObject({ code: 'topic-not-found' });
@@ -110,6 +129,24 @@ describe('a task', () => {
     expect(why.blockers).toMatchObject([{ code: 'behind-others', detail: expect.stringContaining('2 tasks') }]);
     await queue.pause('t');
     expect(codes(await queue.why('t', { task: low!.id! }))).toEqual(['paused', 'behind-others']);
+  });
+
+  test('that is a retry behind new tasks, or a new task behind a retry', async () => {
+    const { queue, env } = await testQueue();
+    const [retry] = await queue.enqueue('t', tasksOf(4));
+    const [leased] = await queue.lease({});
+    const detailOf = async (id: string) => (await queue.why('t', { task: id })).blockers[0]?.detail;
+    await env.advance(10);
+    await queue.settle({ nack: [{ leaseId: leased!.leaseId, delayMs: 0 }] });
+    expect(await detailOf(retry!.id!)).toContain('Up to 3 tasks');
+    await queue.lease({ max: 3 });
+    await env.advance(10);
+    const { id } = await queue.enqueue('t', { payload: 1 });
+    expect([await detailOf(retry!.id!), await detailOf(id!)]).toEqual([
+      undefined,
+      expect.stringContaining('Up to 1 task'),
+    ]);
+    expect(await queue.lease({})).toMatchObject([{ id: retry!.id }]);
   });
 
   test('that is leased, delayed, dead, or settled', async () => {

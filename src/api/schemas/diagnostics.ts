@@ -40,7 +40,9 @@ export const Blocker = Strict(
   'One reason why workers cannot lease from a topic, or cannot lease a task.',
 );
 
-const HasWorkers = Flag('Whether a worker has asked for the topic within the last minute, or waits for it.');
+const HasWorkers = Flag(
+  'Whether a worker has asked for the topic within the last minute, or waits for it. A worker does not count if its `priorities` exclude the ready tasks.',
+);
 
 export const WhyQuery = Strict({ task: Optional(TaskId('The id of a task. Default: explains the topic as a whole.')) });
 

@@ -11,6 +11,7 @@ import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 import { mergeSums } from './merge-answers.ts';
 import { childOf, sampleRange, storedSums } from './sample-topics.ts';
+import { tiersWithWork } from './topic-info.ts';
 
 /** A ranking keeps this many topics for each order. */
 export const RANKED = 100;
@@ -44,7 +45,8 @@ async function rankAll(engine: Engine, prefix: string, only: readonly string[] |
   let since = Number.POSITIVE_INFINITY;
   const areWorkersThere = scheduler.workers.inOrder(env.now());
   /** A topic is stuck if a limit holds it back or no worker asks for it. A mere backlog does not count. */
-  const isStuck = (topic: Topic): boolean => topic.allowance(env).allowed === 0 || !areWorkersThere(topic.name);
+  const isStuck = (topic: Topic): boolean =>
+    topic.allowance(env).allowed === 0 || !areWorkersThere(topic.name, tiersWithWork(topic));
   const visit = (topic: Topic, stats: TopicStats): void => {
     if (stats.readySince < since) since = stats.readySince;
     for (const { order, rankOf, best } of first) {

@@ -1,6 +1,7 @@
 /** Describes topics and prefixes: their counts, settings and cursors. */
 
 import type { BusyTopic, PriorityCursors, TopicCursors, TopicInfo, TopicPage, TopicSummary } from '../../api/queue.ts';
+import type { TierFilter } from '../../api/recent-workers.ts';
 import { DEAD_TIER, PAGE_TASKS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { checkTopic, checkTopics, isPrefix } from '../../core/names.ts';
@@ -108,8 +109,19 @@ export async function busiest(engine: Engine): Promise<readonly BusyTopic[]> {
   return found.map((topic) => busyOf(engine, topic));
 }
 
-export const areWorkersThere = ({ scheduler, env }: Engine, { name }: Topic): boolean =>
-  scheduler.workers.hasAsked(name, env.now()) || !scheduler.waiters.of(name).next().done;
+/** Accepts the tiers in which a lease call would find a ready task of the topic. Without ready tasks, it accepts all. */
+export const tiersWithWork =
+  (topic: Topic): TierFilter =>
+  (tier) =>
+    !topic.hasReady(null) || topic.hasReady(new Set([tier]));
+
+/** Whether a worker waits for the topic, or has asked for it recently. A worker for other priorities does not count. */
+export function areWorkersThere({ scheduler, env }: Engine, topic: Topic, isUseful = tiersWithWork(topic)): boolean {
+  if (scheduler.workers.hasAsked(topic.name, isUseful, env.now())) return true;
+  for (const { request } of scheduler.waiters.of(topic.name))
+    if (request.tiers === null || [...request.tiers].some(isUseful)) return true;
+  return false;
+}
 
 function busyOf({ scheduler, env }: Engine, topic: Topic): BusyTopic {
   const waiting = [...scheduler.waiters.of(topic.name)].map(({ request }) => request.worker);

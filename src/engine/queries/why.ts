@@ -10,11 +10,11 @@ import { DELAYED_TIER, type KeyOf, type TaskRow } from '../../storage/tables.ts'
 import { refusalToRedrive } from '../commands/redrive.ts';
 import type { Engine } from '../engine.ts';
 import { first } from '../scheduling/lease-index.ts';
-import { byOrder, waitsFor } from '../state/ordered-topics.ts';
+import { byOrder, ORDERED_TIER, waitsFor } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
 import { largeBytesOf, withinBytes } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
-import type { Topic } from '../state/topic.ts';
+import type { Log, Topic } from '../state/topic.ts';
 import { find, isDelayed } from '../state/transitions.ts';
 import { outlineOf } from './get-task.ts';
 import { areWorkersThere, existingTopic } from './topic-info.ts';
@@ -25,8 +25,8 @@ const LEASES_SHOWN = 10;
 export function why(engine: Engine, name: string, id: string | undefined): Explanation {
   const topic = existingTopic(engine, name);
   const ofTopic = blockersOf(engine, topic, true);
-  const hasWorkers = areWorkersThere(engine, topic);
   if (id === undefined) {
+    const hasWorkers = areWorkersThere(engine, topic);
     const blockers = [...ofTopic, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
     return { topic: name, task: null, servable: blockers.length === 0, blockers, hasWorkers };
   }
@@ -36,9 +36,12 @@ export function why(engine: Engine, name: string, id: string | undefined): Expla
   const refusal = info.state === 'dead' ? refusalToRedrive(engine.state, task, now) : null;
   const blockers =
     info.state === 'ready'
-      ? [...ofTopic, ...positionBlockers(topic, task)]
+      ? [...ofTopic, ...positionBlockers(engine.state, topic, task)]
       : [stateBlocker(topic, info, refusal?.detail ?? null)];
   const servable = blockers.length === 0;
+  const isInTier = (tier: number): boolean =>
+    info.state !== 'ready' || isDelayed(task) || tier === (topic.settings.ordered ? ORDERED_TIER : task.tier);
+  const hasWorkers = areWorkersThere(engine, topic, isInTier);
   return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers };
 }
 
@@ -123,18 +126,33 @@ function nothingReady(topic: Topic): Blocker {
   };
 }
 
-/** Counts the tasks that workers get before this task: all of higher tiers, and earlier ones of its own tier. */
-function positionBlockers(topic: Topic, task: AnyTask): readonly Blocker[] {
+/** An upper bound for the ready tasks that a log hands out before this one. See `nextTask` in `commands/lease.ts`. */
+function aheadInLog(
+  state: State,
+  { topic, tier, ready, leased, delayed, open, scanCursor, nextId }: Log,
+  task: TaskRow,
+): number {
+  const retries = Math.max(0, (open?.size ?? 0) - leased - delayed);
+  if (task.id >= scanCursor) return Math.min(ready - 1, task.id - scanCursor + retries);
+  // A retry waits behind the new tasks that became ready before it.
+  const head = scanCursor < nextId ? state.get('task', { topic: topic.name, tier, id: scanCursor }) : null;
+  const isBehindHead = !topic.settings.ordered && head !== null && head.changedAt <= task.changedAt;
+  return (open?.firstRetry === task.id ? 0 : retries - 1) + (isBehindHead ? ready - retries : 0);
+}
+
+/** Counts the ready tasks of the topic that workers may get before this task. */
+function positionBlockers(state: State, topic: Topic, task: AnyTask): readonly Blocker[] {
   if (isDelayed(task)) return [];
+  const { ordered, buckets, tierShare } = topic.settings;
+  const mayComeFirst = (log: Log): boolean =>
+    ordered ? byOrder(log, task) < 0 : log.tier > task.tier || buckets !== null || tierShare !== null;
   let count = 0;
-  const { ordered } = topic.settings;
   for (const log of topic.logs) {
-    const { tier, ready, scanCursor } = log;
-    if (tier === task.tier) count += Math.min(ready, Math.max(0, task.id - scanCursor));
-    else if (tier < TIERS && (ordered ? byOrder(log, task) < 0 : tier > task.tier)) count += ready;
+    if (log.tier === task.tier) count += aheadInLog(state, log, task);
+    else if (log.tier < TIERS && mayComeFirst(log)) count += log.ready;
   }
-  if (count === 0) return [];
-  const detail = `Some ${count} ${count === 1 ? 'task is' : 'tasks are'} handed out before it.`;
+  if (count <= 0) return [];
+  const detail = `Up to ${count} ${count === 1 ? 'task of the topic is' : 'tasks of the topic are'} handed out before it.`;
   const remedy = ordered ? 'Wait: the topic is ordered.' : 'More workers, or a higher priority: reschedule the task.';
   return [{ code: 'behind-others', detail, until: null, remedy, leases: [] }];
 }
