@@ -188,6 +188,24 @@ test('tells what got slower since yesterday, and shows a key only its own topics
   expect(trends[1]!.recent.runMs! / trends[1]!.yesterday.runMs!).toBeGreaterThan(20);
 });
 
+test('compares a nightly job hours after its run, and forgets a slow hour of a topic that has recovered', async () => {
+  const server = await recording();
+  for (const [hoursLater, runMs, topics] of [
+    [1, 100, ['nightly', 'steady']],
+    [24, 3_000, ['nightly', 'steady']],
+    [6, 100, ['steady']],
+  ] as const) {
+    await server.queue.stop();
+    await server.pass(hoursLater * HOUR);
+    await server.start(RECORDING);
+    for (const topic of topics) await work(server, topic, 10, runMs);
+    await server.pass(20_000);
+  }
+  const { trends } = await server.queue.trends();
+  const slower = trends.map(({ scope, recent, yesterday }) => [scope, recent.runMs! > 2 * yesterday.runMs!]);
+  expect(Object.fromEntries(slower)).toEqual({ '*': false, nightly: true, steady: false });
+});
+
 const enqueueInEach = (server: Server, count: number, nameOf: (index: number) => string, tasks = 1) =>
   Promise.all(Array.from({ length: count }, (_, index) => server.queue.enqueue(nameOf(index), tasksOf(tasks))));
 

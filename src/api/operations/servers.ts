@@ -25,7 +25,7 @@ export const SERVER_OPERATIONS = {
     route: 'meta', scope: 'custom', writes: false,
   },
   trends: {
-    summary: 'Compare the waiting times, running times and failures of the last hour with those of yesterday',
+    summary: 'Compare the waiting times, running times and failures of the latest work with those of yesterday',
     http: 'GET /v1/admin/trends', tag: 'admin', roles: OBSERVERS,
     output: S.Trends,
     route: 'meta', scope: 'custom', writes: false,

@@ -44,7 +44,7 @@ const period = (description: string) =>
 
 export const Trend = Strict({
   scope: Text('A topic, or a prefix such as `crawl/*`.'),
-  recent: period('This hour and the one before.'),
+  recent: period('The latest of the last 24 hours in which an attempt ended, and the hour before it.'),
   yesterday: period('From 48 to 24 hours ago.'),
 });
 export const Trends = Strict({ trends: List(Trend, 'The topics and prefixes that were busy in both periods.') });

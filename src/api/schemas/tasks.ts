@@ -280,7 +280,7 @@ export const ListRequest = Strict({
   ),
   preview: Optional(
     Flag(
-      'Omits progress, results and the errors of attempts, and gives only the first 200 characters of each payload, as text. Default: false.',
+      'Omits progress, results and the errors of attempts, and gives only 200 characters of each payload, as text: the first ones, or those around the text of `contains`. Default: false.',
     ),
   ),
   ...pageRequest('tasks', PAGE_TASKS, 8192),

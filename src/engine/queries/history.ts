@@ -94,20 +94,30 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
   };
 }
 
+/**
+ * Compares each scope's latest two hours of work with yesterday. For a nightly job, those hours can lie up to a day back.
+ */
 export async function trends(engine: Engine): Promise<Trends> {
   const { steps: ring } = await readRing(engine, '7d');
   const hour = stepOf('7d', engine.env.now());
-  const sumOfHours = (fromHoursAgo: number, toHoursAgo: number): readonly ScopeEvents[] => {
+  const samplesIn = (fromHoursAgo: number, toHoursAgo: number) => {
     const [from, to] = [hour - fromHoursAgo * HOUR_MS, hour - toHoursAgo * HOUR_MS];
-    const steps = ring.filter(({ startsAt }) => startsAt >= from && startsAt <= to);
-    return sumByScope(steps.flatMap(({ samples }) => samples)).filter(({ run }) => run.length > 0);
+    return ring
+      .filter(({ startsAt }) => startsAt >= from && startsAt <= to)
+      .flatMap(({ startsAt, samples }) => samples.map((sample) => ({ ...sample, startsAt })));
   };
-  const earlier = sumOfHours(47, 24);
+  const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
+  const today = samplesIn(23, 0);
+  const lastRunAt = new Map(today.filter(hasRuns).map(({ scope, startsAt }) => [scope, startsAt]));
+  const latest = today.filter(({ scope, startsAt }) => startsAt >= (lastRunAt.get(scope) ?? hour) - HOUR_MS);
+  const earlier = sumByScope(samplesIn(47, 24)).filter(hasRuns);
   return {
-    trends: sumOfHours(1, 0).flatMap((recent) => {
-      const yesterday = earlier.find(({ scope }) => scope === recent.scope);
-      return yesterday ? [{ scope: recent.scope, recent: periodOf(recent), yesterday: periodOf(yesterday) }] : [];
-    }),
+    trends: sumByScope(latest)
+      .filter(hasRuns)
+      .flatMap((recent) => {
+        const yesterday = earlier.find(({ scope }) => scope === recent.scope);
+        return yesterday ? [{ scope: recent.scope, recent: periodOf(recent), yesterday: periodOf(yesterday) }] : [];
+      }),
   };
 }
 

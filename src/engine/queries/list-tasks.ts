@@ -33,6 +33,8 @@ const ROWS_PER_PAGE = 5_000;
 const BYTES_PER_PAGE = 4 * ANSWER_BYTES;
 /** The length of a payload in a preview. */
 const PREVIEW_CHARACTERS = 200;
+/** The number of characters before the match, in a preview from the middle of a payload. */
+const LEAD_CHARACTERS = 30;
 
 /** The order of the list: the highest tier first, then the dead letters, then the delayed tasks. */
 const rankOf = (tier: number): number => (tier < TIERS ? TIERS - 1 - tier : tier);
@@ -216,7 +218,7 @@ function add(page: Page, task: AnyTask, now: number): boolean {
   const { topic, preview, found } = page;
   if (!matchesState(page, task, now) || found.has(task.uid) || !hasText(task, page)) return false;
   if (page.reason !== undefined && failureKind(task) !== page.reason) return false;
-  found.set(task.uid, (preview ? previewOf : infoOf)(topic, task, now));
+  found.set(task.uid, preview ? previewOf(topic, task, now, page.text) : infoOf(topic, task, now));
   page.foundBytes += preview
     ? PREVIEW_CHARACTERS + taskBytes({ ...task, payload: '' })
     : sizeOf(task) + parsingBytesOf(task);
@@ -249,15 +251,20 @@ const jsonFormsOf = (text: string): readonly string[] => [
   ...new Set([text, JSON.stringify(text).slice(1, -1), text.replace(/(?<=":) +|(?<=,) +(?=")/g, '')]),
 ];
 
-/** Describes a task with only the beginning of its payload. */
-export const previewOf = (topic: Topic, task: AnyTask, now: number): TaskInfo => ({
+/** Describes a task with only an excerpt of its payload. @param text the search text, in lower case */
+export const previewOf = (topic: Topic, task: AnyTask, now: number, text = ''): TaskInfo => ({
   ...outlineOf(topic, task, now),
-  payload: beginningOf(task),
+  payload: excerptOf(task, text),
 });
 
-function beginningOf({ payload }: AnyTask): string {
-  if (typeof payload === 'string' && !isContentRef(payload)) return payload.slice(0, PREVIEW_CHARACTERS);
-  return `${contentBytes(payload)} bytes`;
+/** The beginning of a payload, or the part around the search text if the beginning lacks it. */
+function excerptOf({ payload }: AnyTask, text: string): string {
+  if (typeof payload !== 'string' || isContentRef(payload)) return `${contentBytes(payload)} bytes`;
+  const shown = text.slice(0, PREVIEW_CHARACTERS / 2);
+  const at = text === '' ? -1 : payload.toLowerCase().indexOf(shown);
+  if (at + shown.length <= PREVIEW_CHARACTERS) return payload.slice(0, PREVIEW_CHARACTERS);
+  const from = at - LEAD_CHARACTERS;
+  return `…${payload.slice(from, from + PREVIEW_CHARACTERS - 1)}`;
 }
 
 /** Reads the tasks of a log in one direction. A position is an id, or for delayed tasks a due time and a uid. */

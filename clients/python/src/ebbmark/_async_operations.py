@@ -227,6 +227,7 @@ class AsyncOperations(ABC):
         max_waiting_bytes: int | None | Unset = UNSET,
         paused: bool | None = None,
         unset: Sequence[Literal["leaseMs", "maxAttempts", "maxRunMs", "backoffMs", "maxBackoffMs", "maxInFlight", "minIntervalMs", "cooldownMs", "rate", "blockedUntil", "retentionMs", "deadRetentionMs", "dedupWindowMs", "bands", "buckets", "ordered", "stopAtDead", "weight", "tierShare", "maxWaiting", "maxWaitingBytes", "paused"]] | None = None,
+        if_own: Mapping[str, object] | None = None,
     ) -> models.TopicInfo:
         """Change the settings of a topic or a prefix. See `Client.configure`."""
         call = Call(
@@ -257,6 +258,7 @@ class AsyncOperations(ABC):
                 "maxWaitingBytes": nullable(max_waiting_bytes),
                 "paused": paused,
                 "unset": unset,
+                "ifOwn": if_own,
             },
         )
         return await self._call(call, models.TopicInfo)
@@ -633,7 +635,7 @@ class AsyncOperations(ABC):
     async def trends(
         self,
     ) -> models.Trends:
-        """Compare the waiting times, running times and failures of the last hour with those of yesterday. See
+        """Compare the waiting times, running times and failures of the latest work with those of yesterday. See
         `Client.trends`.
         """
         call = Call(

@@ -43,8 +43,8 @@ class Operations(ABC):
             id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.
         reason: Lists only tasks that failed for this reason, as `dead_letter_summary` reports it.
         order: The order within a priority. Delayed tasks come in the order of their due times. Default: `oldest`.
-        preview: Omits progress, results and the errors of attempts, and gives only the first 200 characters of each
-            payload, as text. Default: false.
+        preview: Omits progress, results and the errors of attempts, and gives only 200 characters of each payload, as
+            text: the first ones, or those around the text of `contains`. Default: false.
         after: The `after` of the previous page.
         limit: The maximum number of tasks on the page. Default: 100.
         """
@@ -288,6 +288,7 @@ class Operations(ABC):
         max_waiting_bytes: int | None | Unset = UNSET,
         paused: bool | None = None,
         unset: Sequence[Literal["leaseMs", "maxAttempts", "maxRunMs", "backoffMs", "maxBackoffMs", "maxInFlight", "minIntervalMs", "cooldownMs", "rate", "blockedUntil", "retentionMs", "deadRetentionMs", "dedupWindowMs", "bands", "buckets", "ordered", "stopAtDead", "weight", "tierShare", "maxWaiting", "maxWaitingBytes", "paused"]] | None = None,
+        if_own: Mapping[str, object] | None = None,
     ) -> models.TopicInfo:
         """Change the settings of a topic or a prefix.
 
@@ -309,8 +310,9 @@ class Operations(ABC):
         cooldown: The shortest time from the end of one lease to the next lease. None: no limit.
         rate: Workers get `tasks` in `per` on average, and up to `burst` at once after a pause. None: no limit.
         blocked_until: Workers get no tasks before this time. In milliseconds since 1970. None: not blocked.
-        retention: How long the queue keeps a settled task and its result; at least five minutes.
-        dead_retention: How long the queue keeps a dead letter.
+        retention: How long the queue keeps a settled task and its result; at least five minutes. Raising it does not
+            extend the time of tasks that are settled already.
+        dead_retention: How long the queue keeps a dead letter. A change applies only to later dead letters.
         dedup_window: How long a message id stays taken after its task is settled. None: for ever.
         bands: Allows priorities outside 0–9. Each number is the lowest priority of a band, in ascending order. Tasks of
             one band are equally urgent. None: priorities 0–9.
@@ -327,6 +329,8 @@ class Operations(ABC):
             metadata and message id, and 120 bytes more. None: no quota.
         paused: Whether workers get no tasks.
         unset: Settings that the topic takes from its prefix again, or from the defaults.
+        if_own: A precondition, in the form of a change. Fails with `settings-conflict`, unless the topic itself sets
+            these values, and none of the settings in `unset`.
         """
         call = Call(
             "PUT",
@@ -356,6 +360,7 @@ class Operations(ABC):
                 "maxWaitingBytes": nullable(max_waiting_bytes),
                 "paused": paused,
                 "unset": unset,
+                "ifOwn": if_own,
             },
         )
         return self._call(call, models.TopicInfo)
@@ -849,7 +854,7 @@ class Operations(ABC):
     def trends(
         self,
     ) -> models.Trends:
-        """Compare the waiting times, running times and failures of the last hour with those of yesterday."""
+        """Compare the waiting times, running times and failures of the latest work with those of yesterday."""
         call = Call(
             "GET",
             "/v1/admin/trends",

@@ -154,9 +154,11 @@ class TopicSettings(Model):
     blocked_until: datetime | None
     """Workers get no tasks before this time. In milliseconds since 1970. None: not blocked."""
     retention: timedelta
-    """How long the queue keeps a settled task and its result; at least five minutes."""
+    """How long the queue keeps a settled task and its result; at least five minutes. Raising it does not extend the
+    time of tasks that are settled already.
+    """
     dead_retention: timedelta
-    """How long the queue keeps a dead letter."""
+    """How long the queue keeps a dead letter. A change applies only to later dead letters."""
     dedup_window: timedelta | None
     """How long a message id stays taken after its task is settled. None: for ever."""
     bands: list[int] | None
@@ -319,7 +321,9 @@ class Explanation(Model):
     """Whether the next lease call can get a task. If so, there are no blockers."""
     blockers: list[Blocker]
     has_workers: bool | None = None
-    """Whether a worker has asked for the topic within the last minute, or waits for it."""
+    """Whether a worker has asked for the topic within the last minute, or waits for it. A worker does not count if its
+    `priorities` exclude the ready tasks.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -409,7 +413,9 @@ class RankedTopic(Model):
     stuck: timedelta | None
     """How long tasks have been ready without a lease. None: no task is ready."""
     has_workers: bool
-    """Whether a worker has asked for the topic within the last minute, or waits for it."""
+    """Whether a worker has asked for the topic within the last minute, or waits for it. A worker does not count if its
+    `priorities` exclude the ready tasks.
+    """
     blocker: RankedTopicBlocker | None
     """The first reason why workers cannot lease its ready tasks. None: they can."""
 
@@ -774,7 +780,7 @@ class Trend(Model):
     scope: str
     """A topic, or a prefix such as `crawl/*`."""
     recent: TrendRecent
-    """This hour and the one before."""
+    """The latest of the last 24 hours in which an attempt ended, and the hour before it."""
     yesterday: TrendRecent
     """From 48 to 24 hours ago."""
 
