@@ -273,4 +273,16 @@ function Login() {
   );
 }
 
+// Ignores the second click of a double click on a button. A fast server has answered the first one by then, so the
+// second would run a schedule twice, or hit the button that has replaced the first one, such as Resume after Pause.
+document.addEventListener(
+  'click',
+  (event) => {
+    if (event.detail < 2 || (event.target as Element).closest('button') === null) return;
+    event.preventDefault();
+    event.stopPropagation();
+  },
+  { capture: true },
+);
+
 render(<App />, document.body);

@@ -99,7 +99,7 @@ describe('an operator', () => {
     const link = page.getByRole('link', { name: 'crawl/host-17.example' });
     await page.getByRole('heading', { name: 'Results for “crawl/host-17.”' }).waitFor();
     await link.first().press('Enter');
-    await page.getByRole('heading', { name: 'No worker asks for this topic' }).waitFor();
+    await page.getByRole('heading', { name: 'No worker asks for these tasks' }).waitFor();
     await page.getByRole('button', { name: 'Pause' }).press('Enter');
     await page.getByRole('heading', { name: 'Workers get no tasks' }).waitFor();
     expect(await scene.queue.topic('crawl/host-17.example')).toMatchObject({ settings: { paused: true } });

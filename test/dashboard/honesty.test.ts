@@ -7,6 +7,7 @@ import { cutAt } from '../../src/dashboard/parts/chart-axes.ts';
 import { createServer } from '../../src/http/server.ts';
 import { started } from '../engine/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
+import { expectAccessible } from './support/accessible.ts';
 import { openPage, startBrowser } from './support/browser.ts';
 import { addCrawl, startFilled } from './support/scene.ts';
 
@@ -42,6 +43,7 @@ beforeAll(async () => {
     }
     await queue.enqueue('hanging', tasksOf(2));
     await leaseOne('hanging');
+    await queue.enqueue('starved/low', [{ payload: 1, priority: 1 }]);
     forgotten = (await queue.enqueue('small', [{ payload: 'forgotten' }]))[0]!.id!;
     await skip(2 * HOUR);
     await addCrawl(queue, 300);
@@ -201,6 +203,22 @@ it('finds a name of two characters in a payload, and searches again on Enter', a
   await page.getByRole('row', { name: /customers.*Cancelled/ }).waitFor();
 });
 
+it('shows the match in the middle of a long payload, and the number of tasks in each state', async () => {
+  await queue.enqueue('letters/a', [{ payload: { body: 'x'.repeat(500), to: 'Ada@example.org' } }]);
+  const page = await open('#/tasks?prefix=letters/');
+  await page.getByRole('link', { name: /^Ready ?1$/ }).waitFor();
+  await page.goto(`${scene.url}/ui/#/tasks?prefix=letters/&find=ada@example`);
+  await page.locator('mark', { hasText: 'Ada@example' }).waitFor();
+  await expectAccessible(page);
+});
+
+it('does not indent a payload that would grow a hundredfold', async () => {
+  const payload = JSON.parse(`${'['.repeat(100)}${'0,'.repeat(50_000)}0${']'.repeat(100)}`);
+  const [task] = await queue.enqueue('nested', [{ payload }]);
+  const page = await open(`#/topics/nested/${task!.id}`);
+  await page.getByText('of 100,201 characters').waitFor();
+});
+
 it('does not undo a setting that somebody has changed since', async () => {
   await queue.enqueue('contested', tasksOf(1));
   const page = await open('#/topics/contested?tab=settings');
@@ -208,10 +226,37 @@ it('does not undo a setting that somebody has changed since', async () => {
   await page.getByRole('button', { name: 'Save' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click();
   await page.getByText(/^Changed /).waitFor();
-  await queue.configure('contested', { maxInFlight: 1 });
+  // The other change arrives while the undo is under way.
+  await page.route('**/topics/contested', async (route) => {
+    if (route.request().method() === 'PUT') await queue.configure('contested', { maxInFlight: 1 });
+    await route.continue();
+  });
   await page.getByRole('button', { name: 'Undo' }).click();
-  await page.getByText('Somebody has changed maxInFlight of contested meanwhile.').waitFor();
+  await page.getByText('Another call has changed maxInFlight meanwhile.').waitFor();
   expect((await queue.topic('contested')).settings.maxInFlight).toBe(1);
+});
+
+it('says that a longer retention saves no existing dead letter, and that an end to “for ever” deletes sooner', async () => {
+  await queue.configure('kept', { dedupWindowMs: null });
+  const page = await open('#/topics/kept?tab=settings');
+  await page.getByLabel('Keep dead letters', { exact: true }).fill('90');
+  await page.getByLabel('Keep message ids', { exact: true }).fill('60');
+  await page.getByRole('button', { name: 'Save' }).click();
+  for (const text of ['still deletes earlier ones at their old time', 'for ever → 1 min', 'may delete data sooner'])
+    await page.getByRole('dialog').getByText(text).waitFor();
+});
+
+it('takes a double click for one click, also if the server answers in between', async () => {
+  await queue.enqueue('doubled', tasksOf(1));
+  const page = await open('#/topics/doubled');
+  await page.getByRole('button', { name: 'Pause' }).click();
+  await page.getByRole('button', { name: 'Resume' }).first().hover();
+  await page.evaluate(
+    '{ const send = fetch; window.sent = []; fetch = (url, init) => (sent.push(init.method), send(url, init)); }',
+  );
+  await page.mouse.down({ clickCount: 2 });
+  await page.mouse.up({ clickCount: 2 });
+  expect(await page.evaluate('sent')).not.toContain('POST');
 });
 
 it('does not claim to have resumed a topic that a prefix still pauses', async () => {
@@ -287,10 +332,19 @@ it("points to a hanging handler that blocks the only worker, by the server's clo
   await page.getByRole('button', { name: 'End this attempt…' }).waitFor();
 });
 
+it('does not say that workers get the tasks of a topic that another topic starves', async () => {
+  await queue.enqueue('starved/high', [{ payload: 1, priority: 9 }]);
+  await queue.lease({ topics: ['starved/*'], order: 'priority' });
+  const page = await open('#/topics/starved%2Flow');
+  await page.getByRole('heading', { name: /^A ready task has waited for (2 h|1 h 59)/ }).waitFor();
+  await page.locator('a.id').click();
+  await page.getByText('Workers may serve other topics first.').waitFor();
+});
+
 it('tells what it still knows of the runs of a schedule after their retention', async () => {
   const page = await open('#/schedules');
   for (const [name, text] of [
-    ['nightly', 'Last run: ended, not dead'],
+    ['nightly', 'Last run: not among the dead letters'],
     ['billing', 'Last run: outcome unknown'],
     ['crm', 'Completed runs are shown only for 1 h.'],
   ] as const)

@@ -72,9 +72,22 @@ it('what got slower since yesterday? The overview names it, and its chart has a 
   await page.getByRole('heading', { name: 'thumbnails' }).waitFor();
   const chart = page.locator('figure', { hasText: 'Running time' });
   await chart.getByText(/Median [45](\.\d)? s/).waitFor();
-  await chart.locator('.u-over').hover({ position: { x: 20, y: 20 } });
+  // The chart of the week begins with yesterday's value, not with six empty days.
+  await chart.locator('.u-over').hover({ position: { x: 1, y: 20 } });
+  await chart.getByText(/Median \d+ ms/).waitFor();
+  await chart.locator('.u-over').hover();
   await chart.getByText('Median –').waitFor();
   await expectAccessible(page);
+});
+
+it('what is a new topic doing? Its charts show five minutes, not an empty hour', async () => {
+  await vi.waitUntil(async () => (await scene.queue.history('crm', { span: '5m' })).ready.includes(0), {
+    timeout: 30_000,
+  });
+  const page = await open('#/topics/crm?tab=charts');
+  await page.locator('[aria-current]', { hasText: '5 min' }).waitFor();
+  await page.getByRole('link', { name: 'Hour' }).click();
+  await page.locator('[aria-current]', { hasText: 'Hour' }).waitFor();
 });
 
 it('did the schedule work? Its last run leads to the dead task', async () => {

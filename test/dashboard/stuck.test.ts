@@ -157,7 +157,7 @@ describe('a topic is stuck', () => {
     await page.getByRole('heading', { name: 'Longest wait' }).waitFor();
     await expectAccessible(page);
     await page.getByRole('link', { name: 'nobody' }).first().click();
-    await page.getByText('1 task is ready, but no worker has asked for this topic within the last minute.').waitFor();
+    await page.getByText('1 task is ready, but no worker has asked for it within the last minute.').waitFor();
   });
 });
 

@@ -93,7 +93,7 @@ function Runs({ of: { name, topic, fired, missed, lastFiredFor, lastTask } }: { 
     .slice(-RUNS_SHOWN);
   const settings = useLive<TopicInfo>(path('topics', topic), 60_000).data?.settings;
   const isOlder = (at: number, keptMs: number): boolean => serverNow() - at > keptMs;
-  // A run that is gone was not a dead letter, unless it is also older than the retention of dead letters.
+  // The absence of a dead letter says nothing about a run that is older than the retention of dead letters.
   const isNotDead = settings !== undefined && !isOlder(lastFiredFor!, settings.deadRetentionMs);
   const hasGaps =
     settings !== undefined && fired > runs.length && runs.some((run) => isOlder(run.enqueuedAt, settings.retentionMs));
@@ -108,7 +108,9 @@ function Runs({ of: { name, topic, fired, missed, lastFiredFor, lastTask } }: { 
             </a>
           );
         })}
-        {isGone && <Badge tone="neutral">Last run: {isNotDead ? 'ended, not dead' : 'outcome unknown'}</Badge>}
+        {isGone && (
+          <Badge tone="neutral">Last run: {isNotDead ? 'not among the dead letters' : 'outcome unknown'}</Badge>
+        )}
       </div>
       <small>
         {counted(fired, 'run')}, the last <Ago at={lastFiredFor!} />

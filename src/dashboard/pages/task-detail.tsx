@@ -11,6 +11,7 @@ import { admin, Cancel, EndAttempt, SetTimeout } from '../parts/actions.tsx';
 import { Attempts } from '../parts/attempts.tsx';
 import { Ago, Callout, Card, CopyButton, Facts, Missing, PageTitle, State, TopicLink } from '../parts/basics.tsx';
 import { Blockers, SLOW_MS } from '../parts/blockers.tsx';
+import { Json } from '../parts/marked-text.tsx';
 import { PriorityField } from '../parts/task-table.tsx';
 import { useMayObserve } from '../rights.ts';
 import { prioritize, retry } from '../task-changes.ts';
@@ -67,7 +68,7 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
       {info !== null && <Diagnosis task={task} info={info} />}
       <div class="split">
         <div class="stack">
-          <Attempts attempts={task.attempts} />
+          <Attempts attempts={task.attempts} enqueuedAt={task.enqueuedAt} />
           <Content name="Payload" value={task.payload} base64={task.payloadBase64} />
           <Content name="Result" value={task.result} base64={task.resultBase64} />
           <Content name="Progress" value={task.progress} base64={task.progressBase64} />
@@ -128,9 +129,12 @@ function Waiting({ task, info }: Props) {
     <Callout
       tone={isNext ? 'done' : 'neutral'}
       icon={isNext ? CircleCheck : Clock}
-      title={isNext ? 'The next worker gets it' : 'Why this task waits'}
+      title={isNext ? 'This task is next in its topic' : 'Why this task waits'}
     >
-      {data.hasWorkers === false && <p class="error">No worker has asked for this topic within the last minute.</p>}
+      {data.hasWorkers === false && (
+        <p class="error">No worker has asked for this topic and priority within the last minute.</p>
+      )}
+      {isNext && <p>Workers may serve other topics first.</p>}
       <Blockers info={info} blockers={data.blockers} />
     </Callout>
   );
@@ -180,7 +184,10 @@ function Content({
   readonly base64: string | undefined;
 }) {
   if (base64 === undefined && (value ?? null) === null) return null;
-  const text = base64 ?? JSON.stringify(value, null, 2);
+  const compact = base64 ?? JSON.stringify(value);
+  // A long value gets no indentation, which can make deeply nested JSON a hundred times longer.
+  const isIndented = base64 === undefined && compact.length <= SHOWN_CHARACTERS;
+  const text = isIndented ? JSON.stringify(value, null, 2) : compact;
   return (
     <Card
       title={base64 === undefined ? name : `${name} (bytes, as base64)`}
@@ -192,7 +199,7 @@ function Content({
     >
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users can scroll it */}
       <pre class="content" tabIndex={0}>
-        {text.slice(0, SHOWN_CHARACTERS)}
+        {isIndented ? <Json text={text.slice(0, SHOWN_CHARACTERS)} /> : text.slice(0, SHOWN_CHARACTERS)}
       </pre>
     </Card>
   );

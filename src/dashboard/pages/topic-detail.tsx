@@ -2,7 +2,7 @@
 import { CircleCheck, Clock, Hourglass, OctagonAlert, Unplug } from 'lucide-preact';
 import type { TopicInfo, TopicSnapshot } from '../../api/queue.ts';
 import { path, serverNow } from '../api.ts';
-import { brief, capitalized, count } from '../format.ts';
+import { brief, capitalized, count, roughly } from '../format.ts';
 import { useLive } from '../live.ts';
 import { EndAttempt, Pause, Purge, Redrive, Resume, SetTimeout } from '../parts/actions.tsx';
 import { Breadcrumbs, Callout, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';
@@ -11,6 +11,7 @@ import { Cursors } from '../parts/cursors.tsx';
 import { EndedKeys } from '../parts/ended-keys.tsx';
 import { Charts } from '../parts/history.tsx';
 import { Settings } from '../parts/settings.tsx';
+import { STUCK_MS } from '../parts/topic-table.tsx';
 import { TopicTasks } from '../parts/topic-tasks.tsx';
 import { useMayObserve } from '../rights.ts';
 import { toTopic } from '../route.ts';
@@ -88,12 +89,24 @@ function Diagnosis({ info, why, cursors }: TopicSnapshot) {
   }
   if (hasNoWorker) {
     return (
-      <Callout tone="dead" icon={Unplug} title="No worker asks for this topic">
+      <Callout tone="dead" icon={Unplug} title="No worker asks for these tasks">
         <p>
-          {count(counts.ready)} {counts.ready === 1 ? 'task is' : 'tasks are'} ready, but no worker has asked for this
-          topic within the last minute. Start a worker, or check which topics your workers ask for.
+          {count(counts.ready)} {counts.ready === 1 ? 'task is' : 'tasks are'} ready, but no worker has asked for{' '}
+          {counts.ready === 1 ? 'it' : 'them'} within the last minute. Start a worker, or check which topics and
+          priorities your workers ask for.
         </p>
         <EndedKeys topic={topic} />
+      </Callout>
+    );
+  }
+  const waitMs = Math.max(
+    0,
+    ...cursors.priorities.map((log) => (log.priority === 'dead' ? 0 : (log.oldestReadyMs ?? 0))),
+  );
+  if (why.servable && waitMs > STUCK_MS) {
+    return (
+      <Callout tone="leased" icon={Hourglass} title={`A ready task has waited for ${roughly(waitMs)}`}>
+        <p>No limit holds it back. Workers ask for this topic, but are busy with other tasks or other topics.</p>
       </Callout>
     );
   }
@@ -101,7 +114,7 @@ function Diagnosis({ info, why, cursors }: TopicSnapshot) {
     <Callout
       tone="done"
       icon={CircleCheck}
-      title={why.servable ? 'Workers get tasks' : idle(info, why.blockers[0]!.until)}
+      title={why.servable ? 'Tasks are ready, and workers ask for them' : idle(info, why.blockers[0]!.until)}
     />
   );
 }

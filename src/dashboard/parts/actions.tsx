@@ -3,8 +3,8 @@ import { Ban, CircleStop, Pause as PauseIcon, Play, RotateCcw, Timer, Trash2 } f
 import type { ComponentChildren } from 'preact';
 import type { RedriveResult, SettingsPatch, TopicCounts, TopicInfo } from '../../api/queue.ts';
 import { REFUSALS_SHOWN } from '../../core/bounds.ts';
-import type { SettingName, SettingValues } from '../../core/settings.ts';
-import { type CallError, call, path } from '../api.ts';
+import type { SettingName } from '../../core/settings.ts';
+import { call, path } from '../api.ts';
 import { atLeast, count, counted, taskName } from '../format.ts';
 import { checkOrder, checkRedrive } from '../order-checks.ts';
 import { cancel, endAttempt, type ShownTask } from '../task-changes.ts';
@@ -175,35 +175,23 @@ export function SetTimeout({ info }: { readonly info: TopicInfo }) {
   );
 }
 
-type OwnSettings = Partial<SettingValues>;
+/** A patch that gives these settings the values that a topic or prefix sets itself, and unsets the inherited ones. */
+function ownOf({ topic, settings, sources }: TopicInfo, names: readonly SettingName[]): SettingsPatch {
+  const own = names.filter((name) => sources?.[name] === topic);
+  const unset = names.filter((name) => !own.includes(name));
+  return { ...Object.fromEntries(own.map((name) => [name, settings[name]])), unset };
+}
 
-/** The settings that a topic or prefix sets itself, among these names. */
-const ownOf = ({ topic, settings, sources }: TopicInfo, names: readonly SettingName[]): OwnSettings =>
-  Object.fromEntries(names.filter((name) => sources?.[name] === topic).map((name) => [name, settings[name]]));
-
-/**
- * Changes settings, unless another call has changed them since the page showed them. An undo restores the values that
- * the topic had set itself, and unsets those that it inherited.
- */
+/** Changes settings, and offers an undo. The server refuses either if another call has changed the settings since. */
 export async function changeSettings(shown: TopicInfo, patch: SettingsPatch): Promise<Outcome> {
   const { topic } = shown;
   const { unset = [], ...values } = patch;
   const names = [...(Object.keys(values) as SettingName[]), ...unset];
-  const putIfUnchanged = async (seen: OwnSettings, change: SettingsPatch): Promise<OwnSettings> => {
-    const current = await call<TopicInfo>('GET', path('topics', topic)).then(
-      (info) => ownOf(info, names),
-      (error: CallError): OwnSettings | Promise<never> =>
-        error.code === 'topic-not-found' ? {} : Promise.reject(new Error(error.message)),
-    );
-    const changed = names.filter((name) => JSON.stringify(current[name]) !== JSON.stringify(seen[name]));
-    if (changed.length > 0) throw new Error(`Somebody has changed ${changed.join(', ')} of ${topic} meanwhile.`);
-    return ownOf(await call<TopicInfo>('PUT', path('topics', topic), change), names);
-  };
   const before = ownOf(shown, names);
-  const after = await putIfUnchanged(before, patch);
-  const inverse = { ...before, unset: names.filter((name) => !(name in before)) };
+  const change = (ifOwn: SettingsPatch, to: SettingsPatch) => call('PUT', path('topics', topic), { ...to, ifOwn });
+  await change(before, patch);
   return {
     text: `Changed ${names.join(', ')} of ${topic}.`,
-    undo: () => putIfUnchanged(after, inverse).then(() => `Restored the settings of ${topic}.`),
+    undo: () => change(patch, before).then(() => `Restored the settings of ${topic}.`),
   };
 }

@@ -1,5 +1,5 @@
 /** The attempts of a task, the latest first, each with its error, causes and stack. */
-import type { AttemptInfo } from '../../api/queue.ts';
+import type { AttemptInfo, TaskInfo } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
 import { serverNow } from '../api.ts';
 import { Ago, Badge, Card, type Tone } from './basics.tsx';
@@ -16,7 +16,7 @@ const OUTCOMES: Readonly<Record<NonNullable<AttemptInfo['outcome']> | 'running',
   cancelled: ['Cancelled', 'neutral'],
 };
 
-export function Attempts({ attempts }: { readonly attempts: readonly AttemptInfo[] }) {
+export function Attempts({ attempts, enqueuedAt }: Pick<TaskInfo, 'attempts' | 'enqueuedAt'>) {
   if (attempts.length === 0) return null;
   const lastFailure = attempts.findLast(({ error }) => error !== null);
   return (
@@ -38,6 +38,16 @@ export function Attempts({ attempts }: { readonly attempts: readonly AttemptInfo
             </li>
           );
         })}
+        <li class="ready">
+          <div class="beside">
+            <strong>Enqueued</strong>
+            <span class="quiet">
+              <Ago at={enqueuedAt} />
+              {attempts[0]!.attempt === 1 &&
+                ` · ${duration(Math.max(0, attempts[0]!.leasedAt - enqueuedAt))} before attempt 1`}
+            </span>
+          </div>
+        </li>
       </ol>
     </Card>
   );

@@ -88,6 +88,9 @@ function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: numb
       {part('neutral', trimmed, nextId)}
       {part('ready', scanCursor, Math.min(nextId, scanCursor + ready))}
       {open.map((id) => part('leased', id, id + 1))}
+      {open.map((id) => (
+        <line key={id} x1={percent(id + 0.5 - trimmed)} x2={percent(id + 0.5 - trimmed)} y1="3" y2="7" />
+      ))}
       {part('leased', unlisted, unlisted + openCount - open.length)}
       <svg x={percent(completionCursor - trimmed)} aria-hidden="true">
         <path d="M-4 0h8L0 7z" />

@@ -107,7 +107,7 @@ function List({ query, everyMs, empty, isEager = true }: Props) {
   return (
     <>
       {tasks.length > 0 ? (
-        <TaskTable tasks={tasks} showsTopics />
+        <TaskTable tasks={tasks} showsTopics find={new URLSearchParams(query).get('contains') ?? ''} />
       ) : isComplete ? (
         empty
       ) : (

@@ -12,6 +12,13 @@ import { Chart, type Line } from './chart.tsx';
 
 const SPANS: Readonly<Record<HistorySpan, string>> = { '5m': '5 min', '1h': 'Hour', '1d': 'Day', '7d': 'Week' };
 
+const YOUNG_MS = 300_000;
+/** A chart keeps at least this many steps, so that a few values do not fill its width. */
+const LEAST_STEPS = 12;
+
+const firstRecorded = ({ ready }: History): number => ready.findIndex((value) => value !== null);
+const recordedMs = (history: History): number => history.until - (history.at[firstRecorded(history)] ?? history.until);
+
 interface Props {
   readonly scope: string;
   /** The counts above the charts, and their time. They are the last point of the backlog chart, so that both agree. */
@@ -20,11 +27,18 @@ interface Props {
 
 export function Charts({ scope, figures, query }: Props & { readonly query: URLSearchParams }) {
   const asked = query.get('span') ?? '';
-  const span = Object.hasOwn(SPANS, asked) ? asked : '1h';
-  const live = useLive<History>(
-    withQuery(admin(scope, 'history'), { span }),
-    span === '5m' || span === '1h' ? 10_000 : 60_000,
-  );
+  const chosen = Object.hasOwn(SPANS, asked) ? asked : null;
+  const useSpan = (span: string | null) =>
+    useLive<History>(
+      span && withQuery(admin(scope, 'history'), { span }),
+      span === '5m' || span === '1h' ? 10_000 : 60_000,
+    );
+  const usual = useSpan(chosen ?? '1h');
+  // The default is the hour. But while the history is only minutes old, the shortest span has more points.
+  const isYoung = chosen === null && usual.data !== null && recordedMs(usual.data) <= YOUNG_MS;
+  const short = useSpan(isYoung ? '5m' : null);
+  const [span, live] =
+    isYoung && short.data?.ready.some((value) => value !== null) ? ['5m', short] : [chosen ?? '1h', usual];
   const tabs = Object.entries(SPANS).map(([name, title]) => ({
     title,
     href: withParams({ span: name }),
@@ -76,13 +90,19 @@ function Grid({ history, scope, figures }: Props & { readonly history: History }
     { name: 'Failed attempts', tone: 'leased', values: per(60_000, history.failed) },
     { name: 'Dead letters', tone: 'dead', values: per(60_000, history.deadLettered) },
   ];
+  // Leaves out the time before the first value. Otherwise a new queue's charts would be almost empty.
+  const from = Math.min(firstRecorded(history), at.length - LEAST_STEPS);
+  const shown = (times: readonly number[], lines: readonly Line[]) => ({
+    at: times.slice(from),
+    lines: lines.map((line) => ({ ...line, values: line.values.slice(from) })),
+  });
   return (
     <div class="charts">
-      <Chart title="Tasks per second" at={at} lines={throughput} show={rate} axis="rate" />
-      <Chart title="Backlog" at={countedAt} lines={backlog} show={count} axis="count" />
-      <Chart title="Waiting time" at={at} lines={percentiles(history.waitMs)} show={duration} axis="duration" />
-      <Chart title="Running time" at={at} lines={percentiles(history.runMs)} show={duration} axis="duration" />
-      <Chart title="Failures per minute" at={at} lines={failures} show={rate} axis="rate" hasBars />
+      <Chart title="Tasks per second" {...shown(at, throughput)} show={rate} axis="rate" />
+      <Chart title="Backlog" {...shown(countedAt, backlog)} show={count} axis="count" />
+      <Chart title="Waiting time" {...shown(at, percentiles(history.waitMs))} show={duration} axis="duration" />
+      <Chart title="Running time" {...shown(at, percentiles(history.runMs))} show={duration} axis="duration" />
+      <Chart title="Failures per minute" {...shown(at, failures)} show={rate} axis="rate" hasBars />
     </div>
   );
 }

@@ -129,7 +129,7 @@ const Bands = ({ label, value, onChange }: Props<readonly number[]>) => (
 
 export function readable(name: SettingName, value: Value): string {
   const type = typeOf(name);
-  if (value === null) return 'none';
+  if (value === null) return name === 'dedupWindowMs' ? 'for ever' : 'none';
   if (type === 'boolean') return value ? 'on' : 'off';
   if (type === 'time') return new Date(value as number).toLocaleString();
   if (type === 'bands') return (value as readonly number[]).join(', ');

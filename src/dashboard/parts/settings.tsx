@@ -61,8 +61,13 @@ export function Consequences({ info, patch }: { readonly info: TopicInfo; readon
   const { unset = [], ...values } = patch;
   const names = [...(Object.keys(values) as SettingName[]), ...unset];
   const inForce = names.filter((name) => settings[name] !== null && settings[name] !== false);
-  const keepsLess = (name: SettingName): boolean =>
-    RETENTIONS.includes(name) && (unset.includes(name) || Number(values[name]) < Number(settings[name]));
+  // The page does not know the inherited value, so a reset may do either. Null means for ever.
+  const mayKeep = (sign: 1 | -1): boolean =>
+    RETENTIONS.filter((name) => names.includes(name)).some(
+      (name) =>
+        unset.includes(name) ||
+        Math.sign(Number(values[name] ?? Infinity) - Number(settings[name] ?? Infinity)) === sign,
+    );
   return (
     <>
       <ul class="changes">
@@ -77,8 +82,14 @@ export function Consequences({ info, patch }: { readonly info: TopicInfo; readon
       {inForce.some((name) => name === 'ordered' || name === 'stopAtDead') && (
         <p class="warning">This breaks the order: {SKIPS_A_TASK}</p>
       )}
-      {names.some(keepsLess) && (
+      {mayKeep(-1) && (
         <p class="warning">The server may delete data sooner. An undo does not bring deleted data back.</p>
+      )}
+      {mayKeep(1) && (
+        <p class="warning">
+          A longer time applies only to tasks that end or fail from now on. The server still deletes earlier ones at
+          their old time.
+        </p>
       )}
       {inForce.some((name) => name in LIMITS) && (
         <p class="warning">This changes a limit of {topic}. It may protect a service that the workers call.</p>

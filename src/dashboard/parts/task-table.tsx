@@ -10,6 +10,7 @@ import { toTask, toTopic } from '../route.ts';
 import { cancel, prioritize, retry } from '../task-changes.ts';
 import { Action } from './action-button.tsx';
 import { Ago, NumberCell, State, Table } from './basics.tsx';
+import { Match } from './marked-text.tsx';
 import { failureText, isUnknown, type Outcome } from './toast.tsx';
 
 interface Selection {
@@ -22,9 +23,12 @@ interface Selection {
 export function TaskTable({
   tasks,
   showsTopics = false,
+  find = '',
 }: {
   readonly tasks: readonly WireTask[];
   readonly showsTopics?: boolean;
+  /** The text that the user has searched for. */
+  readonly find?: string;
 }) {
   const mayChange = useMay('admin');
   const [selection, setSelection] = useState<Selection | null>(null);
@@ -86,8 +90,17 @@ export function TaskTable({
                 <State state={task.state} />
               </td>
               <td class="wide preview">
-                {reason && <div class="error">{reason}</div>}
-                <code>{typeof task.payload === 'string' ? task.payload : JSON.stringify(task.payload)}</code>
+                {reason && (
+                  <div class="error">
+                    <Match text={reason} find={find} />
+                  </div>
+                )}
+                <code>
+                  <Match
+                    text={typeof task.payload === 'string' ? task.payload : JSON.stringify(task.payload)}
+                    find={find}
+                  />
+                </code>
               </td>
               <NumberCell label="Priority" of={String(task.priority)} />
               <NumberCell label="Attempt" of={task.attempt === 0 ? null : `${task.attempt} of ${task.maxAttempts}`} />

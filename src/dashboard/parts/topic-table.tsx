@@ -4,7 +4,7 @@ import { brief, capitalized, size } from '../format.ts';
 import { Badge, COUNTED, NumberCell, Table, TopicLink } from './basics.tsx';
 
 /** A topic is stuck if it has had ready tasks for this long without a lease. */
-const STUCK_MS = 300_000;
+export const STUCK_MS = 300_000;
 export const isStuck = ({ stuckMs }: RankedTopic): boolean => (stuckMs ?? 0) > STUCK_MS;
 
 export function TopicTable({ topics }: { readonly topics: readonly (TopicSummary | RankedTopic)[] }) {

@@ -28,7 +28,7 @@ export function TopicTasks(props: {
   const [fullest] = useState<TaskState>(COUNTED.find((one) => counts[one] > 0) ?? 'done');
   const state = (query.get('state') as TaskState | null) ?? (find === null ? fullest : null);
   const base = path('topics', topic, 'tasks');
-  // Ready tasks are listed in lease order, and all others newest first.
+  // Ready tasks are listed oldest first, and all others newest first.
   const order = state === 'ready' ? 'oldest' : 'newest';
   const list = withQuery(base, {
     state,
@@ -67,7 +67,7 @@ export function TopicTasks(props: {
       {live.data === null ? (
         <Missing live={live} />
       ) : tasks.length > 0 ? (
-        <TaskTable key={list} tasks={tasks} />
+        <TaskTable key={list} tasks={tasks} find={find ?? ''} />
       ) : (
         <Empty
           icon={Inbox}

@@ -36,7 +36,7 @@ export function Slower() {
   return (
     <Card
       title="Slower than yesterday"
-      aside={<small>95th percentile: the last 1–2 hours against 24–48 hours ago</small>}
+      aside={<small>95th percentile: the latest 1–2 hours of work against 24–48 hours ago</small>}
       note={causes.length > SHOWN && `These are the ${SHOWN} largest of ${causes.length} changes.`}
     >
       {slower.length === 0 ? (
@@ -46,7 +46,7 @@ export function Slower() {
             : 'Among the busiest topics that ended tasks on both days, none waits or runs much longer.'}
         </p>
       ) : (
-        <Table heads={['Topic', 'Measure', 'Yesterday#', 'Now#', 'Change#']}>
+        <Table heads={['Topic', 'Measure', 'Yesterday#', 'Today#', 'Change#']}>
           {causes.slice(0, SHOWN).map(({ scope, measure, now, before, factor }) => (
             <tr key={scope + measure}>
               <th scope="row">
@@ -56,7 +56,7 @@ export function Slower() {
               </th>
               <td>{MEASURES[measure]}</td>
               <NumberCell label="Yesterday" of={duration(before)} />
-              <NumberCell label="Now" of={duration(now)} />
+              <NumberCell label="Today" of={duration(now)} />
               <td class="number">
                 <Badge tone="leased">{rate(factor)}×</Badge>
               </td>
