@@ -80,11 +80,17 @@ it('what got slower since yesterday? The overview names it, and its chart has a 
   await expectAccessible(page);
 });
 
-it('what is a new topic doing? Its charts show five minutes, not an empty hour', async () => {
-  await vi.waitUntil(async () => (await scene.queue.history('crm', { span: '5m' })).ready.includes(0), {
-    timeout: 30_000,
-  });
-  const page = await open('#/topics/crm?tab=charts');
+it('what is a new queue doing? Its charts show five minutes, not an empty hour', async () => {
+  const young = await startFilled(
+    async (queue, skip) => {
+      await queue.enqueue('first', tasksOf(1));
+      await skip(20_000);
+      await vi.waitUntil(async () => (await queue.history('*')).ready.includes(1), { timeout: 30_000 });
+    },
+    { agoMs: 20_000 },
+  );
+  const { page } = await openPage(browser, `${young.url}/ui/`);
+  onTestFinished(() => page.context().close().then(young.close));
   await page.locator('[aria-current]', { hasText: '5 min' }).waitFor();
   await page.getByRole('link', { name: 'Hour' }).click();
   await page.locator('[aria-current]', { hasText: 'Hour' }).waitFor();

@@ -120,7 +120,7 @@ function optionsOf(
     width,
     height: HEIGHT,
     ms: 1,
-    padding: [8, 16, 0, 0],
+    padding: [8, 26, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, sync: { key: 'charts' }, points: { size: 7 } },
     hooks: { setCursor: [({ cursor }) => onPointer(cursor.idx ?? null)] },

@@ -14,7 +14,7 @@ const SPANS: Readonly<Record<HistorySpan, string>> = { '5m': '5 min', '1h': 'Hou
 
 const YOUNG_MS = 300_000;
 /** A chart keeps at least this many steps, so that a few values do not fill its width. */
-const LEAST_STEPS = 12;
+const LEAST_STEPS = 6;
 
 const firstRecorded = ({ ready }: History): number => ready.findIndex((value) => value !== null);
 const recordedMs = (history: History): number => history.until - (history.at[firstRecorded(history)] ?? history.until);
