@@ -73,7 +73,7 @@ export const TOPIC_SETTINGS = {
   blockedUntil: { type: 'time', min: 0, max: Date.UTC(9999, 11, 31), default: null, example: Date.UTC(2030, 0, 31, 8),
     about: 'Workers get no tasks before this time. Null: not blocked.' },
   retentionMs: { type: 'duration', ...RETENTION_MS, default: HOUR_MS,
-    about: 'How long the queue keeps a settled task and its result; at least five minutes. Raising it does not extend the time of tasks that are settled already.' },
+    about: 'How long the queue keeps a settled task and its result; at least five minutes. A shorter value also applies to tasks that are settled already, and a longer one does not.' },
   deadRetentionMs: { type: 'duration', ...RETENTION_MS, default: 14 * DAY_MS,
     about: 'How long the queue keeps a dead letter. A change applies only to later dead letters.' },
   dedupWindowMs: { type: 'duration', min: 0, max: LONGEST_MS, default: DAY_MS, nullable: true,

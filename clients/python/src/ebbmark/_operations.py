@@ -310,8 +310,8 @@ class Operations(ABC):
         cooldown: The shortest time from the end of one lease to the next lease. None: no limit.
         rate: Workers get `tasks` in `per` on average, and up to `burst` at once after a pause. None: no limit.
         blocked_until: Workers get no tasks before this time. In milliseconds since 1970. None: not blocked.
-        retention: How long the queue keeps a settled task and its result; at least five minutes. Raising it does not
-            extend the time of tasks that are settled already.
+        retention: How long the queue keeps a settled task and its result; at least five minutes. A shorter value also
+            applies to tasks that are settled already, and a longer one does not.
         dead_retention: How long the queue keeps a dead letter. A change applies only to later dead letters.
         dedup_window: How long a message id stays taken after its task is settled. None: for ever.
         bands: Allows priorities outside 0–9. Each number is the lowest priority of a band, in ascending order. Tasks of

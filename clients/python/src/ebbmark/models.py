@@ -154,8 +154,8 @@ class TopicSettings(Model):
     blocked_until: datetime | None
     """Workers get no tasks before this time. In milliseconds since 1970. None: not blocked."""
     retention: timedelta
-    """How long the queue keeps a settled task and its result; at least five minutes. Raising it does not extend the
-    time of tasks that are settled already.
+    """How long the queue keeps a settled task and its result; at least five minutes. A shorter value also applies to
+    tasks that are settled already, and a longer one does not.
     """
     dead_retention: timedelta
     """How long the queue keeps a dead letter. A change applies only to later dead letters."""
