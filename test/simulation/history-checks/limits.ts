@@ -74,7 +74,10 @@ function maxElapsed({ history }: Facts, since: AnyCall, at: number, delivery: De
   // Add a millisecond, because the API rounds times to whole milliseconds.
   if (history.clockErrorMs === 0) return delivery.claimedAt - at + 1;
   if (since.server !== delivery.call.server) return null;
-  return (delivery.call.ended!.at - since.began.at) * (1 + MAX_DRIFT);
+  // Clocks that differ can put two events into the wrong order, so the bound spans both calls.
+  const calls = [since, delivery.call];
+  const spanMs = Math.max(...calls.map(({ ended }) => ended!.at)) - Math.min(...calls.map(({ began }) => began.at));
+  return spanMs * (1 + MAX_DRIFT);
 }
 
 /** True if times from the servers `a` and `b` are comparable. */
