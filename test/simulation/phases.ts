@@ -6,6 +6,7 @@ import { Client, type World } from './actors/client.ts';
 import { Operator } from './actors/operator.ts';
 import { Producer } from './actors/producer.ts';
 import { ScheduleKeeper } from './actors/schedule-keeper.ts';
+import { Tenant } from './actors/tenant.ts';
 import { Squatter, Worker } from './actors/worker.ts';
 import type { Random } from './random.ts';
 import type { Deployment } from './world/deployment.ts';
@@ -110,6 +111,9 @@ export class Phases {
     await this.#checkWakeUps();
     if (scenario.store === 'sqlite' && scenario.jumpEveryMs > 0) await this.#correctClock();
     await administrator.checkPrefix();
+    const tenant = new Tenant('tenant', this.#random.fork(), this.#world);
+    if (tenant.random.chance(0.3)) await tenant.run();
+    this.violations.push(...tenant.violations);
     this.violations.push(...administrator.violations, ...(await this.#deployment.check()));
     this.violations.push(...(await this.#deployment.checkEnd(servers, this.#random)));
   }

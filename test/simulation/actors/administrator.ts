@@ -1,4 +1,4 @@
-import type { SettingsPatch } from '../../../src/api/queue.ts';
+import { RETENTION_MS } from '../world/deployment.ts';
 import type { ServerQueue } from '../world/servers.ts';
 import { Client } from './client.ts';
 
@@ -22,7 +22,7 @@ export class Administrator extends Client {
       await this.pause(150);
       const action = this.random.weighted({ read: 6, prefix: 1, revoke: this.#revoked.length === 0 ? 3 : 0.3, key: 3 });
       if (action === 'read') await this.#read();
-      else if (action === 'prefix') await this.#setPrefix({ maxWaiting: HUGE_QUOTA + this.world.nextToken() });
+      else if (action === 'prefix') await this.#setPrefix();
       else if (action === 'revoke') await this.#createAndRevoke();
       else if (this.#revoked.length > 0) await this.#tryRevokedKey();
     }
@@ -53,6 +53,7 @@ export class Administrator extends Client {
 
   #read() {
     const topic = this.random.pick(this.world.scenario.topics).name;
+    const task = this.world.enqueued.findLast((one) => one.topic === topic);
     const reads: Readonly<Record<string, (queue: ServerQueue) => Promise<unknown>>> = {
       prefix: (queue) => queue.topic(this.random.pick(['*', 'a/*'])),
       drained: (queue) => queue.drained('*', { timeoutMs: 200 }),
@@ -62,15 +63,25 @@ export class Administrator extends Client {
       workers: (queue) => queue.workers(),
       servers: (queue) => queue.servers(),
       schedules: (queue) => queue.schedules(),
-      why: (queue) => queue.why(topic),
+      why: (queue) => queue.why(topic, { ...(task && { task: task.id }) }),
       newest: (queue) => queue.tasks(topic, { order: 'newest', limit: 5 }),
+      inspect: (queue) => queue.inspect(topic),
+      overview: (queue) => queue.overview(),
+      search: (queue) => queue.search({ text: task?.id ?? topic }),
+      findTasks: (queue) => queue.findTasks(),
+      scanTasks: (queue) => queue.scanTasks({ limit: 5 }),
+      history: (queue) => queue.history('*', { span: '5m' }),
+      trends: (queue) => queue.trends(),
       readiness: (queue) => queue.readiness(),
     };
     const what = this.random.pick(Object.keys(reads));
     return this.#ask(what, async (queue) => void (await reads[what]!(queue)));
   }
 
-  #setPrefix(patch: SettingsPatch) {
+  /** A new retention starts the prefix walker. It changes no behaviour, because each topic has a retention of its own. */
+  #setPrefix() {
+    const token = this.world.nextToken();
+    const patch = { maxWaiting: HUGE_QUOTA + token, ...(token % 2 === 0 && { retentionMs: RETENTION_MS + token }) };
     return this.#ask('configure *', async (queue) => void (await queue.configure('*', patch)));
   }
 
@@ -100,6 +111,8 @@ export class Administrator extends Client {
   /** Makes a call that the history checker ignores. @returns null if it failed */
   async #ask<T>(what: string, invoke: (queue: ServerQueue) => Promise<T>): Promise<T | null> {
     const answer = await this.call('other', { what }, invoke);
+    if (answer.kind === 'refused' && answer.code === 'invalid-input')
+      this.violations.push(`${what} is refused as invalid`);
     return answer.kind === 'ok' ? (answer.value as T) : null;
   }
 }

@@ -31,6 +31,12 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
     '(!isExact && log.isActive && stored !== NEVER)',
     BY_TEST,
   ),
+  one(
+    'prefix-not-walked',
+    'a shorter retention of a prefix does not reach the timers of its parked topics',
+    'own.ordered !== before.ordered || own.retentionMs !== before.retentionMs',
+    'own.ordered !== before.ordered',
+  ),
   one('retry-without-timer', 'the back-off of a parked retry has no timer', 'log.open?.earliest() ?? NEVER,', ''),
   one(
     'limit-without-timer',

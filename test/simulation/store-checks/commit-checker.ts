@@ -1,6 +1,6 @@
 /** Checks the rows of each commit against Q1 to Q4. It finds bugs that no answer to a client reveals. */
 import type { Change } from '../../../src/storage/store.ts';
-import type { CheckpointRow, DelayedRow, TaskRow } from '../../../src/storage/tables.ts';
+import type { CheckpointRow, DelayedRow, PrefixRow, TaskRow } from '../../../src/storage/tables.ts';
 import { OrderChecker } from './order-checker.ts';
 import { isLive, nameOf } from './rows.ts';
 
@@ -13,6 +13,8 @@ export class CommitChecker {
   /** The number of ready or leased rows of each task, by uid. Q2 allows at most one. */
   readonly #live = new Map<string, number>();
   readonly #done = new Set<string>();
+  /** The latest `retentionMs` of each prefix that has one. */
+  readonly #retentions = new Map<string, number>();
   readonly #order = new OrderChecker((text) => this.report(text));
 
   constructor(clockErrorMs: () => number) {
@@ -26,6 +28,7 @@ export class CommitChecker {
       if (table === 'task') this.#task(before, after, touched);
       else if (table === 'delayed') this.#count(before, after, touched);
       else if (table === 'checkpoint') this.#checkpoint(before, after!);
+      else if (table === 'prefix') this.#prefix(after!);
     }
     for (const uid of touched) {
       const live = this.#live.get(uid)!;
@@ -37,9 +40,20 @@ export class CommitChecker {
       // The task was settled by a clock that was far ahead. Its retention counts from the clock's correction, so
       // `keepUntil` does not apply.
       else if (row.changedAt > now + this.#clockErrorMs()) continue;
-      else if (row.keepUntil === null || row.keepUntil > now + this.#clockErrorMs())
-        this.report(`Q1: ${nameOf(row)} was deleted ${row.keepUntil! - now} ms before its retention was over`);
+      else if (this.#keepUntil(row) > now + this.#clockErrorMs())
+        this.report(`Q1: ${nameOf(row)} was deleted ${this.#keepUntil(row) - now} ms before its retention was over`);
     }
+  }
+
+  /** A shorter retention also applies to tasks that are settled already. Only the parent prefix of a topic shortens it here. */
+  #keepUntil({ topic, keepUntil, changedAt }: TaskRow): number {
+    const retentionMs = this.#retentions.get(topic.replace(/\/[^/]*$/, '/*')) ?? Number.POSITIVE_INFINITY;
+    return keepUntil === null ? Number.POSITIVE_INFINITY : Math.min(keepUntil, changedAt + retentionMs);
+  }
+
+  #prefix({ prefix, settings }: PrefixRow): void {
+    const { retentionMs } = JSON.parse(settings) as { retentionMs?: number };
+    if (retentionMs !== undefined) this.#retentions.set(prefix, retentionMs);
   }
 
   /** Forgets the changes of a commit that the store has rolled back. */

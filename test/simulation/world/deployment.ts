@@ -33,6 +33,7 @@ export const drawBudgets = (random: Random, { timeScale, topicBytes }: Scenario)
   spareTopics: random.pick([0, 1, 10_000]),
   topicBytes,
   scanner: { intervalMs: random.pick([300, 2_000, 10_000]) * timeScale },
+  recordsHistory: random.chance(0.5),
 });
 
 /** Lists the tasks and topics that remain in the servers' memory or in the tables. */

@@ -1,0 +1,110 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { LeasedTask, SettingsPatch } from '../../../src/api/queue.ts';
+import { RETENTION_MS } from '../world/deployment.ts';
+import type { ServerQueue } from '../world/servers.ts';
+import { Client } from './client.ts';
+
+const PREFIX = 'tenant/';
+const ALL = `${PREFIX}*`;
+/** Each server applies a prefix's new settings within this time. */
+const SETTINGS_MS = 5_000;
+/** A worker gets the ready tasks of all topics, and queries show each change, within this time. */
+const SEEN_MS = 15_000;
+/** Longer than any run, so only a shorter retention can delete a task. */
+const LONG_RETENTION_MS = 300 * 86_400_000;
+
+/**
+ * An actor whose topics take all their settings from a prefix. It runs alone, after the faults have ended, so it knows
+ * the exact answer to each call. After any step, it may kill a server.
+ */
+export class Tenant extends Client {
+  readonly violations: string[] = [];
+  readonly #topics = Array.from({ length: this.random.int(2, 7) }, (_, index) => `${PREFIX}${index}`);
+
+  /** Leaves settled tasks behind, whose retention it has shortened. The final checks expect them to be deleted. */
+  async run(): Promise<void> {
+    await this.#configure({ retentionMs: LONG_RETENTION_MS, maxAttempts: 1, leaseMs: 600_000, ordered: false });
+    for (const topic of this.#topics)
+      await this.#ask((queue) => queue.enqueue(topic, [{ payload: 1 }, { payload: 2 }]));
+    await this.#configure({ ordered: true });
+    const failed = await this.#leaseOneOfEach(1);
+    const nack = failed.map(({ leaseId }) => ({ leaseId, reason: 'broken' }));
+    await this.#ask((queue) => queue.settle({ nack }));
+    await this.#mayKill();
+    const ack = (await this.#leaseOneOfEach(2)).map(({ leaseId }) => ({ leaseId }));
+    await this.#ask((queue) => queue.settle({ ack }));
+    await this.#checkQueries(failed);
+    await this.#mayKill();
+    const { discarded } = await this.#ask((queue) => queue.discardDeadLetters({ prefix: PREFIX, reason: 'broken' }));
+    await this.#expect('the discarded dead letters', failed.length, async () => discarded);
+    await this.#configure({ retentionMs: RETENTION_MS });
+  }
+
+  async #configure(patch: SettingsPatch): Promise<void> {
+    await this.#ask((queue) => queue.configure(ALL, patch));
+    await this.#mayKill();
+    await this.sleep(SETTINGS_MS);
+  }
+
+  /** Leases all that the ordered topics give. That must be one task of each, with this payload. */
+  async #leaseOneOfEach(payload: number): Promise<readonly LeasedTask[]> {
+    const tasks: LeasedTask[] = [];
+    const wanted = this.#topics.map((topic) => `${topic}: ${payload}`);
+    await this.#expect('the leased tasks', wanted, async (queue) => {
+      tasks.push(...(await queue.lease({ topics: [ALL], max: 100, maxPerTopic: 1 })));
+      return tasks.map((task) => `${task.topic}: ${task.payload}`).sort();
+    });
+    await this.#expect('a further lease', [], (queue) => queue.lease({ topics: [ALL], max: 100 }));
+    return tasks;
+  }
+
+  /** Checks that the dashboard's queries find the dead letters. */
+  async #checkQueries(dead: readonly LeasedTask[]): Promise<void> {
+    const idsOf = (tasks: readonly { readonly id: string }[]) => tasks.map(({ id }) => id).sort();
+    const request = { prefix: PREFIX, state: 'dead' } as const;
+    await this.#expect('scanTasks', idsOf(dead), async (queue) => {
+      let page = await queue.scanTasks({ ...request, limit: 2 });
+      const tasks = [...page.tasks];
+      while (page.after !== undefined) {
+        page = await queue.scanTasks({ ...request, limit: 2, after: page.after });
+        tasks.push(...page.tasks);
+      }
+      return idsOf(tasks);
+    });
+    await this.#expect('findTasks', idsOf(dead), async (queue) => {
+      const { tasks, isComplete } = await queue.findTasks(request);
+      // An answer that admits to be incomplete may lack tasks, but must have no others.
+      return isComplete ? idsOf(tasks) : [...new Set(idsOf([...tasks, ...dead]))];
+    });
+    await this.#expect(
+      'overview',
+      dead.length,
+      async (queue) => (await queue.overview({ prefix: PREFIX })).counts.dead,
+    );
+    const { id, topic } = this.random.pick(dead);
+    await this.#expect('search', [id], async (queue) => idsOf((await queue.search({ text: id, prefix: topic })).tasks));
+  }
+
+  /** Repeats a call until it gives the wanted answer. Records a violation if it never does. */
+  async #expect<T>(what: string, wanted: T, invoke: (queue: ServerQueue) => Promise<T>): Promise<void> {
+    const faults = await this.world.loop.until(SEEN_MS, async () => {
+      const found = await this.#ask(invoke);
+      if (isDeepStrictEqual(found, wanted)) return [];
+      return [`prefix: ${what} gave ${JSON.stringify(found)} instead of ${JSON.stringify(wanted)}`];
+    });
+    this.violations.push(...faults);
+  }
+
+  async #mayKill(): Promise<void> {
+    if (!this.random.chance(0.15)) return;
+    const { servers } = this.world;
+    // The pause lets the kill hit a background job in the middle of its work.
+    await this.sleep(this.random.exponential(10));
+    servers.pick(this.random)?.process.exit('kill');
+    await servers.untilHealthy();
+  }
+
+  #ask<T>(invoke: (queue: ServerQueue) => Promise<T>): Promise<T> {
+    return this.world.servers.direct(invoke);
+  }
+}
