@@ -27,12 +27,12 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
 import { MERGES } from '../engine/bindings.ts';
 import { checkShape } from '../engine/commands/settle.ts';
-import { enqueueAtOwners } from './enqueue-many.ts';
+import { enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
 import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
 import type { Router } from './router.ts';
-import { watchOnOwners } from './watch-leases.ts';
+import { watchOnOwners } from './watch-on-owners.ts';
 
 export class RoutedQueue extends QueueBase implements TaskFlow {
   readonly #self: Membership;

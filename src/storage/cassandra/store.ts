@@ -29,7 +29,6 @@ import {
   type TrimmedRange,
 } from '../store.ts';
 import { type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
-import { TokenRangeWalk } from './checkpoint-walk.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large-content.ts';
@@ -39,6 +38,7 @@ import { RecordBatcher } from './record-batcher.ts';
 import { RowBuffer } from './row-buffer.ts';
 import { type Shard, ShardTable } from './shard-table.ts';
 import { checkContent } from './table-reader.ts';
+import { TokenRangeWalk } from './token-range-walk.ts';
 import { META } from './wide-tables.ts';
 import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
 
