@@ -8,7 +8,7 @@ import assert from 'node:assert';
 import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
-import type { Store } from '../storage/store.ts';
+import { FencedError, type Store } from '../storage/store.ts';
 import type { Commit, State } from './state/state.ts';
 import { type Deferred, deferred } from './util/deferred.ts';
 
@@ -22,6 +22,8 @@ interface SentCommit {
   /** When the commit was sent, in monotonic time. */
   readonly sentAt: number;
   readonly durable: Deferred<void>;
+  /** Whether the store has refused the commit. Its promise tells so only some microtasks later. */
+  isRefused: boolean;
 }
 
 export interface CommitEnvironment extends Pick<Environment, 'monotonic' | 'timer'> {
@@ -50,6 +52,7 @@ export class GroupCommit {
   /** The commits that are not durable yet, the oldest first. */
   readonly #sent: SentCommit[] = [];
   #lastSentAt = Number.NEGATIVE_INFINITY;
+  #fenced: FencedError | null = null;
 
   constructor(store: Store, state: State, env: CommitEnvironment, on: CommitEvents) {
     this.isRemote = store.shards > 1;
@@ -88,8 +91,10 @@ export class GroupCommit {
   /**
    * Makes an empty commit, unless one is in flight or was sent in the last `idleMs`. `isLate` watches commits, so
    * without this it could not detect an outage on an idle server.
+   * @throws FencedError if any commit has been fenced, also that of another caller
    */
   async heartbeat(idleMs: number): Promise<void> {
+    if (this.#fenced !== null) throw this.#fenced;
     if (this.inFlight === 0 && this.#env.monotonic() - this.#lastSentAt >= idleMs) await this.join();
   }
 
@@ -101,18 +106,22 @@ export class GroupCommit {
 
   #send(): void {
     const durable = this.#next;
-    if (durable === null) return;
+    // No commit may build on a refused one. The rollback is about to run, and rejects the callers of both.
+    if (durable === null || this.#sent.some(({ isRefused }) => isRefused)) return;
     // Turns the size limit off, so that the decisions of `beforeSend` join this commit.
     this.#nextBytes = Number.NEGATIVE_INFINITY;
     this.#on.beforeSend();
     this.#next = null;
     this.#nextBytes = 0;
-    const sent = { commit: this.#state.takeCommit(), sentAt: this.#env.monotonic(), durable };
+    const sent = { commit: this.#state.takeCommit(), sentAt: this.#env.monotonic(), durable, isRefused: false };
     this.#sent.push(sent);
     this.#lastSentAt = sent.sentAt;
     const timeOut = (): void => durable.reject(new QueueError('outcome-unknown'));
     const cancelTimer = this.isRemote ? this.#env.timer(CALLER_TIMEOUT_MS, timeOut) : null;
-    this.#store.commit(sent.commit.changes, sent.commit.trimmed).then(
+    const onRefused = (): void => {
+      sent.isRefused = true;
+    };
+    this.#store.commit(sent.commit.changes, sent.commit.trimmed, onRefused).then(
       () => {
         cancelTimer?.();
         const wasLate = this.isLate;
@@ -128,6 +137,7 @@ export class GroupCommit {
   }
 
   #rollBack(first: SentCommit, error: unknown): void {
+    if (error instanceof FencedError) this.#fenced = error;
     const index = this.#sent.indexOf(first);
     // The refusal of an earlier commit has already rolled this commit back.
     if (index < 0) return;

@@ -19,11 +19,11 @@ export function timedStore(store: Store, measures: Measures, clock: () => number
     readPage: (table, after, limit) => call('read_page', () => store.readPage(table, after, limit)),
     readActive: (shard, lanes, from, limit) => call('read_page', () => store.readActive(shard, lanes, from, limit)),
     readTimers: (shard, from, limit) => call('read_page', () => store.readTimers(shard, from, limit)),
-    commit: (changes, trimmed) => {
+    commit: (changes, trimmed, onRefused) => {
       // An empty commit is only an ordering barrier, so it is not measured.
-      if (changes.length === 0 && trimmed.length === 0) return store.commit(changes, trimmed);
+      if (changes.length === 0 && trimmed.length === 0) return store.commit(changes, trimmed, onRefused);
       measures.batch('commit').observe(changes.length);
-      return call('commit', () => store.commit(changes, trimmed));
+      return call('commit', () => store.commit(changes, trimmed, onRefused));
     },
   };
 }

@@ -100,8 +100,10 @@ export interface Store extends Indexes {
   /**
    * Stores all changes or none. Each row may occur only once, with its final state. An empty commit is an ordering
    * barrier: it resolves after all earlier commits.
+   * @param onRefused a store that may accept later commits calls this at the moment of a failure, before it rejects the
+   * promise. The caller must not send a commit that builds on this one
    */
-  commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void>;
+  commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused?: () => void): Promise<void>;
 
   /**
    * Writes the large content of a decision before its commit, so that other commits need not wait for it.

@@ -72,6 +72,7 @@ export class Phases {
     const { delayMs } = scenario.rates;
     this.#faults.rates = { ...NO_FAULTS, delayMs };
     this.#world.quiet = true;
+    const stopCalling = this.#keepCalling();
     // Allow for actors that are still in their think time.
     if (!(await loop.within(CALL_TIMEOUT_MS + 4_000 * scenario.timeScale, actors.finished))) {
       for (const { n, kind, ended } of servers.calls) {
@@ -84,6 +85,7 @@ export class Phases {
     // Wait for the answers to slow commits.
     await loop.sleep(this.#faults.inFlightUntil - loop.now);
     await servers.untilHealthy();
+    stopCalling();
     // Wait until the servers are idle. An abandoned call could otherwise pause a topic after the resume below.
     for (let idleSince = loop.now; loop.now - idleSince < MAX_LATENCY_MS; ) {
       await loop.sleep(MAX_LATENCY_MS / 5);
@@ -116,6 +118,19 @@ export class Phases {
     this.violations.push(...tenant.violations);
     this.violations.push(...administrator.violations, ...(await this.#deployment.check()));
     this.violations.push(...(await this.#deployment.checkEnd(servers, this.#random)));
+  }
+
+  /** Reads each topic through each server twice a second, because servers must recover under load too. Returns a function that ends it. */
+  #keepCalling(): () => void {
+    const { servers, loop, scenario } = this.#world;
+    const call = (): void => {
+      for (const { process, queue } of servers.running) {
+        for (const { name } of scenario.topics) process.receive(() => void queue.topic(name).catch(() => {}));
+      }
+      cancel = loop.after(500, call);
+    };
+    let cancel = loop.after(0, call);
+    return () => cancel();
   }
 
   #client(name: string): Client {

@@ -57,10 +57,14 @@ export class RecordBatcher {
     this.#onDurable = onDurable;
   }
 
-  /** Resolves when the journal has the commit. */
-  add(commit: PendingCommit): Promise<void> {
+  /** Resolves when the journal has the commit. @param onRefused see `Store.commit` */
+  add(commit: PendingCommit, onRefused: () => void): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.#waiters.push({ commit, resolve, reject });
+      const refuse = (error: unknown): void => {
+        onRefused();
+        reject(error);
+      };
+      this.#waiters.push({ commit, resolve, reject: refuse });
       this.running ??= this.#run();
     });
   }

@@ -220,10 +220,10 @@ export class CassandraStore implements AuditableStore {
     }
   }
 
-  commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
+  commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused = () => {}): Promise<void> {
     if (this.#closing !== null) return Promise.reject(new StoreUnavailableError(`${this.description} is closed`));
     if (this.#commits.fenced !== null) return Promise.reject(this.#commits.fenced);
-    return this.#commits.add(this.#buffer.send(changes, trimmed));
+    return this.#commits.add(this.#buffer.send(changes, trimmed), onRefused);
   }
 
   readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null =>

@@ -246,10 +246,10 @@ export class SqliteStore implements AuditableStore, Writes {
 
   readonly writeAhead = (changes: readonly Change[]): Promise<void> | null => this.#large.writeAhead(changes);
 
-  commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
+  commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused?: () => void): Promise<void> {
     return this.#guarded(() => {
       if (changes.length > 0 || trimmed.length > 0) this.#write(changes as unknown as readonly RowChange[], trimmed);
-    });
+    }, onRefused);
   }
 
   #write(all: readonly RowChange[], trimmed: readonly TrimmedRange[]): void {
@@ -315,12 +315,13 @@ export class SqliteStore implements AuditableStore, Writes {
     }
   }
 
-  async #guarded<T>(work: () => T): Promise<T> {
+  async #guarded<T>(work: () => T, onFailure?: () => void): Promise<T> {
     if (!this.#db.open) throw new StoreUnavailableError(`${this.#path} is closed`);
     if (this.#damage !== null) throw this.#damage;
     try {
       return work();
     } catch (error) {
+      onFailure?.();
       // After some errors, such as a full disk, SQLite has already rolled back.
       this.#rollBack();
       this.#isDiskSuspect ||= isDiskError(error);

@@ -22,6 +22,12 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     '',
   ),
   onKeyspace(
+    'fence-unnoticed',
+    'a fenced server notices it only if the commit of a heartbeat fails',
+    'if (this.#fenced !== null) throw this.#fenced;',
+    '',
+  ),
+  onKeyspace(
     'given-unwritten',
     'a server gives a shard away before the tables have its rows',
     'await this.#writeBehind.flush(() => !this.#buffer.has(isGiven));',
