@@ -2,6 +2,7 @@
  * The router takes a call to the owner of its topic: to the local engine, or to a peer. If the owner fails or the topic moves,
  * the router waits for the next owner and repeats the call. `peer-handler.ts` is the receiving side.
  */
+
 import { pause, within } from '../api/environment.ts';
 import { measured } from '../api/measures.ts';
 import { invoke } from '../api/operations/index.ts';
@@ -9,6 +10,7 @@ import type { KeyShare, LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message-keys.ts';
+import { partlyDone } from '../engine/store-errors.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
 import { PEER_TIMEOUT_MS, type Peer, PeerUnreachableError } from './peer-client.ts';
@@ -75,6 +77,7 @@ export class Router {
   /**
    * Calls all owners, one after the other. If shards move meanwhile, calls all owners again, and keeps the earlier answers.
    * @param next returns the arguments of the next call, or null to stop
+   * @throws QueueError `outcome-unknown` if the call fails after an owner has answered
    */
   async inTurn<M extends Method>(
     method: M,
@@ -91,6 +94,9 @@ export class Router {
       }
       this.#checkComplete(shares);
       return answers;
+    }).catch((error: unknown) => {
+      const isDamage = error instanceof QueueError && error.code === 'topic-damaged';
+      throw answers.length === 0 || isDamage ? error : partlyDone(error);
     });
   }
 

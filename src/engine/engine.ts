@@ -45,6 +45,7 @@ import { DecisionTooLargeError, MIN_RESERVED_BYTES, reserve } from './state/read
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
 import { STEP_BYTES } from './state/steps.ts';
+import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
 
 /**
@@ -272,7 +273,7 @@ export class Engine {
         );
       } catch (error) {
         if (error instanceof DecisionTooLargeError && step.length > 1) size = Math.ceil(step.length / 4);
-        else throw offset === 0 ? error : new QueueError('outcome-unknown', undefined, [], error);
+        else throw offset === 0 ? error : partlyDone(error);
       }
     } while (results.length < items.length);
     return results;

@@ -16,6 +16,12 @@ export function toQueueError(error: unknown): unknown {
   return error;
 }
 
+/**
+ * The error of a call that has failed after an earlier one of its commits became durable. The cause must not reach the
+ * caller as it is: `store-unavailable` and `not-owner` say that nothing was written, so clients and peers would repeat it.
+ */
+export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
+
 /** Returns a description that any caller may see. An unexpected error may contain secrets, so its text is withheld. */
 export const reasonOf = (error: unknown): string =>
   error instanceof StoreUnavailableError || error instanceof StoreDamagedError || error instanceof StoreOutdatedError

@@ -3,7 +3,9 @@ import { expect, test, vi } from 'vitest';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { KeyedJob } from '../../src/engine/services/keyed-job.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
+import { openQueue } from '../../src/open.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
+import { Journal } from '../../src/storage/sqlite/journal.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { tasksOf } from '../support/queue.ts';
 import { auditStore } from './support/audit.ts';
@@ -363,3 +365,36 @@ test('a worker that was woken right before a refusal gets its task from the next
   await server.settle();
   expect(queue.status()).toMatchObject({ leased: 1, waiting: 0 });
 });
+
+test('no commit builds on one that SQLite has just refused', async () => {
+  const queue = await openQueue({ store: 'sqlite::memory:' });
+  await queue.enqueue('a', { payload: 0 });
+  const write = vi.spyOn(Journal.prototype, 'write').mockImplementationOnce(() => {
+    throw new StoreUnavailableError('the disk is full');
+  });
+  // A list of topics sends the pending changes at once. So two commits are sent before the first one is rolled back.
+  const calls = [queue.enqueue('a', { payload: 1 }), queue.topics(), queue.pause('a'), queue.topics({ prefix: 'b' })];
+  const [enqueued, , paused] = await Promise.allSettled(calls);
+  expect([enqueued, paused]).toMatchObject([{ reason: unavailable }, { reason: unavailable }]);
+  expect(write.mock.calls.flatMap(([changes]) => changes.map(({ table }) => table))).not.toContain('topic');
+  write.mockRestore();
+  await queue.stop();
+});
+
+test.each(['limit', 'ids', 'discard'])(
+  'a call (%s) that has changed some dead letters does not claim to have written nothing',
+  async (kind) => {
+    const { queue, store } = await started();
+    await queue.enqueue('a', Array(300).fill({ payload: 1, maxAttempts: 1 }));
+    const tasks = await queue.lease({ max: 300 });
+    await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, reason: 'broken' })) });
+    const call = () =>
+      kind === 'discard'
+        ? queue.discardDeadLetters({ reason: 'broken' })
+        : queue.redrive('a', kind === 'ids' ? { ids: tasks.map(({ id }) => id) } : { limit: 250 });
+    store.failCommit(1);
+    await expect(call()).rejects.toEqual(unavailable);
+    store.failCommit(2);
+    await expect(call()).rejects.toMatchObject({ code: 'outcome-unknown' });
+  },
+);

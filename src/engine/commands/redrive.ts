@@ -2,7 +2,7 @@
 
 import type { RedriveRequest, RedriveResult } from '../../api/queue.ts';
 import { checkCount } from '../../api/validate.ts';
-import { DEAD_TIER, ENQUEUE_TASKS, REDRIVE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
+import { ENQUEUE_TASKS, REDRIVE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
@@ -14,10 +14,11 @@ import { topicsWithDeadLetters } from '../parking/active-names.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { FRONT_TIER } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
-import { stepsOf } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { changed } from '../state/task-row.ts';
-import { find, isByUid, isPastRetention, move, pointersOf, stateOf, tierIn } from '../state/transitions.ts';
+import { find, isByUid, move, pointersOf, stateOf, tierIn } from '../state/transitions.ts';
+import { partlyDone } from '../store-errors.ts';
+import { walkDeadLetters } from './dead-letter-walk.ts';
 
 type Refusal = RedriveResult['refused'][number];
 type Letter = AnyTask | Refusal;
@@ -32,35 +33,27 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
   const isOfPrefix = isPrefix(checkTopics(name));
   if (isOfPrefix && ids !== undefined) throw invalid('/ids', ids, 'given for one topic only', '{}');
   const limit = optionalInteger(request.limit, '/limit', 1, REDRIVE_TASKS) ?? REDRIVE_TASKS;
+  if (ids !== undefined) return redriveIds(engine, name, ids, limit);
   const tally: Tally = { redriven: 0, refused: [] };
-  if (ids !== undefined) {
-    checkCount(ids, '/ids', ENQUEUE_TASKS, '["01ARZ3NDEKTSV4RRFFQ69G5FAV.5.17"]');
-    for (let at = 0; at < ids.length && tally.redriven < limit; at += KNOBS.stepRows) {
-      await engine.executeInSteps(ids.slice(at, at + KNOBS.stepRows), (some) => {
-        redriveSome(
-          engine,
-          tally,
-          limit,
-          forAll(some, (id) => letterOf(engine, name, id)),
-        );
-        return some;
-      });
-    }
-    return tally;
+  const matches = (task: TaskRow): boolean => reason === undefined || failureKind(task) === reason;
+  const topics = isOfPrefix ? topicsWithDeadLetters(engine, name.slice(0, -1)) : [name];
+  await walkDeadLetters(engine, topics, (letters) => redriveSome(engine, tally, limit, letters.filter(matches)), limit);
+  return tally;
+}
+
+async function redriveIds(engine: Engine, name: string, ids: readonly string[], limit: number): Promise<RedriveResult> {
+  checkCount(ids, '/ids', ENQUEUE_TASKS, '["01ARZ3NDEKTSV4RRFFQ69G5FAV.5.17"]');
+  const tally: Tally = { redriven: 0, refused: [] };
+  const decide = (some: readonly string[]): readonly string[] => {
+    const letters = forAll(some, (id) => letterOf(engine, name, id));
+    redriveSome(engine, tally, limit, letters);
+    return some;
+  };
+  for (let at = 0; at < ids.length && tally.redriven < limit; at += KNOBS.stepRows) {
+    await engine.executeInSteps(ids.slice(at, at + KNOBS.stepRows), decide).catch((error: unknown) => {
+      throw at === 0 ? error : partlyDone(error);
+    });
   }
-  const { state, env } = engine;
-  const matches = (task: TaskRow): boolean =>
-    stateOf(state.topic(task.topic), task, env.now()) === 'dead' &&
-    !isPastRetention(task, env.now()) &&
-    (reason === undefined || failureKind(task) === reason);
-  for await (const topic of isOfPrefix ? topicsWithDeadLetters(engine, name.slice(0, -1)) : [name]) {
-    for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
-      await engine.step(() => redriveSome(engine, tally, limit, state.all('task', places).filter(matches)));
-      if (tally.redriven === limit) break;
-    }
-    if (tally.redriven === limit) break;
-  }
-  if (tally.redriven > 0) engine.queryCache.clear();
   return tally;
 }
 
@@ -68,8 +61,9 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
  * Redrives some dead letters in the running decision. Refused letters do not count towards `limit`. Otherwise enough of
  * them at the front would use up the limit of each call, and later letters would never be redriven.
  * @param letters each dead letter, or the refusal for its id
+ * @returns the number of redriven letters
  */
-function redriveSome({ state, env }: Engine, tally: Tally, limit: number, letters: readonly Letter[]): void {
+function redriveSome({ state, env }: Engine, tally: Tally, limit: number, letters: readonly Letter[]): number {
   const now = env.now();
   const checked = forAll(letters, (one) => ('code' in one ? one : (refusalToRedrive(state, one, now) ?? one)));
   const [tasks, refused] = [new Map<string, AnyTask>(), [] as Refusal[]];
@@ -83,6 +77,7 @@ function redriveSome({ state, env }: Engine, tally: Tally, limit: number, letter
     tally.redriven += tasks.size;
     tally.refused.push(...refused.slice(0, REFUSALS_SHOWN - tally.refused.length));
   });
+  return tasks.size;
 }
 
 function letterOf({ state, env }: Engine, name: string, id: string): Letter {
