@@ -10,7 +10,8 @@
 --
 -- Conditional-update preemption: a worker wins a task only by a conditional update, so no two workers win the same
 -- one. Each update has the form UPDATE task SET … WHERE … AND version = ?, and one transaction carries all claims of a
--- commit.
+-- commit. A commit that updates many logs goes through the table journal, and its versions are checked when its rows
+-- reach their tables. Meanwhile the lock on the file keeps other writers out.
 --
 -- Times are milliseconds since 1970. Ebbmark creates these tables itself.
 -- schema/write.ts generates this file from src/storage/tables.ts.

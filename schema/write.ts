@@ -32,7 +32,7 @@ Each primary key begins with the topic, and the rest sorts the topic's rows. A t
 
 ${THREE_TABLES}
 
-Conditional-update preemption: a worker wins a task only by a conditional update, so no two workers win the same one. Each update has the form UPDATE task SET … WHERE … AND version = ?, and one transaction carries all claims of a commit.
+Conditional-update preemption: a worker wins a task only by a conditional update, so no two workers win the same one. Each update has the form UPDATE task SET … WHERE … AND version = ?, and one transaction carries all claims of a commit. A commit that updates many logs goes through the table journal, and its versions are checked when its rows reach their tables. Meanwhile the lock on the file keeps other writers out.
 
 ${GENERATED}`;
 
