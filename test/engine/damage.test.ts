@@ -1,7 +1,9 @@
 /** A topic whose stored rows contradict each other is quarantined. All other topics go on. */
 import { expect, test } from 'vitest';
+import { MemoryStore } from '../../src/storage/memory.ts';
 import type { Change } from '../../src/storage/store.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
+import { NO_ROOM } from './support/parking.ts';
 import { started } from './support/server.ts';
 
 const damaged = { code: 'topic-damaged', detail: expect.stringMatching(/^topic a is damaged: .*ebbmark audit/) };
@@ -29,6 +31,7 @@ test.each<[string, Partial<CheckpointRow>]>([
   await expect(queue.lease({ topics: ['a'] })).rejects.toMatchObject(damaged);
   await expect(queue.enqueue('a', { payload: 3 })).rejects.toMatchObject(damaged);
   expect((await queue.cursors('a')).priorities).toMatchObject([{ nextId: 2 }]);
+  expect(await queue.why('a')).toMatchObject({ servable: false, blockers: [{ code: 'damaged' }] });
   await server.pass(3_600_000);
   expect(await server.store.readRange('task', key, 10)).toEqual(rows);
 });
@@ -62,4 +65,21 @@ test('a purge of a prefix goes on after a damaged topic, and then reports it', a
   const queue = await server.start();
   await expect(queue.purge('*')).rejects.toMatchObject(damaged);
   expect((await queue.topic('*')).counts.ready).toBe(1);
+});
+
+test('a damaged topic stops neither the scanner nor the redrive of the other topics', async () => {
+  const server = await started();
+  for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: 1, maxAttempts: 1 });
+  await server.queue.settle({ nack: (await server.queue.lease({ max: 2 })).map(({ leaseId }) => ({ leaseId })) });
+  await server.queue.stop();
+  const store = new MemoryStore(server.tables, () => 0);
+  const [before] = await store.read('checkpoint', [{ topic: 'a', tier: 5 }]);
+  const after = { ...before!, trimMarks: '[1', version: before!.version + 1 };
+  await store.commit([{ table: 'checkpoint', before: before!, after }], []);
+
+  const queue = await server.start({ ...NO_ROOM, scanner: {} });
+  await server.pass(30_000);
+  expect((await queue.cursors('b')).scanner.lastPass).not.toBeNull();
+  await expect(queue.redrive('*')).rejects.toMatchObject(damaged);
+  expect((await queue.topic('b')).counts).toMatchObject({ ready: 1, dead: 0 });
 });

@@ -19,7 +19,7 @@ import { TaskState } from './tasks.ts';
 import { TopicCounts, TopicInfo, topicSummary, WaitingBytes } from './topics.ts';
 
 export const BLOCKERS = [
-  ...['no-owner', 'paused', 'blocked', 'in-flight-limit', 'interval', 'cooldown', 'rate'],
+  ...['no-owner', 'damaged', 'paused', 'blocked', 'in-flight-limit', 'interval', 'cooldown', 'rate'],
   ...['no-ready-task', 'behind-others', 'in-order', 'not-due', 'leased', 'dead', 'settled'],
 ] as const;
 

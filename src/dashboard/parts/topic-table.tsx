@@ -37,6 +37,7 @@ export function TopicTable({ topics }: { readonly topics: readonly (TopicSummary
 
 const BRIEFLY: Partial<Record<Blocker['code'], string>> = {
   'no-owner': 'No server',
+  damaged: 'Damaged',
   'in-flight-limit': 'At its limit',
   interval: 'Paced',
   rate: 'Rate limit',

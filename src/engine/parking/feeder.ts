@@ -195,6 +195,13 @@ export class Feeder {
     scheduler.waiters.offer(topic, topic.readyRows);
   }
 
+  /** Whether a feed selects a topic and has finished its round without it. If so, the topic should not be leasable. */
+  hasPassedOver(topic: string, lane: number, shard: number): boolean {
+    return [...this.#feeds.of(topic)].some(
+      (feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic),
+    );
+  }
+
   /** Restarts the search below a prefix such as `crawl/*`, because its new settings may have made topics leasable. */
   onSettingsChanged(prefix: string): void {
     const { shards, scheduler } = this.#engine;

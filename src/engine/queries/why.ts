@@ -50,6 +50,10 @@ export function why(engine: Engine, name: string, id: string | undefined): Expla
  * @param namesTasks whether to name the blocking tasks. This needs their rows, so it works only inside a decision
  */
 export function blockersOf(engine: Engine, topic: Topic, namesTasks = false): readonly Blocker[] {
+  if (topic.damage !== null) {
+    const [detail, remedy] = [`The topic is damaged: ${topic.damage}.`, 'Stop the servers, and run `ebbmark audit`.'];
+    return [{ code: 'damaged', detail, until: null, remedy, leases: [] }];
+  }
   const { env } = engine;
   const timeOfDay = (at: number | null) => (at === null ? null : Math.round(at - env.monotonic() + env.now()));
   const limits = topic.closedBy(env).map(({ limit, until }) => ({

@@ -37,6 +37,8 @@ export class CompletionScanner implements Service {
   readonly #options: Required<ScannerOptions>;
   readonly #rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
   readonly #job: PeriodicJob;
+  /** The rows read for the current page. They count only when it is finished, so the metric shows a stuck scanner. */
+  #pageRows = 0;
 
   /** @param rescue passes each suspect to the owner of its topic, and returns the repairs of each owner */
   constructor(
@@ -75,6 +77,7 @@ export class CompletionScanner implements Service {
     const waitMs = progress === undefined ? intervalMs : this.#dueAt(progress) - env.now();
     if (progress === undefined || waitMs > 0) return waitMs;
 
+    this.#pageRows = 0;
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
     const startedAt = after === null ? env.now() : progress.startedAt;
     const { rows, next } = await store.checkpoints.page(progress.shard, after, KNOBS.scannerPageRows);
@@ -97,6 +100,7 @@ export class CompletionScanner implements Service {
         if ((stored?.version ?? 0) === progress.version) state.put('scanner', stored, updated);
       }),
     );
+    engine.counters.scannedRows += this.#pageRows;
     return 0;
   }
 
@@ -163,9 +167,8 @@ export class CompletionScanner implements Service {
 
   /** Counts scanned rows, and sleeps long enough to stay within `rowsPerSecond`. */
   #spend(rows: number): Promise<void> {
-    const { engine, sleep } = this.#context;
-    engine.counters.scannedRows += rows;
-    return sleep((rows * 1000) / this.#options.rowsPerSecond);
+    this.#pageRows += rows;
+    return this.#context.sleep((rows * 1000) / this.#options.rowsPerSecond);
   }
 }
 

@@ -2,7 +2,9 @@
  * The checks of the active index and the timer index, for `rescuer.ts`. They read only checkpoints, so they need not
  * load healthy topics.
  */
-import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
+import { TIERS } from '../../core/bounds.ts';
+import type { TopicSettings } from '../../core/settings.ts';
+import { type CheckpointRow, isActive, shardOfRow, type TopicRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { entryFault, laneOf, waitingDueAt } from '../parking/index-entries.ts';
 import { withTopics } from '../parking/with-topics.ts';
@@ -10,43 +12,98 @@ import { isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
 /**
- * Finds logs whose index entries are missing or wrong. No server would find the work in such a log.
+ * Finds logs whose work no server would find: their index entries are missing or wrong, or the readers of the indexes
+ * have missed them.
  * @param suspects logs of shards that this server serves
+ * @param readsTimers whether the timer reader is at work on a shard
  */
-export async function indexSymptoms(engine: Engine, suspects: readonly Suspect[]): Promise<Symptom[]> {
-  const { state, store, shards, timerReader, env } = engine;
+export async function indexSymptoms(
+  engine: Engine,
+  suspects: readonly Suspect[],
+  readsTimers: (shard: number) => boolean,
+): Promise<Symptom[]> {
+  const { state, store } = engine;
   const flagged = suspects.filter(({ isUnindexed }) => isUnindexed);
   const unindexed = flagged.length === 0 ? [] : await store.checkpoints.unindexed(flagged);
   const absent = suspects.filter(({ topic }) => !state.topics.has(topic));
-  // Pins the cache, so that a topic that is loaded and changed during the read is not evicted.
-  const stored = absent.length === 0 ? [] : await store.read('checkpoint', absent).finally(state.residents.cache.pin());
-  const isLost = (row: CheckpointRow): boolean => {
-    const shard = shardOfRow('checkpoint', row, store.shards);
-    const isTimerSkipped = isOverdue(row.timerAt, env.now()) && timerReader.hasPassed(shard, row.timerAt!);
-    const isTimerLate = isOverdue(waitingDueAt(row), env.now()) && isOverdue(env.now(), row.timerAt ?? 0);
-    const isTimerLost = isTimerSkipped || isTimerLate;
-    // Readers of the active index skip the lanes that the shard's root prefix does not list.
-    const root = state.prefixes.rootOf(shard);
-    const isLaneSkipped = root !== undefined && row.lane !== null && (root.lanes & (1 << row.lane)) === 0;
-    return isActive(row) && (shards.loaded.has(shard) || isTimerLost || isLaneSkipped || entryFault(row) !== null);
-  };
-  const rows = stored.filter((row) => row !== null);
-  // Whether a checkpoint is outdated for a harmless reason, so that correcting it does not count as a repair. Either
-  // the clock was ahead, or a new owner loaded the topic before it learned of a prefix's new `ordered` setting.
-  const isOutdated = (row: CheckpointRow): boolean =>
-    areMarksAhead(row.trimMarks, env.now()) ||
-    (entryFault(row) === null &&
-      row.ready > 0 &&
-      row.lane !== laneOf(row, state.prefixes.settingsOf(`${row.topic}*`).ordered));
-  const outdated = rows.filter(isOutdated).map(({ topic }) => topic);
+  // Pins the cache, so that a topic that is loaded and changed during the reads is not evicted.
+  const stored = absent.length === 0 ? [] : await readLogs(engine, absent).finally(state.residents.cache.pin());
+  const outdated = stored.filter((one) => isOutdated(engine, one)).map(({ log }) => log.topic);
   await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
-  const lost = rows.filter((row) => !state.topics.has(row.topic) && isLost(row));
-  return [
-    ...lost.map((log) => symptomOf(engine, log, [log.version])),
-    // The evidence must stay the same for as long as the fault lasts. The version of a busy log keeps changing, so the
-    // evidence here is the values of its index entries.
-    ...unindexed.map((log) => symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt])),
-  ];
+  const symptoms = stored.flatMap(({ log, settings }) => {
+    if (state.topics.has(log.topic)) return [];
+    if (isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
+    return !settings.paused && isMissedByFeeder(engine, log) ? wakeUpSymptomOf(engine, log) : [];
+  });
+  // The evidence must stay the same for as long as the fault lasts. The version of a busy log keeps changing, so the
+  // evidence here is the values of its index entries.
+  return [...symptoms, ...unindexed.map((log) => symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]))];
+}
+
+interface StoredLog {
+  readonly log: CheckpointRow;
+  readonly settings: TopicSettings;
+}
+
+/** Reads the active logs among some keys. It reads a topic's own settings only if they can change a verdict. */
+async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<readonly StoredLog[]> {
+  const { state, store } = engine;
+  const logs = (await store.read('checkpoint', keys)).flatMap((log) =>
+    log !== null && isActive(log) ? { log, settings: state.prefixes.settingsOf(`${log.topic}*`) } : [],
+  );
+  const doubtful = logs.filter((one) => isOutdated(engine, one) || isMissedByFeeder(engine, one.log));
+  const topics = doubtful.map(({ log: { topic } }) => ({ topic }));
+  const rows = topics.length === 0 ? [] : await store.read('topic', topics);
+  for (const [at, one] of doubtful.entries()) one.settings = { ...one.settings, ...ownSettings(rows[at]) };
+  return logs;
+}
+
+/** A load reports unreadable settings, so they count as empty here. */
+function ownSettings(row: TopicRow | null | undefined): Partial<TopicSettings> {
+  try {
+    return JSON.parse(row?.settings ?? '{}') as Partial<TopicSettings>;
+  } catch {
+    return {};
+  }
+}
+
+/**
+ * Whether a checkpoint is outdated for a harmless reason, so that correcting it does not count as a repair. Either the
+ * clock was ahead, or a new owner loaded the topic before it learned of a prefix's new `ordered` setting.
+ */
+const isOutdated = ({ env }: Engine, { log, settings }: StoredLog): boolean =>
+  areMarksAhead(log.trimMarks, env.now()) ||
+  (entryFault(log) === null && log.ready > 0 && log.lane !== laneOf(log, settings.ordered));
+
+/** Whether the index entries of an evicted log will never make the server load it. */
+function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number) => boolean): boolean {
+  const { state, store, shards, timerReader, env } = engine;
+  const shard = shardOfRow('checkpoint', log, store.shards);
+  const isTimerMissed =
+    isOverdue(log.timerAt, env.now()) && (timerReader.hasPassed(shard, log.timerAt!) || !readsTimers(shard));
+  const isTimerLate = isOverdue(waitingDueAt(log), env.now()) && isOverdue(env.now(), log.timerAt ?? 0);
+  // Readers of the active index skip the lanes that the shard's root prefix does not list.
+  const root = state.prefixes.rootOf(shard);
+  const isLaneSkipped = root !== undefined && log.lane !== null && (root.lanes & (1 << log.lane)) === 0;
+  return shards.loaded.has(shard) || isTimerMissed || isTimerLate || isLaneSkipped || entryFault(log) !== null;
+}
+
+/** Whether an evicted log has ready tasks, no limit that ends by a timer, and a feed that has stopped looking for it. */
+function isMissedByFeeder({ feeder, store }: Engine, log: CheckpointRow): boolean {
+  const { topic, tier, ready, lane, timerAt } = log;
+  const isReady = tier < TIERS && ready > 0 && lane !== null && timerAt === null;
+  return isReady && feeder.hasPassedOver(topic, lane, shardOfRow('checkpoint', log, store.shards));
+}
+
+function wakeUpSymptomOf(engine: Engine, log: CheckpointRow): Symptom {
+  const { state, scheduler } = engine;
+  const repair = (): Promise<boolean> =>
+    withTopics(engine, [log.topic], ([topic]) => {
+      if (topic === undefined || !scheduler.isLeasable(topic, null)) return false;
+      state.undo.afterDecision(() => scheduler.admit(topic));
+      return true;
+    });
+  return { kind: 'wakeUps', topic: log.topic, what: 'the wake-up of the feeder', evidence: [log.version], repair };
 }
 
 function symptomOf(engine: Engine, log: CheckpointRow, evidence: readonly unknown[]): Symptom {

@@ -23,7 +23,9 @@ import type { ServiceContext } from './service.ts';
 const CONFIRM_MS = 3_000;
 
 /** The services to which the rescuer hands overdue work. */
-type Jobs = Readonly<Record<'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer', KeyedJob>>;
+type Jobs = Readonly<
+  Record<'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'timerReader', KeyedJob>
+>;
 
 export class Rescuer {
   readonly #context: ServiceContext;
@@ -56,7 +58,7 @@ export class Rescuer {
     const { state, store, shards } = engine;
     const isEntered = (log: Suspect): boolean => shards.served.has(shardOfRow('checkpoint', log, store.shards));
     const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isEntered(suspect));
-    const symptoms = await indexSymptoms(engine, owned);
+    const symptoms = await indexSymptoms(engine, owned, (shard) => this.#jobs.timerReader.has(String(shard)));
     // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory.
     // A topic with an index symptom waits for its repair: a load would hide the fault before it is counted.
     const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);

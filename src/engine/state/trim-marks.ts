@@ -36,6 +36,14 @@ export function parseMarks(text: string, completionCursor: number, now: number):
   });
 }
 
-/** Whether stored marks lie in the future, because the clock was ahead when they were written. */
-export const areMarksAhead = (text: string | null, now: number): boolean =>
-  text !== null && (JSON.parse(text) as readonly number[]).some((value, index) => index % 2 === 0 && value > now);
+/**
+ * Whether stored marks lie in the future, because the clock was ahead when they were written. Unreadable marks count
+ * too, so that the caller loads their topic, which quarantines it.
+ */
+export function areMarksAhead(text: string | null, now: number): boolean {
+  try {
+    return text !== null && (JSON.parse(text) as readonly number[]).some((value, at) => at % 2 === 0 && value > now);
+  } catch {
+    return true;
+  }
+}

@@ -1,10 +1,11 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { Feeder } from '../../../src/engine/parking/feeder.ts';
 import { NO_REPAIRS } from '../../../src/engine/scanner-messages.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { StoreDamagedError } from '../../../src/storage/store.ts';
 import { DELAYED_TIER } from '../../../src/storage/tables.ts';
 import { NO_ROOM } from '../support/parking.ts';
-import { FaultyStore, Server } from '../support/server.ts';
+import { FaultyStore, Server, started } from '../support/server.ts';
 
 const SCANNER = { rowsPerSecond: 100, intervalMs: 60_000 };
 
@@ -177,4 +178,45 @@ test('the scanner finds a stored timer that is set too late', async () => {
   await server.pass(150_000);
   expect(queue.status().repairs).toBe(1);
   expect(await queue.lease()).toHaveLength(1);
+});
+
+test("the scanner recovers the timer of a shard's timer reader", async () => {
+  const server = await started({ ...NO_ROOM, scanner: SCANNER });
+  const set = vi.spyOn(TimerQueue.prototype, 'set').mockReturnValue();
+  await server.queue.enqueue('t/0', { payload: 1, delayMs: 20_000 });
+  await server.pass(1_000);
+  await server.queue.topic('*');
+  set.mockRestore();
+  expect(server.queue.status().residentTopics).toBe(0);
+  await server.pass(150_000);
+  expect(server.queue.status()).toMatchObject({ delayed: 0, repairs: 1 });
+});
+
+test('the scanner recovers an evicted topic of which the feeder was not told', async () => {
+  const server = await started({ ...NO_ROOM, scanner: SCANNER });
+  const { queue } = server;
+  await queue.pause('paused');
+  await queue.enqueue('paused', { payload: 1 });
+  await server.pass(1_000);
+  expect(await queue.lease()).toEqual([]);
+  const onEvicted = vi.spyOn(Feeder.prototype, 'onEvicted').mockReturnValue();
+  await queue.enqueue('t/0', { payload: 1 });
+  await server.pass(1_000);
+  await queue.topic('*');
+  onEvicted.mockRestore();
+  expect(await queue.lease()).toEqual([]);
+  await server.pass(150_000);
+  expect((await queue.cursors('paused')).scanner.repairs).toEqual({ ...NO_REPAIRS, wakeUps: 1 });
+  expect(await queue.lease()).toMatchObject([{ topic: 't/0' }]);
+});
+
+test('a pass loads no healthy topic that has settings of its own', async () => {
+  const server = await started({ ...NO_ROOM, scanner: SCANNER });
+  const { queue } = server;
+  await queue.enqueue('t/0', { payload: 1, priority: 9 });
+  await queue.configure('t/0', { ordered: true });
+  await server.pass(70_000);
+  const { loads } = queue.status();
+  await server.pass(200_000);
+  expect(queue.status().loads).toBe(loads);
 });

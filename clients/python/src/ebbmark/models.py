@@ -301,7 +301,7 @@ class BlockerLease(Model):
 
 @dataclass(frozen=True, kw_only=True)
 class Blocker(Model):
-    code: Literal["no-owner", "paused", "blocked", "in-flight-limit", "interval", "cooldown", "rate", "no-ready-task", "behind-others", "in-order", "not-due", "leased", "dead", "settled"]
+    code: Literal["no-owner", "damaged", "paused", "blocked", "in-flight-limit", "interval", "cooldown", "rate", "no-ready-task", "behind-others", "in-order", "not-due", "leased", "dead", "settled"]
     detail: str
     """The reason, in a sentence."""
     until: datetime | None
@@ -394,7 +394,7 @@ class TopicPrefix(Model):
 
 @dataclass(frozen=True, kw_only=True)
 class RankedTopicBlocker(Model):
-    code: Literal["no-owner", "paused", "blocked", "in-flight-limit", "interval", "cooldown", "rate", "no-ready-task", "behind-others", "in-order", "not-due", "leased", "dead", "settled"]
+    code: Literal["no-owner", "damaged", "paused", "blocked", "in-flight-limit", "interval", "cooldown", "rate", "no-ready-task", "behind-others", "in-order", "not-due", "leased", "dead", "settled"]
     detail: str
     """The reason, in a sentence."""
     until: datetime | None
