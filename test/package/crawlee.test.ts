@@ -147,14 +147,14 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
      };
      const said = [await queue.isFinished()];
      await queue.addRequestsBatched(['a', 'b', 'c'].map(url));
+     await queue.addRequest({ url: url('d'), label: 'DETAIL' }, { forefront: true });
      await queue.addRequest({ url: url('d') }, { forefront: true });
-     await queue.addRequest({ url: url('c') }, { forefront: true });
      const request = await queue.fetchNextRequest();
      request.retryCount = 2;
      request.userData.seen = true;
      await queue.reclaimRequest(request, { forefront: true });
      const again = await queue.fetchNextRequest();
-     said.push(again.url, again.retryCount, again.userData.seen, await queue.isFinished());
+     said.push(again.label, again.retryCount, again.userData.seen, await queue.isFinished());
      await queue.markRequestHandled(again);
      said.push(await rest(), await queue.isFinished(), await queue.getHandledCount());
      const { addedRequests, requestsOverLimit } = await queue.addRequestsBatched(['a', 'e', 'f'].map(url), { maxNewRequests: 1 });
@@ -169,7 +169,7 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
      console.log(JSON.stringify(said));`,
   );
   expect(JSON.parse(await project.node(program))).toEqual([
-    ...[true, 'http://a.example/c', 2, true, false, 'dab', true, 4],
+    ...[true, 'DETAIL', 2, true, false, 'abc', true, 4],
     ...[[true, false], [{ url: 'http://a.example/f' }], 'a', true, false],
   ]);
 });

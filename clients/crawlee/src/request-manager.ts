@@ -247,9 +247,8 @@ export class EbbmarkRequestManager {
       const topic = topicOf(this.name, request.url);
       const priority = priorities.get(topic) ?? (forefront ? this.#forefront.nextPriority(topic) : NORMAL_PRIORITY);
       priorities.set(topic, priority);
-      // `replace` also moves a request that is already waiting to the front.
-      const onDuplicate = forefront ? 'replace' : 'keep';
-      return { topic, payload: toPayload(request), messageId: messageIdOf(request), priority, onDuplicate } as const;
+      // A waiting request stays as it is. Replacing it would lose its label, its data and its count of retries.
+      return { topic, payload: toPayload(request), messageId: messageIdOf(request), priority };
     };
     const infos = new Map<Request, OperationInfo>();
     await retry(async () => {

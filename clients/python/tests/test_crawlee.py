@@ -239,12 +239,13 @@ def test_a_page_is_acknowledged_after_the_links_that_crawlee_adds_in_the_backgro
 
 def test_requests_in_front(in_queue: Callable[..., None]) -> None:
     async def use(queue: RequestQueue) -> None:
-        await queue.add_requests([f"http://a.example/{name}" for name in "abc"])
+        await queue.add_requests([Request.from_url(f"http://a.example/{name}", label="DETAIL") for name in "abc"])
         await queue.add_request("http://a.example/d", forefront=True)
         await queue.add_request("http://a.example/c", forefront=True)
         request = await queue.fetch_next_request()
         assert request is not None and request.url.endswith("c")
-        await queue.add_request("http://a.example/e", forefront=True)
+        assert request.label == "DETAIL"
+        await queue.add_requests([request.url, "http://a.example/e"], forefront=True)
         await queue.reclaim_request(request, forefront=True)
         assert [name async for name in rest_of(queue)] == ["c", "e", "d", "a", "b"]
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from ._errors import invalid
-from ._publishing import OnDuplicate, publish
+from ._publishing import publish
 
 if TYPE_CHECKING:
     from . import _wire as wire
@@ -80,7 +80,6 @@ class Frontier:
         *,
         message_id: str | None,
         priority: int,
-        on_duplicate: OnDuplicate | None = None,
         submit: Callable[..., None] | None = None,
     ) -> Future[wire.Enqueued]:
         """Publishes a request."""
@@ -95,7 +94,7 @@ class Frontier:
             run_at=None,
             ttl=None,
             max_attempts=None,
-            on_duplicate=on_duplicate,
+            on_duplicate=None,
             submit=submit,
         )
 

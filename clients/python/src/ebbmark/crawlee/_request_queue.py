@@ -94,13 +94,22 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
             _payload_of(request),
             message_id=_id_of(request.unique_key),
             priority=priority,
-            # `replace` also moves a request that already waits to the front.
-            on_duplicate="replace" if forefront else None,
         )
         answer = await awaited(published)
         if error := refusal_of(answer):
             raise error
+        if forefront and answer["deduplicated"] and not answer.get("settled"):
+            await self._move(host, str(answer["id"]), priority)
         return answer
+
+    async def _move(self, host: str, id: str, priority: int) -> None:
+        """Moves a waiting request to the front. Replacing it would lose its label, its data and its retry count."""
+        path = f"{self._frontier.path_of(host)}/tasks/{quote(id, safe='')}"
+        try:
+            await self._run(self._leasing.core.ask("PATCH", path, {"priority": priority}))
+        except QueueError as error:
+            if error.code not in ("task-leased", "task-settled", "task-not-found"):
+                raise
 
     def _next_front(self, host: str) -> int:
         """Each batch in front goes above the last one, as long as there are priorities."""
