@@ -53,6 +53,7 @@ class Stock:
 
 class Seller(BaseModel):
     since: date
+    _visits: int = 0
 
 
 class Point(NamedTuple):
@@ -61,6 +62,14 @@ class Point(NamedTuple):
 
 class Color(IntEnum):
     RED = 1
+
+
+class BrowserRequest(Request):
+    """Like the requests of plugins, it wraps its address, and does not list its fields in `attributes`."""
+
+    def __init__(self, url: str, script: object = None, **others: Any) -> None:
+        super().__init__(f"http://browser/{url}", **others)
+        self.script = script
 
 
 SPIDER = Shop()
@@ -100,6 +109,20 @@ def test_requests_come_back_as_they_were(client: Client, server: Server, topic: 
         assert type(copy) is type(request)
         # Equality would not tell 1.0 from 1, or notice another order of keys.
         assert repr(copy.to_dict(spider=SPIDER)) == repr(request.to_dict(spider=SPIDER))
+
+
+def test_a_subclass_keeps_its_own_fields_and_is_constructed_once() -> None:
+    copy = CODEC.read(CODEC.write(BrowserRequest("a", "scroll()", callback=SPIDER.parse_item)))
+    assert isinstance(copy, BrowserRequest)
+    assert (copy.url, copy.script, copy.callback) == ("http://browser/a", "scroll()", SPIDER.parse_item)
+    with pytest.raises(TypeError, match="function"):
+        CODEC.write(BrowserRequest("a", one_more))
+
+
+def test_a_model_keeps_its_private_fields() -> None:
+    seller = Seller(since=date.min)
+    seller._visits = 7
+    assert CODEC.unpack(CODEC.pack(seller))._visits == 7
 
 
 def test_the_text_of_a_link_is_a_plain_text() -> None:

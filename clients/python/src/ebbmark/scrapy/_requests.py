@@ -6,7 +6,8 @@ import dataclasses
 import sys
 from collections.abc import Callable
 from enum import Enum
-from functools import reduce
+from functools import cache, reduce
+from types import MemberDescriptorType
 from typing import Any
 
 from scrapy import Item, Request, Spider
@@ -15,6 +16,7 @@ from scrapy.utils.request import request_from_dict
 from .._tagged_json import TaggedJson
 
 _PLAIN = Request("data:,")
+_PLAIN_FIELDS = frozenset(dir(_PLAIN))
 
 
 class RequestCodec(TaggedJson):
@@ -28,28 +30,35 @@ class RequestCodec(TaggedJson):
     def write(self, request: Request) -> Any:
         """Raises TypeError for a value that is not supported, and ValueError for a callback that is no method."""
         values: dict[str, Any] = {}
-        is_plain = type(request) is Request
-        for name in request.attributes:
+        for name in Request.attributes:
             value = getattr(request, name)
-            if not is_plain or value != getattr(_PLAIN, name):
+            if value != getattr(_PLAIN, name):
                 values[name] = value
         for name in ("callback", "errback"):
             if callable(value := values.get(name)):
                 values[name] = self._name_of(request, name, value)
         if "headers" in values:
             values["headers"] = dict(request.headers)
-        if not is_plain:
+        if type(request) is not Request:
             values["_class"] = _path_of(type(request))
+        if own := _own_fields(request):
+            values["_fields"] = own
         return self.pack(values)
 
     def read(self, payload: Any) -> Request:
         """Raises ValueError or another error if the spider has no such callback, or the payload is no request."""
         values = self.unpack(payload)
-        if "_class" in values:
-            values["_class"] = _class_at(values["_class"])
-            if not issubclass(values["_class"], Request):
-                raise ValueError(f"{values['_class']} is no request")
-        return request_from_dict(values, spider=self._spider)
+        kind = _class_at(values.pop("_class")) if "_class" in values else Request
+        if not issubclass(kind, Request):
+            raise ValueError(f"{kind} is no request")
+        request = request_from_dict(values, spider=self._spider)
+        if kind is not Request:
+            # The subclass's constructor would change its arguments a second time, and reset its own fields.
+            plain, request = request, kind.__new__(kind)
+            Request.__init__(request, **{name: getattr(plain, name) for name in Request.attributes})
+        for name, field in values.get("_fields", {}).items():
+            object.__setattr__(request, name, field)
+        return request
 
     def split_object(self, value: Any) -> list[Any] | None:
         kind: Any = value.__class__
@@ -61,7 +70,7 @@ class RequestCodec(TaggedJson):
         elif _is_named_tuple(kind):
             state = list(value)
         elif _is_model(kind):
-            state = [dict(value), value.model_fields_set]
+            state = [dict(value), value.model_fields_set, value.__pydantic_private__]
         elif (names := _field_names(kind)) is not None:
             state = {name: getattr(value, name) for name in names if hasattr(value, name)}
             state.update(getattr(value, "__dict__", {}))
@@ -75,7 +84,9 @@ class RequestCodec(TaggedJson):
         if _is_named_tuple(kind):
             return kind._make(state)
         if _is_model(kind):
-            return kind.model_construct(state[1], **state[0])
+            model = kind.model_construct(state[1], **state[0])
+            object.__setattr__(model, "__pydantic_private__", state[2])
+            return model
         if _field_names(kind) is not None and not issubclass(kind, Enum):
             # A constructor would convert or validate the fields a second time.
             value: Any = object.__new__(kind)  # pyright: ignore[reportUnknownVariableType]
@@ -91,6 +102,19 @@ class RequestCodec(TaggedJson):
         if function not in self._names:
             self._names[function] = request.to_dict(spider=self._spider)[name]
         return self._names[function]
+
+
+def _own_fields(request: Request) -> dict[str, Any]:
+    """The fields that a subclass or the spider has added. Few subclasses list theirs in `attributes`."""
+    kind: type = type(request)
+    names = (*_own_slots(kind), *getattr(request, "__dict__", ()))
+    return {name: getattr(request, name) for name in names if name not in _PLAIN_FIELDS and hasattr(request, name)}
+
+
+@cache
+def _own_slots(kind: type) -> list[str]:
+    members = (item for base in kind.__mro__ if base not in Request.__mro__ for item in vars(base).items())
+    return [name for name, member in members if isinstance(member, MemberDescriptorType)]
 
 
 def _is_named_tuple(kind: Any) -> bool:
