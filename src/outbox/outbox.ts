@@ -1,5 +1,6 @@
 import type { TaskPayload } from '../api/queue.ts';
 import { Connection } from '../client/connection.ts';
+import { UnrecoverableError } from '../client/errors.ts';
 import { type BackendOptions, openBackend, type QueueSource } from '../client/open-backend.ts';
 import type { Task } from '../client/task.ts';
 import { invalid } from '../core/errors.ts';
@@ -42,6 +43,8 @@ const PRUNE_RESULTS = 10_000;
  */
 export class Outbox<T, W = unknown> {
   readonly #database: OutboxDatabase<T, W>;
+  /** The call of `once` that has completed each task in hand. A task has one result, so a second step would be skipped. */
+  readonly #completedBy = new WeakMap<object, symbol>();
   #prunedAt = Number.NEGATIVE_INFINITY;
 
   constructor(database: OutboxDatabase<T, W>) {
@@ -88,7 +91,7 @@ export class Outbox<T, W = unknown> {
    * running the handler. The transaction refuses all calls after the handler has ended.
    *
    * The transaction is rolled back if the handler calls `fail`, `release` or `snooze`, or if the task's signal is aborted.
-   * `success` and `saveProgress` throw.
+   * `success` and `saveProgress` throw. So does a second wrapper for a task that the first has completed.
    *
    *     await client.subscriber('orders/*').run(outbox.once(async (task, transaction) => { … }));
    */
@@ -98,6 +101,7 @@ export class Outbox<T, W = unknown> {
   ): (task: K) => Promise<Awaited<R>> {
     checkFields(options, '', 'the options of once', new Set(['timeoutMs']), '{"timeoutMs": 60000}');
     const timeoutMs = integer(options.timeoutMs ?? 60_000, '/timeoutMs', 1, 86_400_000);
+    const step = Symbol();
     return async (task): Promise<Awaited<R>> => {
       // Without an id, all calls would share one result, and only the first would run.
       if (typeof task.topic !== 'string' || typeof task.id !== 'string') {
@@ -113,6 +117,8 @@ export class Outbox<T, W = unknown> {
           const answer = await attempt(task, (watched) => handler(watched, transaction));
           return answer === undefined ? 'null' : jsonText(answer, '/result');
         });
+        if ((this.#completedBy.get(task) ?? step) !== step) throw secondStep();
+        this.#completedBy.set(task, step);
       } catch (error) {
         if (!(error instanceof GivenBack)) throw error;
         // Throws if the queue has refused the handler's `fail`, `release` or `snooze`. A normal return would then ack a
@@ -133,6 +139,11 @@ export class Outbox<T, W = unknown> {
     if (pruned === PRUNE_RESULTS) this.#prunedAt = Number.NEGATIVE_INFINITY;
   }
 }
+
+const secondStep = (): Error =>
+  new UnrecoverableError(
+    'a task can have only one step in once, so another step has not run; publish a task for it with outbox.publish',
+  );
 
 const warn = (error: unknown): void =>
   process.emitWarning(error instanceof Error ? error.message : String(error), 'EbbmarkOutboxWarning');

@@ -258,4 +258,15 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
     await first.end();
     expect(await database.lead('another', 1)).toBe(true);
   });
+
+  test('a second step of once for the same task fails aloud, also after a redelivery', async () => {
+    const { outbox, note, notes } = await start();
+    const step = (word: string) => outbox.once(async (_, open) => void (await note(open, word)));
+    const [reserve, confirm] = [step('reserved'), step('confirmed')];
+    for (const task of [1, 2].map(() => ({ topic: 'orders', id: '1' }))) {
+      await reserve(task);
+      await expect(confirm(task)).rejects.toThrow('only one step');
+    }
+    expect(await notes()).toEqual(['reserved']);
+  });
 }
