@@ -7,7 +7,7 @@ import type { Queue } from '../src/index.ts';
 import { type Get, PageError } from './fetch.ts';
 import type { Results } from './results.ts';
 import { fetchRobots, parseRobots, type RobotsRules } from './robots.ts';
-import { hostOf, type Link, Scope, type ScopeOptions } from './scope.ts';
+import { hostOf, type Link, leadsFurther, Scope, type ScopeOptions } from './scope.ts';
 import { type PageHook, visit } from './visit.ts';
 import { warcRecord } from './warc.ts';
 
@@ -56,12 +56,12 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     const topic = `crawl/${hostOf(link.url)}`;
     const common = { messageId: link.url, priority: Math.max(0, 9 - link.depth) };
     const { deduplicated } = await publisher.publish(topic, link, common);
-    if (!deduplicated || options.maxDepth === undefined) return;
-    // A retry or a slow host can reveal the shortest path last. The page then needs its smaller depth.
+    if (!deduplicated || (options.maxDepth === undefined && !link.namedBy)) return;
+    // A retry or a slow host can reveal the shortest path last, or that a linked feed is a sitemap.
     const known = await queue.taskByMessageId(topic, link.url).catch((error) => {
       if (error.code !== 'task-not-found') throw error;
     });
-    if (!known || (known.payload as Link).depth <= link.depth) return;
+    if (!known || !leadsFurther(link, known.payload as Link)) return;
     // This replaces a waiting task, and otherwise adds a new one.
     await publisher.publish(topic, link, { ...common, onDuplicate: 'debounce' });
   }
@@ -88,7 +88,8 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
   async function crawlPage(task: Task, link: Link): Promise<void> {
     const { url, depth } = link;
     const row = results.find(url);
-    if (row?.error === null && row.depth <= depth) return; // A crash came between the row and the acknowledgement.
+    // A crash came between the row and the acknowledgement. A sitemap's row may stem from a plain link to it.
+    if (row?.error === null && row.depth <= depth && !link.namedBy) return;
     if (link.via.length > MAX_HOPS) throw new PageError(`more than ${MAX_HOPS} redirects in a row`, 'none');
     const { origin } = new URL(url);
     const text = results.robots(origin);

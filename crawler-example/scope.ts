@@ -26,6 +26,10 @@ export interface ScopeOptions {
 
 export const hostOf = (url: string): string => new URL(url).host;
 
+/** Whether a second link to a page can reveal more pages than the first. */
+export const leadsFurther = (link: Link, known: Link): boolean =>
+  link.depth < known.depth || (link.namedBy !== undefined && known.namedBy === undefined && link.depth === known.depth);
+
 export class Scope {
   readonly seeds: readonly Link[];
   readonly #hosts: ReadonlySet<string> | null;

@@ -55,6 +55,20 @@ describe('a crawl', () => {
     expect(Math.min(...gaps())).toBeGreaterThan(295);
   });
 
+  it('reads a feed that an index names, even if a page has linked to it before', async () => {
+    const { run } = await newCrawl(
+      site({
+        '/robots.txt': { body: 'Sitemap: /outer.xml' },
+        '/outer.xml': { body: '<sitemapindex><loc>/inner.xml</loc></sitemapindex>' },
+        '/inner.xml': { body: '<sitemapindex><loc>/feed.xml</loc></sitemapindex>' },
+        '/feed.xml': { body: '<rss><item><link>/post</link></item></rss>' },
+        '/': links('/feed.xml'),
+        '/post': links(),
+      }),
+    );
+    expect(await run()).toMatchObject({ '/post': 200 });
+  });
+
   it('keeps to one fetch at a time from a host', async () => {
     const { run, gaps } = await newCrawl((_, r) => setTimeout(() => send(r, links('/1', '/2', '/3')), 50));
     await run();
