@@ -167,12 +167,13 @@ test('SQLite: a column that is added while the command runs takes its field', as
   expect(database.prepare('SELECT note FROM t').pluck().all()).toEqual(['none', '007', null]);
 });
 
-test('SQLite rounds no number that has spaces around it', async () => {
+test('SQLite rounds no number that has spaces around it, or a decimal point', async () => {
   const database = new Database(join(directory, 'padded.db'));
   database.exec('CREATE TABLE t (n NUMERIC)');
   const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: true });
   onTestFinished(() => void [table.close(), database.close()]);
   expect(() => table.write([{ n: ' 12345678901234567890123' }], database)).toThrow('SQLite would round');
+  expect(() => table.write([{ n: '1234567890123450000.0' }], database)).toThrow('SQLite would round');
   table.write([{ n: ' 9007199254740993\t' }], database);
   expect(database.prepare('SELECT n FROM t').safeIntegers().pluck().all()).toEqual([9007199254740993n]);
 });

@@ -94,7 +94,10 @@ function numberOf(text: string, type: string): bigint | number {
   const isReal = /REAL|FLOA|DOUB/i.test(type);
   if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
     return BigInt(number);
-  if (fitsFloat(number.replace(/^\+/, ''))) return Number(number);
+  const float = Number(number);
+  // SQLite turns a whole float into an integer, which shows the digits that the float has rounded.
+  const changes = !isReal && Number.isInteger(float) && Math.abs(float) < 2 ** 63 && `${BigInt(float)}` !== `${float}`;
+  if (!changes && fitsFloat(number.replace(/^\+/, ''))) return float;
   throw new UnrecoverableError(`SQLite would round ${show(text)}; use a column of the type TEXT`);
 }
 
