@@ -1,12 +1,13 @@
 import type { ActiveInput } from './active-input.ts';
 import { type Context, pauseMs, sleep } from './context.ts';
-import { type BadStep, type InputState, type Move, type Owner, type Standing, WriteError } from './ports.ts';
+import { type BadStep, type InputState, type Move, type Owner, type Standing, type Step, WriteError } from './ports.ts';
 import { committing } from './tracing.ts';
 
 /** The changes of one input in the next commit. */
 export interface Batch<R> {
   readonly work: ActiveInput;
-  readonly records: readonly R[];
+  /** Only the transaction reads their field `record`, because that can parse a large record. */
+  readonly records: readonly Step<R>[];
   readonly rejects: readonly BadStep[];
   readonly bytes: number;
   readonly to: string | null;
@@ -154,7 +155,12 @@ export class Committer<R, T> {
       sink.commit(this.#owner, moves, (transaction, keys) => {
         const records = group.flatMap((batch) => (keys.has(batch.work.key) ? batch.records : []));
         attempt.hasWritten = records.length > 0;
-        return attempt.hasWritten ? write(records, transaction) : undefined;
+        return attempt.hasWritten
+          ? write(
+              records.map(({ record }) => record),
+              transaction,
+            )
+          : undefined;
       }),
     );
     metrics.committed((environment.monotonic() - startedAt) / 1000);

@@ -4,7 +4,15 @@ import { type ActiveInput, closeReader, type InputOutcome, positionOf, type Requ
 import { BatchReader, isBad, type ReadBatch } from './batch-reader.ts';
 import { type Committed, Committer } from './committer.ts';
 import { type Context, ownerOf, pauseMs, sleep } from './context.ts';
-import { type Input, type InputState, keyOf, SkippedError, type Standing, type WriteError } from './ports.ts';
+import {
+  type Input,
+  type InputState,
+  keyOf,
+  SkippedError,
+  type Standing,
+  type Step,
+  type WriteError,
+} from './ports.ts';
 import { rejectOf, storedError } from './rejects.ts';
 import { decideToReject, isFinal, noteProgress } from './verdicts.ts';
 import { warnOfDeadInputs, warnOfEarlierVersions } from './versions.ts';
@@ -215,8 +223,7 @@ export class Worker<R, T> {
     const isNothing =
       steps.length === 0 && (state === 'reading' || (state === 'waiting' && work.standing.is === 'new'));
     if (isNothing) return Promise.resolve({ is: 'committed' });
-    const records: R[] = [];
-    for (const step of steps) if (!isBad(step)) records.push(step.record);
+    const records = steps.filter((step): step is Step<R> => !isBad(step));
     const to = steps.at(-1)?.next ?? positionOf(work);
     const error = state === 'dead' ? storedError(errorOf(filled)) : null;
     return this.#committer.commit({ work, records, rejects: steps.filter(isBad), bytes, to, state, error, isVerdict });

@@ -1,6 +1,6 @@
 /** Any file, cut into chunks and resumed anywhere, gives the records of a reference parser, or a loud refusal. */
 import { execFileSync } from 'node:child_process';
-import { gzipSync } from 'node:zlib';
+import { deflateSync, gzipSync } from 'node:zlib';
 import { parse } from 'csv-parse/sync';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
@@ -8,6 +8,7 @@ import { type Format, RECORD_BYTES } from '../../src/ingest/formats/format.ts';
 import { csv, json, lines, ndjson, payloads } from '../../src/ingest/index.ts';
 import { inline } from '../../src/ingest/messages/inline.ts';
 import { BAD, chunkSizes, read, readEverywhere, STORAGES, storages, zstdCompressSync } from './support/formats.ts';
+import { stepsOf } from './support/steps.ts';
 
 /** `FORMAT_RUNS=5000` tries more files. */
 const RUNS = { numRuns: Number(process.env.FORMAT_RUNS ?? 60) };
@@ -208,6 +209,12 @@ describe('a bad record is reported with its place, and reading goes on after it'
       'a\n1\n\xe9\n3',
       'byte 4 cannot be read: it is not UTF-8',
     ],
+    [
+      'an escape that would be dropped',
+      csv({ escape: '\\' }),
+      'a\n"\\"\\\\"\n"C:\\temp"\nC:\\temp',
+      '\\t is no escape',
+    ],
     ['two values for one name', csv(), 'a,,\n1,,\n2,x,y\n3,,', 'two columns have the name ""'],
   ] as const)('%s', async (_, format, text, message) => {
     const { records, errors, refusal } = await readEverywhere(format, latin1(text));
@@ -288,6 +295,14 @@ describe('encodings and compressions', () => {
     }
   });
 
+  test('latin1 reads Windows-1252, and keeps all bytes apart', async () => {
+    const bytes = Buffer.from('a\n\x80 O\x92Neil \x9f\xe9', 'latin1');
+    expect((await read(csv({ encoding: 'latin1' }), bytes)).records).toEqual([{ a: '€ O’Neil Ÿé' }]);
+    expect((await read(lines({ encoding: 'latin1' }), bytes)).records).toEqual(['a', '€ O’Neil Ÿé']);
+    const high = Buffer.from(Array.from({ length: 128 }, (_, at) => 128 + at));
+    expect(new Set((await read(lines({ encoding: 'latin1' }), high)).records[0] as string).size).toBe(128);
+  });
+
   test('the records before garbage after gzip are read, and a wrong checksum is refused', async () => {
     const bytes = gzipSync('1\n2\n');
     const garbage = await readEverywhere(lines(), Buffer.concat([bytes, Buffer.from('garbage')]));
@@ -317,11 +332,25 @@ describe('encodings and compressions', () => {
     ['bzip2', '425a6839314159265359'],
     ['zip', '504b0304'],
     ['Parquet', '5041523115'],
+    ['zlib', deflateSync('a\n').toString('hex')],
+    ['tar', execFileSync('tar', ['cz', '.gitignore']).toString('hex')],
+    ['UTF-16 without', Buffer.from('id,name', 'utf16le').toString('hex')],
+    ['UTF-16 without', Buffer.from('id,name', 'utf16le').swap16().toString('hex')],
   ])('%s is not taken for text', async (name, hex) => {
     expect((await read(lines({ encoding: 'latin1' }), Buffer.from(hex, 'hex'))).refusal).toContain(
       `The data is ${name}`,
     );
   });
+});
+
+test('a large record is parsed again at each access, with the same result', async () => {
+  const numbers = Array.from({ length: 50_000 }, (_, at) => `${at}.0`);
+  for (const format of [ndjson, json]) {
+    const [input] = inline({ id: '1', payload: `[${numbers}]\n` }).inputs;
+    const [step] = await stepsOf(payloads({ format: format({ parseNumber: String }) }), input!);
+    expect(Object.is(step!.record, step!.record)).toBe(false);
+    expect(String(step!.record)).toBe(String(numbers));
+  }
 });
 
 test('CloudTrail: a file above the size of a record is read, and a digest is refused', async () => {

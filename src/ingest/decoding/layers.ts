@@ -3,7 +3,8 @@ import { UnrecoverableError } from '../../client/errors.ts';
 import { ByteReader } from './byte-reader.ts';
 import { gunzip, isGzip, isZstd, unzstd } from './decompress.ts';
 
-const MAGIC_BYTES = 10;
+/** The signature of tar ends here. All others are at the start. */
+const MAGIC_BYTES = 262;
 /**
  * Layers can nest: AWS Firehose compresses logs that are already compressed. Deeper nesting counts as a decompression
  * bomb.
@@ -11,8 +12,8 @@ const MAGIC_BYTES = 10;
 const MAX_LAYERS = 4;
 
 /**
- * The first bytes, in hex, of file types that cannot be read. Without this check, a `latin1` format would parse them as
- * lines.
+ * The first bytes, in hex, of file types that cannot be read. Without this check, a format would parse them as text:
+ * `latin1` accepts any bytes, and tar and UTF-16 can even be valid UTF-8.
  */
 const UNREADABLE: Readonly<Record<string, RegExp>> = {
   bzip2: /^425a683[1-9]314159265359/,
@@ -21,7 +22,11 @@ const UNREADABLE: Readonly<Record<string, RegExp>> = {
   lz4: /^04224d18/,
   Snappy: /^ff060000734e61507059/,
   Parquet: /^5041523115/,
+  Avro: /^4f626a01/,
+  zlib: /^78(?:01|9c|da)/,
+  tar: /^(?=(?:..){0,107}00).{514}7573746172/,
   'UTF-32': /^(?:fffe0000|0000feff)/,
+  'UTF-16 without a byte order mark': /^(?:00)?(?:(?:[2-7].|0[9ad])00){5}/,
 };
 
 /**
@@ -36,7 +41,7 @@ export async function unwrapped(source: ByteReader): Promise<ByteReader> {
     const [unreadable] = Object.entries(UNREADABLE).find(([, magic]) => magic.test(hex)) ?? [];
     if (unreadable !== undefined) {
       throw new UnrecoverableError(
-        `The data is ${unreadable}; only text can be read, plain or compressed with gzip or zstd.`,
+        `The data is ${unreadable}; only text such as UTF-8 can be read, plain or compressed with gzip or zstd.`,
       );
     }
     if (isGzip(head)) bytes = new ByteReader(gunzip(bytes));

@@ -19,6 +19,7 @@ export type Dialect = Options & {
   readonly encoding: Encoding;
   readonly comment?: string;
   readonly quote?: string | false;
+  readonly escape?: string;
 };
 
 const TOO_LONG = `it has more than ${RECORD_BYTES} bytes`;
@@ -97,7 +98,7 @@ class RowSplitter {
     const bytes = pending.subarray(start, length);
     const hasNoText = !('error' in fields) && fields.length === 1 && fields[0] === '';
     this.#rows.push({
-      fields,
+      fields: 'error' in fields ? fields : (escapeFault(bytes, this.#dialect) ?? fields),
       isEmpty: hasNoText && !(quote && bytes.includes(quote, 0, encoding)),
       bytes,
       at: this.#at + start,
@@ -107,6 +108,25 @@ class RowSplitter {
     this.#pending = [pending.subarray(length)];
     this.#at += length;
   }
+}
+
+/**
+ * Finds an escape character that escapes nothing, as in `"C:\temp"`. The parser would drop it silently. It may be text,
+ * or a code such as MySQL's `\0`.
+ */
+function escapeFault(row: Buffer, dialect: Dialect): { readonly error: string } | null {
+  const { encoding, quote = '"', escape: mark = '"' } = dialect;
+  if (!quote || !mark || mark === '"' || mark === quote || !row.includes(mark, 0, encoding)) return null;
+  const text = row.toString(encoding);
+  for (let at = 0, isQuoted = false; at < text.length; at++) {
+    if (text.startsWith(quote, at)) isQuoted = !isQuoted;
+    else if (isQuoted && text.startsWith(mark, at)) {
+      at += mark.length;
+      if ([quote, mark, '\r', '\n'].some((escaped) => text.startsWith(escaped, at))) continue;
+      return { error: `${mark}${text[at]} is no escape; ${mark} must stand before a quote, a line end or itself` };
+    }
+  }
+  return null;
 }
 
 /** The index of the first byte that belongs to no comment. */

@@ -4,7 +4,16 @@ import { checkFields } from '../../core/fields.ts';
 import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
 import { type Dialect, type Row, rowsOf } from './csv-rows.ts';
-import { BadRecord, checkEncoding, checkUtf8, type Encoding, type Format, stepOf, unreadable } from './format.ts';
+import {
+  BadRecord,
+  checkEncoding,
+  checkUtf8,
+  type Encoding,
+  type Format,
+  stepOf,
+  toWindows1252,
+  unreadable,
+} from './format.ts';
 
 export interface CsvOptions {
   /**
@@ -16,7 +25,7 @@ export interface CsvOptions {
   readonly delimiter?: string;
   /** The character around a field that contains delimiters or line ends. `false`: none. Default: `"`. */
   readonly quote?: string | false;
-  /** The character before a quote inside a quoted field. Default: `"`. */
+  /** The character before a quote, or before itself, inside a quoted field. Default: `"`. */
   readonly escape?: string;
   /** Skips the lines that begin with this text. Default: none. */
   readonly comment?: string;
@@ -26,7 +35,7 @@ export interface CsvOptions {
   readonly relaxQuotes?: boolean;
   /** Accepts rows with fewer fields than columns. Default: false. */
   readonly allowShortRows?: boolean;
-  /** The encoding of a file without a byte order mark. Default: `utf8`. */
+  /** The encoding of a file without a byte order mark. Default: `utf8`. `latin1` reads Windows-1252. */
   readonly encoding?: Encoding;
 }
 
@@ -121,8 +130,9 @@ async function findRow(content: Content, dialect: Dialect, isWanted: (row: Row) 
 
 function fieldsOf({ fields, bytes, encoding }: Row): readonly string[] {
   if ('error' in fields) throw new BadRecord(fields.error);
+  if (encoding === 'latin1') return fields.map(toWindows1252);
   // The parser would replace invalid bytes silently.
-  if (encoding === 'utf8') checkUtf8(bytes);
+  checkUtf8(bytes);
   return fields;
 }
 

@@ -19,6 +19,16 @@ export function checkEncoding(encoding: unknown = 'utf8'): Encoding {
   throw invalid('/encoding', encoding, 'utf8 or latin1; UTF-16 is recognised by its byte order mark', '"latin1"');
 }
 
+/** The characters of Windows-1252 for the bytes 0x80 to 0x9f. Some releases of Node lack them in `TextDecoder`. */
+const WINDOWS_CHARACTERS = '€\x81‚ƒ„…†‡ˆ‰Š‹Œ\x8dŽ\x8f\x90‘’“”•–—˜™š›œ\x9džŸ';
+
+/**
+ * Corrects text that was decoded as Latin-1 to Windows-1252, as browsers do. Excel writes `€` and typographic quotes
+ * where Latin-1 has unused control characters.
+ */
+export const toWindows1252 = (latin1: string): string =>
+  latin1.replace(/[\x80-\x9f]/g, (control) => WINDOWS_CHARACTERS[control.charCodeAt(0) - 0x80]!);
+
 /** The length of the UTF-8 byte order mark at the start of a text, or 0. */
 export const markLength = (start: Buffer): number =>
   start[0] === 0xef && start[1] === 0xbb && start[2] === 0xbf ? 3 : 0;

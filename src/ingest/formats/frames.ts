@@ -7,6 +7,11 @@ import { BadRecord, BrokenSyntax, checkRest, markLength, RECORD_BYTES, stepOf, w
 
 /** If a frame exceeds `RECORD_BYTES`, its reject stores only this many bytes. */
 const KEPT_BYTES = 65_536;
+/**
+ * A record above this size waits for its commit as bytes. Parsed, it can take 20 times as much memory, and each
+ * concurrent reader can hold one.
+ */
+const LARGE_BYTES = 256 * 1024;
 
 export interface Framing<R> {
   /** Scans a chunk from `from` on. @returns the index after the end of the current frame, or -1 if it goes on in the next chunk */
@@ -20,10 +25,14 @@ export interface Framing<R> {
   parse(bytes: () => Buffer, at: number): R | undefined;
 }
 
-/** Divides content into frames, and parses them. It skips a byte order mark at the start. */
+/**
+ * Divides content into frames, and parses them. It skips a byte order mark at the start.
+ * @param recordOf parses a frame again that has given a record before
+ */
 export async function* framed<R>(
   content: Content,
   framing: Framing<R>,
+  recordOf: (frame: Buffer) => R | undefined,
 ): AsyncGenerator<readonly (Step<R> | BadStep)[]> {
   let at = content.from;
   let parts: Buffer[] = [];
@@ -48,7 +57,8 @@ export async function* framed<R>(
     };
     try {
       const step = stepOf(content, { bytes, at, end: at + length }, parse);
-      if (step !== undefined) steps.push(step);
+      if (step !== undefined)
+        steps.push('record' in step && length > LARGE_BYTES ? lazyStep(bytes, step.next, recordOf) : step);
       [at, parts, length] = [at + length, [], 0];
     } catch (error) {
       if (!(error instanceof BrokenSyntax)) throw error;
@@ -83,3 +93,13 @@ export async function* framed<R>(
   }
   yield steps;
 }
+
+/** Makes a step that parses its record at each access. */
+const lazyStep = <R>(data: Buffer, next: string, recordOf: (frame: Buffer) => R | undefined): Step<R> => ({
+  get record() {
+    return recordOf(data) as R;
+  },
+  next,
+  bytes: data.length,
+  data,
+});

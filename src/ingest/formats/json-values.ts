@@ -1,5 +1,4 @@
 /** Parses JSON without changing a number. */
-import { randomUUID } from 'node:crypto';
 import { invalid, show, textOfError } from '../../core/errors.ts';
 import { fitsFloat, isInteger, mayRound, numbersIn } from '../../core/json-numbers.ts';
 import { BadRecord } from './format.ts';
@@ -13,13 +12,18 @@ export interface NumberOptions {
   readonly parseNumber?: (text: string) => unknown;
 }
 
-/** Marks strings that stand for numbers. It is random, so no input can contain it. */
-const MARK = randomUUID();
+const NUMBER = /[\d.eE+-]+/y;
+/** So many pieces of text are joined at once. Millions of single pieces would take far more memory than their text. */
+const PIECES = 4_096;
 /** Longer integers stay strings, because converting text to a bigint takes more than linear time. */
 const BIGINT_DIGITS = 1_000;
 
 const isSafe = (text: string): boolean => (isInteger(text) ? Number.isSafeInteger(Number(text)) : fitsFloat(text));
-const exact = (text: string): unknown => (isInteger(text) && text.length <= BIGINT_DIGITS ? BigInt(text) : text);
+
+function exact(text: string): unknown {
+  if (isSafe(text)) return Number(text);
+  return isInteger(text) && text.length <= BIGINT_DIGITS ? BigInt(text) : text;
+}
 
 /** Makes a parser that throws BadRecord. @throws QueueError `invalid-input` */
 export function jsonParser({ parseNumber }: NumberOptions): (json: string) => unknown {
@@ -33,24 +37,36 @@ export function jsonParser({ parseNumber }: NumberOptions): (json: string) => un
       throw invalid('the result of parseNumber', number, 'a value', '(text) => new Decimal(text)');
     return number;
   };
-  const revive = (_: string, value: unknown): unknown =>
-    typeof value === 'string' && value.startsWith(MARK) ? convert(value.slice(MARK.length)) : value;
   return (json) => {
     try {
-      const value: unknown = JSON.parse(json);
-      if (parseNumber === undefined && !mayRound(json)) return value;
-      // On Node 20, a reviver cannot see a number's source text. So this wraps the numbers in marked strings, and
-      // parses again.
-      let [marked, from] = ['', 0];
-      for (const { number, at } of numbersIn(json)) {
-        if (parseNumber === undefined && isSafe(number)) continue;
-        marked += `${json.slice(from, at)}"${MARK}${number}"`;
-        from = at + number.length;
-      }
-      return from === 0 ? value : JSON.parse(marked + json.slice(from), revive);
+      if (parseNumber === undefined && !hasUnsafeNumber(json)) return JSON.parse(json);
+      // Validates the original, because a broken number would become a valid index.
+      JSON.parse(json);
+      // On Node 20, a reviver cannot see a number's source text. So it gets the index of that text instead.
+      return JSON.parse(withIndexes(json), (_, value: unknown) => {
+        if (typeof value !== 'number') return value;
+        NUMBER.lastIndex = value;
+        return convert(NUMBER.exec(json)![0]);
+      });
     } catch (error) {
       const hint = /after JSON/.test(textOfError(error)) ? '; the format json reads values without line ends' : '';
       throw new BadRecord(`${textOfError(error)}: ${show(json.slice(0, 100))}${hint}`);
     }
   };
+}
+
+function hasUnsafeNumber(json: string): boolean {
+  if (mayRound(json)) for (const { number } of numbersIn(json)) if (!isSafe(number)) return true;
+  return false;
+}
+
+/** Replaces each number in valid JSON with its index in the text. */
+function withIndexes(json: string): string {
+  let [text, from] = ['', 0];
+  const pieces: (string | number)[] = [];
+  for (const { number, at } of numbersIn(json)) {
+    if (pieces.push(json.slice(from, at), at) >= PIECES) text += pieces.splice(0).join('');
+    from = at + number.length;
+  }
+  return text + pieces.join('') + json.slice(from);
 }

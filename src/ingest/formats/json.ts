@@ -31,7 +31,7 @@ export function json<R = unknown>(options: JsonOptions = {}): Format<R> {
     }
   };
   return (content) =>
-    framed(content, array === undefined ? values(parse) : new Elements(array, parse, content.from > 0));
+    framed(content, array === undefined ? values(parse) : new Elements(array, parse, content.from > 0), parse);
 }
 
 const CUT_OFF = 'the JSON ends too early; an array or an object is not closed';

@@ -1,12 +1,12 @@
 /** Formats in which each line is a record. */
 import { checkFields } from '../../core/fields.ts';
 import type { Content } from '../readers/content.ts';
-import { checkEncoding, checkUtf8, type Encoding, type Format, markLength } from './format.ts';
+import { checkEncoding, checkUtf8, type Encoding, type Format, markLength, toWindows1252 } from './format.ts';
 import { framed } from './frames.ts';
 import { jsonParser, type NumberOptions } from './json-values.ts';
 
 export interface LinesOptions {
-  /** The encoding of a file without a byte order mark. Default: `utf8`. `latin1` accepts any bytes, for example in access logs. */
+  /** The encoding of a file without a byte order mark. Default: `utf8`. `latin1` reads Windows-1252, and accepts any bytes. */
   readonly encoding?: Encoding;
 }
 
@@ -39,13 +39,13 @@ export function ndjson<R = unknown>(options: NdjsonOptions = {}): Format<R> {
 /** Makes a format with one record per line. `parse` returns the record, or undefined to skip the line. */
 const byLine =
   <R>(parse: (line: string) => R | undefined, encoding: Encoding): Format<R> =>
-  (content) =>
-    framed(content, {
-      end: (chunk, from) => chunk.indexOf(NEWLINE, from) + 1 || -1,
-      parse(frame) {
-        const bytes = frame();
-        if (encoding === 'utf8') checkUtf8(bytes);
-        const ending = bytes.at(-1) !== NEWLINE ? 0 : bytes.at(-2) === RETURN ? 2 : 1;
-        return parse(bytes.toString(encoding, 0, bytes.length - ending));
-      },
-    });
+  (content) => {
+    const recordOf = (bytes: Buffer): R | undefined => {
+      if (encoding === 'utf8') checkUtf8(bytes);
+      const ending = bytes.at(-1) !== NEWLINE ? 0 : bytes.at(-2) === RETURN ? 2 : 1;
+      const line = bytes.toString(encoding, 0, bytes.length - ending);
+      return parse(encoding === 'utf8' ? line : toWindows1252(line));
+    };
+    const end = (chunk: Buffer, from: number): number => chunk.indexOf(NEWLINE, from) + 1 || -1;
+    return framed(content, { end, parse: (frame) => recordOf(frame()) }, recordOf);
+  };

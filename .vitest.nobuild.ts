@@ -1,0 +1,82 @@
+import { readdirSync, readFileSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
+import { join } from 'node:path';
+import { defineConfig } from 'vitest/config';
+
+const BUILT: string[] = [];
+/** Several Cassandra nodes and servers at once, nodes that are killed and paused: `npm run test:all -- cluster`. */
+const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra/${name}.test.ts`);
+/** These install and start servers that speak S3 and SQS. */
+const AWS = ['test/ingest/{s3-*,sqs,conformance/queues}.test.ts'];
+/** These start the command line, each test in processes of its own. */
+const CLI = ['test/cli/**/*.test.ts'];
+/** These start processes or PostgreSQL, or try thousands of cases. They would make `npm test` twice as long. */
+const THOROUGH = [
+  'test/{start,client/examples,examples/demo,deploy/deploy,docs/readme,docs/types}.test.ts',
+  'test/{outbox,ingest,ingest/conformance}/postgres.test.ts',
+  'test/{simulation/simulate,ingest/simulation/simulation,engine/reference}.test.ts',
+  'test/{storage/sqlite/journal,http/exhaustion}.test.ts',
+];
+const NOT_FAST = ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS];
+
+/** Matches code that observes its whole process: events, memory, process metrics, global tracers, or all instances of a class. */
+const PROCESS_WIDE = /process\.(on|once|memoryUsage)\(|node:v8|processMetrics|startSdk|spyOn\(\w+\.prototype/;
+/** Each of these files gets a new process, so that no earlier file can influence it. */
+const ISOLATED = readdirSync(join(import.meta.dirname, 'test'), { recursive: true, encoding: 'utf8' })
+  .map((name) => `test/${name.replaceAll('\\', '/')}`)
+  .filter((path) => path.endsWith('.test.ts'))
+  .filter((path) => PROCESS_WIDE.test(readFileSync(join(import.meta.dirname, path), 'utf8')));
+
+const COMMON = {
+  // Not threads: better-sqlite3 is native code, and a crash in it would end the whole run.
+  pool: 'forks',
+  globalSetup: BUILT,
+  setupFiles: ['test/support/setup.ts'],
+  experimental: { fsModuleCache: true },
+};
+
+const PARALLEL = {
+  ...COMMON,
+  // Vitest leaves one core to itself, which on two cores means no parallelism; most tests wait for the disk.
+  maxWorkers: Math.max(2, availableParallelism() - 1),
+  sequence: { groupOrder: 0 },
+  testTimeout: 30_000,
+  hookTimeout: 60_000,
+};
+
+/** For tests that kill processes or wait for real time. Their files run one at a time, so that nothing disturbs their timing. */
+const serial = (groupOrder: number) => ({
+  ...COMMON,
+  fileParallelism: false,
+  sequence: { groupOrder },
+  testTimeout: 600_000,
+  hookTimeout: 300_000,
+});
+
+const projects = [
+  // These files share their processes, because importing the server takes longer than most files' tests.
+  {
+    ...PARALLEL,
+    name: 'fast',
+    isolate: false,
+    include: ['test/**/*.test.ts'],
+    exclude: [...NOT_FAST, ...CLI, ...THOROUGH, ...ISOLATED],
+  },
+  { ...PARALLEL, name: 'fast-isolated', include: ISOLATED, exclude: NOT_FAST },
+  { ...PARALLEL, name: 'thorough', isolate: false, include: THOROUGH, exclude: ISOLATED },
+  { ...PARALLEL, name: 'cli', isolate: false, include: CLI, exclude: ISOLATED },
+  { ...PARALLEL, name: 'aws', include: AWS },
+  {
+    ...COMMON,
+    name: 'dashboard',
+    include: ['test/dashboard/**/*.test.ts'],
+    sequence: { groupOrder: 1 },
+    testTimeout: 60_000,
+    hookTimeout: 60_000,
+  },
+  { ...serial(2), name: 'slow', include: ['test/slow/**/*.test.ts'], exclude: CLUSTER },
+  { ...serial(3), name: 'cluster', include: CLUSTER },
+  { ...serial(4), name: 'package', include: ['test/package/**/*.test.ts'], hookTimeout: 900_000 },
+];
+
+export default defineConfig({ test: { projects: projects.map((test) => ({ test })) } });
