@@ -127,3 +127,11 @@ test('after a group of the newest dead letters has gone, the next summary shows 
   await queue.redrive('*', { reason: 'oldest' });
   expect(await reasons()).toEqual(['older']);
 });
+
+test('finds a task once, although its message id and its uid both point to it', async () => {
+  const { queue } = await started();
+  const [task] = await queue.enqueue('mail', [{ payload: 1, messageId: 'invoice-7' }]);
+  const [leased] = await queue.lease({ topics: ['mail'] });
+  await queue.settle({ nack: [{ leaseId: leased!.leaseId, dead: true }] });
+  expect((await queue.search({ text: task!.id! })).tasks).toHaveLength(1);
+});

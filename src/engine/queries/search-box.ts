@@ -133,7 +133,8 @@ async function locateId({ store, loader }: Engine, topics: readonly Topic[], tex
   const topicNamesOf = (rows: readonly (Pick<AnyTask, 'topic' | 'uid'> | null)[]) =>
     rows.flatMap((row) => (row !== null && (id === null || row.uid === id.uid) ? [row.topic] : []));
   const keys = topics.flatMap(({ name }) => pointerKeys.map((key) => ({ topic: name, key })));
-  const pointedTo = topicNamesOf(await store.read('message', keys));
+  // A task can have both pointers.
+  const pointedTo = [...new Set(topicNamesOf(await store.read('message', keys)))];
   if (id === null || !('place' in id)) return pointedTo;
   // A task that has never moved has no row in the table `message`.
   const { uid, place } = id;
