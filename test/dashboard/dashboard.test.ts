@@ -262,6 +262,7 @@ describe('an operator', () => {
     await page.evaluate("dispatchEvent(new CustomEvent('say', { detail: { text: 'Later.' } }))");
     await page.getByText('Later.').waitFor();
     await page.getByRole('button', { name: 'Undo' }).click();
+    await page.getByRole('dialog').getByRole('button', { name: 'Undo' }).click();
     await page.getByText(/^Restored /).waitFor();
     const { settings, sources } = await scene.queue.topic('shops/a');
     expect([settings.weight, sources]).toEqual([3, { weight: 'shops/*' }]);

@@ -73,6 +73,11 @@ it('finds a short id in an old, small topic, which the quick search does not rea
   await page.getByText(/There are no others. As of \d\d:\d\d:\d\d/).waitFor();
 });
 
+it('does not suggest that a task which it cannot find was completed', async () => {
+  const page = await open('#/search?prefix=small&q=deleted-mail');
+  await page.getByText('This does not mean that the task has run.').waitFor();
+});
+
 it('shows new figures only together with the new table below them', async () => {
   await queue.enqueue('together', [{ payload: 'first' }]);
   const page = await open('#/topics/together');
@@ -232,6 +237,7 @@ it('does not undo a setting that somebody has changed since', async () => {
     await route.continue();
   });
   await page.getByRole('button', { name: 'Undo' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Undo' }).click();
   await page.getByText('Another call has changed maxInFlight meanwhile.').waitFor();
   expect((await queue.topic('contested')).settings.maxInFlight).toBe(1);
 });
@@ -272,28 +278,6 @@ it('lists more tasks on demand', async () => {
   const page = await open('#/tasks?state=ready');
   await page.getByRole('button', { name: 'Look further' }).click();
   await page.locator('tbody tr').nth(99).waitFor();
-});
-
-it('warns before each kind of redrive that breaks an order', async () => {
-  await queue.configure('orders/*', { ordered: true });
-  await queue.enqueue('orders/17', tasksOf(2));
-  const { id, leaseId } = await leaseOne('orders/17');
-  await queue.settle({ nack: [{ leaseId, dead: true, reason: 'declined' }] });
-  const page = await open('#/');
-  for (const [hash, button] of [
-    ['#/dead?prefix=orders%2F', 'Redrive'],
-    ['#/topics?prefix=orders%2F', 'Redrive'],
-    ['#/topics/orders%2F17', 'Redrive'],
-    [`#/topics/orders%2F17/${id}`, 'Redrive'],
-    ['#/tasks?state=dead&prefix=orders', 'Retry'],
-  ] as const) {
-    await page.goto(`${scene.url}/ui/${hash}`);
-    await page.getByRole('dialog').waitFor({ state: 'detached' });
-    if (button === 'Retry') await page.getByLabel('Select all tasks').check();
-    await page.getByRole('button', { name: button }).click();
-    await page.getByRole('dialog').getByText('This breaks the order of orders/17').waitFor();
-  }
-  expect((await queue.topic('orders/17')).counts.dead).toBe(1);
 });
 
 it('a question keeps its task, although another one has taken its place meanwhile', async () => {

@@ -6,13 +6,13 @@ import { hasSums } from '../../core/names.ts';
 import { call, path, queryText, withQuery } from '../api.ts';
 import { atLeast, capitalized, count, counted, timeOfDay } from '../format.ts';
 import { useLive } from '../live.ts';
-import { checkOrder } from '../order-checks.ts';
 import { Action } from '../parts/action-button.tsx';
 import { LATER_TASKS, MANY, redrive } from '../parts/actions.tsx';
 import { Ago, Card, Empty, Missing, NumberCell, PageTitle, Table } from '../parts/basics.tsx';
 import { FoundTaskList } from '../parts/found-tasks.tsx';
 import { MeContext, useCoversPrefix } from '../rights.ts';
 import { to, toTopic } from '../route.ts';
+import { checkAction } from '../task-warnings.ts';
 
 const TOPICS_SHOWN = 2;
 /** A group's count and its list are polled at the same interval, so that they change together. */
@@ -137,11 +137,8 @@ function Buttons({
   const below = `${prefix}*`;
   const typed = group.count > MANY || !isAll ? below : undefined;
   const check = (action: 'redrive' | 'cancel') => () =>
-    checkOrder(
-      action,
-      topics.map(({ topic }) => topic),
-      isAll && topics.length === topicCount,
-    );
+    // The counts of a sample are too low.
+    checkAction(action, isAll ? topics : topics.map(({ topic }) => ({ topic })), isAll && topics.length === topicCount);
   const discard = async (): Promise<string> => {
     const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), {
       prefix,

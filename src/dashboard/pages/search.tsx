@@ -16,7 +16,8 @@ const REPEAT_MS = 300_000;
 
 const NOTHING = (
   <Empty icon={SearchX} title="Nothing found">
-    A completed task is deleted after its topic's retention, by default an hour.
+    This does not mean that the task has run. Completed, expired and cancelled tasks are all deleted after their topic's
+    retention, by default an hour.
   </Empty>
 );
 

@@ -5,7 +5,6 @@ import { shortIdOf } from '../../core/short-id.ts';
 import { path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, counted, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
-import { checkOrder, checkRetry } from '../order-checks.ts';
 import { Action } from '../parts/action-button.tsx';
 import { admin, Cancel, EndAttempt, SetTimeout } from '../parts/actions.tsx';
 import { Attempts } from '../parts/attempts.tsx';
@@ -15,6 +14,7 @@ import { Json } from '../parts/marked-text.tsx';
 import { PriorityField } from '../parts/task-table.tsx';
 import { useMayObserve } from '../rights.ts';
 import { prioritize, retry } from '../task-changes.ts';
+import { checkAction, checkRetry } from '../task-warnings.ts';
 
 /** A browser needs seconds to lay out some megabytes of text. */
 const SHOWN_CHARACTERS = 50_000;
@@ -52,7 +52,7 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
             roles={CHANGERS}
             run={(fields) => prioritize(task, fields).then(() => 'Changed the priority.')}
             icon={ArrowUpDown}
-            check={() => checkOrder('prioritize', [topic])}
+            check={() => checkAction('prioritize', [task])}
             ask={<PriorityField value={task.priority} />}
           >
             Change priority…

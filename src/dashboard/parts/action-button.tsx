@@ -18,8 +18,8 @@ interface Props {
   readonly run: (fields: FormData) => Promise<Outcome>;
   /** The question to confirm. It should name the topic, the count and the consequence. */
   readonly ask?: ComponentChildren;
-  /** Looks up what the action would break. If it returns a warning, the button asks first even without `ask`. */
-  readonly check?: () => Promise<string | null>;
+  /** Looks up what the action would break. If it returns any warning, the button asks first even without `ask`. */
+  readonly check?: () => Promise<readonly string[]> | readonly string[];
   /** A text that the user must type to confirm, for actions that affect many tasks. */
   readonly typed?: string | undefined;
   readonly kind?: 'main' | 'danger' | undefined;
@@ -30,7 +30,7 @@ interface Props {
  * page's data changes neither.
  */
 interface Asked extends Props {
-  readonly warning: string | null;
+  readonly warnings: readonly string[];
   readonly confirm: (fields: FormData) => void;
 }
 
@@ -46,11 +46,11 @@ export function Action(props: Props) {
   const click = async (): Promise<void> => {
     const { hash } = location;
     setBusy(true);
-    const warning = (await check?.()) ?? null;
-    if (!ask && warning === null) return confirm(new FormData());
+    const warnings = (await check?.()) ?? [];
+    if (!ask && warnings.length === 0) return confirm(new FormData());
     setBusy(false);
     if (location.hash === hash)
-      window.dispatchEvent(new CustomEvent<Asked>('ask', { detail: { ...props, warning, confirm } }));
+      window.dispatchEvent(new CustomEvent<Asked>('ask', { detail: { ...props, warnings, confirm } }));
   };
   if (!useMay(...roles)) return null;
   return (
@@ -79,7 +79,7 @@ export function Questions() {
 }
 
 function Question(props: Asked & { readonly onClose: () => void }) {
-  const { children, ask, warning, typed, kind, confirm, onClose } = props;
+  const { children, ask, warnings, typed, kind, confirm, onClose } = props;
   const dialog = useRef<HTMLDialogElement>(null);
   const [text, setText] = useState('');
   useLayoutEffect(() => dialog.current!.showModal(), []);
@@ -95,7 +95,11 @@ function Question(props: Asked & { readonly onClose: () => void }) {
       >
         <h2>{title}</h2>
         {ask}
-        {warning !== null && <p class="warning">{warning}</p>}
+        {warnings.map((warning) => (
+          <p key={warning} class="warning">
+            {warning}
+          </p>
+        ))}
         {typed !== undefined && (
           <label>
             <span>

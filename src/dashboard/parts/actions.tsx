@@ -6,8 +6,9 @@ import { REFUSALS_SHOWN } from '../../core/bounds.ts';
 import type { SettingName } from '../../core/settings.ts';
 import { call, path } from '../api.ts';
 import { atLeast, count, counted, taskName } from '../format.ts';
-import { checkOrder, checkRedrive } from '../order-checks.ts';
+import { checkSettings, namesOf } from '../setting-warnings.ts';
 import { cancel, endAttempt, type ShownTask } from '../task-changes.ts';
+import { checkAction, checkCancel, checkPurge, checkRedrive } from '../task-warnings.ts';
 import { Action } from './action-button.tsx';
 import type { Outcome } from './toast.tsx';
 
@@ -96,6 +97,7 @@ export function Purge(props: OfTopics & { readonly counts: TopicCounts; readonly
     <Action
       run={run}
       ask={ask}
+      check={() => checkPurge(topic)}
       kind="danger"
       icon={Trash2}
       typed={isLowerBound || waiting + counts.dead > MANY ? topic : undefined}
@@ -114,14 +116,7 @@ export function Cancel({ task, title }: { readonly task: ShownTask; readonly tit
     </p>
   );
   return (
-    <Action
-      roles={['produce', 'admin']}
-      run={run}
-      kind="danger"
-      ask={ask}
-      check={() => checkOrder('cancel', [topic])}
-      icon={Ban}
-    >
+    <Action roles={['produce', 'admin']} run={run} kind="danger" ask={ask} check={() => checkCancel([task])} icon={Ban}>
       {title}
     </Action>
   );
@@ -136,7 +131,7 @@ export function EndAttempt({ task }: { readonly task: ShownTask }) {
     </p>
   );
   return (
-    <Action run={run} ask={ask} check={() => checkOrder('endAttempt', [task.topic])} icon={CircleStop}>
+    <Action run={run} ask={ask} check={() => checkAction('endAttempt', [task])} icon={CircleStop}>
       End this attempt…
     </Action>
   );
@@ -169,7 +164,7 @@ export function SetTimeout({ info }: { readonly info: TopicInfo }) {
     </>
   );
   return (
-    <Action run={run} ask={ask} icon={Timer}>
+    <Action run={run} ask={ask} check={() => checkAction('setTimeout', [info])} icon={Timer}>
       Set a time-out…
     </Action>
   );
@@ -185,13 +180,23 @@ function ownOf({ topic, settings, sources }: TopicInfo, names: readonly SettingN
 /** Changes settings, and offers an undo. The server refuses either if another call has changed the settings since. */
 export async function changeSettings(shown: TopicInfo, patch: SettingsPatch): Promise<Outcome> {
   const { topic } = shown;
-  const { unset = [], ...values } = patch;
-  const names = [...(Object.keys(values) as SettingName[]), ...unset];
+  const names = namesOf(patch);
   const before = ownOf(shown, names);
-  const change = (ifOwn: SettingsPatch, to: SettingsPatch) => call('PUT', path('topics', topic), { ...to, ifOwn });
-  await change(before, patch);
+  const change = (ifOwn: SettingsPatch, to: SettingsPatch) =>
+    call<TopicInfo>('PUT', path('topics', topic), { ...to, ifOwn });
+  const changed = await change(before, patch);
+  const restored = Object.fromEntries(names.map((name) => [name, shown.settings[name]]));
+  // After a failure the toast stays, so that the user can try again.
+  const restore = (close: () => void) =>
+    change(patch, before)
+      .then(close)
+      .then(() => `Restored the settings of ${topic}.`);
   return {
     text: `Changed ${names.join(', ')} of ${topic}.`,
-    undo: () => change(patch, before).then(() => `Restored the settings of ${topic}.`),
+    undo: (close) => (
+      <Action run={() => restore(close)} check={() => checkSettings(changed, restored)}>
+        Undo
+      </Action>
+    ),
   };
 }

@@ -3,22 +3,14 @@ import { useState } from 'preact/hooks';
 import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
 import { SETTING_NAMES, type SettingName, TOPIC_SETTINGS } from '../../core/settings.ts';
 import { counted } from '../format.ts';
-import { SKIPS_A_TASK } from '../order-checks.ts';
 import { useMay } from '../rights.ts';
+import { checkSettings, namesOf } from '../setting-warnings.ts';
 import { Action } from './action-button.tsx';
 import { changeSettings } from './actions.tsx';
 import { Badge, Card } from './basics.tsx';
 import { Control, readable, type Value } from './setting-controls.tsx';
 
 type Labels = Partial<Record<SettingName, string>>;
-
-const LIMITS: Labels = {
-  maxInFlight: 'Tasks at a time',
-  rate: 'Rate',
-  minIntervalMs: 'Interval',
-  cooldownMs: 'Cooldown',
-  blockedUntil: 'Blocked until',
-};
 
 const NAMED: Readonly<Record<string, Labels>> = {
   Attempts: {
@@ -28,7 +20,13 @@ const NAMED: Readonly<Record<string, Labels>> = {
     backoffMs: 'First back-off',
     maxBackoffMs: 'Longest back-off',
   },
-  Limits: LIMITS,
+  Limits: {
+    maxInFlight: 'Tasks at a time',
+    rate: 'Rate',
+    minIntervalMs: 'Interval',
+    cooldownMs: 'Cooldown',
+    blockedUntil: 'Blocked until',
+  },
   'Order and priority': {
     ordered: 'Keep the order',
     stopAtDead: 'Stop at a dead letter',
@@ -45,7 +43,6 @@ const NAMED: Readonly<Record<string, Labels>> = {
     maxWaitingBytes: 'Most waiting data',
   },
 };
-const RETENTIONS: readonly SettingName[] = ['retentionMs', 'deadRetentionMs', 'dedupWindowMs'];
 const LABELS: Labels = Object.assign({}, ...Object.values(NAMED));
 const labelOf = (name: SettingName): string => LABELS[name] ?? name;
 
@@ -58,42 +55,22 @@ const GROUPS = [
 /** Says what a change of settings does, and warns if it touches an order or a limit. */
 export function Consequences({ info, patch }: { readonly info: TopicInfo; readonly patch: SettingsPatch }) {
   const { topic, settings, sources = {} } = info;
-  const { unset = [], ...values } = patch;
-  const names = [...(Object.keys(values) as SettingName[]), ...unset];
-  const inForce = names.filter((name) => settings[name] !== null && settings[name] !== false);
-  // The page does not know the inherited value, so a reset may do either. Null means for ever.
-  const mayKeep = (sign: 1 | -1): boolean =>
-    RETENTIONS.filter((name) => names.includes(name)).some(
-      (name) =>
-        unset.includes(name) ||
-        Math.sign(Number(values[name] ?? Infinity) - Number(settings[name] ?? Infinity)) === sign,
-    );
   return (
     <>
       <ul class="changes">
-        {names.map((name) => (
+        {namesOf(patch).map((name) => (
           <li key={name}>
             {labelOf(name)}: {readable(name, settings[name])} →{' '}
-            <b>{unset.includes(name) ? 'inherited' : readable(name, values[name] as Value)}</b>
+            <b>{patch.unset?.includes(name) ? 'inherited' : readable(name, patch[name] as Value)}</b>
             {(sources[name] ?? topic) !== topic && `, which overrides ${sources[name]} from now on`}
           </li>
         ))}
       </ul>
-      {inForce.some((name) => name === 'ordered' || name === 'stopAtDead') && (
-        <p class="warning">This breaks the order: {SKIPS_A_TASK}</p>
-      )}
-      {mayKeep(-1) && (
-        <p class="warning">The server may delete data sooner. An undo does not bring deleted data back.</p>
-      )}
-      {mayKeep(1) && (
-        <p class="warning">
-          A longer time applies only to tasks that end or fail from now on. The server still deletes earlier ones at
-          their old time.
+      {checkSettings(info, patch).map((warning) => (
+        <p key={warning} class="warning">
+          {warning}
         </p>
-      )}
-      {inForce.some((name) => name in LIMITS) && (
-        <p class="warning">This changes a limit of {topic}. It may protect a service that the workers call.</p>
-      )}
+      ))}
     </>
   );
 }

@@ -4,10 +4,10 @@ import { useState } from 'preact/hooks';
 import type { TaskState } from '../../api/queue.ts';
 import type { CallError, WireTask } from '../api.ts';
 import { counted, taskName } from '../format.ts';
-import { checkOrder, checkRetry } from '../order-checks.ts';
 import { useMay } from '../rights.ts';
 import { toTask, toTopic } from '../route.ts';
 import { cancel, prioritize, retry } from '../task-changes.ts';
+import { checkAction, checkCancel, checkRetry } from '../task-warnings.ts';
 import { Action } from './action-button.tsx';
 import { Ago, NumberCell, State, Table } from './basics.tsx';
 import { Match } from './marked-text.tsx';
@@ -156,7 +156,6 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
         isFailure: true,
       };
     };
-  const topicsOf = (some: readonly WireTask[]) => some.map(({ topic }) => topic);
   return (
     <div class="dock">
       <b>{tasks.length} selected</b>
@@ -176,7 +175,7 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
           icon={ArrowUpDown}
           run={forEach(waiting, 'Changed the priority of', prioritize)}
           ask={<PriorityField value={9} />}
-          check={() => checkOrder('prioritize', topicsOf(waiting))}
+          check={() => checkAction('prioritize', waiting)}
         >
           {`Change priority of ${waiting.length}…`}
         </Action>
@@ -186,7 +185,7 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
           icon={Ban}
           kind="danger"
           run={forEach(open, 'Cancelled', cancel)}
-          check={() => checkOrder('cancel', topicsOf(open))}
+          check={() => checkCancel(open)}
           ask={<p>Cancel {counted(open.length, 'task')}? They do not come back.</p>}
         >
           {`Cancel ${open.length}…`}

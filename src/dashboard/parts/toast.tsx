@@ -3,14 +3,15 @@
  * replace it.
  */
 import { X } from 'lucide-preact';
+import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useState } from 'preact/hooks';
 import type { CallError } from '../api.ts';
-import { refresh } from '../live.ts';
 import { Icon } from './basics.tsx';
 
 interface Message {
   readonly text: string;
-  readonly undo?: () => Promise<string>;
+  /** Renders the undo button. @param close removes the toast */
+  readonly undo?: (close: () => void) => ComponentChildren;
   readonly isFailure?: boolean;
 }
 export type Outcome = string | Message;
@@ -58,22 +59,12 @@ function Toast({ isForUndo }: { readonly isForUndo: boolean }) {
   }, []);
   if (message === null) return null;
   const { text, undo, isFailure } = message;
-  const restore = async (): Promise<void> => {
-    const outcome = await outcomeOf(undo!);
-    // After a failure, the user can try again.
-    if (typeof outcome === 'string') setMessage(null);
-    say(outcome);
-    refresh();
-  };
+  const close = (): void => setMessage(null);
   return (
     <div class={isFailure ? 'toast failure' : 'toast'}>
       <span>{text}</span>
-      {undo && (
-        <button type="button" onClick={restore}>
-          Undo
-        </button>
-      )}
-      <button type="button" class="plain" aria-label="Close the message" onClick={() => setMessage(null)}>
+      {undo?.(close)}
+      <button type="button" class="plain" aria-label="Close the message" onClick={close}>
         <Icon of={X} />
       </button>
     </div>

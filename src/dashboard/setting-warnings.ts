@@ -1,0 +1,38 @@
+/** Finds out whether a change of settings, or its undo, breaks an order, changes a limit, or deletes data sooner. */
+import type { SettingsPatch, TopicInfo } from '../api/queue.ts';
+import type { SettingName } from '../core/settings.ts';
+import { REFUSES_TASKS, SKIPS_A_TASK } from './task-warnings.ts';
+
+const LIMITS: readonly SettingName[] = ['maxInFlight', 'rate', 'minIntervalMs', 'cooldownMs', 'blockedUntil'];
+const QUOTAS: readonly SettingName[] = ['maxWaiting', 'maxWaitingBytes'];
+const RETENTIONS: readonly SettingName[] = ['retentionMs', 'deadRetentionMs', 'dedupWindowMs'];
+
+/** The settings that a patch sets or resets. */
+export const namesOf = ({ unset = [], ...values }: SettingsPatch): readonly SettingName[] => [
+  ...(Object.keys(values) as SettingName[]),
+  ...unset,
+];
+
+/** @param info the topic or prefix before the change */
+export function checkSettings({ topic, settings }: TopicInfo, patch: SettingsPatch): readonly string[] {
+  const changed = (among: readonly SettingName[]) => namesOf(patch).filter((name) => among.includes(name));
+  const isInForce = (name: SettingName): boolean => settings[name] !== null && settings[name] !== false;
+  // The page does not know the inherited value, so a reset may do either. Null means for ever.
+  const mayKeep = (sign: 1 | -1): boolean =>
+    changed(RETENTIONS).some(
+      (name) =>
+        patch.unset?.includes(name) ||
+        Math.sign(Number(patch[name] ?? Infinity) - Number(settings[name] ?? Infinity)) === sign,
+    );
+  return [
+    changed(['ordered', 'stopAtDead']).some(isInForce) && `This breaks the order: ${SKIPS_A_TASK}`,
+    !changed(['ordered', 'buckets']).every(isInForce) &&
+      'An order and buckets ignore priorities. Tasks that wait already may run neither by priority nor by age.',
+    mayKeep(-1) && 'The server may delete data sooner. An undo does not bring deleted data back.',
+    mayKeep(1) &&
+      'A longer time applies only to tasks that end or fail from now on. The server still deletes earlier ones at their old time.',
+    changed(LIMITS).some(isInForce) &&
+      `This changes a limit of ${topic}. It may protect a service that the workers call.`,
+    changed(QUOTAS).length > 0 && `This changes a quota of ${topic}. ${REFUSES_TASKS}`,
+  ].filter((warning) => warning !== false);
+}

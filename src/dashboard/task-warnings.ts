@@ -1,0 +1,127 @@
+/** Finds out whether an action on tasks breaks the order or a limit of their topics, so that its button can warn first. */
+import type { TaskInfo, TopicInfo, TopTopics } from '../api/queue.ts';
+import { call, path, withQuery } from './api.ts';
+import { count, counted } from './format.ts';
+
+/** Each topic costs a call, so a check reads only this many. */
+const CHECKED = 20;
+
+export const SKIPS_A_TASK = 'later tasks will run, although an earlier one has not.';
+export const REFUSES_TASKS = 'A full topic refuses new tasks.';
+
+/** A topic, and the number of its tasks that an action changes. Without a count, the action may change all. */
+interface Target {
+  readonly topic: string;
+  readonly count?: number;
+}
+
+interface Risk {
+  /** @param tasks the number of the topic's tasks that the action changes */
+  readonly applies: (info: TopicInfo, tasks: number) => boolean;
+  /** Describes the topics at risk, for those that a check has not read. Null: another risk's warning covers them. */
+  readonly kind: string | null;
+  /** @param topics the topics at risk, in words */
+  readonly warning: (topics: string) => string;
+}
+
+/** Whether a topic is ordered, and goes on with later tasks after one has become a dead letter. */
+const goesOnAfterDead: Risk['applies'] = ({ settings }) => settings.ordered && !settings.stopAtDead;
+
+const RISKS = {
+  skipsTask: {
+    applies: ({ settings }) => settings.ordered,
+    kind: 'ordered topic',
+    warning: (topics) => `This breaks the order of ${topics}: ${SKIPS_A_TASK}`,
+  },
+  skipsAfterLastAttempt: {
+    applies: goesOnAfterDead,
+    kind: 'ordered topic',
+    warning: (topics) => `If this is the last attempt, it breaks the order of ${topics}: ${SKIPS_A_TASK}`,
+  },
+  runsLate: {
+    applies: goesOnAfterDead,
+    kind: 'ordered topic',
+    warning: (topics) => `This breaks the order of ${topics}: later tasks may have run already.`,
+  },
+  overtakesDead: {
+    applies: ({ settings, counts }, tasks) => settings.ordered && settings.stopAtDead && tasks < counts.dead,
+    kind: null,
+    warning: (topics) => `This can break the order of ${topics}: the other dead letters will run later.`,
+  },
+  // The server frees the place of a task at once, and cannot know when its handler stops.
+  overlaps: {
+    applies: ({ settings }) => settings.ordered || settings.maxInFlight !== null || settings.cooldownMs !== null,
+    kind: 'topic with an order or a limit',
+    warning: (topics) =>
+      `This can break the order or a limit of ${topics}: the next attempt may start before the running handler has stopped.`,
+  },
+  // A quota never refuses a redrive. The page does not know the size of the dead letters, so any quota of bytes counts.
+  exceedsQuota: {
+    applies: ({ settings: { maxWaiting, maxWaitingBytes }, counts: { ready, delayed, dead } }, tasks) =>
+      maxWaitingBytes !== null || (maxWaiting !== null && ready + delayed + Math.min(dead, tasks) >= maxWaiting),
+    kind: 'topic with a quota',
+    warning: (topics) => `This can fill or exceed the quota of ${topics}. ${REFUSES_TASKS}`,
+  },
+  ignoresPriority: {
+    applies: ({ settings }) => settings.ordered || settings.buckets !== null,
+    kind: 'topic with an order or buckets',
+    warning: (topics) => `This gives no precedence in ${topics}: an order and buckets ignore priorities.`,
+  },
+} satisfies Record<string, Risk>;
+
+const ACTIONS = {
+  cancel: ['skipsTask'],
+  cancelRunning: ['skipsTask', 'overlaps'],
+  endAttempt: ['skipsAfterLastAttempt', 'overlaps'],
+  setTimeout: ['overlaps'],
+  redrive: ['runsLate', 'overtakesDead', 'exceedsQuota'],
+  prioritize: ['ignoresPriority'],
+} as const satisfies Record<string, readonly (keyof typeof RISKS)[]>;
+
+/**
+ * @param targets a topic may occur several times
+ * @param isAll whether `targets` lists all topics that the action affects
+ * @returns the warnings, which also mention any unchecked topics. Empty: the action breaks nothing
+ */
+export async function checkAction(action: keyof typeof ACTIONS, targets: readonly Target[], isAll = true) {
+  const tasks = new Map<string, number>();
+  for (const { topic, count = Number.POSITIVE_INFINITY } of targets) tasks.set(topic, (tasks.get(topic) ?? 0) + count);
+  const read = (topic: string) => call<TopicInfo>('GET', path('topics', topic)).catch(() => null);
+  const infos = await Promise.all([...tasks.keys()].slice(0, CHECKED).map(read));
+  const isChecked = isAll && tasks.size <= CHECKED && !infos.includes(null);
+  return ACTIONS[action].flatMap((name) => {
+    const { applies, kind, warning }: Risk = RISKS[name];
+    const [first, ...others] = infos.filter((info) => info !== null && applies(info, tasks.get(info.topic)!));
+    if (!isChecked && kind !== null) return warning(first ? `${first.topic} and any other ${kind}` : `any ${kind}`);
+    if (!first) return [];
+    return warning(others.length > 0 ? `${first.topic} and ${count(others.length)} more` : first.topic);
+  });
+}
+
+export const checkCancel = (tasks: readonly Pick<TaskInfo, 'topic' | 'state'>[]) =>
+  checkAction(tasks.some(({ state }) => state === 'leased') ? 'cancelRunning' : 'cancel', tasks);
+
+/** Checks a purge of a topic or a prefix. It also cancels tasks that start while its question is open. */
+export const checkPurge = (scope: string) =>
+  scope.endsWith('*') ? checkAction('cancelRunning', [], false) : checkAction('cancelRunning', [{ topic: scope }]);
+
+/** Checks a retry of dead and delayed tasks. A debounced task without a due time waits for a running one. */
+export async function checkRetry(tasks: readonly TaskInfo[]): Promise<readonly string[]> {
+  const dead = tasks.filter(({ state }) => state === 'dead').map(({ topic }) => ({ topic, count: 1 }));
+  const unstarted = tasks.filter(({ state, attempts }) => state === 'delayed' && attempts.length === 0);
+  return [
+    ...(await checkAction('redrive', dead)),
+    unstarted.length > 0 && `This starts ${counted(unstarted.length, 'delayed task')} early that did not run before.`,
+    unstarted.some(({ dueAt }) => dueAt === null) && 'A debounced task may then run beside the one that it waits for.',
+  ].filter((warning) => warning !== false);
+}
+
+/** Checks a redrive of all dead letters of a topic, or of a prefix such as `crawl/*`. */
+export async function checkRedrive(scope: string): Promise<readonly string[]> {
+  if (!scope.endsWith('*')) return checkAction('redrive', [{ topic: scope }]);
+  const ranking = withQuery(path('admin', 'topics'), { prefix: scope.slice(0, -1), sort: 'dead', limit: CHECKED + 1 });
+  const top = await call<TopTopics>('GET', ranking).catch(() => null);
+  if (top === null) return checkAction('redrive', [], false);
+  const listed = top.topics.reduce((sum, { counts }) => sum + counts.dead, 0);
+  return checkAction('redrive', top.topics, !top.isSampled || (!top.isLowerBound && listed >= top.counts.dead));
+}

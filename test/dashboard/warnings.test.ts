@@ -1,0 +1,105 @@
+/** Each button that breaks an order, a limit or a quota says so first. */
+import type { Browser, Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import type { Queue, SettingsPatch } from '../../src/api/queue.ts';
+import { tasksOf } from '../support/queue.ts';
+import { openPage, startBrowser } from './support/browser.ts';
+import { startFilled } from './support/scene.ts';
+
+let scene: Awaited<ReturnType<typeof startFilled>>;
+let queue: Queue;
+let browser: Browser;
+let page: Page;
+
+beforeAll(async () => {
+  [scene, browser] = await Promise.all([startFilled(async () => {}), startBrowser()]);
+  ({ queue } = scene);
+  ({ page } = await openPage(browser, 'about:blank'));
+});
+afterAll(async () => {
+  await browser.close();
+  await scene.close();
+});
+
+/** Gives the topic `FOLDER/a` some dead letters, a running task and a ready one. @returns the addresses of its pages */
+async function fill(folder: string, settings: SettingsPatch, dead = 0) {
+  const topic = `${folder}/a`;
+  await queue.enqueue(topic, tasksOf(dead + 2));
+  const [running, ...failed] = await queue.lease({ topics: [topic], max: dead + 1, leaseMs: 3_600_000 });
+  for (const { leaseId } of failed) await queue.settle({ nack: [{ leaseId, dead: true }] });
+  await queue.configure(topic, settings);
+  const base = `#/topics/${encodeURIComponent(topic)}`;
+  return {
+    topic: base,
+    running: `${base}/${running!.id}`,
+    dead: `${base}/${failed[0]?.id}`,
+    prefix: `#/topics?prefix=${folder}/`,
+    groups: `#/dead?prefix=${folder}/`,
+    list: (state: string) => `#/tasks?state=${state}&prefix=${folder}/`,
+  };
+}
+
+/** Loads the page anew, so that no button of the previous page can take a click. */
+async function visit(hash: string): Promise<void> {
+  await page.goto('about:blank');
+  await page.goto(`${scene.url}/ui/${hash}`);
+  if (hash.startsWith('#/tasks')) await page.getByLabel('Select all tasks').check();
+}
+
+/** Clicks a button, and returns the warnings of its question, which stays open. */
+async function warningsOf(button: string): Promise<string> {
+  await page.getByRole('button', { name: button }).click();
+  await page.getByRole('dialog').waitFor();
+  return (await page.locator('dialog .warning').allTextContents()).join(' ');
+}
+
+const warningsAt = (hash: string, button: string) => visit(hash).then(() => warningsOf(button));
+
+it('warns before each kind of redrive that breaks an order or exceeds a quota', async () => {
+  const pages = await fill('orders', { ordered: true, maxWaiting: 1 }, 1);
+  for (const [hash, button] of [
+    [pages.groups, 'Redrive'],
+    [pages.prefix, 'Redrive'],
+    [pages.topic, 'Redrive'],
+    [pages.dead, 'Redrive'],
+    [pages.list('dead'), 'Retry'],
+  ] as const)
+    expect(await warningsAt(hash, button), hash).toMatch(/breaks the order of orders\/a.*the quota of orders\/a/);
+  expect((await queue.topic('orders/a')).counts.dead).toBe(1);
+});
+
+it('counts the dead letters that a redrive takes', async () => {
+  const pages = await fill('counted', { ordered: true, stopAtDead: true, maxWaiting: 3 }, 3);
+  expect(await warningsAt(pages.list('dead'), 'Retry')).toMatch(/^This can fill or exceed the quota/);
+  expect(await warningsAt(pages.dead, 'Redrive')).toMatch(/^[^.]*the other dead letters will run later.$/);
+});
+
+it('warns before each action that lets a task start beside a running handler', async () => {
+  const pages = await fill('limited', { maxInFlight: 1 });
+  for (const [hash, button, topics] of [
+    [pages.running, 'Cancel', 'limited/a'],
+    [pages.running, 'End this attempt', 'limited/a'],
+    [pages.running, 'Set a time-out', 'limited/a'],
+    [pages.list('leased'), 'Cancel 1', 'limited/a'],
+    [pages.topic, 'Purge', 'limited/a'],
+    [pages.prefix, 'Purge', 'any topic with an order or a limit'],
+  ] as const)
+    expect(await warningsAt(hash, button), button).toContain(`a limit of ${topics}: the next attempt may start`);
+  expect(await warningsAt(pages.list('ready'), 'Cancel 1')).toBe('');
+});
+
+it('warns before a change of settings, and before its undo', async () => {
+  await visit(`${(await fill('undone', {})).topic}?tab=settings`);
+  await page.getByRole('switch', { name: 'Keep the order' }).check();
+  await page.getByLabel('Tasks at a time').fill('5');
+  await page.getByLabel('Most waiting tasks').fill('1');
+  await page.getByLabel('Keep dead letters', { exact: true }).fill('90');
+  expect(await warningsOf('Save')).toMatch(/ignore priorities.*A longer time.*changes a quota/);
+  await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click();
+  expect(await warningsOf('Undo')).toMatch(/breaks the order.*delete data sooner.*changes a limit.*changes a quota/);
+  expect((await queue.topic('undone/a')).settings.ordered).toBe(true);
+  await page.getByRole('dialog').getByRole('button', { name: 'Undo' }).click();
+  await page.getByText('Restored the settings').waitFor();
+  expect((await queue.topic('undone/a')).settings.ordered).toBe(false);
+  expect(await page.getByRole('button', { name: 'Undo' }).count()).toBe(0);
+});
