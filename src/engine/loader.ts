@@ -8,7 +8,7 @@
 import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
-import { type DelayedPage, delayedPage, type Store } from '../storage/store.ts';
+import { type DelayedPage, delayedPage, type Store, StoreDamagedError } from '../storage/store.ts';
 import {
   type CheckpointRow,
   DELAYED_TIER,
@@ -236,7 +236,12 @@ export class Loader {
         for (let id = from; id < from + count; id++)
           loaded.bytes += sizeIfLarge(state.residents.cache.adopt('task', { topic, tier, id }, byId.get(id) ?? null));
       },
-    );
+    ).catch((error: unknown) => {
+      // Without a quarantine, each lease of a prefix would fail at this task, and get nothing from the other topics.
+      const isServed = log.topic.group !== null && !log.topic.isHandedOver && log.topic.damage === null;
+      if (error instanceof StoreDamagedError && isServed) state.quarantine(log.topic, error.message);
+      throw error;
+    });
   }
 
   /** Makes topics resident, with their checkpoints, their prefixes and the ids of their open tasks. */

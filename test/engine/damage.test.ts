@@ -1,7 +1,7 @@
 /** A topic whose stored rows contradict each other is quarantined. All other topics go on. */
 import { expect, test } from 'vitest';
 import { MemoryStore } from '../../src/storage/memory.ts';
-import type { Change } from '../../src/storage/store.ts';
+import { type Change, StoreDamagedError } from '../../src/storage/store.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { NO_ROOM } from './support/parking.ts';
 import { started } from './support/server.ts';
@@ -82,4 +82,18 @@ test('a damaged topic stops neither the scanner nor the redrive of the other top
   expect((await queue.cursors('b')).scanner.lastPass).not.toBeNull();
   await expect(queue.redrive('*')).rejects.toMatchObject(damaged);
   expect((await queue.topic('b')).counts).toMatchObject({ ready: 1, dead: 0 });
+});
+
+test('a ready task that cannot be read quarantines its topic, and leases go on with the others', async () => {
+  const server = await started();
+  for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: topic });
+  const queue = await server.start();
+  const readRange = server.store.readRange.bind(server.store);
+  server.store.readRange = async (table, from, limit) => {
+    if (table === 'task' && from.topic === 'a') throw new StoreDamagedError('the payload of a task is missing');
+    return readRange(table, from, limit);
+  };
+  await expect(queue.lease({ max: 10 })).rejects.toThrow('the payload of a task is missing');
+  expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b' }]);
+  await expect(queue.enqueue('a', { payload: 1 })).rejects.toMatchObject(damaged);
 });
