@@ -4,6 +4,7 @@
  */
 import { KNOBS } from '../core/knobs.ts';
 import type { Change } from '../storage/store.ts';
+import type { State } from './state/state.ts';
 import { jsonBytes } from './state/task-row.ts';
 
 /**
@@ -12,21 +13,36 @@ import { jsonBytes } from './state/task-row.ts';
  */
 export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 
-/** The estimated size of a row's key and short columns. */
+/** The estimated size of a row's numbers and ids. */
 const ROW_BYTES = 300;
-const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'key'] as const;
+/** The same for a checkpoint, or the sums of a prefix. */
+const COUNTS_BYTES = 150;
+const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'worker'] as const;
+/** A commit names each row by its key, even if that has not changed. */
+const KEYS = ['topic', 'key'] as const;
 const CONTENTS = ['payload', 'result', 'progress'] as const;
 
 type Columns = Readonly<Partial<Record<string, string | Uint8Array | null>>>;
 
 /**
- * Estimates the bytes that these changes add to a commit. Texts are measured as JSON, where a control character takes
- * six bytes.
+ * Estimates the bytes that the latest decision adds to a commit. Texts are measured as JSON, where a control character
+ * takes six bytes.
  */
-export function inlineBytesOf(changes: readonly Change[]): number {
+export function decisionBytes({ changedRows, editedNames }: State): number {
+  return editedNames.reduce((bytes, name) => bytes + COUNTS_BYTES + jsonBytes(name), inlineBytesOf(changedRows));
+}
+
+/** A cheaper estimate for a local store. It only needs to bound the time that one commit takes. */
+export const roughDecisionBytes = ({ changedRows }: State): number => changedRows.length * ROW_BYTES;
+
+function inlineBytesOf(changes: readonly Change[]): number {
   let bytes = changes.length * ROW_BYTES;
   for (const change of changes) {
     const [before, after] = [change.before, change.after] as unknown as readonly [Columns | null, Columns | null];
+    for (const column of KEYS) {
+      const part = (after ?? before)![column];
+      if (typeof part === 'string') bytes += jsonBytes(part);
+    }
     if (after === null) continue;
     for (const column of TEXTS) {
       const text = after[column];

@@ -21,7 +21,7 @@ import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
-import { inlineBytesOf, MAX_WRITTEN_BYTES } from './commit-size.ts';
+import { decisionBytes, MAX_WRITTEN_BYTES } from './commit-size.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
@@ -196,7 +196,7 @@ export class Engine {
         let writtenBytes = 0;
         const answer = state.attempt(() => {
           const decided = this.writeAhead.guard(decide, state);
-          if (commits.isRemote) writtenBytes = inlineBytesOf(state.changedRows);
+          if (commits.isRemote) writtenBytes = decisionBytes(state);
           if (writtenBytes > Math.min(maxBytes, MAX_WRITTEN_BYTES))
             throw new DecisionTooLargeError(`a decision would write ${writtenBytes} bytes`);
           return decided;
@@ -343,11 +343,11 @@ export class Engine {
 
   #beforeSend(): void {
     const { waiters } = this.scheduler;
-    waiters.serve();
+    waiters.serve(() => this.commits.isFull);
     this.indexEntries.update();
-    // Waiting calls are served only before a commit, so this schedules another commit if woken calls are left. Either
-    // `serve` ran out of budget, or the index update woke them.
-    if (waiters.hasWoken) this.env.soon(() => void this.commits.join());
+    // Waiting calls are served only before a commit, so another commit follows if woken calls are left. Either `serve`
+    // ran out of budget, or the index update woke them. That commit is sent at once, before other calls can fill it.
+    if (waiters.hasWoken) this.env.soon(() => this.commits.sendNow());
   }
 
   #onDurable(wasLate: boolean): void {

@@ -49,6 +49,8 @@ export class GroupCommit {
   /** Settles with the commit that is collecting changes. Null: no commit is scheduled. */
   #next: Deferred<void> | null = null;
   #nextBytes = 0;
+  /** True during `beforeSend`, whose decisions must join the commit that is being sent. */
+  #isSending = false;
   /** The commits that are not durable yet, the oldest first. */
   readonly #sent: SentCommit[] = [];
   #lastSentAt = Number.NEGATIVE_INFINITY;
@@ -72,6 +74,11 @@ export class GroupCommit {
     return this.isRemote && oldest !== undefined && this.#env.monotonic() - oldest.sentAt > STORE_LATE_MS;
   }
 
+  /** Whether the commit that is collecting changes has reached its size limit. */
+  get isFull(): boolean {
+    return this.#nextBytes > KNOBS.recordBytes;
+  }
+
   /**
    * Schedules a commit. The promise resolves when all decisions so far are durable. The caller may ignore it.
    * @param bytes the size of the caller's changes. If the commit is then above its size limit, it is sent at once
@@ -84,7 +91,7 @@ export class GroupCommit {
     }
     const { promise } = this.#next;
     this.#nextBytes += bytes;
-    if (bytes > 0 && this.#nextBytes > KNOBS.recordBytes) this.#send();
+    if (bytes > 0 && this.isFull && !this.#isSending) this.#send();
     return promise;
   }
 
@@ -104,13 +111,19 @@ export class GroupCommit {
     this.#send();
   }
 
+  /** Sends a commit now, even an empty one. */
+  sendNow(): void {
+    void this.join();
+    this.#send();
+  }
+
   #send(): void {
     const durable = this.#next;
     // No commit may build on a refused one. The rollback is about to run, and rejects the callers of both.
     if (durable === null || this.#sent.some(({ isRefused }) => isRefused)) return;
-    // Turns the size limit off, so that the decisions of `beforeSend` join this commit.
-    this.#nextBytes = Number.NEGATIVE_INFINITY;
+    this.#isSending = true;
     this.#on.beforeSend();
+    this.#isSending = false;
     this.#next = null;
     this.#nextBytes = 0;
     const sent = { commit: this.#state.takeCommit(), sentAt: this.#env.monotonic(), durable, isRefused: false };
@@ -146,6 +159,7 @@ export class GroupCommit {
     // Rejects the callers of the unsent commit too. They may have read changes that are now rolled back.
     this.#next?.reject(error);
     this.#next = null;
+    this.#nextBytes = 0;
     this.#state.rollBack(refused.map(({ commit }) => commit));
     for (const { durable } of refused) durable.reject(error);
     this.#on.rolledBack(error, wasLate);

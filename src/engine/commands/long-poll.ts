@@ -5,6 +5,7 @@ import { whenOver } from '../../api/environment.ts';
 import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
 import { TIERS } from '../../core/bounds.ts';
+import { decisionBytes, roughDecisionBytes } from '../commit-size.ts';
 import type { Engine } from '../engine.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { CacheMiss } from '../state/cache-miss.ts';
@@ -158,9 +159,11 @@ class LongPoll {
 
   /** Tries to lease again after a wake-up, right before a commit. @returns whether the call has stopped waiting */
   #onWoken(): boolean {
-    this.#activeSince = this.#engine.env.monotonic();
-    this.#engine.feeder.checkRoom(this.#request);
-    if (this.#engine.state.attempt(this.#decide) instanceof CacheMiss) this.#enter({ name: 'leasing' });
+    const { state, commits, feeder, env } = this.#engine;
+    this.#activeSince = env.monotonic();
+    feeder.checkRoom(this.#request);
+    if (state.attempt(this.#decide) instanceof CacheMiss) this.#enter({ name: 'leasing' });
+    else void commits.join(commits.isRemote ? decisionBytes(state) : roughDecisionBytes(state));
     return this.#state.name !== 'waiting';
   }
 

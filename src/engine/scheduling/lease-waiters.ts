@@ -143,8 +143,9 @@ export class LeaseWaiters {
   /**
    * Serves the woken waiters in FIFO order. It then offers their topics again, and repeats until no more waiters wake.
    * When the budget in `SEARCHES` is used up, the remaining wide waiters stay woken until the next commit.
+   * @param isFull whether the commit has no room for more leases. All remaining waiters then stay woken
    */
-  serve(): void {
+  serve(isFull: () => boolean): void {
     if (this.#woken.size === 0) return;
     let searchesLeft = SEARCHES.perCommit;
     for (let tried = -1; tried < this.#tried.size; ) {
@@ -152,6 +153,7 @@ export class LeaseWaiters {
       const postponed = new Set<Topic>();
       this.#postponed = postponed;
       for (const [waiter, topic] of this.#woken) {
+        if (isFull()) break;
         const searches = searchesOf(waiter.request);
         if (searches > SEARCHES.wide) {
           if (searchesLeft <= 0) continue;

@@ -182,6 +182,11 @@ export class State {
     return this.#decision.rows;
   }
 
+  /** The topic of each log, and the name of each prefix, that the running decision has edited so far. */
+  get editedNames(): readonly string[] {
+    return this.#decision.snapshots.map(({ before }) => ('topic' in before ? before.topic : before.prefix));
+  }
+
   /**
    * Replaces a row, and updates the state that is derived from it.
    * @param before the current row. Null: the row does not exist
