@@ -90,7 +90,8 @@ test('a ready task that cannot be read quarantines its topic, and leases go on w
   const queue = await server.start();
   const readRange = server.store.readRange.bind(server.store);
   server.store.readRange = async (table, from, limit) => {
-    if (table === 'task' && from.topic === 'a') throw new StoreDamagedError('the payload of a task is missing');
+    if (table === 'task' && (from as { topic: string }).topic === 'a')
+      throw new StoreDamagedError('the payload of a task is missing');
     return readRange(table, from, limit);
   };
   await expect(queue.lease({ max: 10 })).rejects.toThrow('the payload of a task is missing');
