@@ -398,3 +398,9 @@ test.each(['limit', 'ids', 'discard'])(
     await expect(call()).rejects.toMatchObject({ code: 'outcome-unknown' });
   },
 );
+
+test('a discard refuses an unknown option, instead of acting on all topics', async () => {
+  const { queue } = await started();
+  const request = { topic: 'mail', reason: 'broken' };
+  await expect(queue.discardDeadLetters(request)).rejects.toMatchObject({ code: 'invalid-input' });
+});
