@@ -356,7 +356,11 @@ export class Engine {
       // The engine gave no tasks to lease calls while the store was down, so they must try again.
       this.scheduler.waiters.wakeAll();
     }
-    this.state.residents.evict(this.commits.inFlight);
+    const { residents } = this.state;
+    residents.evict(this.commits.inFlight);
+    // Eviction runs only after commits. If a pin has held it back, the end of that pin starts another one.
+    const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
+    if (pin !== undefined) pin.onEnd = () => void this.commits.join();
   }
 
   #onRolledBack(error: unknown, wasLate: boolean): void {

@@ -19,6 +19,8 @@ import type { Topic } from './topic.ts';
  * and commit counts at that moment.
  */
 export interface Pin {
+  /** Runs when the pin ends. */
+  onEnd?: () => void;
   readonly writes: number;
   readonly commits: number;
 }
@@ -129,9 +131,11 @@ export class RowCache {
    * @returns a function that ends the pin
    */
   pin(): () => void {
-    const pin = { writes: this.#writes, commits: this.commits };
+    const pin: Pin = { writes: this.#writes, commits: this.commits };
     this.#pins.add(pin);
-    return () => this.#pins.delete(pin);
+    return () => {
+      if (this.#pins.delete(pin)) pin.onEnd?.();
+    };
   }
 
   /** Evicts the oldest clean rows until the cache is within its budget, or the next row is pinned. */
