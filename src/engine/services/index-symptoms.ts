@@ -3,8 +3,8 @@
  * load healthy topics.
  */
 import { TIERS } from '../../core/bounds.ts';
-import type { TopicSettings } from '../../core/settings.ts';
-import { type CheckpointRow, isActive, shardOfRow, type TopicRow } from '../../storage/tables.ts';
+import { parseSettings, type TopicSettings } from '../../core/settings.ts';
+import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { entryFault, laneOf, waitingDueAt } from '../parking/index-entries.ts';
 import { withTopics } from '../parking/with-topics.ts';
@@ -54,17 +54,10 @@ async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<reado
   const doubtful = logs.filter((one) => isOutdated(engine, one) || isMissedByFeeder(engine, one.log));
   const topics = doubtful.map(({ log: { topic } }) => ({ topic }));
   const rows = topics.length === 0 ? [] : await store.read('topic', topics);
-  for (const [at, one] of doubtful.entries()) one.settings = { ...one.settings, ...ownSettings(rows[at]) };
+  // A load reports unreadable settings, so they count as empty here.
+  for (const [at, one] of doubtful.entries())
+    one.settings = { ...one.settings, ...parseSettings(rows[at]?.settings ?? '{}') };
   return logs;
-}
-
-/** A load reports unreadable settings, so they count as empty here. */
-function ownSettings(row: TopicRow | null | undefined): Partial<TopicSettings> {
-  try {
-    return JSON.parse(row?.settings ?? '{}') as Partial<TopicSettings>;
-  } catch {
-    return {};
-  }
 }
 
 /**
