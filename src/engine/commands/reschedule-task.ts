@@ -3,12 +3,14 @@
 import type { Queue, TaskInfo } from '../../api/queue.ts';
 import { checkDue } from '../../api/validate.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
+import { messageIdKey } from '../../core/message-keys.ts';
 import { priorityFault } from '../../core/priority.ts';
 import { time } from '../../core/text.ts';
 import type { Engine } from '../engine.ts';
 import { describeTask } from '../queries/get-task.ts';
+import { changed } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { move, stateOf, tierIn } from '../state/transitions.ts';
+import { isHeld, move, stateOf, tierIn } from '../state/transitions.ts';
 import { findIf } from './precondition.ts';
 
 /** @throws QueueError `task-not-found`, `task-changed`, `task-settled`, `task-leased`, `invalid-input` */
@@ -42,7 +44,12 @@ export function reschedule(
       const rule = `a time before the task expires (${time(task.expiresAt)}, by its ttlMs)`;
       throw invalid(`/${field}`, change[field], rule, '0');
     }
-    const dueAt = due ?? task.dueAt;
+    // A debounced task still waits for its predecessor (Q6). The new due time applies afterwards.
+    if (due !== null && isHeld(task)) {
+      const message = state.get('message', { topic: topic.name, key: messageIdKey(task.messageId!) })!;
+      state.put('message', message, changed(message, { heldDueAt: due }));
+    }
+    const dueAt = isHeld(task) ? task.dueAt : (due ?? task.dueAt);
     const patch = { priority: priority ?? task.priority };
     const to = dueAt !== null && dueAt > now ? { dueAt } : { tier: tierIn(topic, patch.priority) };
     return move(state, task, to, patch, now);
