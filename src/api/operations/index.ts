@@ -79,14 +79,14 @@ export function classWith<Methods, N extends OperationName>(
 ) => Methods {
   const methods = names.map((name) => {
     const operation = OPERATIONS[name];
-    const check = takesOptions(operation) && !needsOptions(operation) ? optionsCheck(name, operation) : null;
-    return { name, check, optionsAt: operation.params?.length ?? 0 };
+    const check = takesOptions(operation) ? optionsCheck(name, operation) : null;
+    return { name, check, isOptional: !needsOptions(operation), optionsAt: operation.params?.length ?? 0 };
   });
   return class {
     constructor(dispatch: Dispatch<N>) {
-      for (const { name, check, optionsAt } of methods) {
+      for (const { name, check, isOptional, optionsAt } of methods) {
         const method = async (...args: unknown[]): Promise<unknown> => {
-          if (check !== null && args[optionsAt] === undefined) args[optionsAt] = {};
+          if (check !== null && isOptional && args[optionsAt] === undefined) args[optionsAt] = {};
           else check?.(args[optionsAt]);
           return dispatch(name, args);
         };

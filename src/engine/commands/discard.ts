@@ -1,7 +1,6 @@
 /** Discards the dead letters that have one failure reason. */
 
 import { invalid } from '../../core/errors.ts';
-import { checkFields } from '../../core/fields.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { failureKind } from '../../core/reason.ts';
 import type { Engine } from '../engine.ts';
@@ -10,16 +9,12 @@ import { forAll } from '../state/cache-miss.ts';
 import { end } from '../state/transitions.ts';
 import { walkDeadLetters } from './dead-letter-walk.ts';
 
-const FIELDS: ReadonlySet<string> = new Set(['prefix', 'reason', 'until']);
-
 /** @param only the prefixes of the caller's API key. Null: all topics */
 export async function discardDeadLetters(
   engine: Engine,
   request: { readonly prefix?: string; readonly reason: string; readonly until?: number },
   only: readonly string[] | null,
 ): Promise<{ readonly discarded: number }> {
-  // A misspelt `prefix` would discard the dead letters of all topics.
-  checkFields(request, '', 'a discard', FIELDS, '{"prefix": "mail/", "reason": "timeout"}');
   const { prefix = '', reason, until } = request;
   if (typeof reason !== 'string')
     throw invalid('/reason', reason, 'the reason of a group of dead letters', '"timeout"');
