@@ -1,11 +1,10 @@
 /** The walk over dead letters that a redrive and a discard share. It works in steps, so that other calls run in between. */
 import { DEAD_TIER } from '../../core/bounds.ts';
-import { QueueError } from '../../core/errors.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { stepsOf } from '../state/steps.ts';
 import { isPastRetention, stateOf } from '../state/transitions.ts';
-import { partlyDone } from '../store-errors.ts';
+import { acrossTopics } from './across-topics.ts';
 
 /**
  * Runs a decision on each page of the dead letters of some topics.
@@ -31,21 +30,16 @@ export async function walkDeadLetters(
       if (changed === limit) return;
     }
   };
-  let damage: QueueError | undefined;
-  const noteDamage = (error: unknown): void => {
-    if (!(error instanceof QueueError && error.code === 'topic-damaged')) throw error;
-    damage ??= error;
-  };
-  try {
+  const walkAll = async (deferDamage: (error: unknown) => void): Promise<void> => {
     for await (const topic of topics) {
-      await walk(topic).catch(noteDamage);
+      await walk(topic).catch(deferDamage);
       if (changed === limit) break;
     }
-  } catch (error) {
-    throw changed === 0 ? error : partlyDone(error);
+  };
+  try {
+    await acrossTopics(walkAll, () => changed > 0);
   } finally {
     if (changed > 0) engine.queryCache.clear();
   }
-  if (damage !== undefined) throw damage;
   return changed;
 }

@@ -22,12 +22,15 @@ import type { AnyTask } from '../state/task-id.ts';
 import { isSettled } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
+import { partlyDone } from '../store-errors.ts';
+import { acrossTopics } from './across-topics.ts';
 import { changePrefix, changeTopic } from './configure.ts';
 
 /**
  * Purges a topic, or all topics of a prefix.
  * @param finishLater hands topics to the service that finishes interrupted purges
- * @throws QueueError `topic-damaged`, after it has purged the other topics of the prefix
+ * @throws QueueError `topic-damaged`, after it has purged the other topics of the prefix. `outcome-unknown` if
+ * it fails after it has begun to purge them
  */
 export async function purgeTopics(
   engine: Engine,
@@ -44,19 +47,21 @@ export async function purgeTopics(
     await finishPurge(engine, topic).catch(() => finishLater([topic]));
   };
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
-  let damage: QueueError | undefined;
-  const noteDamage = (error: unknown): void => {
-    if (!(error instanceof QueueError && error.code === 'topic-damaged')) throw error;
-    damage ??= error;
+  let hasBegun = false;
+  const purgeAll = async (deferDamage: (error: unknown) => void): Promise<void> => {
+    for await (const names of activeNames(engine, { begin: name.slice(0, -1) })) {
+      const topics = await withTopics(engine, names, (topics) => topics.filter(({ isIdle }) => !isIdle));
+      hasBegun ||= topics.length > 0;
+      await Promise.all(topics.map((topic) => purgeTopic(topic.name, false).catch(deferDamage)));
+    }
   };
-  for await (const names of activeNames(engine, { begin: name.slice(0, -1) })) {
-    const topics = await withTopics(engine, names, (topics) => topics.filter(({ isIdle }) => !isIdle));
-    await Promise.all(topics.map((topic) => purgeTopic(topic.name, false).catch(noteDamage)));
-  }
-  if (damage !== undefined) throw damage;
+  await acrossTopics(purgeAll, () => hasBegun);
   // Frees the message ids last. If they were freed first, a new task could take one and then be purged, and that id
   // would stay taken.
-  if (forget) await forgetBelow(engine, name);
+  if (!forget) return;
+  await forgetBelow(engine, name).catch((error: unknown) => {
+    throw hasBegun ? partlyDone(error) : error;
+  });
 }
 
 /**

@@ -1,9 +1,10 @@
 /** The list of the engine's services, each with its budget. A server runs them for the shards that it owns. */
-import { QueueError } from '../../core/errors.ts';
+
 import { fire } from '../commands/cron-schedules.ts';
 import { finishPurge } from '../commands/purge.ts';
 import type { Engine } from '../engine.ts';
 import { INTERVAL_MS } from '../history/activity.ts';
+import { isDamageError } from '../state/state.ts';
 import { CompletionScanner } from './completion-scanner.ts';
 import { promoteDelayed } from './delayed-promoter.ts';
 import { HistoryRecorder } from './history-recorder.ts';
@@ -30,7 +31,7 @@ export type Services = ReturnType<typeof createServices>;
  * Ignores `topic-damaged`, and rethrows other errors. Retrying a quarantined topic would occupy a job slot for ever.
  */
 function dropIfDamaged(error: unknown): void {
-  if (!(error instanceof QueueError && error.code === 'topic-damaged')) throw error;
+  if (!isDamageError(error)) throw error;
 }
 
 export function createServices(context: ServiceContext) {

@@ -328,3 +328,5 @@ function restoreSnapshot(target: Log | Prefix, before: Snapshot['before'], store
 /** The error for a call that would change a quarantined topic. */
 export const damageError = ({ name, damage }: Topic): QueueError =>
   new QueueError('topic-damaged', `topic ${name} is damaged: ${damage}. Stop the servers, and run \`ebbmark audit\``);
+
+export const isDamageError = (error: unknown): boolean => error instanceof QueueError && error.code === 'topic-damaged';

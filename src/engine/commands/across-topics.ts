@@ -1,0 +1,25 @@
+/** The error handling of commands that change many topics, each with commits of its own. */
+import { isDamageError } from '../state/state.ts';
+import { partlyDone } from '../store-errors.ts';
+
+/**
+ * Runs such a command. A quarantined topic does not keep it from the other topics.
+ * @param run must pass the error of each topic to `deferDamage`
+ * @param hasChanged says whether the command may have changed a topic so far
+ * @throws QueueError `topic-damaged` at the end. `outcome-unknown` for any other failure after a change
+ */
+export async function acrossTopics(
+  run: (deferDamage: (error: unknown) => void) => Promise<void>,
+  hasChanged: () => boolean,
+): Promise<void> {
+  let damage: unknown;
+  try {
+    await run((error) => {
+      if (!isDamageError(error)) throw error;
+      damage ??= error;
+    });
+  } catch (error) {
+    throw hasChanged() ? partlyDone(error) : error;
+  }
+  if (damage !== undefined) throw damage;
+}
