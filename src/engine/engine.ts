@@ -47,6 +47,7 @@ import { State } from './state/state.ts';
 import { STEP_BYTES } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
+import type { TopicsUnavailableError } from './unavailable-topics.ts';
 
 /**
  * The number of loads that a usual decision needs: one each for the topic, message ids, tasks and content. After each
@@ -95,7 +96,8 @@ export interface EngineListeners extends Listeners {
   shardsDue(shards: readonly number[]): void;
   /** The prefix walker may have work below these prefixes. */
   walksDue(prefixes: readonly string[]): void;
-  feederFailed(error: unknown): void;
+  /** A read for lease calls has failed, and will be repeated. */
+  readFailed(error: unknown): void;
 }
 
 export class Engine {
@@ -123,6 +125,8 @@ export class Engine {
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;
   readonly walkPrefixes: EngineListeners['walksDue'];
+  /** Logs that the rows of some topics are unavailable, and takes those topics out of the leases for a moment. */
+  readonly backOff: (error: TopicsUnavailableError) => void;
   /** The end of the last interval that the history recorder has found idle, and has therefore not stored. */
   idleUntil = 0;
   #leaseGraceUntil = 0;
@@ -138,6 +142,10 @@ export class Engine {
     this.store = timed;
     this.env = env;
     this.walkPrefixes = on.walksDue;
+    this.backOff = (error) => {
+      on.readFailed(error);
+      this.scheduler.backOff(error.topics);
+    };
     const derived = new DerivedState(this, on);
     const residents = new Residents(
       { shards: store.shards, cacheBytes, topicBytes, spareTopics },
@@ -151,6 +159,7 @@ export class Engine {
       woken: () => void this.commits.join(),
       admits: (topic) => this.feeder.admits(topic),
       admitted: (topic) => residents.update(topic),
+      backoffsEnded: (topics) => this.feeder.onBackoffsEnded(topics),
     });
     this.loader = new Loader({
       store: timed,
@@ -166,7 +175,7 @@ export class Engine {
     });
     this.schedules = new TimerQueue(env, on.schedulesDue);
     this.timerReader = new TimerReader(this, on.shardsDue);
-    this.feeder = new Feeder(this, on.feederFailed);
+    this.feeder = new Feeder(this, on.readFailed);
     this.memory = new MemoryBudget(residents, this.schedules);
     this.topicScan = new TopicScan(state, this.scheduler, env);
     this.queryCache = new QueryCache(env.monotonic);

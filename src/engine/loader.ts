@@ -26,6 +26,7 @@ import type { State } from './state/state.ts';
 import { LARGE_ROW_BYTES, largeBytesAt, largeBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
 import { isSettled } from './state/task-row.ts';
 import { type Log, Topic } from './state/topic.ts';
+import { loadIsolated, TopicsUnavailableError } from './unavailable-topics.ts';
 import { UNRECORDED } from './util/deadlines.ts';
 
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
@@ -143,7 +144,10 @@ export class Loader {
   async #load(request: LoadRequest, loaded: LoadedBytes): Promise<unknown> {
     if ('written' in request) return request.written;
     if ('table' in request) return this.#loadKeys(request, loaded);
-    return 'log' in request && this.#share(request.log, () => this.#loadRange(request, loaded));
+    if (!('log' in request)) return;
+    const { log } = request;
+    const load = () => this.#loadRange(request, loaded);
+    return this.#share(log, () => loadIsolated([log], ({ topic }) => topic.name, load));
   }
 
   /**
@@ -151,10 +155,14 @@ export class Loader {
    * With two reads, the older result could end up in memory.
    */
   #shareTopics(names: readonly string[]): Promise<unknown> {
-    const inFlight = new Set(names.flatMap((name) => this.#reads.get(name) ?? []));
+    const ignoreOtherTopics = (error: unknown): void => {
+      if (!(error instanceof TopicsUnavailableError) || names.some((name) => error.topics.has(name))) throw error;
+    };
+    const shared = new Set(names.flatMap((name) => this.#reads.get(name) ?? []));
+    const inFlight = [...shared].map((read) => read.catch(ignoreOtherTopics));
     const unread = names.filter((name) => !this.#reads.has(name));
     if (unread.length === 0) return Promise.all(inFlight);
-    const loading = this.#loadTopics(unread).finally(() => {
+    const loading = loadIsolated(unread, String, (some) => this.#loadTopics(some)).finally(() => {
       for (const name of unread) this.#reads.delete(name);
     });
     for (const name of unread) this.#reads.set(name, loading);
@@ -165,17 +173,19 @@ export class Loader {
   async #loadKeys(request: KeysRequest, loaded: LoadedBytes): Promise<void> {
     const { store, state } = this.#context;
     const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
+    const load = (some: readonly never[]): Promise<void> =>
+      this.#read(
+        () => store.read(table, some),
+        (rows) => {
+          for (const [index, key] of some.entries())
+            loaded.bytes += sizeIfLarge(state.residents.cache.adopt(table, key, rows[index] ?? null));
+        },
+      );
     for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes); ) {
       const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key));
       from += step.length;
       for (const key of step) this.#checkOwner(table, key);
-      await this.#read(
-        () => store.read(table, step),
-        (rows) => {
-          for (const [index, key] of step.entries())
-            loaded.bytes += sizeIfLarge(state.residents.cache.adopt(table, key, rows[index] ?? null));
-        },
-      );
+      await ('topic' in step[0]! ? loadIsolated(step, ({ topic }) => topic, load) : load(step));
     }
   }
 
@@ -238,8 +248,7 @@ export class Loader {
       },
     ).catch((error: unknown) => {
       // Without a quarantine, each lease of a prefix would fail at this task, and get nothing from the other topics.
-      const isServed = log.topic.group !== null && !log.topic.isHandedOver && log.topic.damage === null;
-      if (error instanceof StoreDamagedError && isServed) state.quarantine(log.topic, error.message);
+      if (error instanceof StoreDamagedError && log.topic.isServed) state.quarantine(log.topic, error.message);
       throw error;
     });
   }

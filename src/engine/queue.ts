@@ -92,7 +92,7 @@ export class EngineQueue extends QueueBase implements Queue {
       purgesDue: (topics) => this.#services.purgeFinisher.add(topics),
       shardsDue: (shards) => this.#services.timerReader.add(shards.map(String)),
       walksDue: (prefixes) => this.#services.prefixWalker.add(prefixes),
-      feederFailed: (err) => warn({ err }, 'failed to read the index of active topics; will retry'),
+      readFailed: (err) => warn({ err }, 'failed to read topics that have ready tasks; will retry'),
       schedulesDue: (names) => this.#services.scheduleRunner.add(names),
     });
     this.#services = createServices({

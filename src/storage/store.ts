@@ -200,6 +200,12 @@ export class StoreUnavailableError extends Error {
   override readonly name = 'StoreUnavailableError';
 }
 
+/**
+ * A remote store cannot reach some rows, but may serve all others. On Cassandra, a partition lacks a quorum of its
+ * replicas.
+ */
+export class PartitionUnavailableError extends StoreUnavailableError {}
+
 /** The store is corrupt, or has a format that this version cannot read. The server has not changed it. */
 export class StoreDamagedError extends Error {
   override readonly name = 'StoreDamagedError';

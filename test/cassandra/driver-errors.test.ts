@@ -1,7 +1,7 @@
 import cassandra from 'cassandra-driver';
 import { describe, expect, it } from 'vitest';
 import { storeError, verdictOf } from '../../src/storage/cassandra/cql/driver-errors.ts';
-import { StoreDamagedError, StoreUnavailableError } from '../../src/storage/store.ts';
+import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../src/storage/store.ts';
 
 const { errors, types } = cassandra;
 const { responseErrorCodes: codes, consistencies } = types;
@@ -58,6 +58,11 @@ describe('the verdict on a driver error', () => {
     );
     expect(error).toBeInstanceOf(StoreUnavailableError);
     expect((error as Error).message).toBe('cassandra://a/q: no node answered (10.0.0.1:9042: refused)');
+  });
+
+  it('distinguishes an unavailable partition from an unavailable database', () => {
+    expect(storeError(response(codes.unavailableException), 's')).toBeInstanceOf(PartitionUnavailableError);
+    expect(storeError(response(codes.overloaded), 's')).not.toBeInstanceOf(PartitionUnavailableError);
   });
 
   it('distinguishes missing tables from bugs', () => {

@@ -193,3 +193,25 @@ test('a debounced task runs if the purged task that held it falls due before the
   await server.pass(6_000);
   expect(await queue.lease()).toMatchObject([{ payload: 'new' }]);
 });
+
+test('a debounced task that is rescheduled still waits for its predecessor, and then for its new time', async () => {
+  const { server, queue } = await started();
+  const debounced = { messageId: 'm', onDuplicate: 'debounce' } as const;
+  await queue.enqueue('t', { payload: 'running', ...debounced });
+  const [task] = await queue.lease();
+  const { id } = await queue.enqueue('t', { payload: 'held', ...debounced });
+  await queue.reschedule('t', id!, { delayMs: 0 });
+  expect(await queue.lease()).toEqual([]);
+  await queue.reschedule('t', id!, { delayMs: 5_000, priority: 9 });
+  await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+  expect(await queue.lease()).toEqual([]);
+  await server.pass(6_000);
+  expect(await queue.lease()).toMatchObject([{ payload: 'held', priority: 9 }]);
+});
+
+test('a misspelt option of a reschedule is refused', async () => {
+  const { queue } = await started();
+  const { id } = await queue.enqueue('t', { payload: 1 });
+  const change = { priority: 9, ifstate: 'delayed' };
+  await expect(queue.reschedule('t', id!, change)).rejects.toMatchObject({ code: 'invalid-input' });
+});

@@ -110,7 +110,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
   state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
   if (call.ended.length + call.skipped > 0 || call.awaitsFeeder) return null;
-  checkNotAllDamaged(state, request);
+  checkAnyUsable(engine, request);
   return [];
 }
 
@@ -130,13 +130,15 @@ function withinKeyShare({ state, leases, memory }: Engine, request: CheckedLease
 }
 
 /**
- * Throws `topic-damaged` if all requested topics are quarantined, so that the worker does not just see an empty answer.
+ * Fails a call whose topics are all unusable, so that the worker does not just see an empty answer.
+ * @throws QueueError `store-unavailable` if their rows are unavailable, `topic-damaged` if they are quarantined
  */
-function checkNotAllDamaged({ topics }: State, { names, prefixes }: CheckedLease): void {
-  if (prefixes.length > 0 || names === null) return;
+function checkAnyUsable({ state, scheduler }: Engine, { names, prefixes }: CheckedLease): void {
+  if (prefixes.length > 0 || names === null || names.length === 0) return;
+  if (names.every((name) => scheduler.isBackingOff(name))) throw new QueueError('store-unavailable');
   let damaged: Topic | undefined;
   for (const name of names) {
-    damaged = topics.get(name);
+    damaged = state.topics.get(name);
     if (damaged?.damage == null) return;
   }
   if (damaged !== undefined) throw damageError(damaged);

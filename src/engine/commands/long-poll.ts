@@ -5,17 +5,19 @@ import { whenOver } from '../../api/environment.ts';
 import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
 import { TIERS } from '../../core/bounds.ts';
+import { PartitionUnavailableError } from '../../storage/store.ts';
 import { decisionBytes, roughDecisionBytes } from '../commit-size.ts';
 import type { Engine } from '../engine.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { CacheMiss } from '../state/cache-miss.ts';
+import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { deferred } from '../util/deferred.ts';
 import { lease } from './lease.ts';
 import { settle } from './settle.ts';
 
 /**
- * How long a call may go on ending purged and expired tasks, or waiting for the feeder. This applies even with `waitMs:
- * 0`.
+ * How long a call may go on ending purged and expired tasks, skipping unavailable topics, or waiting for the feeder.
+ * This applies even with `waitMs: 0`.
  */
 const CLEANUP_MS = 500;
 /**
@@ -31,6 +33,7 @@ const PARKED_REPORTED = 16;
  * | ---------- | ---------------------------------- | ---------------------------------------- | ---------- |
  * | leasing    | decides, and loads missing rows    | it has leased tasks, or ended stale ones | committing |
  * |            |                                    | the feeder may find a task soon          | leasing    |
+ * |            |                                    | one of several topics is unavailable     | leasing    |
  * |            |                                    | no task is ready, and time is left       | waiting    |
  * |            |                                    | no task is ready, and the time is over   | answered   |
  * | waiting    | decides again whenever it is woken | it has leased tasks, or ended stale ones | committing |
@@ -118,10 +121,24 @@ class LongPoll {
     this.#engine.feeder.checkRoom(this.#request);
     const filling = this.#engine.feeder.fill(this.#request);
     if (filling !== null) await filling.catch(() => {});
-    await this.#engine.execute(this.#decide, () => false);
+    try {
+      await this.#engine.execute(this.#decide, () => false);
+    } catch (error) {
+      return this.#avoidUnavailable(error);
+    }
     // If the feeder's read has failed, throws its error now. This affects only a call that has found no task and would
     // search again.
     if (this.#state.name === 'leasing') await filling;
+  }
+
+  /** Lets the next decision avoid rows that are unavailable. @throws the error, if there is no other topic or no time */
+  #avoidUnavailable(error: unknown): void {
+    if (!(error instanceof PartitionUnavailableError)) throw error;
+    const { names, prefixes } = this.#request;
+    if (error instanceof TopicsUnavailableError) this.#engine.backOff(error);
+    else this.#engine.feeder.resume(this.#request);
+    const hasOtherTopics = prefixes.length > 0 || names?.length !== 1;
+    if (!hasOtherTopics || this.#timeLeft(this.#activeSince - this.#startedAt + CLEANUP_MS) <= 0) throw error;
   }
 
   /**
@@ -247,8 +264,14 @@ export async function untilReady(
     lacksTopics = false;
     // Ignores a failed read, which the feeder logs and retries. The resident topics can still be counted.
     await feeder.fill(request)?.catch(() => {});
-    const { wait } = await engine.execute(countOrWait, () => false);
-    await wait?.ended.finally(wait.close);
+    try {
+      const { wait } = await engine.execute(countOrWait, () => false);
+      await wait?.ended.finally(wait.close);
+    } catch (error) {
+      if (!(error instanceof TopicsUnavailableError)) throw error;
+      engine.backOff(error);
+      lacksTopics = env.monotonic() < deadline;
+    }
   } while (lacksTopics);
   return counts;
 }

@@ -7,10 +7,11 @@ import type { GroupCommit } from '../group-commit.ts';
 import type { TopicScan } from '../queries/topic-scan.ts';
 import type { Scheduler } from '../scheduling/scheduler.ts';
 import type { State } from '../state/state.ts';
+import type { TopicsUnavailableError } from '../unavailable-topics.ts';
 
 export interface ParkingContext {
   readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer'>;
-  readonly store: Pick<Store, 'readActive' | 'readTimers'>;
+  readonly store: Pick<Store, 'readActive' | 'readTimers' | 'shards'>;
   readonly state: State;
   readonly scheduler: Scheduler;
   readonly commits: GroupCommit;
@@ -23,6 +24,7 @@ export interface ParkingContext {
     readonly areAllLoaded: boolean;
   };
   readonly hasLoadedAll: boolean;
+  backOff(error: TopicsUnavailableError): void;
   hasNoTasks(topic: string): boolean;
   owns(table: Table, key: object): boolean;
   execute<A>(decide: () => A, needsCommit?: (answer: A) => boolean): Promise<A>;

@@ -14,6 +14,7 @@ import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { shardOf } from '../../core/message-keys.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
@@ -138,7 +139,9 @@ export class Feeder {
   #parkedByName(selection: Selection): readonly Topic[] {
     const engine = this.#engine;
     if (selection.names === null || engine.hasLoadedAll) return [];
-    const names = selection.names.filter((topic) => engine.owns('topic', { topic }) && !engine.hasNoTasks(topic));
+    const names = selection.names.filter(
+      (topic) => engine.owns('topic', { topic }) && !engine.hasNoTasks(topic) && !engine.scheduler.isBackingOff(topic),
+    );
     return forAll(names, (name) => engine.state.topic(name)).filter(
       (topic) => topic.isParked && engine.scheduler.isLeasable(topic, selection.tiers) && isUsableBy(topic, selection),
     );
@@ -197,9 +200,29 @@ export class Feeder {
 
   /** Whether a feed selects a topic and has finished its round without it. If so, the topic should not be leasable. */
   hasPassedOver(topic: string, lane: number, shard: number): boolean {
+    if (this.#engine.scheduler.isBackingOff(topic)) return false;
     return [...this.#feeds.of(topic)].some(
       (feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic),
     );
+  }
+
+  /**
+   * Makes the feeds of a request resume from their stored positions, because a lease could not read one of these. That
+   * fails for the affected shard, whose topics thus stay out of the lines.
+   */
+  resume(request: Request): void {
+    const { scheduler, shards } = this.#engine;
+    for (const feed of this.#feedsOf(request)) for (const shard of shards.served) feed.leave(shard);
+    scheduler.waiters.wakeAll();
+  }
+
+  /** Makes the feeds and the waiting calls look for topics again that they have skipped, and that are not resident. */
+  onBackoffsEnded(topics: readonly string[]): void {
+    const { scheduler, store } = this.#engine;
+    for (const topic of topics) {
+      for (const feed of this.#feeds.of(topic)) feed.invalidate(shardOf(topic, store.shards));
+      scheduler.waiters.wakeFor(topic);
+    }
   }
 
   /** Restarts the search below a prefix such as `crawl/*`, because its new settings may have made topics leasable. */
@@ -248,8 +271,9 @@ export class Feeder {
     for (const name of feed.line.keys()) {
       if (found.length + missing.length === count) break;
       const topic = state.topics.get(name);
-      if (topic === undefined) missing.push({ topic: name });
-      else if (!scheduler.isLeasable(topic, feed.tiers)) state.undo.afterDecision(() => feed.line.delete(name));
+      if (topic === undefined && !scheduler.isBackingOff(name)) missing.push({ topic: name });
+      else if (topic === undefined || !scheduler.isLeasable(topic, feed.tiers))
+        state.undo.afterDecision(() => feed.line.delete(name));
       else if (isUsableBy(topic, selection)) found.push(topic);
     }
     if (missing.length > 0) throw new CacheMiss(missing);

@@ -13,7 +13,7 @@ import { afterName } from '../../core/names.ts';
 import { lanesIn } from '../../storage/indexes.ts';
 import type { Topic } from '../state/topic.ts';
 import type { ParkingContext } from './context.ts';
-import { withTopics } from './with-topics.ts';
+import { withAvailableTopics } from './with-topics.ts';
 
 /**
  * A feed stores how far its round has come, so that a new owner can resume it. Each shard has this many rows for that,
@@ -152,7 +152,9 @@ export class Feed {
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
     const earlier = selected.filter(({ listedAt }) => !isLater(listedAt));
-    const names = earlier.map(({ topic }) => topic).filter((name) => state.prefixes.pausedPrefixOf(name) === null);
+    const names = earlier
+      .map(({ topic }) => topic)
+      .filter((name) => state.prefixes.pausedPrefixOf(name) === null && !scheduler.isBackingOff(name));
     let hasFound = false;
     const addToLine = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
@@ -166,13 +168,15 @@ export class Feed {
       round.isStale ||= earlier.length < selected.length;
       this.#advance(round, next);
     };
-    await withTopics(engine, names, (topics) => {
+    const decide = (topics: readonly Topic[]): void => {
       // The position is usually stored when a topic has had its turns. If the feed finds no topics, it is stored here
       // every few steps. Otherwise each restart would scan the same fruitless range again.
       const isLongStretch = this.line.size === 0 && this.emptySteps % STEPS_PER_POSITION === STEPS_PER_POSITION - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);
       state.undo.afterDecision(() => addToLine(topics));
-    });
+    };
+    // The end of a topic's back-off starts another round.
+    await withAvailableTopics(engine, names, decide, (error) => engine.backOff(error));
     // Eviction runs only after commits. So this waits for one, to make room before the next page is loaded.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
     return hasFound;

@@ -7,18 +7,28 @@
  *
  * The reader stores its position as `timersFrom`, but never beyond a fired timer that is still in the index. So after a
  * crash, the next owner reads that timer again.
+ *
+ * The reader skips a topic that the store cannot read now, so that the later timers fire. It returns to it afterwards.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';
 import { TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
+import type { TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
-import { withTopics } from './with-topics.ts';
+import { withAvailableTopics } from './with-topics.ts';
 
 /** The minimum time between two writes of a shard's position. */
 const STORE_EVERY_MS = 5_000;
 /** The page size while the reader is not behind. Most reads find only a few due timers. */
 const SHORT_PAGE = 16;
+/**
+ * The pause before the reader returns to the timers that it has skipped. It must read all later timers again, so the
+ * pause is a share of the oldest timer's age.
+ */
+const RETURN = { leastMs: 1_000, share: 0.1, mostMs: 60_000 };
+
+const NEVER = Number.POSITIVE_INFINITY;
 
 interface Context extends ParkingContext {
   readonly indexEntries: { correct(topic: Topic): void };
@@ -27,6 +37,10 @@ interface Context extends ParkingContext {
 interface ShardTimers {
   /** The first timer that was not read yet. */
   position: TimerEntry;
+  /** The time of the first timer whose topic could not be loaded. Infinity: there is none. */
+  skippedAt: number;
+  /** When the reader returns to `skippedAt`, in monotonic time. */
+  returnAt: number;
   /** The time up to which all timers have fired. */
   firedUpTo: number;
   /** The resident topics with a fired timer. */
@@ -48,6 +62,9 @@ function timerOf({ logs }: Topic): number {
   return first;
 }
 
+/** The time before which the reader has loaded the topics of all timers. */
+const loadedUpTo = ({ position, skippedAt }: ShardTimers): number => Math.min(position.timerAt, skippedAt);
+
 export class TimerReader {
   readonly #engine: Context;
   readonly #shards = new Map<number, ShardTimers>();
@@ -63,7 +80,14 @@ export class TimerReader {
   /** Begins to serve a shard. The caller must run the first `step`. @param from the shard's `timersFrom` */
   enter(shard: number, from: number | null): void {
     const position = { timerAt: from ?? this.#engine.env.now(), topic: '' };
-    const timers = { position, firedUpTo: Number.NEGATIVE_INFINITY, isBehind: true, hasProgress: false };
+    const timers = {
+      position,
+      skippedAt: NEVER,
+      returnAt: 0,
+      firedUpTo: Number.NEGATIVE_INFINITY,
+      isBehind: true,
+      hasProgress: false,
+    };
     this.#shards.set(shard, { ...timers, fired: new Set(), storedAt: this.#engine.env.monotonic() });
   }
 
@@ -78,13 +102,19 @@ export class TimerReader {
 
   /** How long the oldest due timer has waited to be read, in milliseconds. */
   get lagMs(): number {
-    const behind = [...this.#shards.values()].filter(({ isBehind }) => isBehind);
-    return Math.max(0, ...behind.map(({ position }) => this.#engine.env.now() - position.timerAt));
+    const behind = [...this.#shards.values()].filter(({ isBehind, skippedAt }) => isBehind || skippedAt !== NEVER);
+    return Math.max(0, ...behind.map((timers) => this.#engine.env.now() - loadedUpTo(timers)));
   }
 
   /** Whether the reader has passed this time in a shard. If so, it has loaded all topics with a timer at that time. */
   hasPassed(shard: number, timerAt: number): boolean {
-    return timerAt < (this.#shards.get(shard)?.position.timerAt ?? 0);
+    const timers = this.#shards.get(shard);
+    return timers !== undefined && timerAt < loadedUpTo(timers);
+  }
+
+  /** Whether the reader will return to timers of a shard that it has skipped. */
+  hasSkipped(shard: number): boolean {
+    return (this.#shards.get(shard)?.skippedAt ?? NEVER) !== NEVER;
   }
 
   hasFired(topic: Topic): boolean {
@@ -110,6 +140,10 @@ export class TimerReader {
     const { state, store, env } = this.#engine;
     const timers = this.#timersOf(shard);
     if (timers === undefined) return false;
+    if (!timers.isBehind && timers.skippedAt !== NEVER && env.monotonic() >= timers.returnAt) {
+      const position = { timerAt: loadedUpTo(timers), topic: '' };
+      Object.assign(timers, { position, skippedAt: NEVER, isBehind: true });
+    }
     const { position } = timers;
     const now = env.now();
     timers.firedUpTo = now;
@@ -122,7 +156,12 @@ export class TimerReader {
       if (topic === undefined) absent.add(name);
       else this.track(topic);
     }
-    if (absent.size > 0) await withTopics(this.#engine, [...absent], () => {});
+    const skip = (error: TopicsUnavailableError): void => {
+      this.#engine.backOff(error);
+      const first = due.find(({ topic }) => error.topics.has(topic))!;
+      this.#skip(timers, first.timerAt);
+    };
+    if (absent.size > 0) await withAvailableTopics(this.#engine, [...absent], () => {}, skip);
     // Discards the page if the shard has moved meanwhile, or the clock was set back.
     if (this.#timersOf(shard) !== timers || timers.position !== position) return this.#shards.has(shard);
     const unread = entries[due.length] ?? next;
@@ -130,8 +169,18 @@ export class TimerReader {
     timers.position = timers.isBehind ? unread! : { timerAt: now + 1, topic: '' };
     timers.hasProgress ||= due.length > 0 || timers.fired.size > 0;
     if (unread !== null && !timers.isBehind) this.#steps.set(shard, unread.timerAt);
+    if (timers.skippedAt !== NEVER) this.#steps.set(shard, env.now() + Math.ceil(timers.returnAt - env.monotonic()));
     await this.#storePosition(shard, timers);
     return timers.isBehind;
+  }
+
+  /** Notes a due timer whose topic is unavailable. */
+  #skip(timers: ShardTimers, timerAt: number): void {
+    if (timerAt >= timers.skippedAt) return;
+    const { env } = this.#engine;
+    const pauseMs = Math.max(RETURN.leastMs, (env.now() - timerAt) * RETURN.share);
+    timers.skippedAt = timerAt;
+    timers.returnAt = env.monotonic() + Math.min(pauseMs, RETURN.mostMs);
   }
 
   /**
@@ -146,7 +195,7 @@ export class TimerReader {
     const waitMs = timers.storedAt + STORE_EVERY_MS - env.monotonic();
     if (waitMs > 0) return this.#steps.set(shard, env.now() + Math.ceil(waitMs));
     timers.storedAt = env.monotonic();
-    let from = timers.position.timerAt;
+    let from = loadedUpTo(timers);
     const old: Topic[] = [];
     for (const topic of timers.fired) {
       const timerAt = timerOf(topic);
@@ -154,7 +203,7 @@ export class TimerReader {
       if (timerAt + KNOBS.timerRenewalMs <= env.now()) old.push(topic);
     }
     timers.hasProgress = timers.fired.size > 0;
-    if (timers.hasProgress) this.#steps.set(shard, from + KNOBS.timerRenewalMs);
+    if (timers.hasProgress && timers.skippedAt === NEVER) this.#steps.set(shard, from + KNOBS.timerRenewalMs);
     if (from > root.timersFrom) {
       await this.#engine.execute(() => {
         state.editRoot(root).timersFrom = from;

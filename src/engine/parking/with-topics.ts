@@ -2,6 +2,7 @@
 import { StoreDamagedError } from '../../storage/store.ts';
 import { forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
+import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
 
 /**
@@ -29,6 +30,27 @@ export async function withTopics<A>(
     for (const name of names) await run([name], () => readable.push(name)).catch(ignoreDamage);
     if (readable.length === 0 && names.length > 1) throw error;
     return run(readable, decide);
+  }
+}
+
+/**
+ * Like `withTopics`, but also skips the topics whose rows are unavailable.
+ * @param onSkipped runs before the decision. The caller must come back to the error's topics
+ */
+export async function withAvailableTopics<A>(
+  engine: ParkingContext,
+  names: readonly string[],
+  decide: (topics: readonly Topic[]) => A,
+  onSkipped: (error: TopicsUnavailableError) => void,
+): Promise<A> {
+  for (let left = names; ; ) {
+    try {
+      return await withTopics(engine, left, decide);
+    } catch (error) {
+      if (!(error instanceof TopicsUnavailableError)) throw error;
+      onSkipped(error);
+      left = left.filter((name) => !error.topics.has(name));
+    }
   }
 }
 

@@ -134,6 +134,11 @@ export class LeaseWaiters {
     for (const waiter of this.#all) if (isAffected(waiter.request)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
   }
 
+  /** Wakes all waiters that select a topic. Use it if the topic is not resident, so that its tasks are unknown. */
+  wakeFor(topic: string): void {
+    for (const waiter of this.of(topic)) this.#wake(waiter, this.#woken.get(waiter) ?? null);
+  }
+
   /** Removes all waiters. Waiters that are added later are removed at once. */
   stop(): void {
     this.isStopped = true;

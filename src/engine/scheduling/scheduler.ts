@@ -69,6 +69,9 @@ export interface Listeners {
 /** The delay between telling a peer about a topic's tasks and offering the remaining ones to other calls. */
 const PEER_OFFER_MS = 50;
 
+/** The mean time for which leases skip a topic whose rows were unavailable. */
+const BACKOFF_MS = 1_000;
+
 /** Rounds a time up to the next tick. Tasks that are due within one tick are handled together. */
 export const nextTick = (at: number): number => Math.ceil(at / DUE_TICK_MS) * DUE_TICK_MS;
 
@@ -82,6 +85,8 @@ interface SchedulerHooks extends Listeners {
   admits(topic: Topic): boolean;
   /** A topic is no longer parked. */
   admitted(topic: Topic): void;
+  /** The back-off of these topics is over, and they are not resident. */
+  backoffsEnded(topics: readonly string[]): void;
 }
 
 export class Scheduler {
@@ -92,15 +97,19 @@ export class Scheduler {
   readonly workers = new RecentWorkers();
   /** The running promotions of delayed tasks, by topic. */
   readonly runs = new Map<string, DelayedRun>();
-  readonly #env: Pick<Environment, 'monotonic' | 'now'>;
+  /** The topics that leases skip, because their rows were unavailable. Unlike `timers`, these survive an eviction. */
+  readonly #backoffs: TimerQueue<string>;
+  readonly #topics: ReadonlyMap<string, Topic>;
+  readonly #env: Pick<Environment, 'monotonic' | 'now' | 'random'>;
   readonly #on: SchedulerHooks;
 
   constructor(
     topics: ReadonlyMap<string, Topic>,
     retention: Retention,
-    env: Pick<Environment, 'monotonic' | 'now' | 'timer'>,
+    env: Pick<Environment, 'monotonic' | 'now' | 'random' | 'timer'>,
     on: SchedulerHooks,
   ) {
+    this.#topics = topics;
     this.#env = env;
     this.#on = on;
     this.retention = retention;
@@ -129,6 +138,10 @@ export class Scheduler {
       limits: new TimerQueue({ now: env.monotonic, timer: env.timer }, offerAll),
       blocks: new TimerQueue(env, offerAll),
     };
+    this.#backoffs = new TimerQueue({ now: env.monotonic, timer: env.timer }, (names) => {
+      offerAll(names);
+      on.backoffsEnded(names.filter((name) => !topics.has(name)));
+    });
   }
 
   /** Recomputes the timers and the readiness of a topic whose tasks or settings have changed. */
@@ -165,7 +178,7 @@ export class Scheduler {
       return;
     }
     const { allowed, nextAt } = topic.allowance(this.#env);
-    if (allowed >= 1) {
+    if (allowed >= 1 && !this.isBackingOff(topic.name)) {
       if (topic.isParked && this.#on.admits(topic)) this.#unpark(topic);
       if (!topic.isParked) this.readyTopics.add(topic);
       if (this.waiters.size > 0) this.waiters.offer(topic, Math.min(allowed, topic.readyRows));
@@ -182,7 +195,23 @@ export class Scheduler {
    * @param tiers null: all tiers
    */
   isLeasable(topic: Topic, tiers: ReadonlySet<number> | null): boolean {
-    return isServable(topic, tiers) && topic.allowance(this.#env).allowed >= 1;
+    return isServable(topic, tiers) && topic.allowance(this.#env).allowed >= 1 && !this.isBackingOff(topic.name);
+  }
+
+  /**
+   * Takes topics out of the leases for a moment, because their rows are unavailable. Otherwise they would stay at the
+   * front of the round robin, and each lease call would fail at them.
+   */
+  backOff(names: Iterable<string>): void {
+    for (const name of names) {
+      this.#backoffs.set(name, this.#env.monotonic() + BACKOFF_MS * (0.5 + this.#env.random()));
+      const topic = this.#topics.get(name);
+      if (topic !== undefined) this.readyTopics.delete(topic);
+    }
+  }
+
+  isBackingOff(name: string): boolean {
+    return this.#backoffs.size > 0 && this.#backoffs.has(name);
   }
 
   /** Lets a parked topic join the ready topics. */
@@ -228,6 +257,7 @@ export class Scheduler {
 
   stop(): void {
     this.waiters.stop();
+    this.#backoffs.stop();
     for (const timers of Object.values(this.timers)) timers.stop();
   }
 }

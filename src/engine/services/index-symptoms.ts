@@ -73,7 +73,8 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
   const { state, store, shards, timerReader, env } = engine;
   const shard = shardOfRow('checkpoint', log, store.shards);
   const isTimerMissed =
-    isOverdue(log.timerAt, env.now()) && (timerReader.hasPassed(shard, log.timerAt!) || !readsTimers(shard));
+    isOverdue(log.timerAt, env.now()) &&
+    (timerReader.hasPassed(shard, log.timerAt!) || !(readsTimers(shard) || timerReader.hasSkipped(shard)));
   const isTimerLate = isOverdue(waitingDueAt(log), env.now()) && isOverdue(env.now(), log.timerAt ?? 0);
   // Readers of the active index skip the lanes that the shard's root prefix does not list.
   const root = state.prefixes.rootOf(shard);

@@ -68,7 +68,7 @@ export class Rescuer {
     // Skips these checks while the store is down or prefix settings change, because services are expected to lag then.
     for (const suspect of engine.commits.isLate || engine.topicScan.isRescheduling ? [] : owned) {
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
-      if (log === undefined || !isServed(log.topic)) continue;
+      if (log === undefined || !log.topic.isServed) continue;
       symptoms.push(...this.#timerSymptoms(log.topic), ...this.#wakeUpSymptoms(log.topic));
       if (suspect.isCursorStuck) symptoms.push(...(await this.#cursorSymptoms(log)));
       if (suspect.stalledIds.length > 0) symptoms.push(...(await this.#taskSymptoms(log, suspect.stalledIds)));
@@ -129,7 +129,7 @@ export class Rescuer {
     const { state, scheduler, env } = engine;
     const { topic, tier, completionCursor: id } = log;
     const isStuck = (): boolean => {
-      if (!isServed(topic) || log.completionCursor !== id || id === log.scanCursor) return false;
+      if (!topic.isServed || log.completionCursor !== id || id === log.scanCursor) return false;
       const row = state.get('task', { topic: topic.name, tier, id });
       return row === null || isSettled(row);
     };
@@ -152,7 +152,7 @@ export class Rescuer {
     const { leaseReaper } = this.#jobs;
     const { topic, tier } = log;
     const rowsOf = (some: readonly number[]): readonly TaskRow[] =>
-      isServed(topic)
+      topic.isServed
         ? state
             .all(
               'task',
@@ -182,9 +182,6 @@ export class Rescuer {
     return symptoms;
   }
 }
-
-/** Whether this server serves the topic: it is not evicted, quarantined or handed over to another server. */
-const isServed = (topic: Topic): boolean => topic.group !== null && topic.damage === null && !topic.isHandedOver;
 
 /**
  * Returns values that differ after any change of a topic. A change sets the topic's timers and wakes waiting calls, so

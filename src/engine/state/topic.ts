@@ -352,6 +352,11 @@ export class Topic {
     return false;
   }
 
+  /** Whether this server serves the topic: it is not evicted, quarantined or handed over to another server. */
+  get isServed(): boolean {
+    return this.group !== null && this.damage === null && !this.isHandedOver;
+  }
+
   /** How many more tasks may be leased now, given the topic's limits (Q9) and its setting `ordered`. */
   allowance(clock: Clock): Allowance {
     if (waitsFor(this) !== null) return NO_LEASES;

@@ -3,7 +3,7 @@
  * chunks of large content. It knows nothing of the row buffer, so its rows can be about a second old.
  */
 import { KNOBS } from '../../core/knobs.ts';
-import { StoreDamagedError } from '../store.ts';
+import { PartitionUnavailableError, StoreDamagedError } from '../store.ts';
 import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table } from '../tables.ts';
 import { batched } from './combine-requests.ts';
 import {
@@ -27,16 +27,12 @@ import { wideTableOf } from './wide-tables.ts';
 export class TableReader {
   readonly #database: WideColumnDatabase;
   readonly #reads: ReadScheduler;
-  readonly #readTopics: (topic: string) => Promise<readonly Cells[]>;
+  readonly #readTogether: (topic: string) => Promise<readonly Cells[]>;
 
   constructor({ database, runtime }: Connection, reads: ReadScheduler) {
     this.#database = database;
     this.#reads = reads;
-    this.#readTopics = batched(runtime, KNOBS.readTopics, (topics) =>
-      reads.run(topics[0]!, () =>
-        database.read({ table: wideTableOf('checkpoint'), key: { topic: [...new Set(topics)], segment: 0 } }),
-      ),
-    );
+    this.#readTogether = batched(runtime, KNOBS.readTopics, (topics) => this.#readTopics(topics));
   }
 
   /** Returns the rows that exist for these keys. The caller must pass them through `checkContent`. */
@@ -126,7 +122,17 @@ export class TableReader {
   /** Reads a topic's row and all its checkpoints. */
   async #ofTopic(key: object): Promise<readonly Cells[]> {
     const { topic } = key as KeyOf<'topic'>;
-    return (await this.#readTopics(topic)).filter((row) => row.topic === topic && !isPlaceholder(row));
+    const rows = await this.#readTogether(topic).catch((error: unknown) => {
+      // The unavailable partition may belong to another topic of the same request.
+      if (error instanceof PartitionUnavailableError) return this.#readTopics([topic]);
+      throw error;
+    });
+    return rows.filter((row) => row.topic === topic && !isPlaceholder(row));
+  }
+
+  #readTopics(topics: readonly string[]): Promise<readonly Cells[]> {
+    const query = { table: wideTableOf('checkpoint'), key: { topic: [...new Set(topics)], segment: 0 } };
+    return this.#reads.run(topics[0]!, () => this.#database.read(query));
   }
 }
 

@@ -15,7 +15,7 @@ import type {
   Value,
   WideTable,
 } from '../../../src/storage/cassandra/wide-column.ts';
-import { StoreUnavailableError } from '../../../src/storage/store.ts';
+import { PartitionUnavailableError, StoreUnavailableError } from '../../../src/storage/store.ts';
 import { compareKeys, compareValues, isLive, type Key, Partition, type StoredRow } from './partition.ts';
 
 /** Cassandra's limits, with the defaults of `cassandra.yaml`. */
@@ -103,7 +103,7 @@ export class MemoryDatabase {
     return reached.length === distinct.size;
   }
 
-  /** @returns whether the conditions held. @throws StoreUnavailableError if the partition has no quorum */
+  /** @returns whether the conditions held. @throws PartitionUnavailableError if the partition has no quorum */
   writeIf(mutations: readonly ConditionalMutation[]): boolean {
     const partition = this.#partitionOf(mutations[0]!);
     if (mutations.some((mutation) => this.#partitionOf(mutation) !== partition)) {
@@ -221,7 +221,7 @@ export class MemoryDatabase {
   }
 
   #checkQuorum(token: number): void {
-    if (!this.hasQuorum(token)) throw new StoreUnavailableError('the partition has no quorum');
+    if (!this.hasQuorum(token)) throw new PartitionUnavailableError('the partition has no quorum');
   }
 
   #fail(reason: string): never {

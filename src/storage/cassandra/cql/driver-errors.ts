@@ -11,7 +11,7 @@
  * Codes: https://github.com/apache/cassandra/blob/trunk/doc/native_protocol_v4.spec, section 9
  */
 import cassandra from 'cassandra-driver';
-import { StoreDamagedError, StoreUnavailableError } from '../../store.ts';
+import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../store.ts';
 
 export type Verdict = 'unavailable' | 'unknown' | 'refused';
 
@@ -84,9 +84,11 @@ export const isWorthAnotherTry = (error: unknown): boolean =>
 /** Converts a driver error to a store error (`../store.ts`). Any other error is a bug, and passes unchanged. */
 export function storeError(error: unknown, store: string): unknown {
   if (error instanceof StoreUnavailableError || error instanceof StoreDamagedError) return error;
+  const { code, message = '' } = detailsOf(error);
+  if (code === CODES.unavailableException || code === CODES.readFailure)
+    return new PartitionUnavailableError(`${store}: ${message}`, { cause: error });
   if (verdictOf(error) !== 'refused')
     return new StoreUnavailableError(`${store}: ${reasonOf(error)}`, { cause: error });
-  const { code, message = '' } = detailsOf(error);
   if (code === CODES.invalid && /unconfigured table|keyspace .* does not exist|undefined column/i.test(message)) {
     return new StoreDamagedError(`${store} lacks tables or columns: ${message}`, { cause: error });
   }

@@ -1,0 +1,44 @@
+/**
+ * On a large Cassandra ring, a few partitions can lack a quorum while all others work. A read for many topics then fails
+ * as a whole. This file finds the topics that are affected, so that leases and timers can go on without them.
+ */
+import { groupBy } from '../core/group-by.ts';
+import { PartitionUnavailableError } from '../storage/store.ts';
+
+/** The rows of these topics cannot be read now. Those of the other topics in the same read were loaded. */
+export class TopicsUnavailableError extends PartitionUnavailableError {
+  readonly topics: ReadonlySet<string>;
+
+  constructor(topics: Iterable<string>, cause: PartitionUnavailableError) {
+    super(cause.message, { cause });
+    this.topics = new Set(topics);
+  }
+}
+
+/**
+ * Loads items in one read. If a partition is unavailable, it loads the items of each topic separately.
+ * @throws TopicsUnavailableError, and other errors of `load`
+ */
+export async function loadIsolated<T>(
+  items: readonly T[],
+  topicOf: (item: T) => string,
+  load: (items: readonly T[]) => Promise<void>,
+): Promise<void> {
+  try {
+    await load(items);
+  } catch (cause) {
+    if (!(cause instanceof PartitionUnavailableError)) throw cause;
+    const groups = groupBy(items, topicOf);
+    const failed = new Set(groups.keys());
+    const loadAlone = async ([topic, own]: [string, readonly T[]]): Promise<void> => {
+      try {
+        await load(own);
+        failed.delete(topic);
+      } catch (error) {
+        if (!(error instanceof PartitionUnavailableError)) throw error;
+      }
+    };
+    if (groups.size > 1) await Promise.all([...groups].map(loadAlone));
+    if (failed.size > 0) throw new TopicsUnavailableError(failed, cause);
+  }
+}
