@@ -54,7 +54,8 @@ export class Tenant extends Client {
       tasks.push(...(await queue.lease({ topics: [ALL], max: 100, maxPerTopic: 1 })));
       return tasks.map((task) => `${task.topic}: ${task.payload}`).sort();
     });
-    await this.#expect('a further lease', [], (queue) => queue.lease({ topics: [ALL], max: 100 }));
+    const further = await this.#ask((queue) => queue.lease({ topics: [ALL], max: 100 }));
+    if (further.length > 0) this.violations.push(`prefix: an ordered topic gave a second task, ${further[0]!.id}`);
     return tasks;
   }
 
