@@ -2,6 +2,7 @@
  * The checks of the active index and the timer index, for `rescuer.ts`. They read only checkpoints, so they need not
  * load healthy topics.
  */
+import { hasLimits } from '../../core/allowance.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { parseSettings, type TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
@@ -33,7 +34,7 @@ export async function indexSymptoms(
   const symptoms = stored.flatMap(({ log, settings }) => {
     if (state.topics.has(log.topic)) return [];
     if (isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
-    return !settings.paused && isMissedByFeeder(engine, log) ? wakeUpSymptomOf(engine, log) : [];
+    return !settings.paused && isMissedByFeeder(engine, { log, settings }) ? wakeUpSymptomOf(engine, log) : [];
   });
   // The evidence must stay the same for as long as the fault lasts. The version of a busy log keeps changing, so the
   // evidence here is the values of its index entries.
@@ -51,7 +52,7 @@ async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<reado
   const logs = (await store.read('checkpoint', keys)).flatMap((log) =>
     log !== null && isActive(log) ? { log, settings: state.prefixes.settingsOf(`${log.topic}*`) } : [],
   );
-  const doubtful = logs.filter((one) => isOutdated(engine, one) || isMissedByFeeder(engine, one.log));
+  const doubtful = logs.filter((one) => isOutdated(engine, one) || isMissedByFeeder(engine, one));
   const topics = doubtful.map(({ log: { topic } }) => ({ topic }));
   const rows = topics.length === 0 ? [] : await store.read('topic', topics);
   // A load reports unreadable settings, so they count as empty here.
@@ -83,9 +84,10 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 }
 
 /** Whether an evicted log has ready tasks, no limit that ends by a timer, and a feed that has stopped looking for it. */
-function isMissedByFeeder({ feeder, store }: Engine, log: CheckpointRow): boolean {
+function isMissedByFeeder({ feeder, store }: Engine, { log, settings }: StoredLog): boolean {
   const { topic, tier, ready, lane, timerAt } = log;
-  const isReady = tier < TIERS && ready > 0 && lane !== null && timerAt === null;
+  const mayAwaitTimer = timerAt !== null && (hasLimits(settings) || settings.ordered);
+  const isReady = tier < TIERS && ready > 0 && lane !== null && !mayAwaitTimer;
   return isReady && feeder.hasPassedOver(topic, lane, shardOfRow('checkpoint', log, store.shards));
 }
 

@@ -192,7 +192,10 @@ test("the scanner recovers the timer of a shard's timer reader", async () => {
   expect(server.queue.status()).toMatchObject({ delayed: 0, repairs: 1 });
 });
 
-test('the scanner recovers an evicted topic of which the feeder was not told', async () => {
+test.each([
+  ['without a timer', {}],
+  ['with a timer', { ttlMs: 86_400_000 }],
+])('the scanner recovers an evicted topic %s of which the feeder was not told', async (_, options) => {
   const server = await started({ ...NO_ROOM, scanner: SCANNER });
   const { queue } = server;
   await queue.pause('paused');
@@ -200,7 +203,7 @@ test('the scanner recovers an evicted topic of which the feeder was not told', a
   await server.pass(1_000);
   expect(await queue.lease()).toEqual([]);
   const onEvicted = vi.spyOn(Feeder.prototype, 'onEvicted').mockReturnValue();
-  await queue.enqueue('t/0', { payload: 1 });
+  await queue.enqueue('t/0', { payload: 1, ...options });
   await server.pass(1_000);
   await queue.topic('*');
   onEvicted.mockRestore();
