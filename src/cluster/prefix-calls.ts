@@ -4,7 +4,9 @@
  */
 import type { Implementations, NamesWith } from '../api/operations/index.ts';
 import type { RedriveRequest, RedriveResult, SettingsPatch, TopicInfo } from '../api/queue.ts';
+import { QueueError } from '../core/errors.ts';
 import { sumOf } from '../engine/queries/merge-answers.ts';
+import { partlyDone } from '../engine/store-errors.ts';
 import type { Router } from './router.ts';
 
 export type PrefixCalls = Implementations<NamesWith<{ route: 'topic-or-prefix' }>>;
@@ -27,8 +29,9 @@ export function prefixCalls(router: Router): PrefixCalls {
 
   async function configure(prefix: string, patch: SettingsPatch): Promise<TopicInfo> {
     await router.of(null, 'configure', [prefix, patch]);
-    await broadcast(prefix);
-    return topic(prefix);
+    return broadcast(prefix)
+      .then(() => topic(prefix))
+      .catch(failAfterChange);
   }
 
   return {
@@ -38,10 +41,14 @@ export function prefixCalls(router: Router): PrefixCalls {
     resume: (prefix) => configure(prefix, { paused: false }),
 
     async purge(prefix, options) {
-      await router.each('purge', [prefix, {}]);
-      if (!options.forget) return;
-      await router.of(null, 'purge', [prefix, options]);
-      await broadcast(prefix);
+      try {
+        await router.each('purge', [prefix, {}]);
+        if (!options.forget) return;
+        await router.of(null, 'purge', [prefix, options]);
+        await broadcast(prefix);
+      } catch (error) {
+        failAfterChange(error);
+      }
     },
 
     async redrive(prefix, request) {
@@ -64,6 +71,14 @@ export function prefixCalls(router: Router): PrefixCalls {
       return isEmpty(first) && isEmpty(second) && first.done === second.done;
     },
   };
+}
+
+/** The errors of an outage that tell the caller that nothing was written. */
+const NOTHING_WRITTEN: ReadonlySet<string> = new Set(['store-unavailable', 'not-owner', 'shutting-down', 'busy']);
+
+/** Rethrows the error of a call that some servers may have carried out already. */
+function failAfterChange(error: unknown): never {
+  throw error instanceof QueueError && NOTHING_WRITTEN.has(error.code) ? partlyDone(error) : error;
 }
 
 const isEmpty = ({ counts }: TopicInfo): boolean => counts.ready + counts.delayed + counts.leased === 0;

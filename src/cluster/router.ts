@@ -10,6 +10,7 @@ import type { KeyShare, LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message-keys.ts';
+import { isDamageError } from '../engine/state/state.ts';
 import { partlyDone } from '../engine/store-errors.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
@@ -95,8 +96,7 @@ export class Router {
       this.#checkComplete(shares);
       return answers;
     }).catch((error: unknown) => {
-      const isDamage = error instanceof QueueError && error.code === 'topic-damaged';
-      throw answers.length === 0 || isDamage ? error : partlyDone(error);
+      throw answers.length === 0 || isDamageError(error) ? error : partlyDone(error);
     });
   }
 

@@ -297,6 +297,15 @@ export class Engine {
     return this.execute(decide);
   }
 
+  /**
+   * Like `step`, for work that the next owner resumes. So a stopping queue need not wait for the end of that work.
+   * @throws QueueError `shutting-down`
+   */
+  async resumableStep<A>(decide: () => A): Promise<A> {
+    if (this.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
+    return this.step(decide);
+  }
+
   /** Whether the engine knows without a read that a topic has no tasks, not even settled ones. */
   hasNoTasks(topic: string): boolean {
     return !this.state.topics.has(topic) && this.shards.loaded.has(shardOfRow('topic', { topic }, this.store.shards));

@@ -22,6 +22,9 @@ export function toQueueError(error: unknown): unknown {
  */
 export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
 
+export const isNotOwner = (error: unknown): boolean =>
+  error instanceof FencedError || (error instanceof QueueError && error.code === 'not-owner');
+
 /** Returns a description that any caller may see. An unexpected error may contain secrets, so its text is withheld. */
 export const reasonOf = (error: unknown): string =>
   error instanceof StoreUnavailableError || error instanceof StoreDamagedError || error instanceof StoreOutdatedError

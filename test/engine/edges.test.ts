@@ -1,6 +1,8 @@
 /** Edge cases in which two features interact, and calls whose cost must stay bounded for any input. */
+
 import { expect, test, vi } from 'vitest';
 import { State } from '../../src/engine/state/state.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { Server } from './support/server.ts';
 
 const DAY_MS = 86_400_000;
@@ -214,4 +216,25 @@ test('a misspelt option of a reschedule is refused', async () => {
   const { id } = await queue.enqueue('t', { payload: 1 });
   const change = { priority: 9, ifstate: 'delayed' };
   await expect(queue.reschedule('t', id!, change)).rejects.toMatchObject({ code: 'invalid-input' });
+});
+
+type Started = Awaited<ReturnType<typeof started>>;
+
+test.each([
+  ['an expiry', (server: Started['server']) => server.pass(2_000)],
+  ['a purge', (_: unknown, queue: Started['queue']) => void queue.purge('t')],
+])('a stop does not wait for the end of %s', async (_, begin) => {
+  const { server, queue } = await started();
+  const tasks = Array.from({ length: 1_000 }, () => ({ payload: 1, ttlMs: 1_000 }));
+  for (let call = 0; call < 10; call++) await queue.enqueue('t', tasks);
+  const { store } = server;
+  const { commit } = store;
+  const { promise: stopped, resolve } = deferred<Promise<void>>();
+  store.commit = (...args) => {
+    resolve(queue.stop());
+    return commit.apply(store, args);
+  };
+  const before = store.commits;
+  await Promise.all([begin(server, queue), stopped]);
+  expect(store.commits - before).toBeLessThan(4);
 });

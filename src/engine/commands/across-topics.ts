@@ -5,12 +5,12 @@ import { partlyDone } from '../store-errors.ts';
 /**
  * Runs such a command. A quarantined topic does not keep it from the other topics.
  * @param run must pass the error of each topic to `deferDamage`
- * @param hasChanged says whether the command may have changed a topic so far
+ * @param isPartlyDone says whether the caller must learn that the failed command has changed topics
  * @throws QueueError `topic-damaged` at the end. `outcome-unknown` for any other failure after a change
  */
 export async function acrossTopics(
   run: (deferDamage: (error: unknown) => void) => Promise<void>,
-  hasChanged: () => boolean,
+  isPartlyDone: (error: unknown) => boolean,
 ): Promise<void> {
   let damage: unknown;
   try {
@@ -19,7 +19,7 @@ export async function acrossTopics(
       damage ??= error;
     });
   } catch (error) {
-    throw hasChanged() ? partlyDone(error) : error;
+    throw isPartlyDone(error) ? partlyDone(error) : error;
   }
   if (damage !== undefined) throw damage;
 }

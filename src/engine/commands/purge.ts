@@ -22,7 +22,7 @@ import type { AnyTask } from '../state/task-id.ts';
 import { isSettled } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
-import { partlyDone } from '../store-errors.ts';
+import { isNotOwner, partlyDone } from '../store-errors.ts';
 import { acrossTopics } from './across-topics.ts';
 import { changePrefix, changeTopic } from './configure.ts';
 
@@ -55,7 +55,8 @@ export async function purgeTopics(
       await Promise.all(topics.map((topic) => purgeTopic(topic.name, false).catch(deferDamage)));
     }
   };
-  await acrossTopics(purgeAll, () => hasBegun);
+  // After `not-owner`, the cluster repeats the purge at the new owners.
+  await acrossTopics(purgeAll, (error) => hasBegun && !isNotOwner(error));
   // Frees the message ids last. If they were freed first, a new task could take one and then be purged, and that id
   // would stay taken.
   if (!forget) return;
@@ -101,14 +102,15 @@ function cancelEarlier({ state, env }: Engine, tasks: readonly AnyTask[]): void 
 }
 
 async function cancelReady(engine: Engine, log: Log): Promise<void> {
-  for (const places of stepsOf(log)) await engine.step(() => cancelEarlier(engine, engine.state.all('task', places)));
+  for (const places of stepsOf(log))
+    await engine.resumableStep(() => cancelEarlier(engine, engine.state.all('task', places)));
 }
 
 async function cancelDelayed(engine: Engine, log: Log): Promise<void> {
   let from: KeyOf<'delayed'> | null = { topic: log.topic.name, dueAt: log.wakeAt ?? 0, uid: '' };
   while (from !== null && log.delayed > 0) {
     const page = await engine.loader.readDelayedKeys(log, from);
-    await engine.step(() => cancelEarlier(engine, engine.state.all('delayed', page.keys)));
+    await engine.resumableStep(() => cancelEarlier(engine, engine.state.all('delayed', page.keys)));
     from = page.next;
   }
 }

@@ -113,7 +113,7 @@ export class IndexEntries {
   update(): void {
     const { state, env, timerReader } = this.#engine;
     if (state.changedTopics.size + this.#requested.size === 0) return;
-    const topics = [...new Set([...state.changedTopics, ...this.#requested])].filter(isServed);
+    const topics = [...new Set([...state.changedTopics, ...this.#requested])].filter(isOwnResident);
     const now = env.now();
     this.isUpdating = true;
     state.attempt(() => {
@@ -196,4 +196,4 @@ export class IndexEntries {
 }
 
 const isListed = ({ lane }: Log): boolean => lane !== null;
-const isServed = (topic: Topic): boolean => topic.group !== null && !topic.isHandedOver;
+const isOwnResident = (topic: Topic): boolean => topic.group !== null && !topic.isHandedOver;
