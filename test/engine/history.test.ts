@@ -76,6 +76,18 @@ test('an idle queue writes once in five minutes, and only a stopped one leaves a
   expect((await server.queue.history('stuck')).ready.slice(-20)).toEqual([...Array(18).fill(null), 1, 1]);
 });
 
+test.each([2, 20])('an outage of %i minutes is a gap from its beginning, not idle time', async (minutes) => {
+  const server = await recording();
+  await server.queue.enqueue('stuck', { payload: 1 });
+  await server.pass(30_000);
+  await server.queue.stop();
+  await server.pass(minutes * 60_000);
+  await server.start(RECORDING);
+  await server.pass(31_000);
+  const { ready } = await server.queue.history('stuck');
+  expect(ready.slice(ready.indexOf(1))).toEqual([1, ...Array(2 * minutes - 1).fill(null), 1, 1]);
+});
+
 test('Q10: among thousands of topics it keeps the busy one, and the sums stay exact', async () => {
   const server = await recording();
   await work(server, 'mail/busy', 10_000, 10);

@@ -16,7 +16,7 @@ import type { Topic } from '../state/topic.ts';
 import { busiest, countEvents, noEvents } from './scopes.ts';
 
 export const INTERVAL_MS = 10_000;
-const KEPT_MS = 60_000;
+export const KEPT_MS = 60_000;
 /** The maximum number of topics, of prefixes and of workers in an interval. */
 const TRACKED = 1_000;
 /**

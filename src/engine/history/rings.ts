@@ -35,6 +35,8 @@ export const keyOfStep = (span: HistorySpan, at: number): KeyOf<'history'> => ({
 /** The events of one scope in one step, and its counts at the end. */
 export interface Sample extends ScopeEvents {
   readonly counts: TopicCounts;
+  /** Set if no server was recording just before this step. The time since the previous row is then unknown, not idle. */
+  readonly followsOutage?: true;
 }
 
 export const samplesOf = ({ value }: HistoryRow): readonly Sample[] => JSON.parse(value) as Sample[];

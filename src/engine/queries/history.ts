@@ -69,8 +69,10 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
     const sample = step?.samples.find((one) => one.scope === scope);
     if (step === undefined || sample === undefined || time >= Math.min(knownUntil, step.endsAt + HEARTBEAT_MS))
       return null;
-    // If this time has no row of its own, the queue was idle: there were no events, and the earlier counts still hold.
-    return step.startsAt === time ? sample : { ...noEvents(scope), counts: sample.counts };
+    if (step.startsAt === time) return sample;
+    if (ring.find(({ startsAt }) => startsAt > time)?.samples.some((one) => one.followsOutage)) return null;
+    // This time has no row of its own, so the queue was idle: there were no events, and the earlier counts still hold.
+    return { ...noEvents(scope), counts: sample.counts };
   });
   const series = (read: (sample: Sample) => number | null) => samples.map((sample) => sample && read(sample));
   const percentiles = (name: 'wait' | 'run') => {

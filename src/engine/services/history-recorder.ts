@@ -7,7 +7,7 @@ import { HISTORY_SPANS, type HistorySpan, type Queue, type ScopeEvents, type Top
 import { QueueError } from '../../core/errors.ts';
 import type { HistoryRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { INTERVAL_MS } from '../history/activity.ts';
+import { INTERVAL_MS, KEPT_MS } from '../history/activity.ts';
 import { HEARTBEAT_MS, keyOfStep, RINGS, type Sample, samplesOf, stepOf } from '../history/rings.ts';
 import { busiest, countEvents, noEvents, sumByScope } from '../history/scopes.ts';
 import { backlogs } from '../queries/history.ts';
@@ -34,6 +34,7 @@ interface Draft {
    * so that such a scope can enter the row later with its full count.
    */
   readonly runnersUp: readonly ScopeEvents[];
+  readonly followsOutage: boolean;
 }
 
 export class HistoryRecorder {
@@ -125,7 +126,12 @@ export class HistoryRecorder {
     const recorded = busiest(sums, RECORDED, (one) => countEvents(one) + (this.#weights.get(one.scope) ?? 0));
     const others = sums.filter((one) => !recorded.includes(one));
     const row = { ...keyOfStep(span, at), version: (stored?.version ?? 0) + 1, startsAt, endsAt };
-    return { row, recorded, runnersUp: busiest(others, RUNNERS_UP, countEvents) };
+    // Servers keep their events for `KEPT_MS`, so a shorter delay of the recorder loses none.
+    const followsOutage =
+      current === null
+        ? at - Math.max(this.#last.at, this.#engine.idleUntil) > KEPT_MS
+        : samplesOf(current).some((sample) => sample.followsOutage);
+    return { row, recorded, runnersUp: busiest(others, RUNNERS_UP, countEvents), followsOutage };
   }
 
   /** Restores the scopes that an earlier server has recorded within the last two hours. */
@@ -173,8 +179,12 @@ function putRows(
   const { state } = engine;
   if (currentRows(engine, at).length === 0) return false;
   if (drafts.some(({ row }) => (state.get('history', row)?.version ?? 0) !== row.version - 1)) return false;
-  for (const { row, recorded } of drafts) {
-    const samples: readonly Sample[] = recorded.map((events) => ({ ...events, counts: countsOf(events.scope) }));
+  for (const { row, recorded, followsOutage } of drafts) {
+    const samples: readonly Sample[] = recorded.map((events) => ({
+      ...events,
+      counts: countsOf(events.scope),
+      ...(followsOutage && { followsOutage }),
+    }));
     state.put('history', state.get('history', row), { ...row, value: JSON.stringify(samples) });
   }
   return true;
