@@ -6,6 +6,7 @@ import { ERROR_CODES, type ErrorCode } from '../core/errors.ts';
 import { LOGO } from '../core/logo.ts';
 import type { App } from './app.ts';
 import type { Access } from './auth/access.ts';
+import { DOCS_THEME } from './docs-theme.ts';
 import { PROBLEM_TYPE } from './errors/problem.ts';
 import { STATUS_OF } from './errors/status-codes.ts';
 import { VERSION } from './version.ts';
@@ -101,6 +102,7 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
     logo: { type: 'image/svg+xml', content: Buffer.from(LOGO) },
     theme: {
       title: 'HTTP API · Ebbmark',
+      css: [{ filename: 'theme.css', content: DOCS_THEME }],
       favicon: [{ filename: 'mark.svg', rel: 'icon', sizes: 'any', type: 'image/svg+xml', content: LOGO }],
     },
   });
