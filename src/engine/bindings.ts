@@ -72,6 +72,8 @@ export const bindOperations = (
       info: infoOf(engine, existingTopic(engine, name)),
       why: why(engine, name, undefined),
       cursors: { ...cursors(engine, name), scanner },
+      waitingBytes: existingTopic(engine, name).waitingBytes,
+      isStoreFull: engine.store.isFull(),
     }));
   },
   search: (request, only) => search(engine, request, only ?? null),

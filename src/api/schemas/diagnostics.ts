@@ -223,6 +223,12 @@ export const TopicCursors = Component(
 );
 
 export const TopicSnapshot = Strict(
-  { info: TopicInfo, why: Explanation, cursors: TopicCursors },
+  {
+    info: TopicInfo,
+    why: Explanation,
+    cursors: TopicCursors,
+    waitingBytes: WaitingBytes,
+    isStoreFull: Flag('Whether the store refuses new tasks with `store-full`.'),
+  },
   'The answers of `topic`, `why` and `cursors`, all from the same moment.',
 );

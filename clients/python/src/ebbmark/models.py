@@ -331,6 +331,10 @@ class TopicSnapshot(Model):
     info: TopicInfo
     why: Explanation
     cursors: TopicCursors
+    waiting_bytes: int
+    """The size of the waiting tasks. An estimate, unless the topic has `max_waiting_bytes`."""
+    is_store_full: bool
+    """Whether the store refuses new tasks with `store-full`."""
 
 
 @dataclass(frozen=True, kw_only=True)
