@@ -62,7 +62,7 @@ async function timePage(
 
 async function search(origin: string, page: Page, topic: string): Promise<void> {
   await page.goto(`${origin}/ui/#/schedules`);
-  const box = page.getByRole('searchbox');
+  const box = page.getByRole('combobox', { name: 'Search by' });
   await box.waitFor();
   await page.evaluate(`sought = ${JSON.stringify(topic)}`);
   await box.fill(topic.slice(0, -3));

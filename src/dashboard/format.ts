@@ -39,6 +39,15 @@ export const rate = (value: number): string =>
 
 export const capitalized = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
 
+const NAME_CHARACTERS = 64;
+
+/** Shortens a long name in its middle, because URLs and paths differ at their end. */
+export function shortened(name: string): string {
+  const characters = [...name];
+  if (characters.length <= NAME_CHARACTERS) return name;
+  return `${characters.slice(0, NAME_CHARACTERS / 2 - 1).join('')}…${characters.slice(-NAME_CHARACTERS / 2).join('')}`;
+}
+
 /** The message id that the producer gave, or else the short id. */
 export const taskName = ({ id, messageId }: { readonly id: string; readonly messageId: string | null }): string =>
   messageId === null || isFromKey(messageId) || isFiringId(messageId) ? shortIdOf(id) : messageId;

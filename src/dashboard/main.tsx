@@ -9,15 +9,14 @@ import {
   ListChecks,
   type LucideIcon,
   MailX,
-  Search as SearchIcon,
   Server as ServerIcon,
 } from 'lucide-preact';
 import { type ComponentType, render } from 'preact';
-import { useContext, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useContext, useLayoutEffect, useState } from 'preact/hooks';
 import type { Readiness } from '../api/queue.ts';
 import { isRefused, path, storedKey, storeKey } from './api.ts';
 import { timeOfDay } from './format.ts';
-import { refresh, useLive, useStale } from './live.ts';
+import { useLive, useStale } from './live.ts';
 import { DeadLetters } from './pages/dead-letters.tsx';
 import { Keys } from './pages/keys.tsx';
 import { Overview } from './pages/overview.tsx';
@@ -31,9 +30,10 @@ import { Topics } from './pages/topic-list.tsx';
 import { Workers } from './pages/workers.tsx';
 import { Questions } from './parts/action-button.tsx';
 import { Icon, Missing } from './parts/basics.tsx';
+import { SearchBox } from './parts/search-box.tsx';
 import { Toasts } from './parts/toast.tsx';
-import { hasRole, type Me, MeContext, NOBODY, useMayObserve } from './rights.ts';
-import { type Route, to, toPrefix, useRoute } from './route.ts';
+import { hasRole, type Me, MeContext, NOBODY } from './rights.ts';
+import { type Route, to, useRoute } from './route.ts';
 
 const seesTopics = (me: Me): boolean => hasRole(me, 'observe', 'admin');
 const seesAll = (me: Me): boolean => seesTopics(me) && me.prefixes === null;
@@ -171,60 +171,6 @@ function Page({ route }: { readonly route: Route }) {
   // Every page is allowed until the caller's roles are known.
   if (me === NOBODY || found.isOpen(me)) return <found.Page query={route.query} />;
   return page === '' ? <Topics query={route.query} /> : <p>This key does not open this page.</p>;
-}
-
-/** The debounce delay of the search box. Each search reads many topics. */
-const TYPING_MS = 200;
-
-/** The search on every page. The key `/` moves the focus here. */
-function SearchBox({ route }: { readonly route: Route }) {
-  const mayObserve = useMayObserve();
-  const input = useRef<HTMLInputElement>(null);
-  const timer = useRef<ReturnType<typeof setTimeout>>(undefined);
-  const isShown = route.path[0] === 'search';
-  useLayoutEffect(() => {
-    const focus = (event: KeyboardEvent): void => {
-      if (event.key !== '/' || (event.target as Element).matches('input, textarea, select')) return;
-      event.preventDefault();
-      input.current!.select();
-    };
-    document.addEventListener('keydown', focus);
-    return () => document.removeEventListener('keydown', focus);
-  }, []);
-  useLayoutEffect(() => {
-    if (document.activeElement !== input.current) input.current!.value = isShown ? (route.query.get('q') ?? '') : '';
-  }, [route, isShown]);
-  const search = (): void => {
-    clearTimeout(timer.current);
-    const text = input.current!.value.trim();
-    const address = mayObserve
-      ? to(['search'], { q: text, prefix: isShown ? route.query.get('prefix') : null })
-      : toPrefix(text);
-    // Results are polled rarely, so submitting the same search again must refresh them.
-    if (new URL(address, location.href).hash === location.hash) refresh();
-    // Only the first search makes an entry in the browser's history.
-    else location[isShown ? 'replace' : 'assign'](address);
-  };
-  const label = mayObserve ? 'Search by task id, message id, topic or text' : 'Search by the beginning of a topic';
-  return (
-    <label class="search">
-      <Icon of={SearchIcon} />
-      <input
-        ref={input}
-        type="search"
-        placeholder={label}
-        aria-label={label}
-        autocomplete="off"
-        spellcheck={false}
-        onKeyDown={({ key, isComposing }) => key === 'Enter' && !isComposing && search()}
-        onInput={() => {
-          clearTimeout(timer.current);
-          timer.current = setTimeout(search, TYPING_MS);
-        }}
-      />
-      <kbd>/</kbd>
-    </label>
-  );
 }
 
 function Login() {

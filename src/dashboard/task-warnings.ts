@@ -1,13 +1,16 @@
 /** Finds out whether an action on tasks breaks the order or a limit of their topics, so that its button can warn first. */
 import type { TaskInfo, TopicInfo, TopTopics } from '../api/queue.ts';
 import { call, path, withQuery } from './api.ts';
-import { count, counted } from './format.ts';
+import { count, counted, taskName } from './format.ts';
+import type { ShownTask } from './task-changes.ts';
 
 /** Each topic costs a call, so a check reads only this many. */
 const CHECKED = 20;
 
 export const SKIPS_A_TASK = 'later tasks will run, although an earlier one has not.';
 export const REFUSES_TASKS = 'A full topic refuses new tasks.';
+const NEWER_PAYLOAD =
+  'A producer can replace the payload of a waiting task that has a message id. This cancels the newest payload, even if the page has not shown it.';
 
 /** A topic, and the number of its tasks that an action changes. Without a count, the action may change all. */
 interface Target {
@@ -98,8 +101,14 @@ export async function checkAction(action: keyof typeof ACTIONS, targets: readonl
   });
 }
 
-export const checkCancel = (tasks: readonly Pick<TaskInfo, 'topic' | 'state'>[]) =>
-  checkAction(tasks.some(({ state }) => state === 'leased') ? 'cancelRunning' : 'cancel', tasks);
+/** Checks a cancel. Its precondition covers only the state, and a replacement of the payload keeps the state. */
+export async function checkCancel(tasks: readonly ShownTask[]): Promise<readonly string[]> {
+  const warnings = await checkAction(tasks.some(({ state }) => state === 'leased') ? 'cancelRunning' : 'cancel', tasks);
+  const isReplaceable = tasks.some(
+    (one) => (one.state === 'ready' || one.state === 'delayed') && taskName(one) === one.messageId,
+  );
+  return isReplaceable ? [...warnings, NEWER_PAYLOAD] : warnings;
+}
 
 /** Checks a purge of a topic or a prefix. It also cancels tasks that start while its question is open. */
 export const checkPurge = (scope: string) =>

@@ -291,7 +291,7 @@ describe('an operator', () => {
     async (topic) => {
       await scene.queue.enqueue(topic, { payload: topic });
       const page = await open('#/topics');
-      await page.getByRole('searchbox', { name: 'Search by' }).fill(topic);
+      await page.getByRole('combobox', { name: 'Search by' }).fill(topic);
       await page.getByRole('link', { name: topic, exact: true }).first().click();
       await page.getByRole('button', { name: 'Pause' }).waitFor();
       await page.getByText(JSON.stringify(topic)).waitFor();

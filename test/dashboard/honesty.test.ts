@@ -204,7 +204,7 @@ it('finds a name of two characters in a payload, and searches again on Enter', a
   const page = await open('#/search?q=山田');
   await page.getByRole('row', { name: /customers.*Ready/ }).waitFor();
   await queue.cancel('customers', task!.id!);
-  await page.getByRole('searchbox', { name: /^Search by/ }).press('Enter');
+  await page.getByRole('combobox', { name: /^Search by/ }).press('Enter');
   await page.getByRole('row', { name: /customers.*Cancelled/ }).waitFor();
 });
 
@@ -367,6 +367,7 @@ it('long names push no button out of the window', async () => {
 it('a chart cuts off a past burst, but not a rise that still lasts', () => {
   const usual = Array.from({ length: 100 }, () => 10);
   expect([cutAt([[500, ...usual]]), cutAt([[...usual, 500]])]).toEqual([16, null]);
+  expect(cutAt([[500, ...usual.map(() => 0.4)]]), 'among stray events').toBe(null);
 });
 
 it('says which lists and numbers come from a sample', async () => {

@@ -53,7 +53,7 @@ async function open(hash: string): Promise<Page> {
 
 it('why did the mail to this customer not go out? The message id leads to the error, its cause and its stack', async () => {
   const page = await open('#/');
-  await page.getByRole('searchbox', { name: 'Search by' }).fill('welcome-grace');
+  await page.getByRole('combobox', { name: 'Search by' }).fill('welcome-grace');
   await page.getByRole('link', { name: 'welcome-grace' }).click();
   await page.getByRole('heading', { name: 'This task failed for good after 1 attempt' }).waitFor();
   await page.getByText('Caused by SmtpError: Mailbox is full').waitFor();

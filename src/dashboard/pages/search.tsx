@@ -5,11 +5,12 @@ import { TOPIC_BYTES } from '../../core/bounds.ts';
 import { path, queryText, withQuery } from '../api.ts';
 import { atLeast, count, counted, sampleOf, timeOfDay } from '../format.ts';
 import { useLive } from '../live.ts';
-import { Card, Empty, Filter, Missing, PageTitle } from '../parts/basics.tsx';
+import { Card, Empty, Missing, PageTitle } from '../parts/basics.tsx';
 import { FoundTaskList } from '../parts/found-tasks.tsx';
 import { TaskTable } from '../parts/task-table.tsx';
+import { PrefixFilter } from '../parts/topic-input.tsx';
 import { TopicTable } from '../parts/topic-table.tsx';
-import { to, withoutStar, withParams } from '../route.ts';
+import { to, withoutStar } from '../route.ts';
 
 /** A search is costly, so it is seldom repeated. */
 const REPEAT_MS = 300_000;
@@ -63,7 +64,7 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
   return (
     <>
       <PageTitle title={text === '' ? 'Search' : `Results for “${text}”`}>
-        <Filter label="Topic prefix" value={prefix} to={(prefix) => withParams({ prefix })} />
+        <PrefixFilter prefix={prefix} />
       </PageTitle>
       {text === '' ? (
         <Card>

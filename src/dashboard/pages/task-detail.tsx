@@ -7,11 +7,11 @@ import { brief, count, counted, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { admin, Cancel, EndAttempt, SetTimeout } from '../parts/actions.tsx';
-import { Attempts } from '../parts/attempts.tsx';
 import { Ago, Callout, Card, CopyButton, Facts, Missing, PageTitle, State, TopicLink } from '../parts/basics.tsx';
 import { Blockers, SLOW_MS } from '../parts/blockers.tsx';
 import { Json } from '../parts/marked-text.tsx';
 import { PriorityField } from '../parts/task-table.tsx';
+import { endOf, Timeline } from '../parts/timeline.tsx';
 import { useMayObserve } from '../rights.ts';
 import { prioritize, retry } from '../task-changes.ts';
 import { checkAction, checkRetry } from '../task-warnings.ts';
@@ -67,13 +67,13 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
       </PageTitle>
       {info !== null && <Diagnosis task={task} info={info} />}
       <div class="split">
+        <Timeline task={task} />
         <div class="stack">
-          <Attempts attempts={task.attempts} enqueuedAt={task.enqueuedAt} />
           <Content name="Payload" value={task.payload} base64={task.payloadBase64} />
           <Content name="Result" value={task.result} base64={task.resultBase64} />
           <Content name="Progress" value={task.progress} base64={task.progressBase64} />
+          <Details task={task} />
         </div>
-        <Details task={task} />
       </div>
     </>
   );
@@ -162,7 +162,7 @@ const Details = ({ task }: { readonly task: WireTask }) => (
           Due: ago(task.dueAt),
           'Lease ends': ago(task.leaseUntil),
           Expires: ago(task.expiresAt),
-          Ended: ago(task.settledAt),
+          Ended: ago(endOf(task)),
         }}
       />
     </Card>

@@ -1,5 +1,5 @@
 /** The page of one topic. Its diagnosis, counts and cursors come from one answer, so they never disagree. */
-import { CircleCheck, Clock, Hourglass, OctagonAlert, Unplug } from 'lucide-preact';
+import { CircleCheck, Clock, Hourglass, Info, OctagonAlert, Unplug } from 'lucide-preact';
 import type { TopicInfo, TopicSnapshot } from '../../api/queue.ts';
 import { path, serverNow } from '../api.ts';
 import { brief, capitalized, count, roughly } from '../format.ts';
@@ -11,6 +11,16 @@ import { Cursors } from '../parts/cursors.tsx';
 import { EndedKeys } from '../parts/ended-keys.tsx';
 import { Charts } from '../parts/history.tsx';
 import { Settings } from '../parts/settings.tsx';
+import {
+  type Attempts,
+  Failures,
+  failuresText,
+  isFailing,
+  NewestDeadLetter,
+  Refusal,
+  refusalOf,
+  useLatestAttempts,
+} from '../parts/topic-health.tsx';
 import { STUCK_MS } from '../parts/topic-table.tsx';
 import { TopicTasks } from '../parts/topic-tasks.tsx';
 import { useMayObserve } from '../rights.ts';
@@ -19,10 +29,12 @@ import { toTopic } from '../route.ts';
 export function TopicPage({ topic, query }: { readonly topic: string; readonly query: URLSearchParams }) {
   const mayObserve = useMayObserve();
   const live = useLive<TopicSnapshot | TopicInfo>(mayObserve ? path('admin', 'topics', topic) : path('topics', topic));
+  const attempts = useLatestAttempts(mayObserve ? topic : null);
   if (live.data === null) return <Missing live={live} />;
   const [snapshot, info] = 'info' in live.data ? [live.data, live.data.info] : [null, live.data];
   const { counts, settings, sources } = info;
   const waiting = counts.ready + counts.delayed;
+  const refusal = refusalOf(info, snapshot);
   const tab = query.get('tab') ?? 'tasks';
   const tabs = ['tasks', ...(mayObserve ? ['charts'] : []), 'settings'].map((one) => ({
     title: capitalized(one),
@@ -36,12 +48,11 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
         {counts.dead > 0 && <Redrive topic={topic} dead={counts.dead} />}
         {waiting > 0 && <Purge topic={topic} counts={counts} />}
       </PageTitle>
-      {snapshot !== null && <Diagnosis {...snapshot} />}
-      {settings.maxWaiting !== null && waiting >= settings.maxWaiting && (
-        <Callout tone="dead" icon={OctagonAlert} title="New tasks are refused">
-          <p>The topic is full: {count(settings.maxWaiting)} tasks can wait (maxWaiting).</p>
-        </Callout>
+      {snapshot !== null && (
+        <Diagnosis {...snapshot} attempts={attempts} isTroubled={refusal !== null || isFailing(attempts)} />
       )}
+      {refusal !== null && <Refusal {...refusal} />}
+      {isFailing(attempts) && <Failures info={info} attempts={attempts} />}
       <Tiles counts={counts} linkTo={(state) => toTopic(topic, { state })} />
       <Tabs label="Section" tabs={tabs} />
       {tab === 'tasks' && snapshot !== null && <Cursors cursors={snapshot.cursors} />}
@@ -52,7 +63,13 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
   );
 }
 
-function Diagnosis({ info, why, cursors }: TopicSnapshot) {
+interface Findings extends TopicSnapshot {
+  readonly attempts: Attempts;
+  /** Whether the page reports another trouble. It then shows no good news. */
+  readonly isTroubled: boolean;
+}
+
+function Diagnosis({ info, why, cursors, attempts, isTroubled }: Findings) {
   const { topic, counts } = info;
   // The headline already reports `no-ready-task`, so the list omits it.
   const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
@@ -110,17 +127,22 @@ function Diagnosis({ info, why, cursors }: TopicSnapshot) {
       </Callout>
     );
   }
+  if (isTroubled) return null;
+  // Green needs evidence that attempts succeed. Tasks also flow through a topic in which each of them fails.
+  const isWell = attempts.ended > 0;
   return (
     <Callout
-      tone="done"
-      icon={CircleCheck}
+      tone={isWell ? 'done' : 'neutral'}
+      icon={isWell ? CircleCheck : Info}
       title={why.servable ? 'Tasks are ready, and workers ask for them' : idle(info, why.blockers[0]!.until)}
-    />
+    >
+      {isWell ? <p>{failuresText(attempts)}</p> : <NewestDeadLetter info={info} />}
+    </Callout>
   );
 }
 
 function idle({ counts: { leased, delayed } }: TopicInfo, until: number | null): string {
-  if (leased > 0) return 'Workers keep up: no task is waiting for one';
+  if (leased > 0) return 'Tasks are running, and no other task is ready';
   return delayed > 0
     ? `The next task is due${until === null ? ' later' : ` in ${brief(until - serverNow())}`}`
     : 'No task is waiting';

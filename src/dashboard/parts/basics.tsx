@@ -1,7 +1,7 @@
 /** The building blocks of all pages. */
 import { Check, Copy, type LucideIcon, SearchX } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
-import { useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import type { TaskState, TopicCounts } from '../../api/queue.ts';
 import { type CallError, serverNow } from '../api.ts';
 import { capitalized, count, roughly } from '../format.ts';
@@ -240,13 +240,16 @@ export function Filter(props: {
   readonly value: string;
   readonly to: (value: string) => string;
 }) {
+  const input = useRef<HTMLInputElement>(null);
   const apply = ({ currentTarget }: { readonly currentTarget: HTMLInputElement }): void => {
-    location.hash = props.to(currentTarget.value);
+    // Chromium also reports a change when a navigation removes the field.
+    if (currentTarget === input.current) location.hash = props.to(currentTarget.value);
   };
   // The field is uncontrolled, so a poll does not reset the user's typing.
   return (
     <input
       key={props.value}
+      ref={input}
       type="search"
       placeholder={props.label}
       aria-label={props.label}

@@ -16,6 +16,8 @@ const MOST_LABELS = 5;
 const HEADROOM = 1.12;
 /** A peak counts as a burst if it exceeds this multiple of the 95th percentile. */
 const BURST = 4;
+/** Below this rate, the usual values are stray events, and the burst is the news. */
+const LOWEST_CUT = 2;
 
 /**
  * The height at which to clip a burst, so that it does not flatten all other values. The latest values are never
@@ -27,7 +29,7 @@ export function cutAt(series: readonly (readonly (number | null | undefined)[])[
   const sorted = known.flat().sort((a, b) => a - b);
   const usual = sorted[Math.floor(0.95 * sorted.length)] ?? 0;
   const cut = Math.max(1.6 * usual, ...known.map((values) => values.at(-1) ?? 0));
-  return usual > 0 && sorted.at(-1)! > Math.max(BURST * usual, HEADROOM * cut) ? cut : null;
+  return usual > 0 && cut >= LOWEST_CUT && sorted.at(-1)! > Math.max(BURST * usual, HEADROOM * cut) ? cut : null;
 }
 
 const valuesOf = ({ data: [, ...series] }: uPlot) => series.map((one) => [...one]);

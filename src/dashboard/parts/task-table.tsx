@@ -3,14 +3,15 @@ import { ArrowUpDown, Ban, RotateCcw } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { TaskState } from '../../api/queue.ts';
 import type { CallError, WireTask } from '../api.ts';
-import { counted, taskName } from '../format.ts';
+import { counted, shortened, taskName } from '../format.ts';
 import { useMay } from '../rights.ts';
 import { toTask, toTopic } from '../route.ts';
 import { cancel, prioritize, retry } from '../task-changes.ts';
 import { checkAction, checkCancel, checkRetry } from '../task-warnings.ts';
 import { Action } from './action-button.tsx';
-import { Ago, NumberCell, State, Table } from './basics.tsx';
+import { Ago, State, Table } from './basics.tsx';
 import { Match } from './marked-text.tsx';
+import { endOf } from './timeline.tsx';
 import { failureText, isUnknown, type Outcome } from './toast.tsx';
 
 interface Selection {
@@ -44,18 +45,7 @@ export function TaskTable({
   );
   return (
     <>
-      <Table
-        heads={[
-          ...(mayChange ? [all] : []),
-          'Task',
-          ...(showsTopics ? ['Topic'] : []),
-          'State',
-          'Payload',
-          'Priority#',
-          'Attempt#',
-          'When#',
-        ]}
-      >
+      <Table heads={[...(mayChange ? [all] : []), 'Task', 'State', 'When#']}>
         {rows.map((task) => {
           const { id, topic } = task;
           const reason =
@@ -74,38 +64,39 @@ export function TaskTable({
                   />
                 </td>
               )}
-              <th scope="row" class="task">
-                <a class="id" href={toTask(topic, id)} title={taskName(task)}>
-                  {taskName(task)}
-                </a>
-              </th>
-              {showsTopics && (
-                <td class="task">
-                  <a href={toTopic(topic)} title={topic}>
-                    {topic}
+              <th scope="row" class="wide summary">
+                <div>
+                  <a class="id" href={toTask(topic, id)} title={taskName(task)}>
+                    {shortened(taskName(task))}
                   </a>
-                </td>
-              )}
+                  {showsTopics && (
+                    <a class="topic" href={toTopic(topic)} title={topic}>
+                      {topic}
+                    </a>
+                  )}
+                </div>
+                <div class="preview">
+                  <code>
+                    <Match
+                      text={typeof task.payload === 'string' ? task.payload : JSON.stringify(task.payload)}
+                      find={find}
+                    />
+                  </code>
+                  {reason && (
+                    <div class="error">
+                      <Match text={reason} find={find} />
+                    </div>
+                  )}
+                </div>
+              </th>
               <td>
                 <State state={task.state} />
               </td>
-              <td class="wide preview">
-                {reason && (
-                  <div class="error">
-                    <Match text={reason} find={find} />
-                  </div>
-                )}
-                <code>
-                  <Match
-                    text={typeof task.payload === 'string' ? task.payload : JSON.stringify(task.payload)}
-                    find={find}
-                  />
-                </code>
-              </td>
-              <NumberCell label="Priority" of={String(task.priority)} />
-              <NumberCell label="Attempt" of={task.attempt === 0 ? null : `${task.attempt} of ${task.maxAttempts}`} />
-              <td class="number quiet">
+              <td class="number when">
                 <Ago at={since(task)} />
+                <small>
+                  {task.attempt > 0 && `attempt ${task.attempt} of ${task.maxAttempts} · `}priority {task.priority}
+                </small>
               </td>
             </tr>
           );
@@ -116,9 +107,11 @@ export function TaskTable({
   );
 }
 
-/** When the task has entered its state. For a delayed task: when it is due. */
-const since = ({ state, settledAt, dueAt, attempts, enqueuedAt }: WireTask): number =>
-  settledAt ?? dueAt ?? (state === 'leased' ? attempts.at(-1)!.leasedAt : enqueuedAt);
+/** When the task has ended, is due, or has begun or ended its last attempt. Otherwise, when it was enqueued. */
+function since(task: WireTask): number {
+  const last = task.attempts.at(-1);
+  return endOf(task) ?? task.settledAt ?? task.dueAt ?? last?.endedAt ?? last?.leasedAt ?? task.enqueuedAt;
+}
 
 export const PriorityField = ({ value }: { readonly value: number }) => (
   <label>

@@ -12,6 +12,8 @@ const SLOWER = { factor: 1.5, ms: 50 };
 /** Higher thresholds for scopes with few attempts, whose percentiles vary more. */
 const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
+/** A larger factor only tells that yesterday's duration was near zero. */
+const MAX_FACTOR = 100;
 const SHOWN = 6;
 
 export function Slower() {
@@ -58,7 +60,7 @@ export function Slower() {
               <NumberCell label="Yesterday" of={duration(before)} />
               <NumberCell label="Today" of={duration(now)} />
               <td class="number">
-                <Badge tone="leased">{rate(factor)}×</Badge>
+                <Badge tone="leased">{factor > MAX_FACTOR ? `over ${MAX_FACTOR}` : rate(factor)}×</Badge>
               </td>
             </tr>
           ))}

@@ -44,7 +44,7 @@ describe.skipIf(database === null)('the dashboard of two servers', () => {
     await notice.waitFor();
     await page.getByText('The remaining server serves all topics now.').waitFor();
     await expectAccessible(page);
-    await page.getByRole('searchbox').fill('mail/');
+    await page.getByRole('combobox', { name: 'Search by' }).fill('mail/');
     // The overview links to some topics three times, so it has to be gone first.
     await page.getByText('1 server is missing.').waitFor({ state: 'detached' });
     for (const name of names) await page.getByRole('link', { name, exact: true }).first().waitFor();
