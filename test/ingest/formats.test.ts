@@ -143,6 +143,37 @@ describe('any file, resumed anywhere', () => {
     });
   });
 
+  test('csv: a table in any dialect', () => {
+    const dialects = fc.record(
+      {
+        delimiter: fc.constantFrom(',', '\t', '||', '§'),
+        quote: fc.constantFrom('"', "'"),
+        escape: fc.constant('\\'),
+        comment: fc.constant('#'),
+        trim: fc.boolean(),
+        relaxQuotes: fc.boolean(),
+        encoding: fc.constantFrom('utf8', 'latin1'),
+      },
+      { requiredKeys: ['delimiter', 'quote', 'trim', 'encoding'] },
+    );
+    const cell = fc.oneof(textOf(...'a(/_ÿ€'), textOf(...`a"'\\#,§ \t\n\r€`));
+    const tables = fc.array(fc.tuple(cell, cell), { maxLength: 4 });
+    return fc.assert(
+      fc.asyncProperty(dialects, tables, chunkSizes, async (dialect, rows, size) => {
+        const { delimiter, quote, escape: mark = quote, encoding } = dialect;
+        const escaped = (character: string): string =>
+          (character === quote || character === mark ? mark : '') + character;
+        const field = (text: string): string =>
+          /^[a(/_ÿ€]*$/.test(text) ? text : quote + [...text].map(escaped).join('') + quote;
+        const text = rows.map((row) => row.map(field).join(delimiter)).join('\r\n');
+        const bytes = Buffer.from(encoding === 'utf8' ? text : text.replaceAll('€', '\x80'), encoding);
+        const found = await readEverywhere(csv({ ...dialect, columns: false }), bytes, size);
+        expect([found.records, found.refusal]).toEqual([rows, null]);
+      }),
+      RUNS,
+    );
+  });
+
   test('a compressed file that is cut off anywhere gives its first records and a refusal', async () => {
     const all = ['one', 'two', 'three'];
     const text = Buffer.from(`${all.join('\n')}\n`);
@@ -213,6 +244,12 @@ describe('a bad record is reported with its place, and reading goes on after it'
       'an escape that would be dropped',
       csv({ escape: '\\' }),
       'a\n"\\"\\\\"\n"C:\\temp"\nC:\\temp',
+      '\\t is no escape',
+    ],
+    [
+      'an escape that would be dropped after a stray quote',
+      csv({ escape: '\\', relaxQuotes: true, trim: true }),
+      'a,b\n1,2\n5" disk, "C:\\temp"\n5" disk,C:\\temp',
       '\\t is no escape',
     ],
     ['two values for one name', csv(), 'a,,\n1,,\n2,x,y\n3,,', 'two columns have the name ""'],
@@ -380,7 +417,7 @@ test('CSV takes a dialect and names, and refuses options that it does not know',
     { x: '1', y: '2' },
   ]);
   expect(() => csv({ cast: true } as object)).toThrow('/cast');
-  expect(() => csv({ delimiter: '' })).toThrow('a dialect of CSV');
+  expect(() => csv({ delimiter: '' })).toThrow('/delimiter');
 });
 
 test.each(['\n', '\r', '\r\n'])(
@@ -401,6 +438,11 @@ test.each(['\n', '\r', '\r\n'])(
     expect(await records({ columns: false }, '1', '')).toEqual([['1'], ['']]);
     expect(await records({}, '', 'a,b', '', '""', '1,2', '')).toEqual([BAD, { a: '1', b: '2' }]);
   },
+);
+
+test.each([{ allowShortRows: 'no' }, { delimiter: [',', ';'] }, { quote: true }, { escape: '' }])(
+  'CSV refuses the option %j',
+  (options) => expect(() => csv(options as object)).toThrow(`/${Object.keys(options)[0]}`),
 );
 
 test('a function that returns nothing drops no data silently', async () => {

@@ -2,7 +2,7 @@
 import { finished } from 'node:stream/promises';
 import { type InfoRecord, type Options, type Parser, parse } from 'csv-parse';
 import type { Content } from '../readers/content.ts';
-import { checkRest, type Encoding, markLength, RECORD_BYTES, withRest } from './format.ts';
+import { checkRest, type Encoding, markLength, RECORD_BYTES, toWindows1252, withRest } from './format.ts';
 
 export interface Row {
   /** The fields, or what is wrong with the row's syntax. */
@@ -18,8 +18,9 @@ export interface Row {
 export type Dialect = Options & {
   readonly encoding: Encoding;
   readonly comment?: string;
-  readonly quote?: string | false;
-  readonly escape?: string;
+  readonly delimiter: string;
+  readonly quote: string | false;
+  readonly escape: string;
 };
 
 const TOO_LONG = `it has more than ${RECORD_BYTES} bytes`;
@@ -28,6 +29,26 @@ const ERROR_CHARACTERS = 300;
 
 const [NEWLINE, RETURN] = [10, 13];
 const isLineEnd = (byte: number): boolean => byte === NEWLINE || byte === RETURN;
+
+/**
+ * The parser always gets UTF-8. In Latin-1, it would take `(`, `/`, `_` and `€` for white space, because it keeps only
+ * the last byte of each Unicode space.
+ */
+const asUtf8 = (bytes: Buffer, encoding: Encoding): Buffer =>
+  encoding === 'utf8' ? bytes : Buffer.from(toWindows1252(bytes.toString(encoding)));
+
+/** For each byte of Windows-1252, its length in UTF-8. */
+const UTF8_LENGTHS = Uint8Array.from({ length: 256 }, (_, byte) => asUtf8(Buffer.of(byte), 'latin1').length);
+
+/** Counts the bytes at the start of `chunks` that make `utf8Length` bytes of UTF-8. */
+function storedLength(chunks: readonly Buffer[], encoding: Encoding, utf8Length: number): number {
+  if (encoding === 'utf8') return utf8Length;
+  let [length, left] = [0, utf8Length];
+  for (const chunk of chunks) {
+    for (let at = 0; at < chunk.length && left > 0; at++, length++) left -= UTF8_LENGTHS[chunk[at]!]!;
+  }
+  return length;
+}
 
 /** Yields the rows from an offset on. After a syntax error, the last row is the rest of the file; see `BrokenSyntax`. */
 export async function* rowsOf(content: Content, from: number, dialect: Dialect): AsyncGenerator<readonly Row[]> {
@@ -54,14 +75,17 @@ class RowSplitter {
     this.#at = at;
     this.#end = at;
     this.#dialect = dialect;
+    let parsedBytes = 0;
     this.#parser = parse({
       ...dialect,
+      encoding: 'utf8',
       // Allows all line ends, because detection could choose another one when reading resumes in the middle of a file.
       record_delimiter: ['\r\n', '\n', '\r'],
       relax_column_count: true,
       comment_no_infix: dialect.comment !== undefined,
       on_record: (fields: string[], { bytes }: InfoRecord) => {
-        const length = at + bytes - this.#at;
+        const length = storedLength(this.#pending, dialect.encoding, bytes - parsedBytes);
+        parsedBytes = bytes;
         if (length > RECORD_BYTES) throw new Error(TOO_LONG);
         this.#emit(fields, length);
         // Null drops the row from the parser's own output.
@@ -74,7 +98,7 @@ class RowSplitter {
   *write(chunk: Buffer): Generator<readonly Row[]> {
     this.#pending.push(chunk);
     this.#end += chunk.length;
-    if (this.#error === null) this.#parser.write(chunk);
+    if (this.#error === null) this.#parser.write(asUtf8(chunk, this.#dialect.encoding));
     yield this.#rows.splice(0);
     checkRest(this.#at, this.#end - this.#at, this.#error ?? TOO_LONG);
   }
@@ -93,7 +117,7 @@ class RowSplitter {
   /** Makes a row of the first `length` pending bytes. */
   #emit(fields: Row['fields'], length: number): void {
     const pending = this.#pending.length === 1 ? this.#pending[0]! : Buffer.concat(this.#pending);
-    const { encoding, quote = '"' } = this.#dialect;
+    const { encoding, quote } = this.#dialect;
     const start = Math.min(endOfComments(pending, this.#dialect), length);
     const bytes = pending.subarray(start, length);
     const hasNoText = !('error' in fields) && fields.length === 1 && fields[0] === '';
@@ -115,12 +139,20 @@ class RowSplitter {
  * or a code such as MySQL's `\0`.
  */
 function escapeFault(row: Buffer, dialect: Dialect): { readonly error: string } | null {
-  const { encoding, quote = '"', escape: mark = '"' } = dialect;
-  if (!quote || !mark || mark === '"' || mark === quote || !row.includes(mark, 0, encoding)) return null;
-  const text = row.toString(encoding);
-  for (let at = 0, isQuoted = false; at < text.length; at++) {
-    if (text.startsWith(quote, at)) isQuoted = !isQuoted;
-    else if (isQuoted && text.startsWith(mark, at)) {
+  const { encoding, delimiter, quote, escape: mark, trim } = dialect;
+  if (!quote || mark === quote || !row.includes(mark, 0, encoding)) return null;
+  const text = asUtf8(row, encoding).toString();
+  // Only a quote at the start of a field opens it. With `relaxQuotes`, any other is text.
+  let place: 'start' | 'quoted' | 'plain' = 'start';
+  for (let at = 0; at < text.length; at++) {
+    if (place !== 'quoted' && text.startsWith(delimiter, at)) {
+      place = 'start';
+      at += delimiter.length - 1;
+    } else if (text.startsWith(quote, at)) {
+      place = place === 'start' ? 'quoted' : 'plain';
+      at += quote.length - 1;
+    } else if (place === 'start' && !(trim && /\s/.test(text[at]!))) place = 'plain';
+    else if (place === 'quoted' && text.startsWith(mark, at)) {
       at += mark.length;
       if ([quote, mark, '\r', '\n'].some((escaped) => text.startsWith(escaped, at))) continue;
       return { error: `${mark}${text[at]} is no escape; ${mark} must stand before a quote, a line end or itself` };

@@ -1,19 +1,9 @@
-import { parse } from 'csv-parse';
 import { invalid, show, textOfError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
 import { type Dialect, type Row, rowsOf } from './csv-rows.ts';
-import {
-  BadRecord,
-  checkEncoding,
-  checkUtf8,
-  type Encoding,
-  type Format,
-  stepOf,
-  toWindows1252,
-  unreadable,
-} from './format.ts';
+import { BadRecord, checkEncoding, checkUtf8, type Encoding, type Format, stepOf, unreadable } from './format.ts';
 
 export interface CsvOptions {
   /**
@@ -25,7 +15,7 @@ export interface CsvOptions {
   readonly delimiter?: string;
   /** The character around a field that contains delimiters or line ends. `false`: none. Default: `"`. */
   readonly quote?: string | false;
-  /** The character before a quote, or before itself, inside a quoted field. Default: `"`. */
+  /** The character before a quote, or before itself, inside a quoted field. Default: the quote. */
   readonly escape?: string;
   /** Skips the lines that begin with this text. Default: none. */
   readonly comment?: string;
@@ -39,17 +29,9 @@ export interface CsvOptions {
   readonly encoding?: Encoding;
 }
 
-const OPTIONS: ReadonlySet<string> = new Set<keyof CsvOptions>([
-  'columns',
-  'delimiter',
-  'quote',
-  'escape',
-  'comment',
-  'trim',
-  'relaxQuotes',
-  'allowShortRows',
-  'encoding',
-]);
+const TEXTS = ['delimiter', 'quote', 'escape', 'comment'] as const;
+const FLAGS = ['trim', 'relaxQuotes', 'allowShortRows'] as const;
+const OPTIONS: ReadonlySet<string> = new Set<keyof CsvOptions>(['columns', ...TEXTS, ...FLAGS, 'encoding']);
 
 /**
  * Comma-separated values. Each record is an object with the columns as fields, and all values are strings. Lines end with LF,
@@ -58,15 +40,10 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof CsvOptions>([
  */
 export function csv<R = Record<string, string>>(options: CsvOptions = {}): Format<R> {
   checkFields(options, '', 'options of csv', OPTIONS, '{"delimiter": ";"}');
-  const { columns = true, allowShortRows = false, relaxQuotes = false, encoding, ...others } = options;
+  const dialect = dialectOf(options);
+  const { columns = true, allowShortRows = false } = options;
   if (typeof columns !== 'boolean' && typeof columns !== 'function' && !Array.isArray(columns)) {
     throw invalid('/columns', columns, 'true, false, a list of names, or a function', '["id", "name"]');
-  }
-  const dialect: Dialect = { ...others, relax_quotes: relaxQuotes, encoding: checkEncoding(encoding) };
-  try {
-    parse(dialect);
-  } catch (error) {
-    throw invalid('', options, `a dialect of CSV (${textOfError(error)})`, '{"delimiter": ";"}');
   }
   const hasHeader = columns === true || typeof columns === 'function';
   const isFirst = (row: Row): boolean => !(hasHeader && row.isEmpty);
@@ -91,6 +68,30 @@ export function csv<R = Record<string, string>>(options: CsvOptions = {}): Forma
       }
       yield steps;
     }
+  };
+}
+
+/** @throws QueueError `invalid-input` */
+function dialectOf(options: CsvOptions): Dialect {
+  for (const name of TEXTS) {
+    const value = options[name];
+    const isValid = typeof value === 'string' ? value !== '' : value === undefined || (name === 'quote' && !value);
+    if (!isValid) throw invalid(`/${name}`, value, 'a text of at least one character', '";"');
+  }
+  for (const name of FLAGS) {
+    if (typeof (options[name] ?? false) !== 'boolean')
+      throw invalid(`/${name}`, options[name], 'true or false', 'true');
+  }
+  const { delimiter = ',', quote = '"', comment, trim = false, relaxQuotes = false } = options;
+  return {
+    delimiter,
+    quote,
+    // The parser's default is `"` for any quote, and it would drop that character from quoted fields.
+    escape: options.escape ?? (quote || '"'),
+    ...(comment && { comment }),
+    trim,
+    relax_quotes: relaxQuotes,
+    encoding: checkEncoding(options.encoding),
   };
 }
 
@@ -130,9 +131,8 @@ async function findRow(content: Content, dialect: Dialect, isWanted: (row: Row) 
 
 function fieldsOf({ fields, bytes, encoding }: Row): readonly string[] {
   if ('error' in fields) throw new BadRecord(fields.error);
-  if (encoding === 'latin1') return fields.map(toWindows1252);
   // The parser would replace invalid bytes silently.
-  checkUtf8(bytes);
+  if (encoding === 'utf8') checkUtf8(bytes);
   return fields;
 }
 
