@@ -82,6 +82,10 @@ describe('http', () => {
       if (request.url!.startsWith('/bucket/brotli')) {
         return void response.writeHead(200, { 'content-encoding': 'br' }).end(brotliCompressSync('1\n'));
       }
+      if (request.url === '/cut') return void request.socket.end('HTTP/1.0 200 OK\r\n\r\n1\n2');
+      if (request.url!.startsWith('/bucket/damaged')) {
+        return void response.writeHead(200, { 'x-amz-checksum-crc32': 'AAAAAA==' }).end('1\n');
+      }
       if (request.url === '/export') {
         const headers = { 'last-modified': new Date(1_000 * exports++).toUTCString(), 'cache-control': 'no-store' };
         return void response.writeHead(200, headers).end('1\n');
@@ -131,6 +135,19 @@ describe('http', () => {
     const format = lines({ encoding: 'latin1' });
     await expect(read(http({ format }), `${url}/bucket/brotli`)).rejects.toThrow('Content-Encoding br');
     await expect(read(s3Objects({ client, format }), 's3://bucket/brotli')).rejects.toThrow('Content-Encoding br');
+  });
+
+  it('refuses a page whose end looks like a lost connection', async () => {
+    await expect(read(http({ format: lines() }), `${url}/cut`)).rejects.toThrow('without Content-Length or chunks');
+  });
+
+  it('an object with a wrong checksum fails for good', async () => {
+    const client = s3Of({ url, stop: async () => {} });
+    onTestFinished(() => client.destroy());
+    await expect(read(s3Objects({ client, format: lines() }), 's3://bucket/damaged')).rejects.toMatchObject({
+      name: 'UnrecoverableError',
+      message: expect.stringContaining('The checksum of s3://bucket/damaged is wrong'),
+    });
   });
 
   it('reports the status of a failed request', async () => {

@@ -63,6 +63,12 @@ function errorOf(uri: string, answer: Dispatcher.ResponseData, start: number, is
   if (status === 416) return new MissingError(`${uri} has become shorter since reading began.`);
   if (status !== 200 && !(status === 206 && isRest(answer, start)))
     return new Error(`${uri} answers ${status}; 200 was expected.`);
+  // Without both headers, only the end of the connection ends the body. A server's crash would look the same.
+  if (!('content-length' in answer.headers || /chunked$/i.test(String(answer.headers['transfer-encoding'])))) {
+    return new UnrecoverableError(
+      `${uri} answers without Content-Length or chunks, so a cut download would look complete; download it, and read the file.`,
+    );
+  }
   return isChanged ? new MissingError(`${uri} has changed since reading began.`) : null;
 }
 

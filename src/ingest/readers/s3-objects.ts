@@ -1,6 +1,6 @@
 import { addAbortSignal, Readable } from 'node:stream';
 import { UnrecoverableError } from '../../client/errors.ts';
-import { invalid } from '../../core/errors.ts';
+import { invalid, textOfError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { type Location, s3Input } from '../location.ts';
 import type { Listed, Reader } from '../ports.ts';
@@ -96,7 +96,20 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
       };
     };
   });
-  return { ...reader, list: (listing, signal) => listed(client, listing, signal) };
+  return {
+    ...reader,
+    async *read(input, from, signal) {
+      try {
+        yield* reader.read(input, from, signal);
+      } catch (cause) {
+        // A retry would continue after the damaged records, and end as done. The SDK's error has no code or name.
+        if (!textOfError(cause).startsWith('Checksum mismatch')) throw cause;
+        const message = `The checksum of ${input.name} is wrong, so records that are already stored may be wrong too.`;
+        throw new UnrecoverableError(message, { cause });
+      }
+    },
+    list: (listing, signal) => listed(client, listing, signal),
+  };
 }
 
 /** Parses an S3 address. `new URL` cannot do it, because it would treat `..` as a folder. */
