@@ -1,7 +1,7 @@
 /** One GET request, with limits on its time, its size and its address. The caller follows redirects. */
 import { pipeline, type Readable, type Transform } from 'node:stream';
 import { createBrotliDecompress, createGunzip, createInflate } from 'node:zlib';
-import { Agent, request } from 'undici';
+import { Agent, type buildConnector, request } from 'undici';
 import { AddressRefused, guardedConnector } from './address-guard.ts';
 import { escapeBytes } from './encoding.ts';
 import { normaliseUrl } from './url.ts';
@@ -64,7 +64,7 @@ export class PageError extends Error {
 }
 
 export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: limit = 5 << 20 }: FetchOptions): Get {
-  const dispatcher = new Agent({ connect: guardedConnector(allowPrivate) });
+  const dispatcher = new Agent({ connect: reportingResets(guardedConnector(allowPrivate)) });
   const agent = `${PRODUCT}/0.1${contact ? ` (+${contact})` : ''}`;
   // Some firewalls refuse a request without `accept`.
   const sent = { 'user-agent': agent, accept: '*/*', 'accept-encoding': 'gzip' };
@@ -99,6 +99,17 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
     }
   };
 }
+
+/** undici takes ECONNRESET for the end of a body without a length. With another code, the cut page fails. */
+const reportingResets =
+  (connect: buildConnector.connector): buildConnector.connector =>
+  (target, callback) =>
+    connect(target, (...result) => {
+      result[1]?.prependListener('error', (error: NodeJS.ErrnoException) => {
+        if (error.code === 'ECONNRESET') error.code = 'ECONNABORTED';
+      });
+      callback(...result);
+    });
 
 /** 500 and 501 come from a server that runs. Proxies send the higher statuses while their server is down. */
 const remedyOf = (status: number): Remedy => (status === 500 || status === 501 ? 'retry' : 'wait');

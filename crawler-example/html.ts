@@ -107,7 +107,7 @@ function elementLinks(tag: string, attributes: Readonly<Record<string, string>>)
 export function cssLinks(css: string): string[] {
   // In `image-set()`, a string is a URL, unless it is the argument of `type()`.
   const plain = css
-    .replace(/type\([^()]*\)/gi, '')
+    .replace(/(?<![\w/-])type\([^()]*\)/gi, '')
     .replace(/image-set\([^()]*/gi, (set) => set.replace(/"[^"]*"|'[^']*'/g, 'url($&)'));
   return Array.from(plain.matchAll(CSS_TOKEN)).flatMap(([, double, single, bare]) => double || single || bare || []);
 }

@@ -13,7 +13,7 @@ const SNIFFED_BYTES = 1024;
 /** Comments, such as a licence, can come before the root element. */
 const PROLOG_BYTES = 16 * 1024;
 /** The groups are the prefix of the sitemap's namespace, and the name of its root element. */
-const SITEMAP_ROOT = /<((?:\w+:)?)(urlset|sitemapindex)[\s>]/;
+const SITEMAP_ROOT = /<((?:\w+:)?)(urlset|sitemapindex)[\s/>]/;
 const FEED_ROOT = /<(?:rss|feed)[\s>]/;
 
 export interface PageLinks {
@@ -50,7 +50,7 @@ export function readLinks(
   else if (/^text\/css/i.test(type)) parsed = readText(bytes, type, (css) => ({ hrefs: cssLinks(css) }));
   else if (/^(text\/html|application\/xhtml\+xml)/i.test(type)) {
     parsed = readText(bytes, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
-  }
+  } else if (isNamedSitemap && start.trim() !== '') parsed = { hrefs: [], error: 'not a sitemap in UTF-8' };
 
   const hrefs = [...new Set([...refreshLinks(escapeBytes(String(headers.refresh))), ...parsed.hrefs])];
   const base = normaliseUrl(parsed.base ?? url, url) ?? url;
@@ -89,6 +89,8 @@ function sitemapReader(start: string, isNamed: boolean): ((text: string) => stri
 }
 
 function textsOf(element: string, xml: string): string[] {
-  const locations = xml.matchAll(new RegExp(String.raw`<${element}\s*>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))`, 'g'));
-  return Array.from(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim());
+  const locations = xml.matchAll(
+    new RegExp(String.raw`<${element}(?:\s[^<>]*)?>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))`, 'g'),
+  );
+  return Array.from(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim()).filter(Boolean);
 }

@@ -1,6 +1,7 @@
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { brotliCompressSync, deflateSync, gzipSync } from 'node:zlib';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
 import { newGet, parseRetryAfter } from '../../crawler-example/fetch.ts';
 import { send, serve, site } from './support/web.ts';
 
@@ -90,6 +91,16 @@ it.each([
 ])('fails on %s', async (_, text, remedy) => {
   const { origin } = await serve(({ socket }) => socket.end(text));
   await expect(get(origin)).rejects.toMatchObject({ remedy });
+});
+
+it('fails if a reset cuts a body without a length', async () => {
+  const { origin } = await serve(({ socket }) => {
+    const reset = (): void => void socket.resetAndDestroy();
+    subscribe('undici:request:headers', reset);
+    onTestFinished(() => void unsubscribe('undici:request:headers', reset));
+    socket.write('HTTP/1.0 200 OK\r\n\r\nhalf a page');
+  });
+  await expect(get(origin)).rejects.toMatchObject({ remedy: 'wait' });
 });
 
 it('ends when the lease is lost', async () => {

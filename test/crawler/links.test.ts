@@ -201,3 +201,16 @@ describe('readLinks', () => {
     }
   });
 });
+
+it('reads a location with attributes, and reports a named sitemap that it cannot read', () => {
+  const xml = '<urlset><url><loc xmlns="">http://docs.test/b</loc></url></urlset>';
+  const read = (body: Buffer) => readLinks(URL_, { headers: { 'content-type': 'text/xml' }, body }, true);
+  expect(read(Buffer.from(xml))).toMatchObject({ links: ['http://docs.test/b'], error: null });
+  expect(read(Buffer.from(xml, 'utf16le')).error).toBe('not a sitemap in UTF-8');
+  expect(read(Buffer.alloc(0)).error).toBeNull();
+});
+
+it('keeps type(…) in the name of a file', () => {
+  const { links } = parse('a { b: url("file-type(2).png") }', { 'content-type': 'text/css' });
+  expect(links).toEqual(['http://docs.test/a/file-type(2).png']);
+});
