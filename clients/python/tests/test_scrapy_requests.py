@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 import attrs
 import pytest
-from pydantic import BaseModel
+from pydantic import BaseModel, RootModel
 from scrapy import Field, Item, Request, Spider
 from scrapy.http import HtmlResponse, JsonRequest
 from scrapy.linkextractors import LinkExtractor
@@ -34,6 +34,29 @@ class Shop(Spider):
 class Book(Item):
     title = Field()
     parts = Field()
+
+
+class Offer(Item):
+    """Its constructor and its setter both change a value."""
+
+    cents = Field()
+
+    def __init__(self, euros: int) -> None:
+        super().__init__()
+        self["cents"] = euros
+
+    def __setitem__(self, key: str, value: Any) -> None:
+        super().__setitem__(key, value * 100)
+
+
+class Fee(BaseModel):
+    cents: int
+
+    def model_post_init(self, context: object, /) -> None:
+        self.cents *= 100
+
+
+class Sizes(RootModel[list[int]]): ...
 
 
 @dataclass(frozen=True)
@@ -83,6 +106,7 @@ VALUES: list[Any] = [
     *(datetime.now(timezone.utc), datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))),
     *(Decimal("1.10"), uuid4(), Path("a/b")),
     *(Book(title="a", parts=[Book()]), Price(Decimal(1)), Stock(1), Seller(since=date.min), Point(1.0), Color.RED),
+    *(Offer(3), Fee(cents=3), Sizes([1]), time(9, tzinfo=ZoneInfo("Asia/Tokyo"))),
 ]
 
 
@@ -101,6 +125,7 @@ def test_requests_come_back_as_they_were(client: Client, server: Server, topic: 
             flags=["cached"],
         ),
         JsonRequest("http://example.org/", data={"a": "b"}, errback=SPIDER.parse_item),
+        Request("data:,"),
     ]
     for request in requests:
         client.publisher().publish(topic, CODEC.write(request))

@@ -33,7 +33,7 @@ def _sorted(values: Any) -> list[Any]:
     return sorted(values, key=repr)
 
 
-def _write_datetime(value: datetime) -> str:
+def _write_moment(value: datetime | time) -> str:
     zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
     return f"{value.isoformat()} {zone}" if zone else value.isoformat()
 
@@ -42,6 +42,12 @@ def _read_datetime(text: str) -> datetime:
     moment, _, zone = text.partition(" ")
     value = datetime.fromisoformat(moment)
     return value.astimezone(ZoneInfo(zone)) if zone else value
+
+
+def _read_time(text: str) -> time:
+    moment, _, zone = text.partition(" ")
+    value = time.fromisoformat(moment)
+    return value.replace(tzinfo=ZoneInfo(zone)) if zone else value
 
 
 _TYPES: dict[type, tuple[str, _Convert, _Convert]] = {
@@ -56,9 +62,9 @@ _TYPES: dict[type, tuple[str, _Convert, _Convert]] = {
     set: ("$set", _sorted, set),
     frozenset: ("$frozenset", _sorted, frozenset),
     deque: ("$deque", lambda value: [list(value), value.maxlen], lambda parts: deque[Any](*parts)),
-    datetime: ("$datetime", _write_datetime, _read_datetime),
+    datetime: ("$datetime", _write_moment, _read_datetime),
     date: ("$date", date.isoformat, date.fromisoformat),
-    time: ("$time", time.isoformat, time.fromisoformat),
+    time: ("$time", _write_moment, _read_time),
     timedelta: ("$timedelta", lambda v: [v.days, v.seconds, v.microseconds], lambda parts: timedelta(*parts)),
     Decimal: ("$Decimal", str, Decimal),
     UUID: ("$UUID", str, UUID),

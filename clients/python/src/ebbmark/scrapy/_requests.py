@@ -32,7 +32,7 @@ class RequestCodec(TaggedJson):
         values: dict[str, Any] = {}
         for name in Request.attributes:
             value = getattr(request, name)
-            if value != getattr(_PLAIN, name):
+            if name == "url" or value != getattr(_PLAIN, name):
                 values[name] = value
         for name in ("callback", "errback"):
             if callable(value := values.get(name)):
@@ -41,7 +41,8 @@ class RequestCodec(TaggedJson):
             values["headers"] = dict(request.headers)
         if type(request) is not Request:
             values["_class"] = _path_of(type(request))
-        if own := _own_fields(request):
+        # A subclass or the spider can add fields. Few subclasses list theirs in `attributes`.
+        if own := {name: field for name, field in _fields_of(request).items() if name not in _PLAIN_FIELDS}:
             values["_fields"] = own
         return self.pack(values)
 
@@ -56,8 +57,7 @@ class RequestCodec(TaggedJson):
             # The subclass's constructor would change its arguments a second time, and reset its own fields.
             plain, request = request, kind.__new__(kind)
             Request.__init__(request, **{name: getattr(plain, name) for name in Request.attributes})
-        for name, field in values.get("_fields", {}).items():
-            object.__setattr__(request, name, field)
+        _set_fields(request, values.get("_fields", {}))
         return request
 
     def split_object(self, value: Any) -> list[Any] | None:
@@ -65,15 +65,12 @@ class RequestCodec(TaggedJson):
         state: Any
         if issubclass(kind, Enum):
             state = value.value
-        elif issubclass(kind, Item):
-            state = dict(value)
         elif _is_named_tuple(kind):
             state = list(value)
         elif _is_model(kind):
-            state = [dict(value), value.model_fields_set, value.__pydantic_private__]
-        elif (names := _field_names(kind)) is not None:
-            state = {name: getattr(value, name) for name in names if hasattr(value, name)}
-            state.update(getattr(value, "__dict__", {}))
+            state = value.__getstate__()
+        elif _is_item(kind):
+            state = _fields_of(value)
         else:
             return None
         return [_path_of(kind), state]
@@ -83,19 +80,17 @@ class RequestCodec(TaggedJson):
         kind: Any = _class_at(path)
         if _is_named_tuple(kind):
             return kind._make(state)
-        if _is_model(kind):
-            model = kind.model_construct(state[1], **state[0])
-            object.__setattr__(model, "__pydantic_private__", state[2])
-            return model
-        if _field_names(kind) is not None and not issubclass(kind, Enum):
-            # A constructor would convert or validate the fields a second time.
-            value: Any = object.__new__(kind)  # pyright: ignore[reportUnknownVariableType]
-            for name, field in state.items():
-                object.__setattr__(value, name, field)
-            return value
-        if issubclass(kind, (Enum, Item)):
+        if issubclass(kind, Enum):
             return kind(state)
-        raise ValueError(f"{path} is no item class")
+        if not _is_model(kind) and not _is_item(kind):
+            raise ValueError(f"{path} is no item class")
+        # A constructor, a setter or a hook such as `model_post_init` would reset or convert the fields a second time.
+        value: Any = object.__new__(kind)  # pyright: ignore[reportUnknownVariableType]
+        if _is_model(kind):
+            value.__setstate__(state)
+        else:
+            _set_fields(value, state)
+        return value
 
     def _name_of(self, request: Request, name: str, method: Callable[..., Any]) -> str:
         function = getattr(method, "__func__", method)
@@ -104,11 +99,20 @@ class RequestCodec(TaggedJson):
         return self._names[function]
 
 
-def _own_fields(request: Request) -> dict[str, Any]:
-    """The fields that a subclass or the spider has added. Few subclasses list theirs in `attributes`."""
-    kind: type = type(request)
-    names = (*_own_slots(kind), *getattr(request, "__dict__", ()))
-    return {name: getattr(request, name) for name in names if name not in _PLAIN_FIELDS and hasattr(request, name)}
+def _fields_of(value: object) -> dict[str, Any]:
+    """What an object stores in its slots and its `__dict__`."""
+    kind: type = type(value)
+    slots = {name: getattr(value, name) for name in _own_slots(kind) if hasattr(value, name)}
+    return {**slots, **getattr(value, "__dict__", {})}
+
+
+def _set_fields(value: object, fields: dict[str, Any]) -> None:
+    kind: type = type(value)
+    for name, field in fields.items():
+        if name in _own_slots(kind):
+            object.__setattr__(value, name, field)
+        else:
+            vars(value)[name] = field
 
 
 @cache
@@ -125,10 +129,9 @@ def _is_model(kind: Any) -> bool:
     return hasattr(kind, "__pydantic_fields__") and hasattr(kind, "model_construct")
 
 
-def _field_names(kind: Any) -> list[str] | None:
-    """The fields of a dataclass, or of a class of attrs."""
-    fields = dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else getattr(kind, "__attrs_attrs__", None)
-    return None if fields is None else [field.name for field in fields]
+def _is_item(kind: Any) -> bool:
+    """Whether a class is an `Item`, a dataclass, or a class of attrs."""
+    return dataclasses.is_dataclass(kind) or hasattr(kind, "__attrs_attrs__") or issubclass(kind, Item)
 
 
 def _path_of(kind: type) -> str:
