@@ -35,6 +35,8 @@ export class Shards {
    * The shards that are warming up. Evicting an active topic removes its shard from this set, which ends the warm-up.
    */
   readonly #warming = new Set<number>();
+  /** The served shards for which `enter` has not returned yet. */
+  readonly #entering = new Set<number>();
   readonly #engine: Context;
 
   constructor(engine: Context) {
@@ -43,6 +45,11 @@ export class Shards {
 
   get areAllLoaded(): boolean {
     return this.loaded.size === this.served.size;
+  }
+
+  /** Whether a shard is served, and its first timers have been read. Before that, overdue work is to be expected. */
+  isEntered(shard: number): boolean {
+    return this.served.has(shard) && !this.#entering.has(shard);
   }
 
   /**
@@ -56,6 +63,7 @@ export class Shards {
     const entered = roots.map(({ key }) => key.shard);
     for (const { key, timersFrom } of roots) {
       this.served.add(key.shard);
+      this.#entering.add(key.shard);
       timerReader.enter(key.shard, timersFrom);
     }
     const { topics } = state.prefixes.sums;
@@ -70,6 +78,7 @@ export class Shards {
     // Reads the first timers. A failure, such as a full disk, must not prevent a start: the service retries the step,
     // and logs its errors.
     const areBehind = await Promise.all(entered.map((shard) => timerReader.step(shard).catch(() => true)));
+    for (const shard of entered) this.#entering.delete(shard);
     return entered.filter((_, index) => areBehind[index]);
   }
 

@@ -24,7 +24,10 @@ const CONFIRM_MS = 3_000;
 
 /** The services to which the rescuer hands overdue work. */
 type Jobs = Readonly<
-  Record<'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'timerReader', KeyedJob>
+  Record<
+    'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'timerReader',
+    Pick<KeyedJob, 'add' | 'has'>
+  >
 >;
 
 export class Rescuer {
@@ -56,7 +59,7 @@ export class Rescuer {
   async #examine(suspects: readonly Suspect[]): Promise<ReadonlyMap<string, Symptom>> {
     const { engine } = this.#context;
     const { state, store, shards } = engine;
-    const isEntered = (log: Suspect): boolean => shards.served.has(shardOfRow('checkpoint', log, store.shards));
+    const isEntered = (log: Suspect): boolean => shards.isEntered(shardOfRow('checkpoint', log, store.shards));
     const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isEntered(suspect));
     const symptoms = await indexSymptoms(engine, owned, (shard) => this.#jobs.timerReader.has(String(shard)));
     // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory.

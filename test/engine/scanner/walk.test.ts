@@ -1,5 +1,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { silentLogger } from '../../../src/api/logger.ts';
 import { Feeder } from '../../../src/engine/parking/feeder.ts';
+import { EngineQueue } from '../../../src/engine/queue.ts';
 import { NO_REPAIRS } from '../../../src/engine/scanner-messages.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { StoreDamagedError } from '../../../src/storage/store.ts';
@@ -62,6 +64,27 @@ test('the scanner loads an active topic that a start has skipped', async () => {
   await server.pass(20_000);
   expect(await queue.lease()).toHaveLength(1);
   expect(queue.status().repairs).toBe(1);
+});
+
+test('a slow warm-up after a takeover causes no repair', async () => {
+  const server = new Server();
+  let isOwner = true;
+  const { environment } = server.clock;
+  const store = Object.assign(new FaultyStore(server.tables, environment.now), { owns: () => isOwner });
+  const queue = await EngineQueue.start(store, { ...environment, soon: queueMicrotask, scanner: false }, silentLogger);
+  await queue.enqueue('t', { payload: 1, delayMs: 1_000 });
+  queue.releaseShards(() => (isOwner = false));
+  await server.pass(10_000);
+  isOwner = true;
+  store.holdRanges();
+  const entering = queue.loadShards([0]);
+  await server.settle();
+  const suspect = { topic: 't', tier: DELAYED_TIER, isUnindexed: false, stalledIds: [], isCursorStuck: false };
+  const repairs = queue.rescue([suspect]);
+  await server.pass(10_000);
+  store.answerRange();
+  await entering;
+  expect(await repairs).toEqual(NO_REPAIRS);
 });
 
 test('a cancelled delayed task causes no repair after a restart', async () => {
