@@ -107,14 +107,14 @@ export class LeaseFanOut {
 
   async #lease(request: LeaseRequest, selection: Selection, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
-    const deadline = this.#env.monotonic() + waitMs;
+    const startedAt = this.#env.monotonic();
     for (;;) {
       const { isHere, others } = this.#sourcesOf(request);
       // A call that trusts the watches may return empty without asking every peer. `precedesWait` counts only with
       // several owners. With a single owner, the watch would close when this call ends, and the next call would open
       // another.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
-      const asksAll = !trustsReports && this.#env.monotonic() >= deadline;
+      const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.flatMap((source) => unlessQuiet(source, selection.watchAt(source)));
       const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0 };
       if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate, selection.key);
@@ -122,7 +122,7 @@ export class LeaseFanOut {
       if (found.length > 0 || signal?.aborted || isStopped()) return found;
       const healthy = { isHere: isHere && !errors.has(HERE), others: others.filter(({ name }) => !errors.has(name)) };
       if (errors.size > 0 && !healthy.isHere && healthy.others.length === 0) throw [...errors.values()][0];
-      const leftMs = Math.max(0, Math.ceil(deadline - this.#env.monotonic()));
+      const leftMs = Math.max(0, Math.ceil(waitMs - (this.#env.monotonic() - startedAt)));
       if (leftMs === 0 && others.length > 0) {
         if (asksAll || trustsReports) return [];
         continue;
