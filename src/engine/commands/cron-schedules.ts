@@ -7,8 +7,16 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { timetableOf } from '../../api/cron.ts';
+import { refusal } from '../../api/enqueue-parts.ts';
 import type { QueueLogger } from '../../api/logger.ts';
-import type { ScheduleInfo, ScheduleInput, SchedulePage, ScheduleSummary, TaskInput } from '../../api/queue.ts';
+import type {
+  EnqueueResult,
+  ScheduleInfo,
+  ScheduleInput,
+  SchedulePage,
+  ScheduleSummary,
+  TaskInput,
+} from '../../api/queue.ts';
 import { checkSchedule, checkScheduleName, checkScheduleTopic, scheduleNotFound } from '../../api/validate.ts';
 import { PAYLOAD_BYTES, SCHEDULE_PAGE } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
@@ -27,6 +35,7 @@ import type { TopicSettings } from '../../core/settings.ts';
 import { pagesOf, SCHEDULES_PER_READ } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
 import { withDecoding, withReserved } from '../state/read-budget.ts';
+import { isDamageError } from '../state/state.ts';
 import { decode, metadataOf } from '../state/task-content.ts';
 import { changed } from '../state/task-row.ts';
 import { enqueue } from './enqueue.ts';
@@ -143,7 +152,12 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
       return;
     }
     const tasks = due.times.map((at) => taskOf(row, at));
-    const results = await (env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {}));
+    const enqueuing = env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {});
+    const results = await enqueuing.catch((error: unknown): readonly EnqueueResult[] => {
+      // A quarantine counts as a refusal, so that the schedule reports it, and goes on afterwards.
+      if (!isDamageError(error)) throw error;
+      return tasks.map(() => refusal(error as QueueError));
+    });
     const refused = results.find((result) => 'code' in result);
     if (refused !== undefined) {
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
