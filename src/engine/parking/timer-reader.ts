@@ -70,6 +70,8 @@ export class TimerReader {
   readonly #shards = new Map<number, ShardTimers>();
   /** The time of each shard's next step. */
   readonly #steps: TimerQueue<number>;
+  /** Since when a due step has waited for room in memory. */
+  #pausedAt = NEVER;
 
   /** @param onDue gets the shards with due timers, and must call `step` for each */
   constructor(engine: Context, onDue: (shards: readonly number[]) => void) {
@@ -103,7 +105,12 @@ export class TimerReader {
   /** How long the oldest due timer has waited to be read, in milliseconds. */
   get lagMs(): number {
     const behind = [...this.#shards.values()].filter(({ isBehind, skippedAt }) => isBehind || skippedAt !== NEVER);
-    return Math.max(0, ...behind.map((timers) => this.#engine.env.now() - loadedUpTo(timers)));
+    return Math.max(0, this.#engine.env.now() - Math.min(this.#pausedAt, ...behind.map(loadedUpTo)));
+  }
+
+  /** Notes that a due step must wait. `lagMs` includes that wait, which ends with the next step. */
+  notePause(): void {
+    this.#pausedAt = Math.min(this.#pausedAt, this.#engine.env.now());
   }
 
   /** Whether the reader has passed this time in a shard. If so, it has loaded all topics with a timer at that time. */
@@ -138,6 +145,7 @@ export class TimerReader {
   /** Loads the topics of one page of due timers. @returns whether more timers are due */
   async step(shard: number): Promise<boolean> {
     const { state, store, env } = this.#engine;
+    this.#pausedAt = NEVER;
     const timers = this.#timersOf(shard);
     if (timers === undefined) return false;
     if (!timers.isBehind && timers.skippedAt !== NEVER && env.monotonic() >= timers.returnAt) {

@@ -1,13 +1,16 @@
 /** The list of the engine's services, each with its budget. A server runs them for the shards that it owns. */
 
+import { QueueError } from '../../core/errors.ts';
 import { fire } from '../commands/cron-schedules.ts';
 import { finishPurge } from '../commands/purge.ts';
 import type { Engine } from '../engine.ts';
 import { INTERVAL_MS } from '../history/activity.ts';
 import { isDamageError } from '../state/state.ts';
+import { TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
 import { CompletionScanner } from './completion-scanner.ts';
 import { promoteDelayed } from './delayed-promoter.ts';
 import { HistoryRecorder } from './history-recorder.ts';
+import { IsolatingJob } from './isolating-job.ts';
 import { KeyedJob } from './keyed-job.ts';
 import { reapLeases } from './lease-reaper.ts';
 import { trimLogs } from './log-trimmer.ts';
@@ -23,6 +26,8 @@ import { expireTasks } from './task-expirer.ts';
  * loading more would fill the memory.
  */
 const MAX_BACKLOG = 1_000;
+/** Topics with unavailable rows do not count for `MAX_BACKLOG`. They may take this share of the memory for topics. */
+const ISOLATED_SHARE = 1 / 2;
 const BACKLOG_PAUSE_MS = 10;
 
 export type Services = ReturnType<typeof createServices>;
@@ -37,6 +42,9 @@ function dropIfDamaged(error: unknown): void {
 export function createServices(context: ServiceContext) {
   const { engine, log, warn, run } = context;
   const { env, store } = engine;
+  // Only a remote store can be unavailable for some topics and work for the others.
+  const isolates = (error: unknown): boolean =>
+    engine.commits.isRemote && error instanceof QueueError && error.code === 'store-unavailable';
   /**
    * Returns a factory of jobs for topics or schedules. The jobs skip keys whose shard now belongs to another server.
    */
@@ -45,7 +53,7 @@ export function createServices(context: ServiceContext) {
     (action: string, concurrency: number, step: (engine: Engine, key: string) => Promise<unknown>) => {
       const stepIfOwned = async (key: string) =>
         engine.owns(table, { topic: key }) && run(() => step(engine, key)).catch(dropIfDamaged);
-      return new KeyedJob({ action, concurrency, step: stepIfOwned }, env, warn);
+      return new IsolatingJob({ action, concurrency, step: stepIfOwned }, isolates, env, warn);
     };
   const [perTopic, perSchedule] = [jobFor('topic'), jobFor('schedule')];
   const every = (pauseMs: number, action: string, step: () => Promise<unknown>) =>
@@ -58,9 +66,15 @@ export function createServices(context: ServiceContext) {
     logTrimmer: perTopic('delete settled tasks', 200, trimLogs),
     purgeFinisher: perTopic('finish a purge', 200, finishPurge),
   };
+  const sumOf = (count: 'backlog' | 'isolatedBacklog') =>
+    Object.values(ofTopics).reduce((sum, job) => sum + job[count], 0);
+  const topicsInMemory = engine.state.residents.limits.topicBytes / TYPICAL_TOPIC_BYTES;
+  const maxIsolated = Math.max(MAX_BACKLOG, ISOLATED_SHARE * topicsInMemory);
   const readTimers = async (shard: string): Promise<boolean> => {
-    const backlog = () => Object.values(ofTopics).reduce((sum, job) => sum + job.backlog, 0);
-    while (backlog() > MAX_BACKLOG) await context.sleep(BACKLOG_PAUSE_MS);
+    while (sumOf('backlog') > MAX_BACKLOG || sumOf('isolatedBacklog') > maxIsolated) {
+      engine.timerReader.notePause();
+      await context.sleep(BACKLOG_PAUSE_MS);
+    }
     return run(() => engine.timerReader.step(Number(shard)));
   };
   const walk = (prefix: string) => run(() => walkPrefix(engine, prefix));

@@ -1,0 +1,55 @@
+/**
+ * An isolating job is a keyed job with a second work queue, for the keys whose rows the store cannot read now. A failed
+ * key keeps its slot during its back-off. In one queue, a few hundred such keys would therefore hold up all healthy ones.
+ */
+import type { QueueLogger } from '../../api/logger.ts';
+import { type Job, type JobEnvironment, KeyedJob } from './keyed-job.ts';
+import type { Service } from './service.ts';
+
+export class IsolatingJob implements Service {
+  readonly #healthy: KeyedJob;
+  readonly #isolated: KeyedJob;
+
+  /** @param isolates whether an error moves its key to the second queue, until the key's work is done */
+  constructor(job: Job, isolates: (error: unknown) => boolean, env: JobEnvironment, warn: QueueLogger['warn']) {
+    const isolated = new KeyedJob(job, env, warn);
+    const step = async (key: string): Promise<unknown> => {
+      try {
+        if (!isolated.has(key)) return await job.step(key);
+      } catch (error) {
+        if (!isolates(error)) throw error;
+      }
+      return isolated.add([key]);
+    };
+    this.#healthy = new KeyedJob({ ...job, step }, env, warn);
+    this.#isolated = isolated;
+  }
+
+  /** The number of healthy keys that wait for a slot. */
+  get backlog(): number {
+    return this.#healthy.backlog;
+  }
+
+  /** The number of isolated keys that wait for a slot. */
+  get isolatedBacklog(): number {
+    return this.#isolated.backlog;
+  }
+
+  has(key: string): boolean {
+    return this.#healthy.has(key) || this.#isolated.has(key);
+  }
+
+  add(keys: readonly string[]): void {
+    this.#healthy.add(keys);
+  }
+
+  start(): void {
+    this.#healthy.start();
+    this.#isolated.start();
+  }
+
+  stop(): void {
+    this.#healthy.stop();
+    this.#isolated.stop();
+  }
+}
