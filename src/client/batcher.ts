@@ -11,7 +11,7 @@ interface Waiting<I, O> {
   readonly bytes: number;
   /** The trace context of the caller. */
   readonly context: Context;
-  readonly resolve: (answer: O) => void;
+  readonly resolve: (answer: O | Promise<O>) => void;
   readonly reject: (error: unknown) => void;
 }
 
@@ -28,15 +28,18 @@ const CALLS = 4;
  * proxy's size limit fails none. It skips that step if the error applies to every item, as `topic-full` does.
  */
 export class Batcher<I, O> {
-  readonly #send: (items: readonly I[]) => Promise<readonly O[]>;
+  readonly #send: (items: readonly I[]) => Promise<readonly (O | Promise<O>)[]>;
   readonly #waiting: Waiting<I, O>[] = [];
   #bytes = 0;
   #inFlight = 0;
   #timer: NodeJS.Timeout | null = null;
   #soon: NodeJS.Immediate | null = null;
 
-  /** @param send makes the call, and returns one result for each item, in the same order */
-  constructor(send: (items: readonly I[]) => Promise<readonly O[]>) {
+  /**
+   * @param send makes the call, and returns one result for each item, in the same order. A result that is a promise
+   * does not hold up later batches
+   */
+  constructor(send: (items: readonly I[]) => Promise<readonly (O | Promise<O>)[]>) {
     this.#send = send;
   }
 

@@ -1,10 +1,12 @@
 import type { TaskChange as EncodedChange, SettleItem, SettleRequest } from '../api/queue.ts';
+import { QueueError } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import type { Backend } from './backend.ts';
 import { Batcher } from './batcher.ts';
 import type { Connection } from './connection.ts';
 import { copyContent } from './content.ts';
 import type { ClientContext } from './context.ts';
+import { isTransient } from './errors.ts';
 import type { KeeperOptions } from './lease-keeper.ts';
 import type { Nack } from './nack.ts';
 import type { TaskChange } from './task.ts';
@@ -83,16 +85,44 @@ export class Settlements {
     return answer.extend;
   }
 
-  async #send(entries: readonly Entry[]): Promise<readonly SettleItem[]> {
+  /**
+   * Sends a batch. If the store fails, it may do so only for some topics. So those entries are retried outside the
+   * batcher, whose few calls stay free for the other topics.
+   */
+  async #send(entries: readonly Entry[]): Promise<readonly (SettleItem | Promise<SettleItem>)[]> {
+    const isRepeatable = (error: unknown): boolean => !isOfStore(error);
+    const answers = await this.#connection
+      .call(() => this.#settle(entries), { forMs: this.#retryMs, signal: this.#closing, isRepeatable })
+      .catch((error: unknown) => (isOfStore(error) ? [] : Promise.reject(error)));
+    const failed = entries.filter((_, at) => answers[at] === undefined || isUnavailable(answers[at]));
+    if (failed.length === 0) return answers;
+    const retried = this.#retry(failed);
+    const later = new Map(failed.map((entry, at) => [entry, retried.then((items) => items[at]!)]));
+    return entries.map((entry, at) => later.get(entry) ?? answers[at]!);
+  }
+
+  /** Repeats entries in one call, which keeps their order, until the store can serve them all. */
+  #retry(entries: readonly Entry[]): Promise<readonly SettleItem[]> {
+    const send = async (): Promise<readonly SettleItem[]> => {
+      const answers = await this.#settle(entries);
+      if (answers.some(isUnavailable)) throw new QueueError('store-unavailable');
+      return answers;
+    };
+    return this.#connection.call(send, { forMs: this.#retryMs, signal: this.#closing });
+  }
+
+  async #settle(entries: readonly Entry[]): Promise<readonly SettleItem[]> {
     const request: { readonly [K in Kind]: Items[K][] } = { ack: [], nack: [], extend: [], progress: [], release: [] };
     const places = entries.map((entry) => [entry.kind, put(request, entry)] as const);
-    const answer = await this.#connection.call(() => this.#backend.settle(request), {
-      forMs: this.#retryMs,
-      signal: this.#closing,
-    });
+    const answer = await this.#backend.settle(request);
     return places.map(([kind, at]) => answer[kind][at]!);
   }
 }
+
+const isUnavailable = (item: SettleItem): boolean => !item.ok && item.code === 'store-unavailable';
+
+const isOfStore = (error: unknown): boolean =>
+  isTransient(error) && ['store-unavailable', 'outcome-unknown'].includes((error as QueueError).code);
 
 /** Adds an item to the request's list for its kind. @returns its index in that list */
 function put<K extends Kind>(

@@ -2,8 +2,10 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
+import { Client } from '../../src/client/index.ts';
 import { HttpTransport } from '../../src/cluster/http-transport.ts';
 import { ClusterQueue } from '../../src/cluster/queue.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import type { RowsQuery, WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
 import { PartitionUnavailableError } from '../../src/storage/store.ts';
@@ -59,7 +61,8 @@ async function outage(memory: object, isAffected: (query: Query) => boolean, del
   isOver = false;
   const lease = (request: Parameters<Queue['lease']>[0]) => settled(queue.lease({ leaseMs: 600_000, ...request }));
   return {
-    ...{ env, queue, lease },
+    ...{ env, queue, lease, settled },
+    begin: () => (isOver = false),
     end: () => (isOver = true),
     /** Leases until a call has waited in vain. @returns the topics of the tasks, sorted */
     async leaseAll(topics: readonly string[]): Promise<string[]> {
@@ -100,4 +103,63 @@ test('the timer reader skips unavailable topics, reports the lag, and returns to
   end();
   await env.advance(3_000);
   expect(queue.status()).toMatchObject({ delayed: 0, timerLagMs: 0 });
+});
+
+/** Starts an outage of the table `message`, which the ack of a task with a message id reads. */
+async function outageOfMessages() {
+  const world = await outage(NO_ROWS, inTable('message'));
+  const { env, queue, settled, begin, end } = world;
+  end();
+  await settled(queue.purge('t/*'));
+  await settled(queue.enqueueMany(TOPICS.map((topic) => ({ topic, payload: 1, messageId: 'm' }))));
+  await env.advance(4_000);
+  begin();
+  return world;
+}
+
+test('a settle call applies the reports whose rows are available, and refuses the others', async () => {
+  const { queue, lease, settled, end } = await outageOfMessages();
+  const tasks = await lease({ topics: ['t/*'], max: TOPICS.length });
+  const ack = tasks.map(({ leaseId }) => ({ leaseId }));
+  const codes = async () => (await settled(queue.settle({ ack }))).ack.map((item) => (item.ok ? 'ok' : item.code));
+  expect(await codes()).toEqual(tasks.map(({ topic }) => (AFFECTED.includes(topic) ? 'store-unavailable' : 'ok')));
+  expect(queue.status().leased).toBe(AFFECTED.length);
+  const affected = ack.filter((_, at) => AFFECTED.includes(tasks[at]!.topic));
+  await expect(settled(queue.settle({ ack: affected }))).rejects.toMatchObject({ code: 'store-unavailable' });
+  end();
+  expect(await codes()).toEqual(TOPICS.map(() => 'ok'));
+});
+
+test('a worker completes the other tasks at once, and the affected ones after the outage', async () => {
+  const { queue, settled, end } = await outageOfMessages();
+  const client = new Client(queue);
+  const acks = new Map<string, Promise<void>>();
+  const allTaken = deferred<void>();
+  const handle = (task: { readonly topic: string; success(): Promise<void> }): void => {
+    if (acks.set(task.topic, task.success()).size === TOPICS.length) allTaken.resolve();
+  };
+  void client.subscriber('t/*', { leaseMs: 3_600_000 }).run(handle, { concurrency: TOPICS.length });
+  await settled(allTaken.promise);
+  await settled(Promise.all(OTHERS.map((topic) => acks.get(topic))));
+  end();
+  await settled(Promise.all(acks.values()));
+  expect((await settled(queue.topic('t/*'))).done).toBe(TOPICS.length);
+  await settled(client.drain());
+});
+
+test.each([
+  ['go on', { topicBytes: 20_000_000, spareTopics: 0 }, { ready: 1, isLagging: false }],
+  ['report their lag once the affected topics fill the memory', NO_TOPICS, { ready: 0, isLagging: true }],
+])('while many topics cannot move their delayed tasks, the timers of others %s', async (_, memory, expected) => {
+  const isAffected = ({ table, key }: Query) => table.name === 'delayed' && String(key.topic).startsWith('many/');
+  const { env, queue, settled } = await outage(memory, isAffected, 3_600_000);
+  for (const part of [0, 1]) {
+    const tasks = Array.from({ length: 650 }, (_, at) => ({ topic: `many/${part}.${at}`, payload: 1, delayMs: 3_000 }));
+    await settled(queue.enqueueMany(tasks));
+  }
+  await settled(queue.enqueue('healthy', { payload: 1, delayMs: 5_000 }));
+  await env.advance(8_000);
+  const { counts } = await settled(queue.topic('*'));
+  // The topic `evicts` has a ready task too.
+  expect({ ready: counts.ready - 1, isLagging: queue.status().timerLagMs > 2_000 }).toEqual(expected);
 });

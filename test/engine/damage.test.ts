@@ -98,3 +98,32 @@ test('a ready task that cannot be read quarantines its topic, and leases go on w
   expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b' }]);
   await expect(queue.enqueue('a', { payload: 1 })).rejects.toMatchObject(damaged);
 });
+
+test('a settle call applies the other reports if one topic cannot be read', async () => {
+  const server = await started();
+  for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: topic, messageId: 'm' });
+  const ack = (await server.queue.lease({ max: 2 })).map(({ leaseId }) => ({ leaseId }));
+  const queue = await server.start();
+  const read = server.store.read.bind(server.store);
+  server.store.read = async (table, keys) => {
+    if (table === 'message' && keys.some((key) => (key as { topic: string }).topic === 'a'))
+      throw new StoreDamagedError('a page is malformed');
+    return read(table, keys);
+  };
+  expect((await queue.settle({ ack })).ack).toMatchObject([{ ok: false, code: 'topic-damaged' }, { ok: true }]);
+});
+
+test('a schedule reports the quarantine of its topic, and can move to another one', async () => {
+  const server = await started();
+  const schedule = { topic: 'a', pattern: '* * * * *', payload: 1 };
+  await server.queue.setSchedule('s', schedule);
+  const after = { topic: 'a', version: 1, settings: '{', generation: 0, era: 0, purging: 0 };
+  await server.store.commit([{ table: 'topic', before: null, after }], []);
+  await server.queue.stop();
+  const queue = await server.start();
+  await server.pass(120_000);
+  expect(await queue.schedule('s')).toMatchObject({ fired: 0, refusal: damaged.detail });
+  await queue.setSchedule('s', { ...schedule, topic: 'b' });
+  await server.pass(60_000);
+  expect((await queue.topic('b')).counts.ready).toBe(1);
+});

@@ -11,11 +11,13 @@ import { backoffMs } from '../../core/backoff.ts';
 import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, SETTLE_ITEMS } from '../../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import { checkFields, hasOnly } from '../../core/fields.ts';
+import { groupBy } from '../../core/group-by.ts';
 import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
 import { isTopic } from '../../core/names.ts';
 import { integer, optionalInteger } from '../../core/numbers.ts';
 import { priorityFault } from '../../core/priority.ts';
 import { refusalOf } from '../../core/quota.ts';
+import { StoreDamagedError } from '../../storage/store.ts';
 import { contentBytes, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { whyEnded } from '../queries/watch-leases.ts';
@@ -29,6 +31,8 @@ import { replaceContent, storeContent, withCopiedBytes } from '../state/task-con
 import { changed, maxRunMsOf, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
+import { partlyDone } from '../store-errors.ts';
+import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { fail, release } from './retry.ts';
 
 /**
@@ -54,6 +58,8 @@ interface Item<K extends Kind = Kind> {
   readonly jitter: number;
 }
 
+type Results = Record<Kind, SettleItem[]>;
+
 type Terms = { readonly leaseUntil: number; readonly maxRunMs?: number };
 
 /** Applies one report to a leased task. @returns the terms of the lease if the lease goes on */
@@ -70,7 +76,7 @@ const HANDLERS: { readonly [K in Kind]: Handler<K> } = { extend, progress, ack, 
 export async function settle(engine: Engine, request: SettleRequest): Promise<SettleResult> {
   checkShape(request);
   const { env } = engine;
-  const results: Record<Kind, SettleItem[]> = { extend: [], progress: [], ack: [], nack: [], release: [] };
+  const results: Results = { extend: [], progress: [], ack: [], nack: [], release: [] };
   const receivedAt = env.now();
   const items: Item[] = [];
   for (const kind of KINDS) {
@@ -85,6 +91,12 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       else items.push({ kind, index, input: withCopiedBytes(input), token, receivedAt, jitter });
     });
   }
+  await settleInSteps(engine, items, results).catch((error: unknown) => settleApart(engine, items, results, error));
+  return results;
+}
+
+/** Applies reports, and writes the answers of each durable step into `results`. */
+async function settleInSteps(engine: Engine, items: readonly Item[], results: Results): Promise<void> {
   let [pending, maxItems]: [readonly Item[], number] = [items, items.length];
   do {
     const step = await engine.execute(() => settleStep(engine, pending, maxItems)).catch(nullIfTooLarge(maxItems));
@@ -98,8 +110,34 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
     });
     pending = step.sorted.slice(step.answers.length);
   } while (pending.length > 0);
-  return results;
 }
+
+/**
+ * Applies the remaining reports in independent groups, after a row could not be read. Otherwise one such row would fail
+ * all reports of the call, and finished tasks of healthy topics would run again. It refuses the groups that still fail.
+ * @throws `error`, if it has another cause, or if no report of the call could be applied
+ */
+async function settleApart(engine: Engine, items: readonly Item[], results: Results, error: unknown): Promise<void> {
+  const unanswered = (some: readonly Item[]) => some.filter(({ kind, index }) => results[kind][index] === undefined);
+  // The reports for an ordered topic depend on each other (see `inTopicOrder`).
+  const groupOf = ({ token: { place } }: Item): string =>
+    engine.state.topics.get(place.topic)?.settings.ordered === false
+      ? `${place.topic}\n${place.tier}.${place.id}`
+      : place.topic;
+  if (!isUnreadable(error)) throw error;
+  const groups = [...groupBy(unanswered(items), groupOf).values()];
+  const outcomes = await Promise.allSettled(groups.map((group) => settleInSteps(engine, group, results)));
+  if (unanswered(items).length === items.length) throw error;
+  for (const [at, outcome] of outcomes.entries()) {
+    if (outcome.status === 'fulfilled') continue;
+    if (!isUnreadable(outcome.reason)) throw partlyDone(outcome.reason);
+    const code = outcome.reason instanceof StoreDamagedError ? 'topic-damaged' : 'store-unavailable';
+    for (const { kind, index, input } of unanswered(groups[at]!)) results[kind][index] = refused(input.leaseId, code);
+  }
+}
+
+const isUnreadable = (error: unknown): boolean =>
+  error instanceof TopicsUnavailableError || error instanceof StoreDamagedError;
 
 /** Makes a `catch` callback that returns null if a smaller step may succeed, and otherwise rethrows. */
 const nullIfTooLarge =
