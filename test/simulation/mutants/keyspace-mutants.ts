@@ -129,11 +129,9 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'schedule-dies',
     'a schedule stops for good if its topic has no owner for half a minute',
-    'env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {}));',
-    `env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {})).catch((error) => {
-      if (error.code !== 'not-owner') throw error;
-    });
-    if (results === undefined) return;`,
+    'const results = await enqueuing.catch(',
+    `if (await enqueuing.then(() => false, (error) => error.code === 'not-owner')) return;
+    const results = await enqueuing.catch(`,
   ),
   onKeyspace(
     'replacement-hangs',
