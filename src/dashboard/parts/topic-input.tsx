@@ -79,7 +79,8 @@ export function TopicInput({ label, input, onInput, onEnter, onChange, onPick }:
     <div class="combobox">
       <input
         ref={input}
-        type="search"
+        type="text"
+        inputMode="search"
         role="combobox"
         placeholder={label}
         aria-label={label}
