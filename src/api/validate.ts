@@ -189,19 +189,6 @@ export function checkScheduleName(name: unknown, path = '/name'): string {
   return name as string;
 }
 
-const SCHEDULE_FIELDS = new Set([
-  'topic',
-  'pattern',
-  'timeZone',
-  'payload',
-  'priority',
-  'metadata',
-  'ttlMs',
-  'maxAttempts',
-  'catchUpMs',
-  'paused',
-  'ifUpdatedAt',
-]);
 /** The prefix of the metadata names that the queue reserves for itself. */
 const OWN_METADATA = 'ebbmark-';
 
@@ -222,7 +209,6 @@ export function checkSchedule(
   now: number,
   maxPayloadBytes: number,
 ): ScheduleDefinition {
-  checkFields(input, '', 'a schedule', SCHEDULE_FIELDS, '"pattern"');
   const { topic, pattern, timeZone = 'UTC', catchUpMs, paused = false, ifUpdatedAt: _, ...taskInput } = input;
   timetableOf(pattern, timeZone);
   const task = checkTask(taskInput, settings, now, '', maxPayloadBytes);

@@ -380,8 +380,8 @@ describe('input that is refused', () => {
     ['metadata', { metadata: ['a'] }, /is not an object of strings/],
     ['metadata/ebbmark-schedule', { metadata: { 'ebbmark-schedule': 'x' } }, /is not a name that does not begin with/],
     ['payload', { payload: undefined }, /is not a JSON value/],
-    ['messageId', { messageId: 'm' }, /"messageId" is not a field of a schedule \(topic, pattern/],
-    ['runAt', { runAt: 1 }, /"runAt" is not a field of a schedule/],
+    ['messageId', { messageId: 'm' }, /"messageId" is not a field of the options of setSchedule \(topic, pattern/],
+    ['runAt', { runAt: 1 }, /"runAt" is not a field of the options of setSchedule/],
   ])('%s (%#)', async (path, wrong, message) => {
     const { queue } = await testQueue();
     const call = queue.setSchedule('s', { ...good, ...wrong } as ScheduleInput);
