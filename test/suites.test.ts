@@ -16,5 +16,11 @@ test('other output has no counts', () => {
 });
 
 test('CI has time for all suites: forty minutes, of which npm takes three to install', () => {
-  expect(SUITES.reduce((sum, { minutes }) => sum + minutes, 0)).toBeLessThanOrEqual(37);
+  let foregroundEnd = 0;
+  let backgroundEnd = 0;
+  for (const { minutes, background } of SUITES) {
+    if (background) backgroundEnd = Math.max(foregroundEnd, backgroundEnd) + minutes;
+    else foregroundEnd += minutes;
+  }
+  expect(Math.max(foregroundEnd, backgroundEnd)).toBeLessThanOrEqual(37);
 });

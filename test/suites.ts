@@ -1,5 +1,5 @@
 /**
- * Runs the test suites one after the other, and counts what passed and failed.
+ * Runs the test suites, and counts what passed and failed.
  *
  *   npm run test:all                  all suites, each in full
  *   npm run test:all -- fast package  these suites
@@ -17,6 +17,11 @@ interface Suite {
   readonly short: string | null;
   /** What `npm run test:all` runs, if that is more. */
   readonly full?: string;
+  /**
+   * In CI, the next suites do not wait for this one, because they leave a core idle. Background suites run one at a
+   * time. Only a suite that does not depend on timing may be one.
+   */
+  readonly background?: true;
 }
 
 /**
@@ -51,7 +56,7 @@ export const SUITES: readonly Suite[] = [
   { name: 'check', minutes: 1.5, short: 'npm run check' },
   {
     name: 'fast',
-    minutes: 10.5,
+    minutes: 12,
     short: `vitest run ${FAST} --project aws --project dashboard`,
     full: `vitest run ${FAST} --project aws --project dashboard --project cli`,
   },
@@ -62,22 +67,17 @@ export const SUITES: readonly Suite[] = [
     full: 'test/node-24.sh --project fast --project fast-isolated --project cli',
   },
   {
-    name: 'slow',
-    minutes: 6.5,
-    short: `vitest run --project slow ${SLOW_IN_CI.join(' ')}`,
-    full: 'vitest run --project slow',
-  },
-  { name: 'cluster', minutes: 0, short: null, full: 'vitest run --project cluster' },
-  {
     name: 'package',
-    minutes: 5,
+    minutes: 7,
+    background: true,
     // CI has no time to install the web frameworks of the examples.
     short: 'vitest run --project package package/install package/client-alone package/crawlee',
     full: 'vitest run --project package',
   },
   {
     name: 'simulator',
-    minutes: 2,
+    minutes: 4,
+    background: true,
     short: 'npm run sim -- --store sqlite --seeds 150 && npm run sim -- --store cassandra --seeds 60',
     full: 'npm run sim -- --seeds 1000000 --seconds 600',
   },
@@ -89,18 +89,26 @@ export const SUITES: readonly Suite[] = [
   },
   {
     name: 'mutants',
-    minutes: 1,
+    minutes: 1.5,
+    background: true,
     short: `npm run sim:mutants -- --only ${MUTANTS_IN_CI.join(',')}`,
     full: 'npm run sim:mutants',
   },
   {
+    name: 'slow',
+    minutes: 9.5,
+    short: `vitest run --project slow ${SLOW_IN_CI.join(' ')}`,
+    full: 'vitest run --project slow',
+  },
+  { name: 'cluster', minutes: 0, short: null, full: 'vitest run --project cluster' },
+  {
     name: 'fuzzing',
-    minutes: 2,
+    minutes: 2.5,
     short: 'test/http/schemathesis.sh --max-examples 10 --seed 1',
     full: 'test/http/schemathesis.sh',
   },
   { name: 'site', minutes: 0, short: null, full: 'npm run build:site' },
-  { name: 'python', minutes: 5, short: 'clients/python/test.sh', full: 'clients/python/test.sh --long' },
+  { name: 'python', minutes: 6, short: 'clients/python/test.sh', full: 'clients/python/test.sh --long' },
 ];
 
 interface Counts {
@@ -149,7 +157,7 @@ function add(total: Counts, counts: Counts): void {
   for (const key of ['passed', 'failed', 'skipped'] as const) total[key] += counts[key];
 }
 
-function run(command: string, minutes: number): Promise<Ended> {
+function run(command: string, minutes: number, onOutput: (text: string) => void): Promise<Ended> {
   return new Promise((resolve, reject) => {
     // In a process group of its own, so that what it started ends with it.
     const env = { ...process.env, PATH: `${root}/node_modules/.bin:${process.env.PATH}` };
@@ -163,14 +171,15 @@ function run(command: string, minutes: number): Promise<Ended> {
     };
     const interrupt = (): void => {
       kill();
-      process.exit(130);
+      // A background suite has a listener too, which must run before the exit.
+      setImmediate(() => process.exit(130));
     };
     const timer = setTimeout(kill, minutes * 60_000);
     process.once('SIGINT', interrupt).once('SIGTERM', interrupt);
     let output = '';
     for (const stream of [child.stdout, child.stderr]) {
       stream.setEncoding('utf8').on('data', (text: string) => {
-        process.stdout.write(text);
+        onOutput(text);
         output += text;
       });
     }
@@ -194,19 +203,28 @@ async function main(): Promise<void> {
   const total: Counts = { passed: 0, failed: 0, skipped: 0 };
   const table: string[] = [];
   const failures: string[] = [];
-  for (const suite of SUITES) {
-    const command = values.short ? suite.short : (suite.full ?? suite.short);
-    if (command === null || (positionals.length > 0 && !positionals.includes(suite.name))) continue;
-    console.log(`\n=== ${suite.name}: ${command}`);
+  const runSuite = async (suite: Suite, command: string, print: (text: string) => void): Promise<void> => {
+    print(`\n=== ${suite.name}: ${command}\n`);
     const start = performance.now();
-    const ended = await run(command, values.short ? 3 * suite.minutes : MOST_MINUTES);
+    const ended = await run(command, values.short ? 3 * suite.minutes : MOST_MINUTES, print);
     const counts = countsOf(ended);
     if (counts.failed > 0) failures.push(`\n=== ${suite.name} failed:\n${failuresIn(ended.output)}`);
     const minutes = (performance.now() - start) / 60_000;
     add(total, counts);
     const late = values.short && minutes > suite.minutes ? ` (more than its ${suite.minutes})` : '';
     table.push(`${suite.name.padEnd(12)}${minutes.toFixed(1).padStart(5)} min${late}  ${sentence(counts)}`);
+  };
+  let background = Promise.resolve();
+  const backgroundOutput: string[] = [];
+  for (const suite of SUITES) {
+    const command = values.short ? suite.short : (suite.full ?? suite.short);
+    if (command === null || (positionals.length > 0 && !positionals.includes(suite.name))) continue;
+    if (values.short && suite.background)
+      background = background.then(() => runSuite(suite, command, (text) => backgroundOutput.push(text)));
+    else await runSuite(suite, command, (text) => process.stdout.write(text));
   }
+  await background;
+  process.stdout.write(backgroundOutput.join(''));
   // Viewers of CI logs often show only the end.
   for (const failure of failures) console.log(failure);
   console.log(`\n${table.join('\n')}\n\n${sentence(total)}`);
