@@ -32,6 +32,12 @@ const ALL = Number.POSITIVE_INFINITY;
 
 type RowWrite = Exclude<Write, { readonly kind: 'trimmed' }>;
 
+export interface Difference {
+  /** The row, content or index entry. */
+  readonly subject: string;
+  readonly fault: string;
+}
+
 export class Ledger {
   readonly tables = new MemoryTables();
   readonly #checker: CommitChecker;
@@ -89,7 +95,7 @@ export class Ledger {
   }
 
   /** Compares the wide tables with the ledger. They agree when no server has unwritten rows. */
-  differences(database: MemoryDatabase, now: number): readonly string[] {
+  differences(database: MemoryDatabase, now: number): readonly Difference[] {
     const isKept = (table: Table, { keepUntil }: Cells): boolean =>
       !expires(table) || keepUntil === null || (keepUntil as number) > now;
     const faults = STORED.filter((table) => table !== 'scanner').flatMap((table) => {
@@ -99,7 +105,10 @@ export class Ledger {
       const found = byName(database.rowsOf(wideTableOf(table)).filter((row) => isRowOf(table, row)));
       return [...new Set([...expected.keys(), ...found.keys()])]
         .filter((name) => !isDeepStrictEqual(expected.get(name), found.get(name)))
-        .map((name) => `${name} is ${JSON.stringify(found.get(name))}, not ${JSON.stringify(expected.get(name))}`);
+        .map((name) => ({
+          subject: name,
+          fault: `is ${JSON.stringify(found.get(name))}, not ${JSON.stringify(expected.get(name))}`,
+        }));
     });
     for (const table of ['task', 'delayed'] as const) {
       const rows = database.rowsOf(wideTableOf(table));
@@ -107,8 +116,9 @@ export class Ledger {
         rows.flatMap(({ part, version }) => (part && version !== 0 ? (part as string).replace(/\/\d+$/, '') : [])),
       );
       for (const name of rows.flatMap(chunkNames))
-        if (!stored.delete(name)) faults.push(`the content ${name} is missing`);
-      for (const name of stored) if (this.#committedChunks.has(name)) faults.push(`the former content ${name} remains`);
+        if (!stored.delete(name)) faults.push({ subject: `the content ${name}`, fault: 'is missing' });
+      for (const name of stored)
+        if (this.#committedChunks.has(name)) faults.push({ subject: `the former content ${name}`, fault: 'remains' });
     }
     const listed = new Set(
       database
@@ -123,11 +133,11 @@ export class Ledger {
       ALL,
     ) as readonly CheckpointRow[]) {
       if (lane !== null && !listed.has(`${topic}/${tier}/${lane}`))
-        faults.push(`the index lacks the active log ${topic}/${tier}`);
+        faults.push({ subject: `the active log ${topic}/${tier}`, fault: 'is not in the index' });
       if (timerAt !== null && !timers.has(`${topic}/${timerAt}`))
-        faults.push(`the index lacks the timer of ${topic}/${tier}`);
+        faults.push({ subject: `the timer of ${topic}/${tier}`, fault: 'is not in the index' });
     }
-    return faults.slice(0, 3).map((fault) => `tables: ${fault}`);
+    return faults;
   }
 
   #changeOf({ kind, table, cells, time }: RowWrite): readonly Change[] {

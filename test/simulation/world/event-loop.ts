@@ -22,7 +22,7 @@ export class EventLoop extends Timeline {
   }
 
   /** Repeats a check until it finds no fault, or `ms` have passed. @returns the faults that it found last */
-  async until(ms: number, check: () => readonly string[] | Promise<readonly string[]>): Promise<readonly string[]> {
+  async until<F>(ms: number, check: () => readonly F[] | Promise<readonly F[]>): Promise<readonly F[]> {
     for (const deadline = this.now + ms; ; await this.sleep(POLL_MS)) {
       const faults = await check();
       if (faults.length === 0 || this.now >= deadline) return faults;

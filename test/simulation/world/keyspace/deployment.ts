@@ -32,6 +32,8 @@ const DAY_MS = 86_400_000;
 const TOMBSTONES_PER_ROW = 16;
 /** The tables have all durable rows within this time, when no fault occurs. */
 const WRITTEN_MS = 15_000;
+/** Longer than the longest `writeBehindMs` that a run can draw. */
+const WRITE_BEHIND_MS = 5_000;
 /** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
 const IDLE_TIMERS = 40;
 
@@ -158,9 +160,19 @@ export class KeyspaceDeployment implements Deployment {
     return keyspace;
   }
 
-  #compareTables(): Promise<readonly string[]> {
-    const cassandra = this.#cassandra;
-    return this.#context.loop.until(WRITTEN_MS, () => this.#ledger.differences(cassandra.data, cassandra.now()));
+  async #compareTables(): Promise<readonly string[]> {
+    const { loop } = this.#context;
+    const compare = () => this.#ledger.differences(this.#cassandra.data, this.#cassandra.now());
+    let left = await loop.until(WRITTEN_MS, compare);
+    if (left.length === 0) return [];
+    // Idle servers commit too, so there may be no moment at which all rows agree. Then each row that still differs must
+    // agree after the next write-behind.
+    await loop.until(WRITE_BEHIND_MS, () => {
+      const subjects = new Set(compare().map(({ subject }) => subject));
+      left = left.filter(({ subject }) => subjects.has(subject));
+      return left;
+    });
+    return left.slice(0, 3).map(({ subject, fault }) => `tables: ${subject} ${fault}`);
   }
 
   async #stopAndAudit(servers: Servers): Promise<readonly string[]> {
