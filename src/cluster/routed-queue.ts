@@ -30,6 +30,7 @@ import { checkShape } from '../engine/commands/settle.ts';
 import { enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
+import { PEER_METHODS } from './peer-methods.ts';
 import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
 import type { Router } from './router.ts';
 import { watchOnOwners } from './watch-on-owners.ts';
@@ -62,7 +63,10 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     if (route === 'meta') return this.#router.of(null, name, args as never);
     if (route === 'leases') return watchOnOwners(this.#router, this.#self.joined, args[0] as never);
     if (route === 'all') {
-      const answers = await this.#router.each(name, args as never);
+      // If shards move, `each` drops the answers so far. For a bulk change, they count what has been changed.
+      const answers = await (PEER_METHODS[name].bulk
+        ? this.#router.inTurn(name, () => args as never)
+        : this.#router.each(name, args as never));
       return invoke(MERGES, name as keyof typeof MERGES, [answers, ...args]);
     }
     const topic = args[0] as string;

@@ -142,7 +142,9 @@ export const DiscardRequest = Strict(
   undefined,
   { examples: [{ prefix: 'mail/', reason: '550 mailbox … is full' }] },
 );
-export const DiscardResult = Strict({ discarded: Count() });
+export const DiscardResult = Strict({
+  discarded: Count('The number of discarded letters. It can be too low if a server fails during the call.'),
+});
 
 export const WorkerInfo = Strict({
   name: Nullable(Text('The name that the worker gives. Null: all workers without a name.')),

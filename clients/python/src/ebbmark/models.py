@@ -516,6 +516,7 @@ class DeadLetterSummary(Model):
 @dataclass(frozen=True, kw_only=True)
 class DiscardResult(Model):
     discarded: int
+    """The number of discarded letters. It can be too low if a server fails during the call."""
 
 
 @dataclass(frozen=True, kw_only=True)
