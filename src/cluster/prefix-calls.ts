@@ -54,8 +54,11 @@ export function prefixCalls(router: Router): PrefixCalls {
     async redrive(prefix, request) {
       const { limit } = request;
       // Asks one server after the other, so that their total stays within the limit.
-      const results = await router.inTurn('redrive', (results): [string, RedriveRequest] | null => {
-        if (limit === undefined || results.length === 0) return [prefix, request];
+      const results = await router.inTurn('redrive', (results, isPartial): [string, RedriveRequest] | null => {
+        if (limit === undefined) return [prefix, request];
+        if (isPartial) return null;
+        // The first owner gets the request as it is, and validates it.
+        if (results.length === 0) return [prefix, request];
         const left = limit - mergeRedrives(results).redriven;
         return left > 0 ? [prefix, { ...request, limit: left }] : null;
       });

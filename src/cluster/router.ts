@@ -77,27 +77,36 @@ export class Router {
 
   /**
    * Calls all owners, one after the other. If shards move meanwhile, calls all owners again, and keeps the earlier answers.
-   * @param next returns the arguments of the next call, or null to stop
-   * @throws QueueError `outcome-unknown` if the call fails after an owner has answered
+   * @param next returns the arguments of the next call, or null to stop. `isPartial`: an owner has met a quarantined
+   * topic, so its changes are in no answer
+   * @throws QueueError `topic-damaged`, after the other owners have had their turn. `outcome-unknown` if the call fails
+   * after an owner has made changes
    */
   async inTurn<M extends Method>(
     method: M,
-    next: (answers: readonly AnswerOf<M>[]) => ArgsOf<M> | null,
+    next: (answers: readonly AnswerOf<M>[], isPartial: boolean) => ArgsOf<M> | null,
   ): Promise<readonly AnswerOf<M>[]> {
     const answers: AnswerOf<M>[] = [];
-    return this.untilOwned(method, next(answers) ?? [], async ({ members }) => {
+    let damage: unknown = null;
+    await this.untilOwned(method, next(answers, false) ?? [], async ({ members }) => {
       const shares: Share<AnswerOf<M>>[] = [];
       for (const owner of members.owners) {
-        const args = next(answers);
-        if (args === null) return answers;
-        shares.push(await this.#shareOf(owner, method, args));
-        answers.push(shares.at(-1)!.answer);
+        const args = next(answers, damage !== null);
+        if (args === null) return;
+        try {
+          shares.push(await this.#shareOf(owner, method, args));
+          answers.push(shares.at(-1)!.answer);
+        } catch (error) {
+          if (!isDamageError(error)) throw error;
+          damage ??= error;
+        }
       }
-      this.#checkComplete(shares);
-      return answers;
+      if (damage === null) this.#checkComplete(shares);
     }).catch((error: unknown) => {
-      throw answers.length === 0 || isDamageError(error) ? error : partlyDone(error);
+      throw answers.length === 0 && damage === null ? error : partlyDone(error);
     });
+    if (damage !== null) throw damage;
+    return answers;
   }
 
   #shareOf<M extends Method>(owner: Peer, method: M, args: ArgsOf<M>): Promise<Share<AnswerOf<M>>> {

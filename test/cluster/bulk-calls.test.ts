@@ -1,13 +1,17 @@
 /** Calls that change tasks on all servers, and count them. */
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { Router } from '../../src/cluster/router.ts';
+import { QueueError } from '../../src/core/errors.ts';
 import { startServers } from './support/servers.ts';
 
-test.each<[string, (queue: Queue) => Promise<number>]>([
-  ['discard', async (queue) => (await queue.discardDeadLetters({ prefix: 't/', reason: 'broken' })).discarded],
-  ['redrive', async (queue) => (await queue.redrive('t/*')).redriven],
-])('a %s counts all dead letters, also if shards move during the call', async (_, change) => {
+const { share } = Router.prototype;
+
+/**
+ * Starts two servers with one dead letter each.
+ * @param disturb changes the first answer that a server gives for its shards, after the server has done its part
+ */
+async function twoDeadLetters(disturb: (answer: Awaited<ReturnType<typeof share>>) => typeof answer): Promise<Queue> {
   const { servers, topicAt } = await startServers(2);
   for (const server of servers) {
     const topic = await topicAt(server, 't/');
@@ -15,11 +19,35 @@ test.each<[string, (queue: Queue) => Promise<number>]>([
     const [task] = await server.queue.lease({ topics: [topic] });
     await server.queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'broken' }] });
   }
-  // The first server does its part, and then reports that its shards have changed.
-  const { share } = Router.prototype;
-  const moved = vi.spyOn(Router.prototype, 'share').mockImplementationOnce(async function (this: Router, ...args) {
-    return { ...(await share.apply(this, args)), shards: [] };
+  const spy = vi.spyOn(Router.prototype, 'share').mockImplementationOnce(async function (this: Router, ...args) {
+    return disturb(await share.apply(this, args));
   });
-  onTestFinished(() => moved.mockRestore());
-  expect(await change(servers[0]!.queue)).toBe(2);
+  onTestFinished(() => spy.mockRestore());
+  return servers[0]!.queue;
+}
+
+function quarantined(): never {
+  throw new QueueError('topic-damaged');
+}
+
+describe.each<[string, (queue: Queue) => Promise<number>]>([
+  ['discard', async (queue) => (await queue.discardDeadLetters({ prefix: 't/', reason: 'broken' })).discarded],
+  ['redrive', async (queue) => (await queue.redrive('t/*')).redriven],
+])('a %s', (_, change) => {
+  test('counts all dead letters, also if shards move during the call', async () => {
+    const queue = await twoDeadLetters(({ answer }) => ({ answer, shards: [] }));
+    expect(await change(queue)).toBe(2);
+  });
+
+  test('reaches the other servers before it reports a quarantined topic', async () => {
+    const queue = await twoDeadLetters(quarantined);
+    await expect(change(queue)).rejects.toMatchObject({ code: 'topic-damaged' });
+    expect((await queue.topic('t/*')).counts.dead).toBe(0);
+  });
+});
+
+test('a redrive with a limit ends at a quarantined topic, because the count so far is unknown', async () => {
+  const queue = await twoDeadLetters(quarantined);
+  await expect(queue.redrive('t/*', { limit: 1 })).rejects.toMatchObject({ code: 'topic-damaged' });
+  expect((await queue.topic('t/*')).counts.dead).toBe(1);
 });
