@@ -105,6 +105,8 @@ export const REDRIVE_TASKS = 1_000_000_000;
 export const ABSENT_WORKERS = 10_000;
 /** The most workers in the answer of `workers`. */
 export const LISTED_WORKERS = 1_000;
+/** The most tasks, and the most topics, in the answer of `search`. */
+export const SEARCH_RESULTS = 20;
 /** A revoked or expired key stays in the list for this time. */
 export const KEY_KEPT_MS = 30 * 86_400_000;
 

@@ -6,6 +6,9 @@ import { joinRounds, repeat, type Show } from './rounds.ts';
 /** Limits each poll to 50 KB a second on average. So a page with a large payload refreshes less often. */
 const CHARACTERS_PER_MS = 50;
 
+/** The longest interval of a poll whose last read has failed. */
+const RETRY_MS = 6_000;
+
 /** Called after a change, so that the page reads all of its data again. */
 export const refresh = (): boolean => window.dispatchEvent(new Event('refresh'));
 
@@ -35,12 +38,14 @@ export function useLive<T>(path: string | null, everyMs = 0): Live<T> {
       try {
         const { answer: data, length } = await request<T>('GET', path, undefined, stop.signal);
         const at = serverNow();
+        poll.everyMs = everyMs;
         restsUntil = performance.now() + length / CHARACTERS_PER_MS;
         return () => setLast({ data, error: null, at, path });
       } catch (thrown) {
         const error = thrown as CallError;
         // The page stops showing a task or topic that no longer exists.
         const isGone = error.code.endsWith('-found');
+        if (!isGone) poll.everyMs = Math.min(everyMs, RETRY_MS);
         return () => setLast((old) => ({ ...(isGone || old.path !== path ? NOTHING : old), error, path }));
       }
     };
@@ -56,8 +61,8 @@ export function useLive<T>(path: string | null, everyMs = 0): Live<T> {
         if (isStale) repeat(poll);
       };
     };
-    if (!document.hidden) void load(true).then((show) => show());
     const poll = { everyMs, load };
+    if (!document.hidden) void load(true).then((show) => show());
     const leave = joinRounds(poll);
     return () => {
       stop.abort();

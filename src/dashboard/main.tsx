@@ -12,7 +12,7 @@ import {
   Server as ServerIcon,
 } from 'lucide-preact';
 import { type ComponentType, render } from 'preact';
-import { useContext, useLayoutEffect, useState } from 'preact/hooks';
+import { useContext, useErrorBoundary, useLayoutEffect, useState } from 'preact/hooks';
 import type { Readiness } from '../api/queue.ts';
 import { isRefused, path, storedKey, storeKey } from './api.ts';
 import { timeOfDay } from './format.ts';
@@ -130,7 +130,7 @@ function Frame({ route }: { readonly route: Route }) {
         </aside>
         <main>
           <Health />
-          <Page route={route} />
+          <GuardedPage route={route} />
         </main>
       </div>
       <Questions />
@@ -155,6 +155,19 @@ function Health() {
       {news}
     </p>
   ) : null;
+}
+
+/** Replaces a page that fails to render. Otherwise its numbers and buttons would stay on top of all later pages. */
+function GuardedPage({ route }: { readonly route: Route }) {
+  const [error, reset] = useErrorBoundary((error) => reportError(error));
+  useLayoutEffect(() => void (error && reset()), [route]);
+  return error ? (
+    <p class="problem" role="alert">
+      Failed to show this page. Reload it, or open another one. {String(error)}
+    </p>
+  ) : (
+    <Page route={route} />
+  );
 }
 
 function Page({ route }: { readonly route: Route }) {
@@ -230,5 +243,10 @@ document.addEventListener(
   },
   { capture: true },
 );
+
+// Ignores the repeats of a held Enter key on a button, for the same reason.
+document.addEventListener('keydown', (event) => {
+  if (event.repeat && event.key === 'Enter' && (event.target as Element).matches('button')) event.preventDefault();
+});
 
 render(<App />, document.body);

@@ -274,6 +274,55 @@ it('does not claim to have resumed a topic that a prefix still pauses', async ()
   await page.getByText('twice/in/* stays paused, because twice/* is paused too.').waitFor();
 });
 
+it('finds a task of bytes by its message id in a topic, also with a pasted space, and only in its state', async () => {
+  await queue.enqueue('files', [
+    { payload: new Uint8Array(3), messageId: 'pdf' },
+    { payload: 1, messageId: 'other' },
+  ]);
+  const page = await open('#/topics/files');
+  const box = page.getByLabel('Message id, short id or text');
+  await box.fill('pdf ');
+  // The list finds the task too. Without its answer, the row can only come from the lookup.
+  await page.route(/contains=pdf/, (route) => route.fulfill({ json: { tasks: [] } }));
+  await box.press('Enter');
+  await page.getByRole('link', { name: 'other' }).waitFor({ state: 'detached' });
+  await page.getByText('3 bytes').waitFor();
+  await page.getByRole('link', { name: 'Done', exact: true }).click();
+  await page.getByText('No matching tasks').waitFor();
+});
+
+it('leaves nothing of a page that has failed to render', async () => {
+  const page = await open('#/topics/hanging');
+  await page.getByRole('button', { name: 'End this attempt' }).waitFor();
+  await page.route(/hanging\/tasks\?/, (route) => route.fulfill({ json: { tasks: [{ id: 'x' }] } }));
+  await poll(page);
+  await page.getByRole('alert').getByText('Failed to show this page').waitFor();
+  await page.getByRole('link', { name: 'Servers' }).click();
+  await page.getByRole('heading', { name: 'Servers' }).waitFor();
+  expect(await page.locator('main :is(button, .callout, .tile, .problem)').count()).toBe(0);
+});
+
+it('says that it has cut off the tasks with a message id, and repeats a failed search soon', async () => {
+  for (let shop = 0; shop < 21; shop++) await queue.enqueue(`fan/${shop}`, { payload: 1, messageId: 'event' });
+  const page = await open('#/workers');
+  await page.route('**/admin/search?*', (route) => route.abort(), { times: 1 });
+  await page.goto(`${scene.url}/ui/#/search?q=event`);
+  await page.getByText('The server does not answer').waitFor();
+  for (const _ of [1, 2]) await page.clock.fastForward(4_000);
+  await page.getByText('The search stopped after 20 tasks with this id').waitFor();
+  await page.getByRole('link', { name: 'Find other tasks' }).click();
+  await page.locator('a.id').nth(20).waitFor();
+});
+
+it('takes a held Enter key for one press', async () => {
+  const page = await open('#/topics/hanging');
+  await page.getByRole('button', { name: 'Purge…' }).focus();
+  await page.keyboard.down('Enter');
+  await page.getByRole('dialog').waitFor();
+  await page.keyboard.down('Enter');
+  expect(await page.locator('dialog[open]').count()).toBe(1);
+});
+
 it('lists more tasks on demand', async () => {
   const page = await open('#/tasks?state=ready');
   await page.getByRole('button', { name: 'Look further' }).click();

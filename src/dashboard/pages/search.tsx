@@ -1,7 +1,7 @@
 /** The results of the search box: tasks with the id, topics with the name, and tasks with the text. */
 import { Search as SearchIcon, SearchX } from 'lucide-preact';
 import type { SearchResult, TopicPage } from '../../api/queue.ts';
-import { TOPIC_BYTES } from '../../core/bounds.ts';
+import { SEARCH_RESULTS, TOPIC_BYTES } from '../../core/bounds.ts';
 import { path, queryText, withQuery } from '../api.ts';
 import { atLeast, count, counted, sampleOf, timeOfDay } from '../format.ts';
 import { useLive } from '../live.ts';
@@ -22,8 +22,13 @@ const NOTHING = (
   </Empty>
 );
 
+/** Whether the server may have left out tasks with the id. Many topics can have the same message id. */
+const isCutOff = ({ tasks }: SearchResult): boolean => tasks.length >= SEARCH_RESULTS;
+
 /** Says what the search has covered. */
 function coverage(found: SearchResult): string {
+  if (isCutOff(found))
+    return `The search stopped after ${SEARCH_RESULTS} tasks with this id. There may be more: enter a topic prefix, or follow the link below.`;
   const { activeTopics, sampledTopics, searchedTopics } = found;
   const sample = sampleOf(found, activeTopics);
   const ids = searchedTopics < sampledTopics ? `of the largest ${count(searchedTopics)}` : 'in them';
@@ -83,7 +88,10 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
             {coverage(found)} As of {timeOfDay(byId.at)}.
           </p>
           {found.tasks.length > 0 && (
-            <Card title="Tasks with this id">
+            <Card
+              title={isCutOff(found) ? `The first ${SEARCH_RESULTS} tasks with this id` : 'Tasks with this id'}
+              aside={<small>the latest of each topic</small>}
+            >
               <TaskTable key={text} tasks={found.tasks} showsTopics />
             </Card>
           )}

@@ -18,7 +18,10 @@ export function Workers() {
   const { workers, leases } = live.data;
   return (
     <>
-      <PageTitle title="Workers" about="Who works on what. The rates cover the last minute." />
+      <PageTitle
+        title="Workers"
+        about="Who works on what, with up to five topics each. The rates cover about the last minute."
+      />
       <Card
         note={
           workers.length === LISTED_WORKERS && `These are the ${count(LISTED_WORKERS)} workers with the most tasks.`

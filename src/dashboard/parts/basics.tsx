@@ -243,7 +243,7 @@ export function Filter(props: {
   const input = useRef<HTMLInputElement>(null);
   const apply = ({ currentTarget }: { readonly currentTarget: HTMLInputElement }): void => {
     // Chromium also reports a change when a navigation removes the field.
-    if (currentTarget === input.current) location.hash = props.to(currentTarget.value);
+    if (currentTarget === input.current) location.hash = props.to(currentTarget.value.trim());
   };
   // The field is uncontrolled, so a poll does not reset the user's typing.
   return (

@@ -23,7 +23,8 @@ interface Props {
 }
 
 const HEIGHT = 176;
-const DAY_MS = 86_400_000;
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
 
 export function Chart(props: Props) {
   const { title, at, lines, show } = props;
@@ -87,7 +88,8 @@ const timeText = (at: number, spanMs: number): string =>
 
 function tickText(at: number, stepMs: number): string {
   const date = new Date(at);
-  if (stepMs >= DAY_MS) return date.toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
+  const isMidnight = stepMs >= HOUR_MS && date.getHours() === 0;
+  if (stepMs >= DAY_MS || isMidnight) return date.toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
   return date.toLocaleTimeString('en-GB', { timeStyle: stepMs < 60_000 ? 'medium' : 'short' });
 }
 

@@ -11,11 +11,21 @@ import { TaskTable } from './task-table.tsx';
 
 export const STATES = [...COUNTED, 'done', 'expired', 'cancelled'] as const;
 const LIMIT = 50;
+const PREVIEW_CHARACTERS = 200;
 
 interface Page {
   readonly tasks: readonly WireTask[];
   readonly after?: string;
 }
+
+/** A lookup by message id returns the whole task. This shortens its payload, as the server does for a list. */
+const asPreview = ({ payloadBase64, ...task }: WireTask): WireTask => ({
+  ...task,
+  payload:
+    payloadBase64 === undefined
+      ? JSON.stringify(task.payload).slice(0, PREVIEW_CHARACTERS)
+      : `${atob(payloadBase64).length} bytes`,
+});
 
 export function TopicTasks(props: {
   readonly topic: string;
@@ -40,7 +50,7 @@ export function TopicTasks(props: {
   });
   const live = useLive<Page>(list);
   const byId = useLive<Page>(find === null ? null : withQuery(base, { messageId: find }));
-  const exact = byId.data?.tasks ?? [];
+  const exact = (byId.data?.tasks ?? []).filter((task) => state === null || task.state === state).map(asPreview);
   const tasks = [...exact, ...(live.data?.tasks ?? []).filter(({ id }) => exact[0]?.id !== id)];
   const after = live.data?.after;
   const tabs = STATES.map((one) => ({

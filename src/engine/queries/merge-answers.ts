@@ -16,11 +16,10 @@ import type {
   WorkerList,
 } from '../../api/queue.ts';
 
-import { LISTED_WORKERS } from '../../core/bounds.ts';
+import { LISTED_WORKERS, SEARCH_RESULTS } from '../../core/bounds.ts';
 import { compareNames } from '../../core/names.ts';
 import { TOPICS_OF_WORKER } from '../history/activity.ts';
 
-export const SEARCH_RESULTS = 20;
 const PREFIXES = 100;
 const LEASES = 100;
 

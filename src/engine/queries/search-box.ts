@@ -4,7 +4,7 @@
  * docs/adr/0018-history-and-search.md.
  */
 import type { SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
-import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
+import { MESSAGE_ID_BYTES, SEARCH_RESULTS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey, uidKey } from '../../core/message-keys.ts';
@@ -14,7 +14,6 @@ import type { Topic } from '../state/topic.ts';
 import { find, isPastRetention, resolvePointer } from '../state/transitions.ts';
 import { TopK } from '../util/top-k.ts';
 import { previewOf } from './list-tasks.ts';
-import { SEARCH_RESULTS } from './merge-answers.ts';
 import { sampleTopics } from './sample-topics.ts';
 import { summaryOf } from './topic-info.ts';
 
