@@ -4,6 +4,7 @@ import type { DeadLetterGroup, DeadLetterSummary } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { failureKind } from '../../core/reason.ts';
+import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
@@ -52,26 +53,29 @@ async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: num
   const { completionCursor, nextId, ready, purgedReady } = log;
   const groups = new Map<string, DeadLetterGroup>();
   let read = 0;
+  const addLetter = (row: TaskRow): void => {
+    const reason = failureKind(row);
+    const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt, reason: row.reason };
+    const known = groups.get(reason);
+    const count = (known?.count ?? 0) + 1;
+    const topics = [{ topic: topic.name, count }];
+    groups.set(reason, {
+      reason,
+      count,
+      topicCount: 1,
+      topics,
+      last: known && known.last.at > last.at ? known.last : last,
+    });
+    read++;
+  };
   const readRange = async (from: number, until: number): Promise<void> => {
     for (let id = from; id < until; ) {
-      await topicScan.pause();
       const { rows, to } = await loader.readTasks(log, id, Math.min(KNOBS.stepRows, until - id));
       id = to;
-      for (const row of rows.filter((row) => row.status === 'ready' && row.era >= topic.era)) {
-        const reason = failureKind(row);
-        const last = { topic: topic.name, id: taskIdOf(row), at: row.changedAt, reason: row.reason };
-        const known = groups.get(reason);
-        const count = (known?.count ?? 0) + 1;
-        const topics = [{ topic: topic.name, count }];
-        groups.set(reason, {
-          reason,
-          count,
-          topicCount: 1,
-          topics,
-          last: known && known.last.at > last.at ? known.last : last,
-        });
-        read++;
-      }
+      await topicScan.examine(
+        rows.filter((row) => row.status === 'ready' && row.era >= topic.era),
+        addLetter,
+      );
     }
   };
   const newest = Math.max(completionCursor, nextId - limit);

@@ -145,15 +145,14 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
     const current = await withLargeValues(engine, page, rows);
-    for (const [index, task] of current.entries()) {
-      if (task === null || !add(page, task, engine.env.now())) continue;
+    const last = await engine.topicScan.examine(current, (task) => task !== null && add(page, task, engine.env.now()));
+    if (last >= 0) {
       page.readRows += rows.length;
-      return reader.after(rows[index]!);
+      return reader.after(rows[last]!);
     }
     at = rows.length < read.rows.length ? reader.after(rows.at(-1)!) : read.next;
     // Ids whose rows are deleted count as read too. Otherwise a page could go through any number of them.
     page.readRows += at === null ? rows.length : count;
-    if (at !== null) await engine.topicScan.pause();
   }
   return null;
 }

@@ -56,7 +56,6 @@ class Collector {
     for (const task of page.tasks) this.tasks.set(task.id, task);
     this.readRows += page.readRows;
     this.#readBytes += page.readBytes;
-    await this.#engine.topicScan.pause();
     return page;
   }
 

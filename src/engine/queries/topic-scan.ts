@@ -17,6 +17,8 @@ const SLICE = { min: 50, max: 5_000 };
  * a scan takes about a tenth of the server's time.
  */
 const TOPICS_PER_BUSY_MS = 250;
+/** How long a read may examine rows without a pause. */
+const ROWS_SLICE_MS = 5;
 /** Up to this many active topics, `readySince` computes an exact value at each call. */
 const FEW_TOPICS = 1_000;
 
@@ -98,6 +100,25 @@ export class TopicScan {
     });
     this.#lastPause = pause;
     return pause;
+  }
+
+  /**
+   * Examines the rows of one read, until `visit` returns true. It pauses first, and then after each slice of time. A
+   * count of rows or bytes would not do, because the cost of a search depends on the text, by a factor of 20.
+   * @returns the index of the row for which `visit` returned true, or -1
+   */
+  async examine<R>(rows: readonly R[], visit: (row: R) => unknown): Promise<number> {
+    const { monotonic } = this.#env;
+    await this.pause();
+    let until = monotonic() + ROWS_SLICE_MS;
+    for (const [index, row] of rows.entries()) {
+      if (monotonic() >= until) {
+        await this.pause();
+        until = monotonic() + ROWS_SLICE_MS;
+      }
+      if (visit(row) === true) return index;
+    }
+    return -1;
   }
 
   /** Records the result of a full scan for `readySince`. */
