@@ -154,13 +154,44 @@ class Customer(pydantic.BaseModel, strict=True, extra="forbid"):
     since: datetime
 
 
+@dataclass(frozen=True)
+class Transfer:
+    key: UUID = field(init=False, default_factory=uuid4)
+
+
 @pytest.mark.parametrize(
-    "payload", [Payment(LATER, LATER.date(), uuid4(), [Decimal("1.10")]), Customer(userId=1, since=LATER)]
+    "payload", [Payment(LATER, LATER.date(), uuid4(), [Decimal("1.10")]), Customer(userId=1, since=LATER), Transfer()]
 )
 def test_dates_ids_and_aliases_arrive_unchanged(client: Client, topic: str, payload: object) -> None:
     typed: Topic[object, object] = Topic(topic, payload=type(payload))
     client.publisher().publish(typed, payload)
     assert client.subscriber(typed).next_task().payload == payload
+
+
+class Login(pydantic.BaseModel):
+    token: pydantic.SecretStr
+
+
+class Cleanup(pydantic.BaseModel):
+    dry_run: bool = pydantic.Field(default=False, serialization_alias="dryRun")
+
+
+@dataclass
+class Upload:
+    path: str
+
+    def __post_init__(self) -> None:
+        self.path = f"/data/{self.path}"
+
+
+@pytest.mark.parametrize("payload", [Login(token=pydantic.SecretStr("abc")), Cleanup(dry_run=True), Upload("a")])
+def test_a_payload_that_would_arrive_changed_is_refused(client: Client, topic: str, payload: object) -> None:
+    typed: Topic[object, object] = Topic(topic, payload=type(payload))
+    with pytest.raises(QueueError, match="rebuilds unchanged"):
+        client.publisher().publish(typed, payload)
+    client.publisher().publish(topic, payload)
+    with pytest.raises(QueueError, match="rebuilds unchanged"):
+        client.subscriber(typed).next_task().release(payload=payload)
 
 
 @dataclass

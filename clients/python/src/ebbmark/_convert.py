@@ -9,17 +9,21 @@ import re
 import sys
 import types
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal, InvalidOperation
 from functools import lru_cache
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
-from ._json import decode_content
+from ._errors import EbbmarkError, invalid
+from ._json import decode_content, encode, encode_content
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _LAST_MS = 253_402_300_799_999
 """The end of the year 9999, where `datetime` ends."""
+_MASKED = b'"**********"'
+"""Pydantic writes this in place of a secret."""
 
 
 class Model:
@@ -48,6 +52,29 @@ def from_json(hint: Any, value: Any) -> Any:
     if origin in (dict, Mapping) and arguments and isinstance(value, dict):
         return _entries(arguments[0], arguments[1], value)
     return _instance(hint, value) if origin is None and isinstance(hint, type) else value
+
+
+def encode_payload(hint: Any, value: object) -> bytes:
+    """The field that carries a payload. Raises QueueError `invalid-input` if `from_json` would change its data."""
+    field = encode_content("payload", value)
+    # A plain dict may stand in for a class, and leave fields to their defaults.
+    is_stand_in = type(value) is dict and get_origin(hint) not in (dict, Mapping)
+    if hint is None or is_stand_in or field.startswith(b'"payloadBase64"'):
+        return field
+    sent = json.loads(b"{%s}" % field)["payload"]
+    try:
+        rebuilt = from_json(hint, sent)
+        if rebuilt == value or (_MASKED not in field and _json_of(rebuilt) == sent):
+            return field
+    except Exception:
+        return field  # The worker meets the same error, and reports it.
+    rule = "a value that its topic's type rebuilds unchanged from JSON"
+    example = "a class without a SecretStr, a one-way alias, or a constructor that changes its fields each time"
+    raise invalid("/payload", f"this {type(value).__name__}", rule, example)
+
+
+def _json_of(value: object) -> Any:
+    return json.loads(encode(value, ""))
 
 
 def _items(hints: list[Any], values: list[Any]) -> list[Any]:
@@ -142,7 +169,13 @@ def _parse(kind: Any, text: str) -> Any:
 def _dataclass(kind: Any, value: Any) -> Any:
     if type(value) is not dict:
         raise TypeError(f"{kind.__name__} needs a JSON object, not {type(value).__name__}")
-    return kind(**_arguments(kind, value))
+    instance = kind(**_arguments(kind, value))
+    # The constructor may have given another value to a field that it does not take, such as a new random id.
+    for name in [field.name for field in dataclasses.fields(kind) if not field.init and field.name in value]:
+        with suppress(EbbmarkError):
+            if _json_of(getattr(instance, name, None)) != value[name]:
+                object.__setattr__(instance, name, from_json(get_type_hints(kind)[name], value[name]))
+    return instance
 
 
 def _arguments(kind: Any, value: dict[str, Any]) -> dict[str, Any]:

@@ -10,9 +10,10 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict
 
 from ._batcher import Item, answer_to_come
+from ._convert import encode_payload
 from ._errors import QueueError, invalid, is_refusal, queue_error
 from ._json import Duration as Duration
-from ._json import encode_content, encode_fields, milliseconds, timestamp
+from ._json import encode_fields, milliseconds, timestamp
 from ._topic import AnyTopic, Payload, Topic
 
 if TYPE_CHECKING:
@@ -83,7 +84,8 @@ def _encode(topic: AnyTopic, payload: object, options: PublishOptions) -> Item[w
         maxRunMs=milliseconds(options.get("max_run"), "max_run"),
         onDuplicate=None if options.get("message_id") is None else options.get("on_duplicate"),
     )
-    return Item(name, b"{%s%s}" % (fields, encode_content("payload", payload)), answer_to_come())
+    content = encode_payload(topic.payload if isinstance(topic, Topic) else None, payload)
+    return Item(name, b"{%s%s}" % (fields, content), answer_to_come())
 
 
 def publish(

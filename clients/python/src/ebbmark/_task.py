@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol
 
 from ._batcher import answer_to_come
 from ._call import UNSET
-from ._convert import from_json, time_of
+from ._convert import encode_payload, from_json, time_of
 from ._engine import awaited, wait_for
 from ._errors import LeaseLostError
 from ._failure import failure_fields
@@ -113,19 +113,18 @@ class BaseTask(Generic[Payload]):
         return self._settler.settle("ack", b"" if result is None else encode_content("result", result) + b",")
 
     def _fail(self, reason: object, payload: object = UNSET, priority: int | None = None) -> Future[None]:
-        return self._settler.settle("nack", failure_fields(reason) + _change(payload, priority))
+        return self._settler.settle("nack", failure_fields(reason) + self._change(payload, priority))
 
     def _release(self, delay: Duration | None, payload: object, priority: int | None) -> Future[None]:
         fields = encode_fields(delayMs=milliseconds(delay, "delay"))
-        return self._settler.settle("release", fields + _change(payload, priority))
+        return self._settler.settle("release", fields + self._change(payload, priority))
 
     def _save_progress(self, position: object) -> Future[None]:
         return self._settler.settle("progress", encode_content("position", position) + b",")
 
-
-def _change(payload: object, priority: int | None) -> bytes:
-    content = b"" if payload is UNSET else encode_content("payload", payload) + b","
-    return content + encode_fields(priority=priority)
+    def _change(self, payload: object, priority: int | None) -> bytes:
+        content = b"" if payload is UNSET else encode_payload(self._payload_type, payload) + b","
+        return content + encode_fields(priority=priority)
 
 
 class Task(BaseTask[Payload]):
