@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import pytest
-from support import Server
+from support import Server, eventually
 
 from ebbmark import (
     AsyncClient,
@@ -231,3 +231,23 @@ def test_publish_many_awaits_on_refused(server: Server, topic: str) -> None:
 
     run(server, body)
     assert refused == [2]
+
+
+def test_a_hung_handler_that_blocks_the_event_loop_makes_the_worker_unhealthy(
+    server: Server, topic: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def body(client: AsyncClient) -> None:
+        async def handle(task: AsyncTask) -> None:
+            if task.payload == "blocks":
+                eventually(lambda: client.health() == (False, 0, 1) and "restart it" in caplog.text)
+
+        await client.publisher().publish(topic, "blocks", max_attempts=1, max_run=0.5)
+        worker = asyncio.create_task(client.subscriber(topic).run(handle, concurrency=3))
+        await client.drained(topic)
+        assert "the worker is unhealthy" in caplog.text
+        await (await client.publisher().publish(topic, "works")).result()
+        assert client.health().hung == 0
+        client.start_draining()
+        await worker
+
+    run(server, body)

@@ -34,7 +34,7 @@ handling: ContextVar[tuple[object, ...]] = ContextVar("ebbmark_handling", defaul
 
 class Health(NamedTuple):
     healthy: bool
-    """False while as many handlers hang as a worker has slots, or after the latest `run` has raised. Restart then."""
+    """False while hung handlers take all slots of a worker or block its event loop, or after `run` has raised."""
     running: int
     """Handlers that work on a task."""
     hung: int
@@ -74,11 +74,18 @@ class Worker:
         self._slots: list[Slot] = []
         self._lock = threading.Lock()
         self._error: BaseException | None = None
+        self._supervised_at: float | None = None
 
     def health(self) -> Health:
         slots = [slot for slot in self._slots if not slot.has_ended]
         hung = sum(slot.is_hung for slot in slots)
-        return Health(hung < self._concurrency, sum(bool(slot.tasks) and not slot.is_hung for slot in slots), hung)
+        is_healthy = hung < (1 if self._is_blocked() else self._concurrency)
+        return Health(is_healthy, sum(bool(slot.tasks) and not slot.is_hung for slot in slots), hung)
+
+    def _is_blocked(self) -> bool:
+        """Whether a handler blocks the event loop, and with it the supervisor and all other slots."""
+        is_late = self._supervised_at is not None and time.monotonic() - self._supervised_at > GRACE_SECONDS
+        return is_late and not self.leasing.is_stopped
 
     def stop(self) -> None:
         """Gives back the running tasks, and ends the slots."""
@@ -111,14 +118,15 @@ class Worker:
 
     def supervise(self) -> list[Slot] | None:
         """Returns the slots to start, or None if the work is over. Raises the error that has ended a slot."""
+        if self._supervised_at is None:
+            self._engine.submit(self._watch)
+        self._supervised_at = time.monotonic()
         with self._lock:
             if self._error is not None:
                 self.subscriber._client._has_failed = True
                 raise self._error
             self._slots = [slot for slot in self._slots if not slot.has_ended]
-            for slot in self._slots:
-                if not slot.is_hung:
-                    self._check(slot)
+            self._find_hung()
             hung = sum(slot.is_hung for slot in self._slots)
             active = len(self._slots) - hung
             if self.leasing.is_stopped:
@@ -129,6 +137,22 @@ class Worker:
                 self._slots = [*self._slots, *added]
                 self._engine.submit(self.leasing.core.count_slots, len(added))
             return added
+
+    def _watch(self) -> None:
+        """Finds hung handlers in place of a supervisor that is blocked. Runs on the engine's thread."""
+        if not self.leasing.is_stopped:
+            self._engine.loop.call_later(TICK_SECONDS, self._watch)
+        # The engine must not wait: a signal handler that has interrupted the supervisor may be waiting for it.
+        if self._is_blocked() and self._lock.acquire(blocking=False):
+            try:
+                self._find_hung()
+            finally:
+                self._lock.release()
+
+    def _find_hung(self) -> None:
+        for slot in self._slots:
+            if not slot.is_hung:
+                self._check(slot)
 
     def _check(self, slot: Slot) -> None:
         # A handler that goes on after it has settled its task still occupies the slot, so the time-out still applies.
