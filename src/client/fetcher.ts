@@ -215,7 +215,7 @@ export class Fetcher {
   #deliver(tasks: readonly LeasedTask[]): readonly Delivery[] {
     return tasks
       .map((task) => this.#host.deliver(task))
-      .filter((delivery, index) => !tasks[index]!.suspect || admitSuspect(delivery));
+      .filter((delivery, index) => !tasks[index]!.suspect || admitSuspect(delivery, this.#settings.request.leaseMs));
   }
 
   #cancelTakersIfStopped(): void {

@@ -1,7 +1,8 @@
 /**
  * A suspect is a task whose workers have died while they had it (`LeasedTask.suspect`). It may have caused the crashes,
- * or only have run beside the task that did. A process runs one suspect at a time, so that a further crash does not use
- * up an attempt of the other suspects.
+ * or only have run beside the task that did. Each suspect gets a head start on the next one of its process, so that a
+ * further crash does not use up an attempt of the others. The head start is bounded (Q5), because a suspect may run for
+ * ever, or wait for the result of another one.
  *
  * The state belongs to the module, because a crash ends all subscribers of the process.
  */
@@ -9,18 +10,27 @@ import type { Delivery } from './delivery.ts';
 
 /** A suspect that must wait is snoozed for one to two times this many milliseconds. */
 const SNOOZE_MS = 1_000;
+/** A head start lasts one lease time, but at most this long. */
+const HEAD_START_MS = 30_000;
+/** The head start if either suspect is on its last attempt, where a shared crash would make it a dead letter. */
+const LAST_HEAD_START_MS = 3_600_000;
 
-let current: Delivery | null = null;
+/** The suspects that this process has admitted, each with the time of its admission. */
+const admitted = new Map<Delivery, number>();
 const snoozes = new Set<Promise<void>>();
 
 /**
- * Admits a suspect, or snoozes it if this process already has one. It must not wait here, because a crash caused by the
- * first suspect would cost it an attempt too.
+ * Admits a suspect, or snoozes it during the head start of another. It must not wait here, because a crash caused by the
+ * other suspect would cost it an attempt too.
  * @returns whether the suspect was admitted
  */
-export function admitSuspect(delivery: Delivery): boolean {
-  if (current === null || current.hasEnded) {
-    current = delivery;
+export function admitSuspect(delivery: Delivery, leaseMs: number): boolean {
+  const now = performance.now();
+  const headStartMs = (other: Delivery): number =>
+    other.isLastAttempt || delivery.isLastAttempt ? LAST_HEAD_START_MS : Math.min(leaseMs, HEAD_START_MS);
+  for (const other of admitted.keys()) if (other.hasEnded) admitted.delete(other);
+  if ([...admitted].every(([other, at]) => now - at >= headStartMs(other))) {
+    admitted.set(delivery, now);
     return true;
   }
   const snooze = delivery.giveBack(Math.round(SNOOZE_MS * (1 + Math.random())));
@@ -31,4 +41,4 @@ export function admitSuspect(delivery: Delivery): boolean {
 
 /** Resolves when the other suspects are back in the queue, so that this task may start. Null: it may start at once. */
 export const clearanceOf = (delivery: Delivery): Promise<void> | null =>
-  delivery === current ? Promise.all(snoozes).then(() => {}) : null;
+  admitted.has(delivery) ? Promise.all(snoozes).then(() => {}) : null;

@@ -154,6 +154,26 @@ it('suspects run one at a time, and the others are back in the queue before one 
   expect(seen).toEqual(Array(2).fill([2, 1]));
 });
 
+it('a suspect that waits for another one delays it only by its head start', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.configure('t', { backoffMs: 0 });
+  await queue.enqueue('t', tasksOf(2));
+  for (const worker of ['crashed', 'crashed again']) {
+    await queue.lease({ max: 2, worker });
+    await queue.endLeases(worker);
+    await eventually(async () => (await queue.topic('t')).counts.ready === 2);
+  }
+  const bothRun = deferred<void>();
+  const attempts: number[] = [];
+  const handler = ({ attempt }: Task): Promise<void> => {
+    if (attempts.push(attempt) === 2) bothRun.resolve();
+    return bothRun.promise;
+  };
+  void connect().subscriber('t', { leaseMs: 2_000 }).run(handler, { concurrency: 2 });
+  await queue.drained('t');
+  expect(attempts).toEqual([3, 3]);
+});
+
 onBoth('a failure', (start) => {
   it('keeps its class, code, causes and stack', async () => {
     const { connect, queue } = await start();

@@ -6,9 +6,10 @@ import contextvars
 import socket
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support import PATIENCE, Proxy, eventually, in_background
+from support import PATIENCE, Proxy, Server, eventually, in_background
 
 from ebbmark import AttemptEndedError, Client, NewTask, QueueError, Task, TaskFailedError, UnrecoverableError
 
@@ -244,3 +245,23 @@ def test_a_task_with_a_time_out_goes_back_if_it_comes_too_late_for_its_batch(cli
         eventually(lambda: any(one.ended_at for one in client.task(topic, late.id).attempts))
         may_end.set()
         assert late.result() is None
+
+
+@pytest.mark.parametrize(("max_attempts", "bound"), [(15, "_HEAD_START_SECONDS"), (3, "_LAST_HEAD_START_SECONDS")])
+def test_a_suspect_delays_the_next_one_of_its_process_only_by_its_head_start(
+    client: Client, server: Server, topic: str, monkeypatch: pytest.MonkeyPatch, max_attempts: int, bound: str
+) -> None:
+    monkeypatch.setattr("ebbmark._leasing._HEAD_START_SECONDS", 0 if max_attempts == 3 else 30)
+    monkeypatch.setattr("ebbmark._leasing.random.randint", lambda *_: 50)
+    client.configure(f"{topic}/*", max_attempts=max_attempts, backoff=0)
+    client.publisher().publish_many(NewTask(f"{topic}/{name}", 1) for name in "ab")
+    for _ in range(2):
+        server.call("POST", "/v1/leases", {"topics": [f"{topic}/*"], "max": 2, "leaseMs": 100})
+        eventually(lambda: client.topic(f"{topic}/*").counts.ready == 2)
+    first = client.subscriber(f"{topic}/a").next_task()
+    with Client(server.url) as other, ThreadPoolExecutor() as pool:
+        second = pool.submit(other.subscriber(f"{topic}/b").next_task, PATIENCE)
+        eventually(lambda: any(one["outcome"] == "released" for one in server.tasks(f"{topic}/b")[0]["attempts"]))
+        monkeypatch.setattr(f"ebbmark._leasing.{bound}", 0)
+        assert second.result().attempt == first.attempt == 3
+        assert not first.signal.aborted

@@ -118,6 +118,27 @@ def test_a_worker_outlasts_the_page_of_a_proxy(
             assert client.publisher().publish(topic, 1).result(60) == 1
 
 
+@pytest.mark.parametrize(
+    "page",
+    [
+        (200, b'{"ack":[{"ok":false,"code":"store-unavailable","detail":"no quorum"}]}'),
+        (503, b'{"type":"/docs/errors#store-unavailable","code":"store-unavailable","detail":"no quorum"}'),
+    ],
+    ids=["the item", "the call"],
+)
+def test_a_settlement_is_repeated_if_the_store_cannot_serve(
+    client: Client, server: Server, topic: str, page: tuple[int, bytes]
+) -> None:
+    published = client.publisher().publish(topic, 1, max_attempts=1)
+    with (
+        http_proxy(server.port, blocks_once=("/v1/leases/settle",), page=page) as (address, seen),
+        Client(f"http://{address}") as worker,
+    ):
+        worker.subscriber(topic).next_task().success("sent")
+    assert sum("/settle" in line for line in seen) == 2
+    assert published.result() == "sent"
+
+
 def test_http_proxy(server: Server, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with http_proxy(server.port, login=LOGIN) as (address, seen):
         monkeypatch.setenv("HTTP_PROXY", address)

@@ -15,7 +15,7 @@ from ._answers import content_of
 from ._batcher import Batcher, Item
 from ._calls import Calls
 from ._engine import Engine
-from ._errors import ClientClosedError, ClientDrainingError
+from ._errors import ClientClosedError, ClientDrainingError, is_of_store
 from ._http import Http
 from ._lease_watcher import LeaseWatcher
 from ._link import Link
@@ -23,7 +23,6 @@ from ._publish_batcher import PublishBatcher
 
 if TYPE_CHECKING:
     from . import _wire as wire
-    from ._lease import Lease
     from ._leasing import Leasing
 
 _LAST_CALL_SECONDS = 3.0
@@ -56,8 +55,6 @@ class Core:
         self.settlements: Batcher[wire.Settled] = Batcher(self.loop, self._settle)
         self.watcher = LeaseWatcher(self)
         self.subscribers: weakref.WeakSet[Leasing] = weakref.WeakSet()
-        self.suspect: Lease | None = None
-        """The latest task that may kill this process. The client runs one such task at a time."""
         self.is_draining = is_draining
         self.is_closed = is_closed
         self.retry_for = options.retry_for
@@ -114,13 +111,21 @@ class Core:
             places.append((item.kind, len(texts)))
             texts.append(item.text)
         # A settlement that is repeated is answered as the first one was.
-        answer = await self.settle(lists, self.settle_for)
+        # The store may fail only for some topics. Their keepers retry them, so that the batcher's calls stay free.
+        answer = await self.settle(lists, self.settle_for, lambda error: not is_of_store(error))
         return [answer[kind][at] for kind, at in places]
 
-    async def settle(self, lists: dict[str, list[bytes]], retry_for: float) -> dict[str, list[wire.Settled]]:
+    async def settle(
+        self,
+        lists: dict[str, list[bytes]],
+        retry_for: float,
+        may_repeat: Callable[[BaseException], bool] = lambda _: True,
+    ) -> dict[str, list[wire.Settled]]:
         body = b",".join(b'"%s":[%s]' % (kind.encode(), b",".join(texts)) for kind, texts in lists.items())
         answer: dict[str, list[wire.Settled]] = await self.link.call(
-            lambda: self.request("POST", "/v1/leases/settle", b"{%s}" % body), retry_for=retry_for
+            lambda: self.request("POST", "/v1/leases/settle", b"{%s}" % body),
+            retry_for=retry_for,
+            may_repeat=may_repeat,
         )
         return answer
 

@@ -17,10 +17,13 @@ import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._errors import ClientClosedError, EbbmarkError
 from ._log import log
+
+if TYPE_CHECKING:
+    from ._lease import Lease
 
 T = TypeVar("T")
 
@@ -38,6 +41,8 @@ class Engine:
         self.is_of_parent = False
         """Whether this engine belongs to the process that forked this one."""
         self.at_exit: set[Callable[[], Coroutine[Any, Any, None]]] = set()
+        self.suspects: list[Lease] = []
+        """The running tasks that may kill this process, of all its clients."""
         self._inbox: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._is_woken = False
         self._thread = threading.Thread(target=self._run, name="ebbmark", daemon=True)

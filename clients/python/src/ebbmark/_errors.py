@@ -194,3 +194,8 @@ def may_have_been_done(error: BaseException) -> bool:
     if isinstance(error, ServerUnreachableError):
         return error.may_have_arrived
     return isinstance(error, QueueError) and error.code == "outcome-unknown"
+
+
+def is_of_store(error: BaseException | None) -> bool:
+    """Whether the store has failed for now, perhaps only for some topics."""
+    return isinstance(error, QueueError) and error.code in ("store-unavailable", "outcome-unknown")

@@ -76,6 +76,10 @@ class Lease:
         """Whether the client has nothing more to do with the task."""
 
     @property
+    def is_last_attempt(self) -> bool:
+        return self.task["attempt"] >= self.task["maxAttempts"]
+
+    @property
     def is_open(self) -> bool:
         """Whether the worker can still settle the task."""
         return not self.is_settled and not self.is_over

@@ -8,9 +8,10 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, NamedTuple
 
 from ._batcher import Item, answer_to_come
-from ._errors import AttemptEndedError, LeaseLostError, QueueError, is_refusal, queue_error
+from ._errors import AttemptEndedError, LeaseLostError, QueueError, is_of_store, is_refusal, queue_error
 from ._json import encode_fields
 from ._lease import Lease, safe_id
+from ._link import pause_after
 from ._log import log
 
 if TYPE_CHECKING:
@@ -32,6 +33,15 @@ class LeaseTimes(NamedTuple):
     """The subscriber's time-out."""
 
 
+class _Settlement(NamedTuple):
+    lease: Lease
+    kind: str
+    text: bytes
+    answer: Future[None]
+    retry_until: float
+    failures: int = 0
+
+
 class LeaseKeeper:
     """A lease is open, then settled, then over. It goes from open to over if the server has ended it.
 
@@ -46,6 +56,8 @@ class LeaseKeeper:
         core.settle_for = max(core.settle_for, times.lease)
         self._beat: asyncio.TimerHandle | None = None
         self._extensions: set[asyncio.Task[None]] = set()
+        self._postponed: list[_Settlement] = []
+        """Settlements that the store could not serve. They are sent again together, which keeps their order."""
 
     def _hold(self, task: wire.LeasedTask) -> Lease:
         lease = Lease(task, self._loop.time(), self._times.lease)
@@ -168,14 +180,31 @@ class LeaseKeeper:
             answer.set_exception(QueueError("task-settled", "this worker has settled the task already"))
         else:
             lease.is_settled = kind != "progress"
-            settled: Future[wire.Settled] = answer_to_come()
-            settled.add_done_callback(lambda _: self._settled(lease, kind, settled, answer))
-            self.core.settlements.add(Item(kind, b"{%s%s}" % (fields, lease.id_field), settled))
+            text = b"{%s%s}" % (fields, lease.id_field)
+            self._send(_Settlement(lease, kind, text, answer, self._loop.time() + self.core.settle_for))
 
-    def _settled(self, lease: Lease, kind: str, settled: Future[wire.Settled], answer: Future[None]) -> None:
+    def _send(self, settlement: _Settlement) -> None:
+        settled: Future[wire.Settled] = answer_to_come()
+        settled.add_done_callback(lambda _: self._answered(settlement, settled))
+        self.core.settlements.add(Item(settlement.kind, settlement.text, settled))
+
+    def _send_postponed(self) -> None:
+        postponed, self._postponed = self._postponed, []
+        for settlement in postponed:
+            self._send(settlement._replace(failures=settlement.failures + 1))
+
+    def _answered(self, settlement: _Settlement, settled: Future[wire.Settled]) -> None:
         error = settled.exception()
         if error is None and not settled.result()["ok"]:
             error = _refusal(settled.result())
+        if is_of_store(error) and self._loop.time() < settlement.retry_until:
+            if not self._postponed:
+                self._loop.call_later(pause_after(settlement.failures + 1), self._send_postponed)
+            self._postponed.append(settlement)
+        else:
+            self._settled(settlement.lease, settlement.kind, error, settlement.answer)
+
+    def _settled(self, lease: Lease, kind: str, error: BaseException | None, answer: Future[None]) -> None:
         if isinstance(error, AttemptEndedError):
             self._end(lease)
             lease.signal._abort(AttemptEndedError(error.code, error.detail))

@@ -26,6 +26,9 @@ _EARLY_SECONDS = 10.0
 """An empty answer that comes sooner is that of a server that stops."""
 _PREFETCH_SECONDS = 1.0
 """A prefetched task that waits for longer goes back, because other workers may be idle."""
+_HEAD_START_SECONDS = 30.0
+_LAST_HEAD_START_SECONDS = 3600.0
+"""If either suspect is on its last attempt, a shared crash would make it a dead letter."""
 _BATCH_WAIT_SHARE = 0.1
 """A task's time-out runs from its lease on. The task waits for its batch to fill for at most this share of it."""
 
@@ -98,7 +101,7 @@ class Leasing(LeaseKeeper):
                 taker.set_result(lease)
                 return
         # The server applies these rules too. But a taker can leave during the call, as those of a batch do.
-        may_wait = lease.max_run_ms is None and lease.task["attempt"] < lease.task["maxAttempts"]
+        may_wait = lease.max_run_ms is None and not lease.is_last_attempt
         if may_wait and len(self._ahead) < self._max_prefetch and not self.is_stopped:
             self._ahead.append(lease)
         else:
@@ -208,15 +211,23 @@ class Leasing(LeaseKeeper):
             self._lease_soon()
 
     async def _snooze_suspects(self, leases: list[Lease]) -> None:
-        """Keeps one suspect at most, so that a task that kills this process costs no other suspect an attempt."""
+        """Gives each suspect a head start, so that a task that kills this process costs the others no attempt."""
+        engine = self.core.engine
         releases: list[Future[None]] = []
         for lease in [lease for lease in leases if lease.task.get("suspect")]:
-            if self.core.suspect is None or self.core.suspect.is_over:
-                self.core.suspect = lease
+            engine.suspects = [other for other in engine.suspects if not other.is_over]
+            if all(lease.leased_at - other.leased_at >= self._head_start(other, lease) for other in engine.suspects):
+                engine.suspects.append(lease)
             else:
                 releases.append(self.release(lease, encode_fields(delayMs=random.randint(1000, 2000))))
         if releases:
             await asyncio.wait([asyncio.wrap_future(release) for release in releases])
+
+    def _head_start(self, *suspects: Lease) -> float:
+        """Seconds. It is bounded (Q5), because a suspect may run for ever, or wait for the result of another one."""
+        if any(suspect.is_last_attempt for suspect in suspects):
+            return _LAST_HEAD_START_SECONDS
+        return min(self._times.lease, _HEAD_START_SECONDS)
 
     async def poll(self, most: int = 1) -> Lease | None:
         """Takes a task if one is ready now, without waiting. See `has_ready`."""
