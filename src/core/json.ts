@@ -50,6 +50,13 @@ const LOST: Readonly<Record<string, Fault>> = {
   '[object Map]': fault('a Map', 'Object.fromEntries(map)'),
   '[object Set]': fault('a Set', '[...set]'),
   '[object Promise]': fault('a Promise', 'await promise'),
+  '[object Blob]': fault('a Blob', 'await blob.text()'),
+  '[object File]': fault('a File', 'await file.text()'),
+  '[object FormData]': fault('a FormData', 'Object.fromEntries(form)'),
+  '[object Headers]': fault('a Headers object', 'Object.fromEntries(headers)'),
+  '[object URLSearchParams]': fault('a URLSearchParams object', 'String(params)'),
+  '[object Map Iterator]': fault('an iterator', '[...iterator]'),
+  '[object Set Iterator]': fault('an iterator', '[...iterator]'),
   '[object ArrayBuffer]': fault('an ArrayBuffer', 'Buffer.from(bytes).toString("base64")'),
   '[object SharedArrayBuffer]': fault('a SharedArrayBuffer', 'Buffer.from(bytes).toString("base64")'),
 };

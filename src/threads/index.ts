@@ -8,6 +8,7 @@ import { pathToFileURL } from 'node:url';
 import type { Tinypool } from 'tinypool';
 import { NACK, type Nack } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
+import type { AnyTopics, ResultOf } from '../client/topic-types.ts';
 import { LEASE_TASKS } from '../core/bounds.ts';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
@@ -26,9 +27,9 @@ export interface IsolatedOptions {
   readonly size?: number;
 }
 
-/** A handler for `Subscriber.run` that passes each task to a pool. */
+/** A handler for `Subscriber.run` that passes each task to a pool. Its result fits any topic, because the module is not type-checked. */
 export interface IsolatedHandler {
-  (task: Task): Promise<unknown>;
+  (task: Task): Promise<ResultOf<AnyTopics, string>>;
   /** Ends all threads or processes. Call this after the drain. */
   close(): Promise<void>;
 }

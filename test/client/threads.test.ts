@@ -4,7 +4,8 @@ import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { threadId } from 'node:worker_threads';
-import { expect, it, onTestFinished, vi } from 'vitest';
+import { expect, expectTypeOf, it, onTestFinished, vi } from 'vitest';
+import type { Handler, Task } from '../../src/client/task.ts';
 import type { TaskInput } from '../../src/index.ts';
 import { isolated } from '../../src/threads/index.ts';
 import { tempDir } from '../support/temp.ts';
@@ -83,4 +84,8 @@ it('a child process that computes ends with a worker that is killed', async () =
 
 it('refuses a relative path, which a thread could not resolve', () => {
   expect(() => isolated('./resize.mjs')).toThrow(/is not a file: URL or an absolute path; for example/);
+});
+
+it('fits a topic whose result has a type', () => {
+  expectTypeOf(isolated(HANDLER)).toExtend<Handler<Task<string, 't', { readonly id: number }>>>();
 });

@@ -31,6 +31,13 @@ describe('jsonText', () => {
     ['a BigInt', { 'a/b~c': 12n }, '/payload/a~1b~0c: 12n is not a JSON value; for example: "12", a string'],
     ['a Map', new Map(), '/payload: a Map is not a JSON value; for example: Object.fromEntries(map)'],
     ['a Set', [new Set()], '/payload/0: a Set is not a JSON value; for example: [...set]'],
+    ['a Blob', new Blob(['a']), '/payload: a Blob is not'],
+    ['a File', new File(['a'], 'a.txt'), '/payload: a File is not'],
+    ['a form', new FormData(), '/payload: a FormData is not'],
+    ['headers', new Headers({ a: 'b' }), '/payload: a Headers object is not'],
+    ['a query', new URLSearchParams('a=b'), '/payload: a URLSearchParams object is not'],
+    ['the keys of a Map', new Map().keys(), '/payload: an iterator is not'],
+    ['the values of a Set', new Set().values(), '/payload: an iterator is not'],
     ['a Promise', [Promise.resolve(1)], '/payload/0: a Promise is not a JSON value; for example: await promise'],
     [
       'an ArrayBuffer',
