@@ -154,7 +154,10 @@ export class HttpTransport {
         request.socket?.end();
         timer = setTimeout(() => request.destroy(), HALF_CLOSE_MS);
       };
-      let timer = setTimeout(() => request.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs);
+      let timer = setTimeout(() => {
+        this.#closeIdle();
+        request.destroy(new Error(`no answer within ${timeoutMs} ms`));
+      }, timeoutMs);
       signal?.addEventListener('abort', abort, { once: true });
       // Uses `on` instead of `once`, because a connection that breaks during a response can emit several errors.
       request.on('error', fail);
@@ -196,6 +199,11 @@ export class HttpTransport {
   /** Aborts all calls, and closes the connections. */
   close(): void {
     this.#agent.destroy();
+  }
+
+  /** A NAT or a load balancer drops all connections at once, in silence. Each idle one would then cost a retry its time-out. */
+  #closeIdle(): void {
+    for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy();
   }
 
   /** Begins a request, with the key and the certificates. @throws ConnectionError if the certificates cannot be read */

@@ -38,7 +38,7 @@ export interface Health {
   readonly hung: number;
 }
 
-/** The safety margin between the time-out of an extension request and the end of its lease. */
+/** An extension begins two request time-outs and this margin before its lease ends, so that one try may get no answer. */
 const SPARE_MS = 1_000;
 /** How often a draining subscriber looks for tasks that handlers wait for. Another worker can take them meanwhile. */
 const AWAITED_POLL_MS = 250;
@@ -75,7 +75,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       settings.returnAfterMs === null
         ? null
         : new Presence(context.backend, worker, settings.returnAfterMs, onLeaseError);
-    const leadMs = Math.min(context.requestTimeoutMs + SPARE_MS, leaseMs / 2);
+    const leadMs = Math.min(2 * context.requestTimeoutMs + SPARE_MS, leaseMs / 2);
     const settlements = new Settlements(context, closing, { leaseMs, leadMs });
     const extend = (leaseId: string) => settlements.extend(leaseId, leaseMs);
     const host: DeliveryHost = {

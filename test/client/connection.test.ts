@@ -49,6 +49,14 @@ it('a publish whose answer is lost is there once', async () => {
   expect(told).toMatchObject([{ during: 'connection', error: { name: 'ConnectionError' } }]);
 });
 
+it('connections that have all gone silent cost one time-out', async () => {
+  const { proxy, client, told } = await startBreakable({ requestTimeoutMs: 1_000, retryMs: 1_000 });
+  await Promise.all(Array.from({ length: 8 }, () => client.topics()));
+  proxy.silence();
+  await client.publisher().publish('mail', 1);
+  expect(told).toMatchObject([{ during: 'connection' }]);
+});
+
 it('a settlement whose answer is lost counts once', async () => {
   const { server, proxy, client } = await startBreakable();
   await server.queue.configure('mail', { backoffMs: 0 });

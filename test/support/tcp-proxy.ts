@@ -28,6 +28,11 @@ export class TcpProxy {
   /** Holds back responses, while requests still pass. */
   hold(): void {
     this.#holding = true;
+    this.silence();
+  }
+
+  /** Holds back the responses of the open connections. New connections work. */
+  silence(): void {
     for (const { node } of this.#pairs) node.pause();
   }
 

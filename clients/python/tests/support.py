@@ -169,6 +169,7 @@ class Proxy:
         self.half_closes = 0
         """How often a client has closed its sending half."""
         self._sockets: set[socket.socket] = set()
+        self._silent: set[socket.socket] = set()
         self._answers = threading.Event()
         self._answers.set()
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -183,6 +184,10 @@ class Proxy:
     def hold(self) -> None:
         """Keeps back what the server answers from here on, until `cut`."""
         self._answers.clear()
+
+    def silence(self) -> None:
+        """Drops all that the open connections carry, without closing them. New ones work."""
+        self._silent = set(self._sockets)
 
     def release(self) -> None:
         self._answers.set()
@@ -215,7 +220,8 @@ class Proxy:
             while data := source.recv(65536):
                 if gate is not None:
                     gate.wait()
-                target.sendall(data)
+                if source not in self._silent:
+                    target.sendall(data)
             self.half_closes += gate is None
             target.shutdown(socket.SHUT_WR)
         except OSError:

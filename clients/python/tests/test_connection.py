@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import ssl
 import subprocess
@@ -11,9 +12,9 @@ from pathlib import Path
 
 import pytest
 import trustme
-from support import REPOSITORY, server_of_its_own
+from support import REPOSITORY, Proxy, server_of_its_own
 
-from ebbmark import Client, QueueError, ServerUnreachableError
+from ebbmark import AsyncClient, Client, QueueError, ServerUnreachableError
 from ebbmark._address import parse_address
 from ebbmark._http_parser import Answer, read_answer
 
@@ -141,3 +142,18 @@ def test_tls_with_client_certificates_and_drains(tmp_path: Path) -> None:
                 assert task.result(timeout=60) is None
         outcomes = Counter(one["outcome"] for task in server.tasks("tls/test") for one in task["attempts"])
         assert set(outcomes) <= {"done", "released"}
+
+
+@pytest.mark.parametrize("are_old", [False, True])
+def test_silent_connections_cost_one_time_out_and_old_ones_none(
+    proxy: Proxy, topic: str, monkeypatch: pytest.MonkeyPatch, are_old: bool
+) -> None:
+    async def main() -> None:
+        async with AsyncClient(proxy.url, timeout=10 if are_old else 1.5, retry_for=0 if are_old else 1) as client:
+            await asyncio.gather(*(client.topics() for _ in range(8)))
+            proxy.silence()
+            if are_old:
+                monkeypatch.setattr("ebbmark._http._IDLE_SECONDS", 0)
+            assert not (await client.publisher().publish(topic, 1)).deduplicated
+
+    asyncio.run(main())

@@ -210,8 +210,8 @@ class BaseSubscriber(Generic[Payload, Result]):
             priorities=None if priorities is None else list(priorities),
             order=order,
         )
-        # An extension has to reach the server before the lease ends, even if the server takes as long as it may.
-        lead = min(client._options.timeout + 1, lease_seconds / 2)
+        # An extension has to reach the server before the lease ends, even if its first try gets no answer.
+        lead = min(2 * client._options.timeout + 1, lease_seconds / 2)
         if milliseconds(max_run, "max_run") == 0:
             raise invalid("max_run", repr(max_run), "a time of 1 ms or more", "60")
         times = LeaseTimes(lease_seconds, lead, None if max_run is None else seconds(max_run, "max_run"))

@@ -10,6 +10,7 @@ import asyncio
 import base64
 import os
 import ssl
+import time
 
 from ._address import Address
 from ._connection import Connection
@@ -22,6 +23,8 @@ _CALLS_AT_ONCE = 8
 A server has 1,024 connections for all clients, and accepts them slowly when it is busy.
 """
 _SURPLUS_SECONDS = 0.1
+_IDLE_SECONDS = 30.0
+"""A connection that was idle for longer is not used again, because a load balancer may have dropped it silently."""
 _PROXIED_POLL_SECONDS = 1.0
 """A reverse proxy takes a half-close for an abort, and drops an answer that is on its way.
 
@@ -43,7 +46,8 @@ class Http:
         self._tls = (tls or ssl.create_default_context()) if address.is_tls else None
         self._timeout = timeout
         self._is_proxied = False
-        self._idle: list[Connection] = []
+        self._idle: dict[Connection, float] = {}
+        """Each with the time of its last use, the oldest first."""
         self._busy: set[Connection] = set()
         self._turns = asyncio.Semaphore(_CALLS_AT_ONCE)
         headers = f"host: {address.authority}\r\naccept: application/json\r\n"
@@ -122,6 +126,9 @@ class Http:
         except (OSError, ValueError, ssl.SSLError) as error:
             if stop is not None and stop.done():
                 return None
+            if isinstance(error, TimeoutError):
+                # A NAT or a load balancer drops all connections at once. Each idle one would cost a retry its time-out.
+                self._close_idle(keep=0)
             was_reset = was_idle and isinstance(error, ConnectionError)
             raise ServerUnreachableError(str(self.address), f"gives no answer: {error}", True, was_reset) from error
         finally:
@@ -140,20 +147,22 @@ class Http:
             connection.close()
 
     def _keep(self, connection: Connection) -> None:
-        self._idle.append(connection)
+        self._idle[connection] = time.monotonic()
         if len(self._idle) > _CALLS_AT_ONCE:
             # Not at once: when many long polls end together, the next ones follow within a few turns of the loop.
-            asyncio.get_running_loop().call_later(_SURPLUS_SECONDS, self._close_surplus)
+            asyncio.get_running_loop().call_later(_SURPLUS_SECONDS, self._close_idle, _CALLS_AT_ONCE)
 
-    def _close_surplus(self) -> None:
-        while len(self._idle) > _CALLS_AT_ONCE:
-            self._idle.pop(0).close()
+    def _close_idle(self, keep: int) -> None:
+        for connection in list(self._idle)[: -keep or None]:
+            del self._idle[connection]
+            connection.close()
 
     def _take_idle(self) -> Connection | None:
         while self._idle:
-            connection = self._idle.pop()
-            if connection.is_open:
+            connection, used_at = self._idle.popitem()
+            if connection.is_open and time.monotonic() - used_at < _IDLE_SECONDS:
                 return connection
+            connection.close()
         return None
 
     async def _connect(self, loop: asyncio.AbstractEventLoop) -> Connection:
