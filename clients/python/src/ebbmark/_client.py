@@ -160,6 +160,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
         """Waits for a task. Signal handlers run while this waits.
 
         Raises TimeoutError after `timeout` seconds, and ClientDrainingError once no more will come.
+        The time includes the call to the server, so `timeout=0` does not poll: give it a second or more.
         """
         taker = self._take()
         try:
