@@ -7,7 +7,7 @@ import { openTables } from '../open.ts';
 import { FencedError, StoreInUseError } from '../storage/store.ts';
 import { readStoreSettings } from './config/read.ts';
 import type { Environment, Flags } from './config/settings.ts';
-import { CommandError, noStore, storeFailure, usage } from './failure.ts';
+import { CommandError, storeFailure, usage } from './failure.ts';
 import { note, print, WARNINGS, word } from './output.ts';
 
 export type CopyFlags = Flags & { readonly keep?: boolean };
@@ -56,7 +56,9 @@ async function withTables(
   work: (store: Tables) => Promise<void>,
 ): Promise<void> {
   const { address, options } = readStoreSettings(flags, env);
-  if (!mayCreate && address.kind === 'sqlite' && !existsSync(address.path)) throw noStore(address);
+  if (!mayCreate && address.kind === 'sqlite' && !existsSync(address.path)) {
+    throw new CommandError(`There is no store at ${address.path}. Name the store that has the queue.`);
+  }
   const deadline = performance.now() + (address.kind === 'cassandra' ? IDLE_WAIT_MS : 0);
   let store: Tables | null = null;
   while (store === null) {
@@ -81,6 +83,6 @@ function progressLines(): (step: string, rows: number) => void {
   return (step, rows) => {
     if (step === last.step && performance.now() - last.at < PROGRESS_MS) return;
     last = { step, at: performance.now() };
-    note(`${count(rows)} rows ${step}`);
+    note(`${count(rows)} rows ${step} so far`);
   };
 }

@@ -1,0 +1,28 @@
+/** What `ebbmark copy` tells its user. test/copy tests the copy itself. */
+import { join } from 'node:path';
+import { expect, it, vi } from 'vitest';
+import { openQueue } from '../../src/index.ts';
+import { tempDir } from '../support/temp.ts';
+import { run } from './support/run.ts';
+
+// On a busy machine a process can take ten seconds to start.
+vi.setConfig({ testTimeout: 180_000 });
+
+it('does not advise creating a missing source, because its copy would be an empty queue', async () => {
+  const missing = join(tempDir(), 'typo.db');
+  expect(await run(['copy', `sqlite:${missing}`, `sqlite:${join(tempDir(), 'new.db')}`])).toMatchObject({
+    code: 1,
+    err: `There is no store at ${missing}. Name the store that has the queue.\n`,
+  });
+});
+
+it('tells interim counts from the total', async () => {
+  const store = `sqlite:${join(tempDir(), 'old.db')}`;
+  const queue = await openQueue({ store });
+  await queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }]);
+  await queue.stop();
+  const { code, out, err } = await run(['copy', store, `sqlite:${join(tempDir(), 'new.db')}`]);
+  expect(code).toBe(0);
+  expect(err).toMatch(/^(\d+ rows (copied|compared|audited) so far\n)+$/);
+  expect(out).toMatch(/^Copied 2 task rows/);
+});
