@@ -1,5 +1,6 @@
 /** `ebbmark copy` and `ebbmark unseal`. */
 import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { copyStore, unsealStore } from '../copy/copy.ts';
 import { count } from '../core/text.ts';
@@ -24,9 +25,13 @@ const PROGRESS_MS = 5_000;
 export async function copy(from: string, to: string, flags: CopyFlags, env: Environment): Promise<void> {
   const { keep = false } = flags;
   const { address } = readStoreSettings({ ...flags, store: to }, env);
-  if (to === from || (address.kind === 'sqlite' && address.path === ':memory:')) {
+  const origin = readStoreSettings({ ...flags, store: from }, env).address;
+  const isSameFile =
+    address.kind === 'sqlite' && origin.kind === 'sqlite' && resolve(address.path) === resolve(origin.path);
+  if (to === from || isSameFile || (address.kind === 'sqlite' && address.path === ':memory:')) {
     throw usage(`${word(to)} cannot take the copy. Name a new file or keyspace, such as sqlite:./copy.db`);
   }
+  if (address.kind === 'cassandra') checkDurabilityNamed(from, to);
   await withTables({ ...flags, store: from }, env, false, (source) =>
     withTables({ ...flags, store: to }, env, true, async (target) => {
       const { entries, messages, found } = await copyStore(source, target, { keep, progress: progressLines() });
@@ -46,6 +51,19 @@ export async function unseal(flags: Flags, env: Environment): Promise<void> {
     const outcome = (await unsealStore(store)) ? 'is unsealed: servers can use it again' : 'was not sealed';
     print({}, null, () => `${store.description} ${outcome}.`);
   });
+}
+
+/** A new keyspace inherits no options, so a forgotten one could leave the queue in a single datacenter. */
+function checkDurabilityNamed(from: string, to: string): void {
+  const optionsOf = (store: string) => new URLSearchParams(store.split('?')[1]);
+  const [old, wanted] = [optionsOf(from), optionsOf(to)];
+  for (const name of ['replication', 'consistency']) {
+    if (old.has(name) && !wanted.has(name)) {
+      throw usage(
+        `The new keyspace does not inherit ${name}=${old.get(name)}. Add that, or another value, to its address.`,
+      );
+    }
+  }
 }
 
 /** Opens a store that no server uses, runs `work`, and closes the store. */

@@ -127,10 +127,23 @@ test('a backup goes on after a kill in its audit, and leaves both stores in use'
 
 test('the command refuses a target that cannot keep the queue', async () => {
   const from = `sqlite:${await smallStore()}`;
-  for (const to of ['sqlite::memory:', from]) {
+  for (const to of ['sqlite::memory:', from, from.replace(/\/([^/]+)$/, '/./$1')]) {
     await expect(copyCommand(from, to, {}, {})).rejects.toThrow('cannot take the copy');
   }
 });
+
+test.each(['replication=east:3,west:3', 'consistency=global'])(
+  'the command does not drop %s in silence',
+  async (option) => {
+    const copying = copyCommand(
+      `cassandra://127.0.0.1/old?${option}`,
+      'cassandra://127.0.0.1/larger?shards=128',
+      {},
+      {},
+    );
+    await expect(copying).rejects.toThrow(`does not inherit ${option}.`);
+  },
+);
 
 test('the receipts of a large call fit into the commits of a keyspace with many shards', async () => {
   const path = newPath();
