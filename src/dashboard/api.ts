@@ -50,6 +50,12 @@ let skewMs = 0;
 /** The current time on the server's clock, in milliseconds since 1970. The browser's clock may be wrong. */
 export const serverNow = (): number => Date.now() + skewMs;
 
+/**
+ * A browser repeats a call by itself, even a POST, if a reused connection breaks before the answer. So each POST has an
+ * idempotency key. `randomUUID` would not do, because pages over plain HTTP lack it.
+ */
+const newIdempotencyKey = (): string => crypto.getRandomValues(new Uint32Array(4)).join('-');
+
 /** @returns the answer, and its length in characters */
 export async function request<T>(method: string, path: string, body?: object, signal?: AbortSignal) {
   const key = storedKey();
@@ -63,6 +69,7 @@ export async function request<T>(method: string, path: string, body?: object, si
       headers: {
         accept: 'application/json',
         ...(key !== null && { authorization: `Bearer ${key}` }),
+        ...(method === 'POST' && { 'idempotency-key': newIdempotencyKey() }),
         ...(body && { 'content-type': 'application/json' }),
       },
       ...(body && { body: JSON.stringify(body) }),

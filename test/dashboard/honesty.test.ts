@@ -7,6 +7,7 @@ import { cutAt } from '../../src/dashboard/parts/chart-axes.ts';
 import { createServer } from '../../src/http/server.ts';
 import { started } from '../engine/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
+import { TcpProxy } from '../support/tcp-proxy.ts';
 import { expectAccessible } from './support/accessible.ts';
 import { openPage, startBrowser } from './support/browser.ts';
 import { addCrawl, startFilled } from './support/scene.ts';
@@ -263,6 +264,33 @@ it('takes a double click for one click, also if the server answers in between', 
   await page.mouse.down({ clickCount: 2 });
   await page.mouse.up({ clickCount: 2 });
   expect(await page.evaluate('sent')).not.toContain('POST');
+});
+
+it('runs a schedule once for each click, also if the browser repeats the call after a lost answer', async () => {
+  await queue.setSchedule('yearly', { topic: 'yearly', pattern: '0 0 1 1 *', payload: 1, paused: true });
+  const proxy = new TcpProxy(new URL(scene.url).host);
+  onTestFinished(() => proxy.close());
+  const { page } = await openPage(browser, `http://127.0.0.1:${await proxy.listen()}/ui/#/schedules`);
+  onTestFinished(() => page.context().close());
+  // Holds back the answer to the first POST. The click begins with a read, whose answer must pass.
+  await page.exposeFunction('hold', () => proxy.hold());
+  await page.evaluate(`{
+    const send = fetch;
+    fetch = async (url, init) => {
+      if (init.method === 'POST') await ((fetch = send), hold());
+      return send(url, init);
+    };
+  }`);
+  const button = page.getByRole('row', { name: 'yearly' }).getByRole('button', { name: 'Run now', disabled: false });
+  await button.click();
+  await queue.lease({ topics: ['yearly'], waitMs: 20_000, leaseMs: HOUR });
+  proxy.cut();
+  await page.getByText('Put a task of yearly').waitFor();
+  expect((await queue.topic('yearly')).counts).toMatchObject({ leased: 1, ready: 0 });
+  await button.click();
+  expect(await queue.lease({ topics: ['yearly'], waitMs: 20_000, max: 2 })).toHaveLength(1);
+  await queue.deleteSchedule('yearly');
+  await queue.purge('yearly');
 });
 
 it('does not claim to have resumed a topic that a prefix still pauses', async () => {
