@@ -1,10 +1,12 @@
 /** Finds out whether a change of settings, or its undo, breaks an order, changes a limit, or deletes data sooner. */
 import type { SettingsPatch, TopicInfo } from '../api/queue.ts';
 import type { SettingName } from '../core/settings.ts';
-import { REFUSES_TASKS, SKIPS_A_TASK } from './task-warnings.ts';
+import { checkTimeout, REFUSES_TASKS, SKIPS_A_TASK } from './task-warnings.ts';
 
 const LIMITS: readonly SettingName[] = ['maxInFlight', 'rate', 'minIntervalMs', 'cooldownMs', 'blockedUntil'];
 const QUOTAS: readonly SettingName[] = ['maxWaiting', 'maxWaitingBytes'];
+/** These choose the log of a new task. A change moves no task that waits already. */
+const PLACEMENTS: readonly SettingName[] = ['ordered', 'buckets', 'bands'];
 const RETENTIONS: readonly SettingName[] = ['retentionMs', 'deadRetentionMs', 'dedupWindowMs'];
 
 /** The settings that a patch sets or resets. */
@@ -14,7 +16,8 @@ export const namesOf = ({ unset = [], ...values }: SettingsPatch): readonly Sett
 ];
 
 /** @param info the topic or prefix before the change */
-export function checkSettings({ topic, settings }: TopicInfo, patch: SettingsPatch): readonly string[] {
+export function checkSettings(info: TopicInfo, patch: SettingsPatch): readonly string[] {
+  const { topic, settings } = info;
   const changed = (among: readonly SettingName[]) => namesOf(patch).filter((name) => among.includes(name));
   const isInForce = (name: SettingName): boolean => settings[name] !== null && settings[name] !== false;
   // The page does not know the inherited value, so a reset may do either. Null means for ever.
@@ -26,8 +29,10 @@ export function checkSettings({ topic, settings }: TopicInfo, patch: SettingsPat
     );
   return [
     changed(['ordered', 'stopAtDead']).some(isInForce) && `This breaks the order: ${SKIPS_A_TASK}`,
-    !changed(['ordered', 'buckets']).every(isInForce) &&
-      'An order and buckets ignore priorities. Tasks that wait already may run neither by priority nor by age.',
+    !changed(['ordered', 'buckets']).every(isInForce) && 'An order and buckets ignore priorities.',
+    changed(PLACEMENTS).length > 0 &&
+      'Tasks that wait already keep their place, and may run neither by priority nor by age. An urgent task may wait behind all of them.',
+    changed(['maxRunMs']).length > 0 && patch.maxRunMs !== null && checkTimeout(info),
     mayKeep(-1) && 'The server may delete data sooner. An undo does not bring deleted data back.',
     mayKeep(1) &&
       'A longer time applies only to tasks that end or fail from now on. The server still deletes earlier ones at their old time.',

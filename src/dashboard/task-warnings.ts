@@ -1,5 +1,6 @@
 /** Finds out whether an action on tasks breaks the order or a limit of their topics, so that its button can warn first. */
 import type { TaskInfo, TopicInfo, TopTopics } from '../api/queue.ts';
+import { isPrefix } from '../core/names.ts';
 import { call, path, withQuery } from './api.ts';
 import { count, counted, taskName } from './format.ts';
 import type { ShownTask } from './task-changes.ts';
@@ -70,6 +71,12 @@ const RISKS = {
     kind: 'topic with an order or buckets',
     warning: (topics) => `This gives no precedence in ${topics}: an order and buckets ignore priorities.`,
   },
+  staysInBand: {
+    applies: ({ settings }) => settings.bands !== null && !settings.ordered,
+    kind: 'topic with priority bands',
+    warning: (topics) =>
+      `Only a higher band gives precedence in ${topics}. With a priority of the same band, a ready task goes to the end of that band.`,
+  },
 } satisfies Record<string, Risk>;
 
 const ACTIONS = {
@@ -78,7 +85,7 @@ const ACTIONS = {
   endAttempt: ['skipsAfterLastAttempt', 'overlaps'],
   setTimeout: ['overlaps'],
   redrive: ['runsLate', 'overtakesDead', 'exceedsQuota'],
-  prioritize: ['ignoresPriority'],
+  prioritize: ['ignoresPriority', 'staysInBand'],
 } as const satisfies Record<string, readonly (keyof typeof RISKS)[]>;
 
 /**
@@ -99,6 +106,12 @@ export async function checkAction(action: keyof typeof ACTIONS, targets: readonl
     if (!first) return [];
     return warning(others.length > 0 ? `${first.topic} and ${count(others.length)} more` : first.topic);
   });
+}
+
+/** Checks a time-out in the settings of a topic or a prefix. The topics below a prefix may have limits of their own. */
+export function checkTimeout(info: TopicInfo): string | false {
+  const { applies, kind, warning } = RISKS.overlaps;
+  return isPrefix(info.topic) ? warning(`any ${kind}`) : applies(info) && warning(info.topic);
 }
 
 /** Checks a cancel. Its precondition covers only the state, and a replacement of the payload keeps the state. */

@@ -88,6 +88,52 @@ it('warns before each action that lets a task start beside a running handler', a
   expect(await warningsAt(pages.list('ready'), 'Cancel 1')).toBe('');
 });
 
+const confirm = (button: string) => page.getByRole('dialog').getByRole('button', { name: button }).click();
+const leaseAll = async (topic: string) =>
+  (await queue.lease({ topics: [topic], max: 10 })).map(({ priority }) => priority);
+
+it('warns before a setting that lets an urgent task wait behind earlier ones', async () => {
+  await queue.enqueue('banded', { payload: null, priority: 5 });
+  await visit('#/topics/banded?tab=settings');
+  await page.getByLabel('Priority bands').fill('1, 101, 1001');
+  expect(await warningsOf('Save')).toContain('An urgent task may wait');
+  await confirm('Save');
+  expect(await warningsOf('Undo')).toContain('An urgent task may wait');
+  await queue.enqueue('banded', { payload: null, priority: 5_000 });
+  expect(await leaseAll('banded')).toEqual([5, 5_000]);
+
+  for (const [folder, settings] of Object.entries({ spread: { buckets: 4 }, lined: { ordered: true } })) {
+    const { topic } = await fill(folder, settings);
+    expect(await warningsAt(`${topic}?tab=settings`, 'Reset'), folder).toContain('An urgent task may wait');
+  }
+});
+
+it('warns that a higher priority of the same band puts a task further back', async () => {
+  await queue.configure('raised', { bands: [1, 101] });
+  await queue.enqueue('raised', tasksOf(2, { priority: 10 }));
+  await visit('#/topics/raised');
+  await page.locator('tbody').getByRole('checkbox').first().check();
+  expect(await warningsOf('Change priority')).toContain('Only a higher band gives precedence in raised');
+  expect(await page.getByRole('dialog').textContent()).toContain('goes to the end of the line');
+  await page.getByLabel('New priority').fill('99');
+  await confirm('Change priority');
+  await page.getByText('Changed the priority').waitFor();
+  expect(await leaseAll('raised')).toEqual([10, 99]);
+});
+
+it('warns before a time-out in the settings, if a limit may break', async () => {
+  const [limited, free] = [await fill('timed', { maxInFlight: 1 }), await fill('free', {})];
+  for (const [hash, warning] of [
+    [`${limited.topic}?tab=settings`, /a limit of timed\/a: the next attempt may start/],
+    [`${limited.prefix}&tab=settings`, /a limit of any topic with an order or a limit/],
+    [`${free.topic}?tab=settings`, /^$/],
+  ] as const) {
+    await visit(hash);
+    await page.getByLabel('Time-out', { exact: true }).fill('60');
+    expect(await warningsOf('Save')).toMatch(warning);
+  }
+});
+
 it('warns before a change of settings, and before its undo', async () => {
   await visit(`${(await fill('undone', {})).topic}?tab=settings`);
   await page.getByRole('switch', { name: 'Keep the order' }).check();
@@ -95,10 +141,10 @@ it('warns before a change of settings, and before its undo', async () => {
   await page.getByLabel('Most waiting tasks').fill('1');
   await page.getByLabel('Keep dead letters', { exact: true }).fill('90');
   expect(await warningsOf('Save')).toMatch(/ignore priorities.*A longer time.*changes a quota/);
-  await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click();
+  await confirm('Save');
   expect(await warningsOf('Undo')).toMatch(/breaks the order.*delete data sooner.*changes a limit.*changes a quota/);
   expect((await queue.topic('undone/a')).settings.ordered).toBe(true);
-  await page.getByRole('dialog').getByRole('button', { name: 'Undo' }).click();
+  await confirm('Undo');
   await page.getByText('Restored the settings').waitFor();
   expect((await queue.topic('undone/a')).settings.ordered).toBe(false);
   expect(await page.getByRole('button', { name: 'Undo' }).count()).toBe(0);

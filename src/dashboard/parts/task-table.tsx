@@ -114,10 +114,16 @@ function since(task: WireTask): number {
 }
 
 export const PriorityField = ({ value }: { readonly value: number }) => (
-  <label>
-    New priority (higher comes first)
-    <input name="priority" type="number" required defaultValue={value} />
-  </label>
+  <>
+    <p>
+      A ready task goes to the end of the line of its new priority, even if that is the same as before. In an ordered
+      topic, it keeps its place.
+    </p>
+    <label>
+      New priority (higher comes first)
+      <input name="priority" type="number" required defaultValue={value} />
+    </label>
+  </>
 );
 
 function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly onDone: () => void }) {
