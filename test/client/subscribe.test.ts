@@ -424,7 +424,7 @@ it('no extension is sent, and none counts, once a task is being settled', async 
   expect(signal.aborted).toBe(false);
 });
 
-it('a lease is extended a request time-out and a second before its end', async () => {
+it('a lease is extended two request time-outs and a second before its end', async () => {
   const extended = deferred<number>();
   const { client } = await startTapped(
     (queue) => ({
@@ -433,7 +433,7 @@ it('a lease is extended a request time-out and a second before its end', async (
         return queue.settle(request);
       },
     }),
-    { requestTimeoutMs: 500 },
+    { requestTimeoutMs: 250 },
   );
   const begun = deferred<number>();
   await client.publisher().publish('mail', 1);
