@@ -20,7 +20,7 @@ import {
 import { type ErrorCode, invalid, QueueError, show } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText, type Payload } from '../core/json.ts';
-import { checkSelector, checkTopic, isWellFormed, topicNameFault, utf8Bytes } from '../core/names.ts';
+import { checkSelector, isWellFormed, topicNameFault, utf8Bytes } from '../core/names.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
 import { defaultPriority, priorityFault } from '../core/priority.ts';
 import { SCHEDULE_METADATA, type ScheduleDefinition } from '../core/schedule.ts';
@@ -191,15 +191,6 @@ export function checkScheduleName(name: unknown, path = '/name'): string {
 
 /** The prefix of the metadata names that the queue reserves for itself. */
 const OWN_METADATA = 'ebbmark-';
-
-/** Validates and returns the topic of a schedule. Call it before `checkSchedule`, which needs that topic's settings. */
-export function checkScheduleTopic(input: ScheduleInput): string {
-  if (typeof input !== 'object' || input === null || Array.isArray(input)) {
-    const example = '{"topic": "reports", "pattern": "30 8 * * MON-FRI", "payload": {"kind": "daily"}}';
-    throw invalid('', input, 'a schedule object', example);
-  }
-  return checkTopic(input.topic);
-}
 
 /** Validates a schedule, and converts it to its stored form. @throws QueueError if the schedule or its task is invalid */
 export function checkSchedule(

@@ -17,9 +17,10 @@ import type {
   ScheduleSummary,
   TaskInput,
 } from '../../api/queue.ts';
-import { checkSchedule, checkScheduleName, checkScheduleTopic, scheduleNotFound } from '../../api/validate.ts';
+import { checkSchedule, checkScheduleName, scheduleNotFound } from '../../api/validate.ts';
 import { PAYLOAD_BYTES, SCHEDULE_PAGE } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import {
   dueFirings,
@@ -51,7 +52,7 @@ export async function setSchedule(
 ): Promise<ScheduleInfo> {
   const { state, env } = engine;
   checkScheduleName(name);
-  const topic = checkScheduleTopic(input);
+  const topic = checkTopic(input.topic);
   const settings = await settingsOf(engine, topic);
   const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
