@@ -107,6 +107,8 @@ export const ABSENT_WORKERS = 10_000;
 export const LISTED_WORKERS = 1_000;
 /** The most tasks, and the most topics, in the answer of `search`. */
 export const SEARCH_RESULTS = 20;
+/** The length of a payload in a preview. */
+export const PREVIEW_CHARACTERS = 200;
 /** A revoked or expired key stays in the list for this time. */
 export const KEY_KEPT_MS = 30 * 86_400_000;
 

@@ -2,6 +2,7 @@
 import { Inbox } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { TaskState, TopicCounts } from '../../api/queue.ts';
+import { PREVIEW_CHARACTERS } from '../../core/bounds.ts';
 import { path, type WireTask, withQuery } from '../api.ts';
 import { capitalized } from '../format.ts';
 import { useLive } from '../live.ts';
@@ -11,7 +12,6 @@ import { TaskTable } from './task-table.tsx';
 
 export const STATES = [...COUNTED, 'done', 'expired', 'cancelled'] as const;
 const LIMIT = 50;
-const PREVIEW_CHARACTERS = 200;
 
 interface Page {
   readonly tasks: readonly WireTask[];

@@ -7,7 +7,7 @@
 
 import { LIST_ORDERS, type ListRequest, TASK_STATES, type TaskInfo, type TaskPage } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
-import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, TIERS } from '../../core/bounds.ts';
+import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, PREVIEW_CHARACTERS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { type Payload, parsingBytes } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -31,8 +31,6 @@ import { existingTopic } from './topic-info.ts';
 /** The maximum number of rows, and of bytes, that one page reads. */
 const ROWS_PER_PAGE = 5_000;
 const BYTES_PER_PAGE = 4 * ANSWER_BYTES;
-/** The length of a payload in a preview. */
-const PREVIEW_CHARACTERS = 200;
 /** The number of characters before the match, in a preview from the middle of a payload. */
 const LEAD_CHARACTERS = 30;
 
