@@ -41,6 +41,12 @@ export function queryText(query: Query): string {
 
 export const withQuery = (path: string, query: Query): string => [path, queryText(query)].filter(Boolean).join('?');
 
+const SERVER_URL = new URL('..', location.href).href.replace(/\/$/, '');
+
+/** A shell command that calls this server. Without `--url`, it would call the server at the default address. */
+export const commandOf = (words: string): string =>
+  `npx ebbmark ${words}${SERVER_URL === 'http://127.0.0.1:8080' ? '' : ` --url '${SERVER_URL}'`}`;
+
 /** How long a call waits for its answer. A read may wait for a failover, and a change may concern millions of tasks. */
 const TIMEOUT_MS = { read: 20_000, change: 300_000 };
 /** Smaller clock differences are ignored, because the `Date` header has only whole seconds and arrives with a delay. */

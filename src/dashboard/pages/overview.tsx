@@ -3,7 +3,7 @@ import { OctagonAlert, Waves } from 'lucide-preact';
 import { useContext } from 'preact/hooks';
 import type { RankedTopic, Overview as Rankings, TopicSort } from '../../api/queue.ts';
 import { hasSums } from '../../core/names.ts';
-import { path, serverNow, withQuery } from '../api.ts';
+import { commandOf, path, serverNow, withQuery } from '../api.ts';
 import { atLeast, brief, capitalized, count, counted, sampleOf } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Callout, Card, Empty, Missing, PageTitle, Tiles, TopicLink } from '../parts/basics.tsx';
@@ -17,7 +17,7 @@ import { to } from '../route.ts';
 /** How long the overview reports a departed server. The servers page reports it for longer. */
 const NEWS_MS = 3_600_000;
 const SHOWN = 5;
-export const FIRST_TASK = `npx ebbmark enqueue mail '{"to":"ada@example.org"}'`;
+export const FIRST_TASK = commandOf(`enqueue mail '{"to":"ada@example.org"}'`);
 
 export function Overview({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);

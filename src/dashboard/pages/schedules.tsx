@@ -3,7 +3,7 @@ import { CalendarClock, Check, Ellipsis, Minus, Pause as PauseIcon, Play, Trash2
 import { useState } from 'preact/hooks';
 import type { ScheduleInfo, SchedulePage, ScheduleSummary, TaskPage, TopicInfo } from '../../api/queue.ts';
 import { SCHEDULE_METADATA, scheduleInputOf } from '../../core/schedule.ts';
-import { call, path, serverNow, type WireTask, withQuery } from '../api.ts';
+import { call, commandOf, path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, counted } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
@@ -13,7 +13,7 @@ import { to, toTask } from '../route.ts';
 /** A page is short, because the runs of each schedule cost four calls. */
 const LIMIT = 20;
 const RUNS_SHOWN = 6;
-const FIRST_SCHEDULE = "npx ebbmark schedule set nightly reports '0 3 * * *' '{}'";
+const FIRST_SCHEDULE = commandOf("schedule set nightly reports '0 3 * * *' '{}'");
 
 export function Schedules({ query }: { readonly query: URLSearchParams }) {
   const live = useLive<SchedulePage>(withQuery(path('schedules'), { after: query.get('after'), limit: LIMIT }));
