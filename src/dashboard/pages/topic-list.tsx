@@ -114,7 +114,9 @@ function Ranked({ prefix, query }: Props) {
   return (
     <>
       <PageTitle title={<Breadcrumbs name={prefix} />} about={capitalized(active)}>
-        {info !== null && total > 0 && <Buttons prefix={prefix} top={live.data} info={info} />}
+        {info !== null && (total > 0 || info.settings.paused) && (
+          <Buttons prefix={prefix} top={live.data} info={info} />
+        )}
       </PageTitle>
       <Tiles
         counts={counts}
@@ -132,7 +134,7 @@ function Ranked({ prefix, query }: Props) {
           <div class="toolbar">
             <Tabs label="Order" kind="segments" tabs={sorts} />
           </div>
-          {!hasTopics ? (
+          {!hasTopics && prefix === '' ? (
             <Empty icon={Layers} title="No topic has tasks" command={FIRST_TASK} />
           ) : sort === 'name' ? (
             <ByName prefix={prefix} query={query} ranked={Object.values(live.data.topics).flat()} />
