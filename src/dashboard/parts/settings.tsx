@@ -75,6 +75,12 @@ export function Consequences({ info, patch }: { readonly info: TopicInfo; readon
   );
 }
 
+/** A browser reports a mistyped number or an incomplete date as an empty field, which removes a limit. */
+const checkFields = (): readonly string[] =>
+  [...document.querySelectorAll<HTMLInputElement>('.setting input')]
+    .filter(({ validity }) => validity.badInput)
+    .map(({ ariaLabel }) => `“${ariaLabel}” is mistyped or incomplete, and counts as empty.`);
+
 /** @param props.topics for a prefix: the active topics that a change concerns, in words */
 export function Settings({ info, topics }: { readonly info: TopicInfo; readonly topics?: string }) {
   const { topic, settings, sources = {} } = info;
@@ -147,7 +153,7 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
           <button type="button" onClick={discard}>
             Discard
           </button>
-          <Action run={save} ask={question(patch)} kind="main">
+          <Action run={save} ask={question(patch)} check={checkFields} kind="main">
             Save…
           </Action>
         </div>
