@@ -149,3 +149,23 @@ it('warns before a change of settings, and before its undo', async () => {
   expect((await queue.topic('undone/a')).settings.ordered).toBe(false);
   expect(await page.getByRole('button', { name: 'Undo' }).count()).toBe(0);
 });
+
+it('warns that a mistyped number counts as empty', async () => {
+  await visit(`${(await fill('mistyped', { maxInFlight: 3 })).topic}?tab=settings`);
+  await page.getByLabel('Tasks at a time').press('-');
+  await page.getByLabel('Tasks at a time').press('e');
+  expect(await warningsOf('Save')).toContain('“Tasks at a time” is mistyped');
+});
+
+it('offers to resume a paused prefix that has no topics', async () => {
+  await queue.pause('vacant/*');
+  await visit('#/topics?prefix=vacant/');
+  await page.getByText('No topic matches').waitFor();
+  await page.getByRole('button', { name: 'Resume vacant/*' }).click();
+  await page.getByText('Resumed vacant/*.').waitFor();
+});
+
+it('names this server in a suggested command, so that the command changes no other server', async () => {
+  await visit('#/schedules');
+  expect(await page.locator('.command code').textContent()).toContain(` --url '${scene.url}'`);
+});
