@@ -5,6 +5,7 @@ import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';
+import { auditAt } from '../../src/audit/run.ts';
 import { copy as copyCommand } from '../../src/cli/copy.ts';
 import { copyStore, unsealStore } from '../../src/copy/copy.ts';
 import { COPIED } from '../../src/copy/tables.ts';
@@ -102,6 +103,8 @@ test('no server starts on an incomplete copy or its source, and afterwards only 
   await expect(copy({ progress: interrupt })).rejects.toThrow('interrupted');
   await expect(ready(from)).rejects.toThrow(`is being copied to sqlite:${to}`);
   await expect(ready(to)).rejects.toThrow('is an incomplete copy');
+  await expect(auditAt({ store: `sqlite:${to}` }, {})).rejects.toThrow('is an incomplete copy');
+  await expect(auditAt({ store: `sqlite:${from}` }, { repair: true })).rejects.toThrow('is being copied');
   await expect(copy(interruptAt('audited'))).rejects.toThrow('interrupted');
   await expect(ready(to), 'no server disturbs the audit').rejects.toThrow('is an incomplete copy');
   await copy();
