@@ -33,8 +33,13 @@ export async function connect(flags: Flags, env: Environment): Promise<Connectio
   // A lazy import, so that commands to a running server start faster.
   const { openLocalQueue } = await import('../open.ts');
   const { tls } = readCallerTls(readSettings(CALL_SETTINGS, flags, env), flags);
+  const { maxPayloadBytes, maxStoreBytes } = readSettings(['maxPayloadBytes', 'maxStoreBytes'], {}, env);
+  const limits = {
+    ...(maxPayloadBytes === null ? {} : { maxPayloadBytes }),
+    ...(maxStoreBytes === null || address.kind !== 'sqlite' ? {} : { maxStoreBytes }),
+  };
   // Migrates only a SQLite store. Creating a keyspace is left to `ebbmark migrate` and to servers.
-  const queue = await openLocalQueue({ ...options, migrate: address.kind === 'sqlite', tls }).catch(
+  const queue = await openLocalQueue({ ...options, ...limits, migrate: address.kind === 'sqlite', tls }).catch(
     (error: unknown) => {
       throw storeFailure(error, address, 'calls');
     },
