@@ -123,6 +123,10 @@ function jsonOrText(value: unknown): string {
 
 /** Makes an `invalid-input` error that names the invalid value, the broken rule, and a valid example. */
 export function invalid(path: string, value: unknown, rule: string, example: string): QueueError {
-  const message = `${show(value)} is not ${rule}; for example: ${example}`;
+  return refused(path, `${show(value)} is not ${rule}; for example: ${example}`);
+}
+
+/** Makes an `invalid-input` error with a message of its own. */
+export function refused(path: string, message: string): QueueError {
   return new QueueError('invalid-input', `${path || 'input'}: ${message}`, [{ path, message }]);
 }

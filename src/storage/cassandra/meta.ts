@@ -1,6 +1,6 @@
 /** The table `meta` holds the values that all servers of a keyspace must agree on. They never change. */
 import { KEYSPACE_SHARDS } from '../../core/bounds.ts';
-import { invalid } from '../../core/errors.ts';
+import { invalid, refused } from '../../core/errors.ts';
 import { StoreDamagedError } from '../store.ts';
 import { writeIf } from './conditional.ts';
 import type { Connection } from './wide-column.ts';
@@ -32,11 +32,10 @@ export async function agreeOnFormat(connection: Connection, format: Format): Pro
     throw new StoreDamagedError(`${name} was written by a newer Ebbmark (${versions})`);
   }
   if (stored.consistency !== undefined && stored.consistency !== own.consistency) {
-    const how = 'the consistency and datacenter that this keyspace was created with; all servers must use the same';
-    const example = stored.consistency.startsWith('local ')
-      ? `dc=${stored.consistency.slice(6)}`
+    const options = stored.consistency.startsWith('local ')
+      ? `dc=${stored.consistency.slice(6)}&consistency=local`
       : 'consistency=global';
-    throw invalid('consistency', own.consistency, how, example);
+    throw refused('consistency', `${name} uses ${options}. Write that in its address, after a "?"`);
   }
   const shards = Number(stored.shards);
   if (!Number.isSafeInteger(shards) || shards < 1)

@@ -1,5 +1,5 @@
 /** Creates a missing keyspace, with the replication that the address asks for. */
-import { invalid } from '../../../core/errors.ts';
+import { refused } from '../../../core/errors.ts';
 import type { StoreLog } from '../wide-column.ts';
 import type { CassandraAddress } from './address.ts';
 import type { CqlClient } from './client.ts';
@@ -33,12 +33,8 @@ function factorsFor(client: CqlClient, { replication }: CassandraAddress): Reado
     const available = nodes(dc);
     // With local consistency, the driver may not see the nodes of other datacenters.
     if (dc === client.dc && count > available) {
-      throw invalid(
-        'replication',
-        count,
-        `at most the number of nodes in ${dc} that are up`,
-        `replication=${available}`,
-      );
+      const message = `${count} copies need ${count} nodes, but ${dc} has only ${available}. Add nodes, or write replication=${available}`;
+      throw refused('replication', message);
     }
   }
   return factors;

@@ -1,0 +1,11 @@
+import { describe, expect, it } from 'vitest';
+import { database, newKeyspace, queueOn } from './support/keyspace.ts';
+
+describe.skipIf(database === null)('an address that does not fit', () => {
+  it('gets an error that names the options to write', async () => {
+    const address = newKeyspace();
+    await expect(queueOn(address.replace('replication=1', 'replication=7'))).rejects.toThrow('7 copies need 7 nodes');
+    await queueOn(`${address}&consistency=global`);
+    await expect(queueOn(address)).rejects.toThrow('uses consistency=global. Write that in its address');
+  });
+});
