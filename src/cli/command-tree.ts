@@ -15,6 +15,7 @@ import { addLeaseCommands } from './lease-commands.ts';
 import { addOperationCommands } from './operation-commands.ts';
 import { asCalled } from './output.ts';
 import { addScheduleCommands } from './schedule-commands.ts';
+import { addServersCommand } from './servers.ts';
 import { examples, withSettings } from './shared-flags.ts';
 import { addStoreCommands } from './store-commands.ts';
 import { addTaskCommands } from './task-commands.ts';
@@ -40,6 +41,7 @@ export function createProgram(env: Environment): Command {
   program.commandsGroup('Server:');
   addServeCommand(program, env);
   addStatusCommand(program, { env });
+  addServersCommand(program, { env });
   program.commandsGroup('Tasks:');
   addEnqueueCommand(program, { env });
   addLeaseCommands(program, { env });

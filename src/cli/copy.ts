@@ -5,8 +5,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { copyStore, unsealStore } from '../copy/copy.ts';
 import { count } from '../core/text.ts';
 import { openTables } from '../open.ts';
-import { FencedError, StoreInUseError } from '../storage/store.ts';
-import { readStoreSettings } from './config/read.ts';
+import { FencedError, StoreInUseError, StoreOutdatedError } from '../storage/store.ts';
+import type { StoreAddress } from './config/parsers.ts';
+import { ConfigError, readStoreSettings } from './config/read.ts';
 import type { Environment, Flags } from './config/settings.ts';
 import { CommandError, storeFailure, usage } from './failure.ts';
 import { note, print, WARNINGS, word } from './output.ts';
@@ -24,8 +25,8 @@ const PROGRESS_MS = 5_000;
 
 export async function copy(from: string, to: string, flags: CopyFlags, env: Environment): Promise<void> {
   const { keep = false } = flags;
-  const { address } = readStoreSettings({ ...flags, store: to }, env);
-  const origin = readStoreSettings({ ...flags, store: from }, env).address;
+  const origin = readAddress('FROM', { ...flags, store: from }, env);
+  const address = readAddress('TO', { ...flags, store: to }, env);
   const isSameFile =
     address.kind === 'sqlite' && origin.kind === 'sqlite' && resolve(address.path) === resolve(origin.path);
   if (to === from || isSameFile || (address.kind === 'sqlite' && address.path === ':memory:')) {
@@ -53,6 +54,22 @@ export async function unseal(flags: Flags, env: Environment): Promise<void> {
   });
 }
 
+/** Reads the address in an argument. Errors name that argument, because this command has no flag `--store`. */
+function readAddress(argument: string, flags: Flags, env: Environment): StoreAddress {
+  try {
+    return readStoreSettings(flags, env).address;
+  } catch (error) {
+    if (!(error instanceof ConfigError)) throw error;
+    throw new ConfigError(error.faults.map((fault) => fault.replace(/^--store:/, `${argument}:`)));
+  }
+}
+
+/** Unlike other commands, these do not advise `ebbmark migrate`: the copy of a new store would be an empty queue. */
+const noSource = (address: StoreAddress): CommandError =>
+  new CommandError(
+    `There is no store at ${address.kind === 'sqlite' ? address.path : address.text}. Name the store that has the queue.`,
+  );
+
 /** A new keyspace inherits no options, so a forgotten one could leave the queue in a single datacenter. */
 function checkDurabilityNamed(from: string, to: string): void {
   const optionsOf = (store: string) => new URLSearchParams(store.split('?')[1]);
@@ -74,15 +91,13 @@ async function withTables(
   work: (store: Tables) => Promise<void>,
 ): Promise<void> {
   const { address, options } = readStoreSettings(flags, env);
-  if (!mayCreate && address.kind === 'sqlite' && !existsSync(address.path)) {
-    throw new CommandError(`There is no store at ${address.path}. Name the store that has the queue.`);
-  }
+  if (!mayCreate && address.kind === 'sqlite' && !existsSync(address.path)) throw noSource(address);
   const deadline = performance.now() + (address.kind === 'cassandra' ? IDLE_WAIT_MS : 0);
   let store: Tables | null = null;
   while (store === null) {
     store = await openTables({ ...options, migrate: mayCreate, log: WARNINGS }).catch((error: unknown) => {
       if (error instanceof StoreInUseError && performance.now() < deadline) return sleep(RETRY_MS, null);
-      throw storeFailure(error, address, 'file');
+      throw error instanceof StoreOutdatedError ? noSource(address) : storeFailure(error, address, 'file');
     });
   }
   try {
@@ -101,6 +116,6 @@ function progressLines(): (step: string, rows: number) => void {
   return (step, rows) => {
     if (step === last.step && performance.now() - last.at < PROGRESS_MS) return;
     last = { step, at: performance.now() };
-    note(`${count(rows)} rows ${step} so far`);
+    note(`rows ${step} so far: ${count(rows)}`);
   };
 }

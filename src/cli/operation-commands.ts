@@ -18,6 +18,7 @@ const HAND_WRITTEN: ReadonlySet<string> = new Set<ClientOperation>([
   ...(['tasks', 'task', 'taskByMessageId', 'cancel', 'reschedule'] as const),
   ...(['topics', 'topic', 'configure', 'pause', 'resume', 'purge', 'redrive', 'cursors', 'why'] as const),
   ...(['schedules', 'schedule', 'setSchedule', 'deleteSchedule', 'createKey', 'listKeys', 'revokeKey'] as const),
+  'servers',
 ]);
 
 const kebabCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);

@@ -202,6 +202,7 @@ describe('the way of a task, against a running server', () => {
     expect((await json(['topics', '--prefix', 'list/', '--after', 'list/b'])).topics).toHaveLength(1);
     expect(await ebbmark(['topics', '--prefix', 'nothing'])).toMatchObject({ code: 0, out: 'No topic has tasks.\n' });
     expect((await ebbmark(['status'])).out).toMatch(/^Ebbmark \d/);
+    expect((await ebbmark(['servers'])).out).toMatch(/^server +shards +ready +leased +state\n.* up since \S+\n$/);
     expect(await json(['status'])).toMatchObject({ queue: { store: expect.any(String) } });
   });
 
@@ -440,7 +441,7 @@ describe('what goes wrong', () => {
     [['extend', 'x'], 'required option'],
     [['enqueue', 'a', '1', '--run-at', 'tomorrow'], 'a time with its offset'],
     [['topics', '--url', 'nonsense'], '--url: "nonsense" is not'],
-    [['topics', '--store', 'nonsense'], '--store: "nonsense" is not sqlite:PATH'],
+    [['topics', '--store', 'nonsense'], '--store: "nonsense" is not the address of a store'],
     [['topics', '--store', 'cassandra://a/B'], '--store: "B" is not a keyspace'],
   ])('%j is bad usage', async (args, message) => {
     // In this process: a process of its own for each would take most of the time of these tests.

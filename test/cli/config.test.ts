@@ -355,7 +355,7 @@ describe('a keyspace of Cassandra', () => {
     [{ EBBMARK_STORE: 'cassandra:me:s3cret@a/k' }, /^EBBMARK_STORE: .* is not an address without user and password/],
     [
       { EBBMARK_STORE: 'postgres://me:s3cret@a/k' },
-      /^EBBMARK_STORE: "postgres:\/\/…@a\/k" is not sqlite:PATH or cassandra:/,
+      /^EBBMARK_STORE: "postgres:\/\/…@a\/k" is not the address of a store, which begins with sqlite: or cassandra:/,
     ],
   ])('%j is refused, and tells no secret', (env, expected) => {
     const told = () => readStoreSettings({}, { EBBMARK_STORE: store, ...env });

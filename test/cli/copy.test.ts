@@ -1,4 +1,5 @@
 /** What `ebbmark copy` tells its user. test/copy tests the copy itself. */
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, vi } from 'vitest';
 import { openQueue } from '../../src/index.ts';
@@ -16,6 +17,17 @@ it('does not advise creating a missing source, because its copy would be an empt
   });
 });
 
+it('does not advise creating the tables of a source that has none', async () => {
+  const empty = join(tempDir(), 'empty.db');
+  writeFileSync(empty, '');
+  const { err } = await run(['copy', `sqlite:${empty}`, `sqlite:${join(tempDir(), 'new.db')}`]);
+  expect(err).toBe(`There is no store at ${empty}. Name the store that has the queue.\n`);
+});
+
+it('names the argument that has a wrong address', async () => {
+  expect((await run(['copy', 'sqlite:old.db', 'new.db'])).err).toMatch(/^TO: "new.db" is not the address of a store/);
+});
+
 it('tells interim counts from the total', async () => {
   const store = `sqlite:${join(tempDir(), 'old.db')}`;
   const queue = await openQueue({ store });
@@ -23,6 +35,6 @@ it('tells interim counts from the total', async () => {
   await queue.stop();
   const { code, out, err } = await run(['copy', store, `sqlite:${join(tempDir(), 'new.db')}`]);
   expect(code).toBe(0);
-  expect(err).toMatch(/^(\d+ rows (copied|compared|audited) so far\n)+$/);
+  expect(err).toMatch(/^(rows (copied|compared|audited) so far: \d+\n)+$/);
   expect(out).toMatch(/^Copied 2 task rows/);
 });

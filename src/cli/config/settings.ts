@@ -36,7 +36,7 @@ export const SETTINGS = {
     fallback: 'sqlite:./ebbmark.db',
     about:
       'Where tasks are kept. Either a SQLite file, which the server creates, or a Cassandra keyspace: `cassandra://HOST[:PORT],…/KEYSPACE`. Options of a keyspace: `?dc=` (datacenter), `replication=` and `shards=` (when the server creates the keyspace), and `consistency=` (`local` or `global`).',
-    rule: 'sqlite:PATH or cassandra://HOST[,HOST…]/KEYSPACE',
+    rule: 'the address of a store, which begins with sqlite: or cassandra://',
     example: 'sqlite:./ebbmark.db or cassandra://10.0.0.1,10.0.0.2/ebbmark?dc=datacenter1&replication=3',
     read: readStore,
   }),
