@@ -110,6 +110,20 @@ test.each([
   expect(await lease(server, SEVERAL)).toMatchObject([{ attempt: attempt + 1 }, { attempt: 1 }, { attempt: 1 }]);
 });
 
+test.each([
+  ['nack', { dead: true }],
+  ['nack', { payload: 'changed' }],
+  ['nack', { priority: 9 }],
+  ['release', { delayMs: 60_000 }],
+] as const)('a %s with %j is refused for a task that was requeued with an earlier one', async (kind, more) => {
+  const server = await started();
+  await put(server, 1, 2);
+  const [first, second] = leasesOf(await lease(server, SEVERAL));
+  const { [kind]: answers } = await server.queue.settle({ [kind]: [first!, { ...second!, ...more }] });
+  expect(answers).toMatchObject([{ ok: true }, { code: 'lease-lost' }]);
+  expect((await server.queue.settle({ [kind]: [second!] }))[kind]).toMatchObject([{ ok: true }]);
+});
+
 test('with stopAtDead, a dead letter stops the topic, and comes first after a redrive', async () => {
   const server = await started({ stopAtDead: true, maxAttempts: 1 });
   const [, id] = await put(server, 1, 2, 3, 4);

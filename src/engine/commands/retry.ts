@@ -4,7 +4,7 @@
  * dead letter.
  */
 
-import { type Ending, withAttempt } from '../../core/attempt-history.ts';
+import { type Ending, parseHistory, withAttempt } from '../../core/attempt-history.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { LEASE_TASKS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -123,11 +123,19 @@ function requeueInPlace(state: State, row: TaskRow, patch: Partial<TaskRow>, due
   state.put('task', row, ready);
 }
 
+const FOLLOWER_REASON = 'a task before it came back';
+
+/** Whether `releaseFollowers` ended the last lease of a task, and not a report of its worker. */
+export function wasReleasedAsFollower({ history }: TaskRow): boolean {
+  const last = parseHistory(history).at(-1);
+  return last?.outcome === 'released' && last.reason === FOLLOWER_REASON;
+}
+
 /**
  * In an ordered topic, releases the tasks that were leased together with `first` and come after it. Otherwise the
  * worker could complete them before `first`.
  * @param byWorker whether the worker itself has returned `first`. The later tasks then keep their lease id, so that the
- * worker can still nack or release them without an error
+ * worker can still give them back without an error
  */
 function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker: boolean, now: number): void {
   const { state } = engine;
@@ -136,7 +144,7 @@ function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker
   );
   for (const row of state.all('task', keys)) {
     if (row.status !== 'leased' || row.leaseId !== first.leaseId) continue;
-    const patch = { ...released(row, 'a task before it came back', now), leaseId: byWorker ? row.leaseId : null };
+    const patch = { ...released(row, FOLLOWER_REASON, now), leaseId: byWorker ? row.leaseId : null };
     if (row.era < topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
     else requeueInPlace(state, row, patch, null, now);
   }

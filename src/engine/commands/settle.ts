@@ -33,7 +33,7 @@ import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { partlyDone } from '../store-errors.ts';
 import { TopicsUnavailableError } from '../unavailable-topics.ts';
-import { fail, release } from './retry.ts';
+import { fail, release, wasReleasedAsFollower } from './retry.ts';
 
 /**
  * The order in which a call applies its reports. Progress comes before a nack, so that it is saved before the nack ends
@@ -191,13 +191,8 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   const { leaseId, place } = item.token;
   const row = state.get('task', place);
   if (row?.leaseId !== leaseId) return lost(state, item, row);
-  // An earlier ack, nack or release has ended this lease. A repetition of that report succeeds, so settlements are
-  // idempotent.
-  if (row.status !== 'leased') {
-    const isSame =
-      row.status === 'done' ? kind === 'ack' : (kind === 'nack' || kind === 'release') && row.status !== 'cancelled';
-    return isSame ? { leaseId: input.leaseId, ok: true } : lost(state, item, row);
-  }
+  if (row.status !== 'leased')
+    return isApplied(item, row) ? { leaseId: input.leaseId, ok: true } : lost(state, item, row);
   const changesBefore = state.changedRows.length;
   try {
     const topic = state.topic(row.topic);
@@ -213,6 +208,18 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
     if (!(error instanceof QueueError) || state.changedRows.length > changesBefore) throw error;
     return refused(input.leaseId, error.code, error.detail);
   }
+}
+
+/**
+ * Whether a task whose lease has ended is already as this report asks. Such a report succeeds, so settlements are
+ * idempotent. A task that the engine has released for its worker got no delay or change, and is no dead letter.
+ */
+function isApplied({ kind, input }: Item, row: TaskRow): boolean {
+  if (row.status === 'done') return kind === 'ack';
+  if (row.status === 'cancelled' || (kind !== 'nack' && kind !== 'release')) return false;
+  const { payload, priority, delayMs, dead } = input as Input<'nack'>;
+  const asksForMore = payload !== undefined || priority !== undefined || delayMs || dead;
+  return !(asksForMore && wasReleasedAsFollower(row));
 }
 
 /**

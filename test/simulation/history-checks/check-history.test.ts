@@ -494,6 +494,16 @@ describe('Q9: limits', () => {
       .lease(30, [{ index: 2 }]);
     expect(story.broken()).toEqual(['Q9']);
   });
+  test('the nack of a task that an ordered topic has taken back starts no cooldown', () => {
+    const story = (earlier: 'ack' | 'nack'): HistoryBuilder =>
+      limited({ cooldownMs: 50, ordered: true })
+        .lease(10, [{ index: 1 }, { index: 2 }], { max: 2, maxPerTopic: 2 })
+        .settle(20, earlier, 'lease-1-10')
+        .settle(100, 'nack', 'lease-2-10')
+        .lease(110, [{ index: earlier === 'ack' ? 2 : 1, attempt: 2 }]);
+    expect(story('nack').broken()).not.toContain('Q9');
+    expect(story('ack').broken()).toContain('Q9');
+  });
   test('a lease of a paused topic', () => {
     const story = limited({});
     story.call('configure', 10, { topic: 't', patch: { paused: true } }, ok(null)).lease(20, [{ index: 1 }]);

@@ -1,7 +1,7 @@
 /** Q9: the limits of a topic hold over all servers, also across a failover. */
 import type { TopicSettings } from '../../../src/core/settings.ts';
 import type { AnyCall } from '../history.ts';
-import { type Delivery, earliestExpiry, type Facts, mayBeRecalled, name } from './facts.ts';
+import { type Delivery, earliestExpiry, type Facts, mayBeRecalled, name, type Settlement } from './facts.ts';
 
 /** Returns all values that a setting may have had between two simulation times. */
 function valuesOf<K extends keyof TopicSettings>(
@@ -151,15 +151,36 @@ function rates(facts: Facts, topic: string, deliveries: readonly Delivery[]): re
 }
 
 /** Returns the calls that certainly ended a lease. */
-const settlementsOf = (deliveries: readonly Delivery[]): readonly AnyCall[] =>
-  deliveries.flatMap(({ settlements }) => {
+const settlementsOf = (facts: Facts, deliveries: readonly Delivery[]): readonly AnyCall[] =>
+  deliveries.flatMap((delivery) => {
     // Only the first settlement starts a cooldown. If its outcome is unknown, so is the start.
-    const first = settlements.find(({ ending, ok }) => ending && ok !== false);
-    return first?.ok === true && first.call.ended !== null ? [first.call as AnyCall] : [];
+    const first = delivery.settlements.find(({ ending, ok }) => ending && ok !== false);
+    if (first?.ok !== true || first.call.ended === null) return [];
+    return facts.settings(delivery.topic).ordered && mayFindReleased(deliveries, delivery, first)
+      ? []
+      : [first.call as AnyCall];
   });
 
+/**
+ * True if a plain nack or release may have succeeded without ending the lease. In an ordered topic, the return of an
+ * earlier task of the same lease call ends it.
+ */
+function mayFindReleased(
+  deliveries: readonly Delivery[],
+  delivery: Delivery,
+  { kind, delayMs, dead, call }: Settlement,
+): boolean {
+  if (kind === 'ack' || delayMs || dead) return false;
+  return deliveries
+    .slice(0, deliveries.indexOf(delivery))
+    .flatMap((earlier) => (earlier.call === delivery.call ? earlier.settlements : []))
+    .some(
+      (other) => other.ending && other.kind !== 'ack' && other.ok !== false && other.call.began.at < call.ended!.at,
+    );
+}
+
 function cooldowns(facts: Facts, topic: string, deliveries: readonly Delivery[]): readonly string[] {
-  const settlements = settlementsOf(deliveries);
+  const settlements = settlementsOf(facts, deliveries);
   return deliveries.flatMap((delivery) => {
     const { call } = delivery;
     for (const settled of settlements) {

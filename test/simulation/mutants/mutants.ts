@@ -142,8 +142,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'contradiction-accepted',
     'an ended lease accepts a different settlement',
-    'return isSame ?',
-    'return isSame || !isSame ?',
+    'return isApplied(item, row) ?',
+    'return isApplied(item, row) || true ?',
   ),
   one(
     'released-attempt-counts',
