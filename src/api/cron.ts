@@ -26,7 +26,7 @@ const timetables = new LRUCache<string, Timetable>({ max: 256 });
  * @throws QueueError `invalid-input` if the pattern or the time zone is invalid, or the pattern never fires
  */
 export function timetableOf(pattern: unknown, timeZone: unknown): Timetable {
-  const key = `${timeZone} ${pattern}`;
+  const key = JSON.stringify([String(timeZone), String(pattern)]);
   let timetable = timetables.get(key);
   if (timetable === undefined) {
     timetable = parse(pattern, checkTimeZone(timeZone));

@@ -34,3 +34,8 @@ it('crosses a daylight saving gap in one step (Q10)', () => {
   const { next, previous } = timetableOf('* * * * * *', 'Europe/Berlin');
   for (let ms = 1; ms <= 1_000; ms++) expect([next(gap - ms), previous(gap)]).toEqual([gap, gap - 1_000]);
 });
+
+it('a cached timetable does not make a time zone with a field of the pattern valid', () => {
+  timetableOf('* * * * * *', 'UTC');
+  expect(() => timetableOf('* * * * *', 'UTC *')).toThrow('IANA name');
+});
