@@ -1,6 +1,7 @@
-/** The queue on real clocks, where the wall clock and the monotonic clock show different times. */
+/** The queue when the wall clock and the monotonic clock show different times. */
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue } from '../../src/index.ts';
+import { ackAll, testQueue } from '../support/queue.ts';
 
 test('a topic that is blocked until a time is served from then on', async () => {
   const queue = await openQueue({ store: 'sqlite::memory:' });
@@ -15,4 +16,16 @@ test('a topic that is blocked until a time is served from then on', async () => 
   expect(await queue.lease({ waitMs: 10_000 })).toHaveLength(1);
   expect(Date.now()).toBeGreaterThanOrEqual(blockedUntil);
   expect((await queue.why('t')).blockers).toMatchObject([{ code: 'no-ready-task' }]);
+});
+
+test('a message id and a producer work after a fast clock has expired their rows, and was set back', async () => {
+  const { queue, env } = await testQueue();
+  const enqueue = (id: string, sequence: number) =>
+    queue.enqueueMany([{ topic: id, payload: 1, messageId: id, onDuplicate: 'again' }], { producer: { id, sequence } });
+  await enqueue('a', 0);
+  await ackAll(queue, await queue.lease());
+  env.correct(2 * 86_400_000);
+  await enqueue('b', 0);
+  env.correct(-2 * 86_400_000);
+  expect(await enqueue('a', 1)).toMatchObject([{ deduplicated: false }]);
 });

@@ -83,6 +83,8 @@ export class SqliteStore implements AuditableStore, Writes {
   #isReplayed = false;
   /** Whether the disk has failed since the last commit. */
   #isDiskSuspect = false;
+  /** The latest time of a commit. Rows that expire up to then may be deleted, even if the clock was set back since. */
+  #expiredUpTo = 0;
   #damage: unknown = null;
 
   /** @throws StoreInUseError, StoreDamagedError, StoreOutdatedError, StoreUnavailableError */
@@ -255,6 +257,7 @@ export class SqliteStore implements AuditableStore, Writes {
   #write(all: readonly RowChange[], trimmed: readonly TrimmedRange[]): void {
     this.#prepareWrite();
     const now = this.now();
+    this.#expiredUpTo = Math.max(this.#expiredUpTo, now);
     this.#begin.run();
     const { changes, committed } = this.#journal.write(all, trimmed);
     const messages: RowChange[] = [];
@@ -267,7 +270,7 @@ export class SqliteStore implements AuditableStore, Writes {
       else others.push(change.table === 'content' ? this.#ofContent(change) : change);
     }
     for (const rows of [others, messages]) {
-      for (let at = 0; at < rows.length; ) at += this.#tables[rows[at]!.table].write(rows, at, now);
+      for (let at = 0; at < rows.length; ) at += this.#tables[rows[at]!.table].write(rows, at, this.#expiredUpTo);
     }
     for (const range of trimmed) this.#deletes.trim(range);
     if (messages.length > 0) this.#deletes.expireMessages(now, messages.length + EXTRA_EXPIRIES);
