@@ -116,3 +116,20 @@ test('a held task runs, although a purge has freed its id and a third task has t
   await ackAll(queue, running);
   expect(payloads(await leaseAll(world))).toEqual([2, 3]);
 });
+
+test.each(['replace', 'debounce'] as const)('%s drops the progress of the old payload', async (onDuplicate) => {
+  const world = await testQueue();
+  await debounce(world, 1);
+  const { leaseId } = (await leaseAll(world))[0]!;
+  await world.queue.settle({ progress: [{ leaseId, position: 5_000 }], nack: [{ leaseId, delayMs: 0 }] });
+  await debounce(world, 2, { onDuplicate });
+  expect(await leaseAll(world)).toMatchObject([{ payload: 2, progress: null }]);
+});
+
+test('a task that arrives during a purge with `forget`, and stays, keeps its message id', async () => {
+  const { queue } = await testQueue();
+  await queue.enqueue('p/old', { payload: 1 });
+  const enqueue = () => queue.enqueue('p/new', { payload: 1, messageId: 'm' });
+  const [, { id }] = await Promise.all([queue.purge('p/*', { forget: true }), enqueue()]);
+  expect(await enqueue()).toMatchObject({ id, deduplicated: true, settled: false });
+});

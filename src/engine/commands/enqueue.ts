@@ -19,7 +19,7 @@ import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { storeContent, withCopiedBytes } from '../state/task-content.ts';
 import { idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
-import { taskBytes } from '../state/task-row.ts';
+import { changed, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import {
   end,
@@ -236,6 +236,15 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
+  // A task that has arrived during the purge of a prefix may outlive that purge. It then keeps its message id (Q6).
+  if (
+    row?.settledAt === null &&
+    row.generation < topic.generation &&
+    resolvePointer(state, topic, row.key, row.uid)?.era === topic.era
+  ) {
+    state.put('message', row, changed(row, { generation: topic.generation }));
+    row = state.get('message', key);
+  }
   // If a purge has freed the message id, the new task will overwrite this row. So a task that the row holds back (see
   // `HELD`) must be released first, or it would wait for ever.
   if (row?.heldBy != null && row.generation < topic.generation) {

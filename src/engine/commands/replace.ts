@@ -39,7 +39,9 @@ export function replace(
     if (full !== null) return full;
   }
   const key = { topic: topic.name, uid: known.uid, name: 'payload' } as const;
-  const patch = { payload: replaceContent(engine, key, known.payload, task.payload), metadata, priority, expiresAt };
+  const payload = replaceContent(engine, key, known.payload, task.payload);
+  // The saved progress belongs to the old payload. With it, a worker would skip a part of the new one.
+  const patch = { payload, metadata, priority, expiresAt, progress: null };
   if (isHeld(known)) {
     if (dueAt !== message.heldDueAt) state.put('message', message, changed(message, { heldDueAt: dueAt }));
     move(state, known, { dueAt: HELD }, patch, now);
