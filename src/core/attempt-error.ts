@@ -1,7 +1,9 @@
 /** An attempt error is what the queue keeps of the error that failed an attempt. Its message is the attempt's `reason`. */
+
 import { ATTEMPT_ERROR, REASON_BYTES } from './bounds.ts';
 import { invalid, textOfError } from './errors.ts';
 import { checkFields } from './fields.ts';
+import { detached } from './text.ts';
 
 interface ErrorKind {
   /** The class of the error. */
@@ -20,7 +22,8 @@ const CAUSE_FIELDS: ReadonlySet<string> = new Set(['name', 'code', 'message']);
 const EXAMPLE = '{"name": "TypeError"}';
 
 /** Cuts a text to a length, without leaving half of a surrogate pair. */
-export const cut = (text: string, length: number): string => text.slice(0, length).replace(/[\ud800-\udbff]$/, '');
+export const cut = (text: string, length: number): string =>
+  detached(text.slice(0, length).replace(/[\ud800-\udbff]$/, ''));
 
 /** Validates an attempt error, and cuts it to its bounds. @throws QueueError `invalid-input` */
 export function checkAttemptError(value: unknown, path: string): AttemptError {

@@ -120,7 +120,7 @@ export function parsingBytes(value: Payload | null): number {
   return PARSED_BYTES.container * (countOf(value, '{') + countOf(value, '[')) + PARSED_BYTES.item * countOf(value, ',');
 }
 
-function countOf(text: string, character: string): number {
+export function countOf(text: string, character: string): number {
   let count = 0;
   for (let at = text.indexOf(character); at >= 0; at = text.indexOf(character, at + 1)) count++;
   return count;

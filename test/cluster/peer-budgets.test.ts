@@ -91,3 +91,9 @@ test.each(['ready', 'watchLeases'])(
     await occupy(1, 'settle');
   },
 );
+
+test.each(['ready', 'watchLeases'])('a forwarded %s counts each name that it waits for', async (method) => {
+  const { server, occupy } = await start({});
+  await occupy(1, method, [{ topics: Array(1_000).fill('t') }]);
+  expect(server.budgets.usage().memory.input.now).toBeGreaterThan(300_000);
+});

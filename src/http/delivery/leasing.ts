@@ -63,6 +63,7 @@ export class Leasing {
     const ready = await this.now(reply, queue, reserved, leaseNow).finally(() => account.add('tasks', -reserved));
     if (ready === null) throw this.#budgets.tooManyTasks();
     if (ready.length > 0 || !waitMs || signal?.aborted) return ready;
+    reply.request.admission.watches(request.topics?.length ?? 0);
     const room = this.#budgets.roomForLeases(max);
     const tasks = await queue.lease({
       ...withMax(request, Math.max(1, room)),

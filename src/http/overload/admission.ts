@@ -27,6 +27,8 @@ interface AdmissionContext {
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
+/** The memory for each topic or lease that a long poll waits for. A call with at most `free` of them reserves none. */
+const WATCHED = { bytes: 400, free: 50 };
 /**
  * The limit on a key's abandoned calls, whose handlers still run although the client has disconnected. At the limit,
  * the server refuses the key's calls to routes without a budget. Nothing else bounds those calls, and a purge or a
@@ -51,6 +53,7 @@ export class Admission {
   #bodyBytes = 0;
   /** The memory of the parsed body, beyond `#bodyBytes`. */
   #parsingBytes = 0;
+  #watchedBytes = 0;
   #answerBytes = 0;
   #enqueued = 0;
   #uncommittedBytes = 0;
@@ -171,6 +174,23 @@ export class Admission {
   }
 
   /**
+   * Reserves memory for the topics or leases that a long poll waits for. It uses the memory for input, so that waiting calls
+   * never block settlements.
+   * @throws QueueError `busy`
+   */
+  watches(names: number): void {
+    if (names <= WATCHED.free) return;
+    const { input } = this.#budgets;
+    const own = this.#pool === input ? this.#bodyBytes + this.#parsingBytes : 0;
+    const bytes = Math.min(names * WATCHED.bytes, input.limit - own);
+    this.#checkShare('input', bytes, own);
+    this.#budgets.takeBytes(input, bytes);
+    this.#account.add('input', bytes);
+    this.#watchedBytes += bytes;
+    this.#releaseIfOver();
+  }
+
+  /**
    * Runs the handler. The request keeps its reservations meanwhile, even after a disconnect. Otherwise a reconnecting client
    * could start any number of handlers.
    * @throws QueueError `busy` if the key's unsent answers fill its share of memory, or too many of its calls are abandoned.
@@ -255,15 +275,18 @@ export class Admission {
     this.#isAbandoned = isAbandoned;
     if (!this.#isGone || this.#isWorking) return;
     this.#pool.release(this.#bodyBytes + this.#parsingBytes);
+    this.#budgets.input.release(this.#watchedBytes);
     this.#budgets.rest.release(this.#answerBytes);
     this.#budgets.enqueueEnded(this.#enqueued);
     if (this.#awaits) this.#budgets.awaitEnded();
     this.#account.add(this.#pool.reason, -this.#bodyBytes - this.#parsingBytes);
+    this.#account.add('input', -this.#watchedBytes);
     this.#account.add('rest', -this.#answerBytes);
     this.#account.add('enqueued', -this.#enqueued);
     this.#account.add('tasks', -this.#enqueued - Number(this.#awaits));
     this.#bodyBytes = 0;
     this.#parsingBytes = 0;
+    this.#watchedBytes = 0;
     this.#answerBytes = 0;
     this.#enqueued = 0;
     this.#awaits = false;

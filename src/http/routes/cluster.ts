@@ -1,4 +1,5 @@
 import { QueueError } from '../../core/errors.ts';
+import { countOf } from '../../core/json.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
 import type { App, RouteContext } from '../app.ts';
 import { isFromPeer } from '../auth/access.ts';
@@ -25,6 +26,9 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
       async (request, reply) => {
         if (isStopping()) throw new QueueError('shutting-down');
         const { method } = request.params as { readonly method: string };
+        // Each topic or lease in such a call follows a comma.
+        if (method === 'ready' || method === 'watchLeases')
+          request.admission.watches(countOf(String(request.body), ','));
         const { body, unsent } = await waits.during(reply, (signal) =>
           peers.answer(method, request.body as Uint8Array, signal),
         );

@@ -4,6 +4,7 @@ import { HTTP_OPERATIONS, invoke, OPERATIONS, type QueueOperation } from '../../
 import { type Operation, takesOptions } from '../../api/operations/operation.ts';
 import { bytesConverter } from '../../api/schemas/bytes.ts';
 import { Empty, type Param } from '../../api/schemas/common.ts';
+import { detached } from '../../core/text.ts';
 import { fromWire, toWire } from '../../core/wire.ts';
 import type { App, RouteContext } from '../app.ts';
 import type { Handlers } from './handlers.ts';
@@ -57,6 +58,7 @@ function callQueue(name: QueueOperation, { waits: longPolls }: RouteContext): Ha
     const options = args.at(-1) as Record<string, unknown>;
     if (waits === undefined || !options[waits]) return invoke(caller.queue, name, args);
     admission.awaitsResult();
+    if (Array.isArray(options.leaseIds)) admission.watches(options.leaseIds.length);
     return longPolls.during(reply, (signal) => invoke(caller.queue, name, args.with(-1, { ...options, signal })));
   };
 }
@@ -67,7 +69,7 @@ function argumentReader(operation: Operation): (request: FastifyRequest) => unkn
   const hasOptions = takesOptions(operation);
   const decode = bytesConverter(body, fromWire) ?? ((value: unknown) => value);
   return (request) => {
-    const args: unknown[] = params.map(({ name }) => (request.params as Record<string, string>)[name]);
+    const args: unknown[] = params.map(({ name }) => detached((request.params as Record<string, string>)[name]!));
     // Ignores the body if the operation defines none, because that body was not validated.
     if (hasOptions) args.push({ ...(request.query as object), ...(body && (decode(request.body) as object)) });
     return args;

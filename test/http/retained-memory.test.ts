@@ -1,0 +1,55 @@
+/** The server keeps no more of a request than its budgets count (Q10). */
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { expect, it } from 'vitest';
+import { eventually, serverForTest } from './support/server.ts';
+
+const MIB = 1024 * 1024;
+
+setFlagsFromString('--expose-gc');
+const collect = runInNewContext('gc') as () => void;
+
+/** Makes a call many times. @returns the growth of the heap, after a first call that has compiled the code */
+async function growthBy(count: number, call: (index: number) => Promise<unknown>): Promise<number> {
+  await call(count);
+  collect();
+  const before = process.memoryUsage().heapUsed;
+  await Promise.all(Array.from({ length: count }, (_, index) => call(index)));
+  collect();
+  return process.memoryUsage().heapUsed - before;
+}
+
+it('keeps only the beginning of a long reason', async () => {
+  const server = await serverForTest();
+  const reason = 'x'.repeat(MIB);
+  const growth = await growthBy(20, async () => {
+    await server.enqueue('t', { payload: 1 });
+    const [{ leaseId }] = await server.lease('t');
+    expect((await server.settle({ nack: [{ leaseId, reason, dead: true }] })).json.nack[0].ok).toBe(true);
+  });
+  expect(growth).toBeLessThan(10 * MIB);
+});
+
+it('keeps the name of a topic without the rest of its URL', async () => {
+  const server = await serverForTest();
+  const growth = await growthBy(800, async (index) => {
+    const path = `/v1/topics/a-long-name-${index}/tasks?${'&'.repeat(15_000)}`;
+    expect((await server.post(path, { tasks: [{ payload: 1 }] })).status).toBe(201);
+  });
+  expect(growth).toBeLessThan(10 * MIB);
+});
+
+it.each(['/v1/leases', '/v1/leases/watch'])('counts each name that a long poll of %s waits for', async (path) => {
+  const server = await serverForTest();
+  await server.enqueue('t', { payload: 1 });
+  const [{ leaseId }] = await server.lease('t');
+  const topics = Array.from({ length: 1_000 }, (_, index) => `t/${index}`);
+  const names = path === '/v1/leases' ? { topics } : { leaseIds: topics.map(() => leaseId) };
+  const reserved = () => server.server.budgets.usage().memory.input.now;
+  const poll = server.post(path, { ...names, waitMs: 60_000 });
+  await eventually(() => reserved() >= 300_000);
+  await server.settle({ ack: [{ leaseId }] });
+  await server.enqueue('t/0', { payload: 1 });
+  expect((await poll).status).toBe(200);
+  await eventually(() => reserved() === 0);
+});
