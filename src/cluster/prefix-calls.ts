@@ -6,12 +6,15 @@ import type { Implementations, NamesWith } from '../api/operations/index.ts';
 import type { RedriveRequest, RedriveResult, SettingsPatch, TopicInfo } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { sumOf } from '../engine/queries/merge-answers.ts';
+import { PREFIXES_VERSION } from '../engine/state/prefixes.ts';
 import { partlyDone } from '../engine/store-errors.ts';
+import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
+import { untilWritten } from './until-written.ts';
 
 export type PrefixCalls = Implementations<NamesWith<{ route: 'topic-or-prefix' }>>;
 
-export function prefixCalls(router: Router): PrefixCalls {
+export function prefixCalls(self: Membership, router: Router): PrefixCalls {
   async function topic(prefix: string): Promise<TopicInfo> {
     const [settings, infos] = await Promise.all([router.of(null, 'topic', [prefix]), router.each('topic', [prefix])]);
     return {
@@ -21,10 +24,14 @@ export function prefixCalls(router: Router): PrefixCalls {
     };
   }
 
-  /** Sends the prefix's row to all servers. Otherwise they would read it from the tables a few seconds later. */
+  /**
+   * Sends the prefix's row to all owners, once the tables have it. A server reads the tables before it takes a shard. So each
+   * owner gets either this message, or finds the row there.
+   */
   async function broadcast(prefix: string): Promise<void> {
-    const row = await router.of(null, 'prefix', [prefix]);
-    if (row !== null) await router.each('applyPrefix', [row]);
+    const rows = await Promise.all([prefix, PREFIXES_VERSION.prefix].map((name) => router.of(null, 'prefix', [name])));
+    const written = Promise.all(rows.map((row) => row && untilWritten(self, 'prefix', row, row.version)));
+    await written.finally(() => rows[0] && router.each('applyPrefix', [rows[0]]));
   }
 
   async function configure(prefix: string, patch: SettingsPatch): Promise<TopicInfo> {

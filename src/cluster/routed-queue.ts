@@ -45,7 +45,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     super((name, args) => this.#dispatch(name, args));
     this.#self = self;
     this.#router = router;
-    this.#prefixCalls = prefixCalls(router);
+    this.#prefixCalls = prefixCalls(self, router);
     this.#leasing = leasing;
   }
 

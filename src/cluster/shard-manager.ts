@@ -56,7 +56,7 @@ export class ShardManager {
   readonly #warn: QueueLogger['warn'];
   readonly #mover: ShardMover;
   readonly #services: Readonly<Record<string, Service>>;
-  readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'rebalance', TriggeredJob>>;
+  readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'accept' | 'rebalance', TriggeredJob>>;
   #view: View = { servers: [], shards: [] };
   /** The names of the owners in `#view`. Each lease call needs them. */
   #ownerNames: ReadonlySet<string | null> = new Set();
@@ -101,6 +101,7 @@ export class ShardManager {
     this.#jobs = {
       join: job(() => this.#join(), JOIN_FAILED),
       withdraw: job(() => this.#withdraw(), 'failed to withdraw from the other servers; will retry'),
+      accept: job(() => this.#accept(), 'failed to accept topics from another server; will retry'),
       rebalance: job(() => this.#rebalance(), 'failed to take topics over, or to give them away; will retry'),
     };
   }
@@ -188,7 +189,13 @@ export class ShardManager {
   }
 
   get #isAllOwned(): boolean {
-    return this.#view.shards.length > 0 && this.#view.shards.every(({ shard }) => this.ownerOf(shard) !== null);
+    const { shards } = this.#view;
+    return shards.length > 0 && shards.every(({ shard }) => this.ownerOf(shard) !== null) && !this.#awaitsShards;
+  }
+
+  /** Whether the shard table names this server for a shard that it does not serve. */
+  get #awaitsShards(): boolean {
+    return this.#view.shards.some(({ shard, owner }) => owner === this.name && !this.#context.store.owns(shard));
   }
 
   get #announcedPeers(): readonly Server[] {
@@ -220,8 +227,7 @@ export class ShardManager {
     this.#ownerNames = new Set(view.shards.map(({ owner }) => owner));
     this.links.watch(this.#announcedPeers);
     if (this.#isAllOwned) this.#allOwnedAt = env.monotonic();
-    const received = store.shardTable.accept(view);
-    if (received.length > 0) void this.#mover.load(received);
+    if (this.#awaitsShards) this.#jobs.accept.trigger();
     if (hasRecovered || before.shards.some(({ owner }, index) => owner !== view.shards[index]!.owner))
       onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();
@@ -252,6 +258,16 @@ export class ShardManager {
     await store.shardTable.announce(null, this.secret);
     this.#isAnnounced = false;
     this.#hasWithdrawn = true;
+  }
+
+  async #accept(): Promise<void> {
+    const { store, prepare, onOwnersChanged } = this.#context;
+    const view = this.#view;
+    await prepare();
+    const received = this.#isStopped ? [] : store.shardTable.accept(view);
+    if (received.length === 0) return;
+    void this.#mover.load(received);
+    onOwnersChanged();
   }
 
   async #rebalance(): Promise<void> {

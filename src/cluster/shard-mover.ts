@@ -14,6 +14,8 @@ export interface ShardMoverContext {
   readonly store: CassandraStore;
   readonly env: Pick<Environment, 'timer' | 'random'>;
   readonly log: QueueLogger;
+  /** Makes the engine read the settings of prefixes. It runs after a shard's former owner has stopped serving it. */
+  prepare(): Promise<void>;
   /** Makes the engine load the active topics of these shards. */
   enter(shards: readonly number[]): Promise<void>;
   /** Makes the engine send its pending commit, call `release`, and drop the topics of the released shards. */
@@ -52,7 +54,7 @@ export class ShardMover {
 
   /** Takes and gives the shards that a plan lists. @returns false if the plan is empty, or must wait for a load */
   async move({ take, give }: Plan): Promise<boolean> {
-    const { store, leave, log } = this.#context;
+    const { store, prepare, leave, log } = this.#context;
     if (take.length + give.size === 0) return false;
     this.isMoving = true;
     try {
@@ -61,7 +63,7 @@ export class ShardMover {
       for (const shards of take) {
         const from = shards[0]!.owner;
         if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');
-        const taken = await store.shardTable.take(shards);
+        const taken = await store.shardTable.take(shards, prepare);
         if (taken.length > 0) await this.load(taken);
       }
       for (const [recipient, shards] of give) {

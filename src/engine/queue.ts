@@ -141,7 +141,16 @@ export class EngineQueue extends QueueBase implements Queue {
 
   /** Applies a prefix's new settings, which the owner of shard 0 has stored. */
   applyPrefix(row: PrefixRow): Promise<void> {
-    return applyPrefix(this.#engine, row);
+    return this.#run(async () => {
+      await applyPrefix(this.#engine, row);
+      // Only a commit proves that no other server has taken the shards without these settings.
+      await this.#engine.execute(() => null);
+    });
+  }
+
+  /** Reads the settings of prefixes that have changed in the store. Call it before this server takes a shard. */
+  refreshPrefixes(log: QueueLogger): Promise<void> {
+    return this.#run(() => refreshPrefixes(this.#engine, log));
   }
 
   /**

@@ -20,7 +20,13 @@ async function start() {
   const env = manualEnvironment();
   const manager = new ShardManager({
     ...{ store, env, log: silentLogger, peers: new Peers(env, new HttpTransport({}, silentLogger)) },
-    ...{ enter: async () => {}, leave: (release) => release(), onOwnersChanged() {}, onFenced() {} },
+    ...{
+      prepare: async () => {},
+      enter: async () => {},
+      leave: (release) => release(),
+      onOwnersChanged() {},
+      onFenced() {},
+    },
     heartbeat: () => store.commit([], []),
   });
   onTestFinished(() => {
@@ -35,7 +41,13 @@ test('a server that has started before a copy takes no shard of the sealed keysp
   const { keyspace, store: source } = await memoryKeyspace();
   const store = await joinKeyspace(keyspace);
   onTestFinished(() => store.close());
-  const context = { store, env: manualEnvironment(), log: silentLogger, enter: async () => {} };
+  const context = {
+    store,
+    env: manualEnvironment(),
+    log: silentLogger,
+    prepare: async () => {},
+    enter: async () => {},
+  };
   const mover = new ShardMover({ ...context, leave: (release) => release() }, () => {});
   await copyStore(source, new MemoryStore(new MemoryTables(), Date.now));
   const plan = { take: [(await store.shardTable.view()).shards], give: new Map() };

@@ -106,9 +106,10 @@ export class ShardTable {
 
   /**
    * Takes shards that all have the same former owner.
+   * @param prepare runs when the former owner is fenced, and the tables have its rows
    * @returns the taken shards, or none if another server was faster
    */
-  async take(shards: readonly Shard[]): Promise<readonly number[]> {
+  async take(shards: readonly Shard[], prepare?: () => Promise<void>): Promise<readonly number[]> {
     const { writer } = this.#keyspace;
     const owner = shards[0]!.owner;
     await this.#commit();
@@ -122,6 +123,7 @@ export class ShardTable {
       await writer.writeAll(writes);
       this.#journal.advancePast(revision);
     }
+    await prepare?.();
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
     // Commits the advanced timestamp as this journal's revision, so that the next owner starts above it.
     await this.#commit();

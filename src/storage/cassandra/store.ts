@@ -223,7 +223,11 @@ export class CassandraStore implements AuditableStore {
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused = () => {}): Promise<void> {
     if (this.#closing !== null) return Promise.reject(new StoreUnavailableError(`${this.description} is closed`));
     if (this.#commits.fenced !== null) return Promise.reject(this.#commits.fenced);
-    return this.#commits.add(this.#buffer.send(changes, trimmed), onRefused);
+    const durable = this.#commits.add(this.#buffer.send(changes, trimmed), onRefused);
+    // A call that changes a prefix waits for the tables (`cluster/prefix-calls.ts`).
+    const prefixes = changes.some(({ table }) => table === 'prefix') && this.#buffer.partition('prefix', {});
+    if (prefixes) durable.then(() => this.#writeBehind.writeNow(prefixes)).catch(() => {});
+    return durable;
   }
 
   readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null =>

@@ -11,6 +11,7 @@ import { pause } from '../../core/runtime.ts';
 import { StoreUnavailableError } from '../store.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
+import type { Partition } from './pending-writes.ts';
 import type { Write } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 
@@ -50,9 +51,9 @@ export class WriteBehind {
     this.#cancelTimer?.();
   }
 
-  /** Starts to write all durable rows, without the usual delay. */
-  writeNow(): void {
-    this.#writeDue(Number.POSITIVE_INFINITY);
+  /** Starts to write the durable rows of one partition, or of all, without the usual delay. */
+  writeNow(only?: Partition): void {
+    this.#writeDue(Number.POSITIVE_INFINITY, only);
   }
 
   /**
@@ -71,8 +72,9 @@ export class WriteBehind {
     }
   }
 
-  #writeDue(changedBefore: number): void {
+  #writeDue(changedBefore: number, only?: Partition): void {
     for (const partition of this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2)) {
+      if (only !== undefined && partition !== only) continue;
       // The write rejects only after `stop`, or after the connection has been closed.
       this.#buffer.write(partition, (writes) => this.#writeWithRetries(writes)).catch(() => this.stop());
     }

@@ -29,7 +29,12 @@ export async function startServers(count: number, options: ServerOptions = {}) {
     return direct.read(query);
   };
   const servers: Server[] = [];
-  while (servers.length < count) servers.push(await startServer({ ...direct, read }, options));
+  const startOne = () => startServer({ ...direct, read }, options);
+  while (servers.length < count) {
+    const server = await startOne();
+    await server.queue.reachableAt(server.url);
+    servers.push(server);
+  }
   const sharesOf = async ({ queue }: Server) => (await queue.servers()).map(({ shards }) => shards.length);
   const even = servers.map(() => servers.map(() => SHARDS / count));
   await expect.poll(() => Promise.all(servers.map(sharesOf)), SOON).toEqual(even);
@@ -38,6 +43,9 @@ export async function startServers(count: number, options: ServerOptions = {}) {
 
   return {
     servers,
+
+    /** Starts one more server. It gets no shards until the test calls `reachableAt`. */
+    startOne,
 
     /** Finds a topic with this prefix that a server owns. */
     async topicAt({ queue, url }: Server, prefix: string): Promise<string> {
@@ -85,7 +93,6 @@ async function startServer(database: WideColumnDatabase, options: ServerOptions)
   const http = await createServer(queue, { ...options, keys: queue.keys, peers: queue.peers });
   onTestFinished(() => http.stop(0).then(() => queue.stop()));
   const url = await http.listen('127.0.0.1', 0);
-  await queue.reachableAt(url);
   /** The number of calls of a method that this server has made to its peers, and that have ended. */
   const peerCalls = (method: string): number => queue.measures().peerCalls.get(method)?.seconds.count ?? 0;
   return { queue, budgets: http.budgets, url, peerCalls };
