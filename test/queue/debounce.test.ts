@@ -98,7 +98,7 @@ describe('a task that is published while it runs', () => {
   });
 });
 
-test('a held task runs, although a purge has freed its id and a third task has taken it', async () => {
+test('a held task that outlives a purge with `forget` is still replaced, and runs after its predecessor', async () => {
   const world = await testQueue();
   const { queue } = world;
   await queue.enqueue(
@@ -112,9 +112,10 @@ test('a held task runs, although a purge has freed its id and a third task has t
   const running = await queue.lease({ topics: ['t'] });
   await debounce(world, 2);
   await purged;
-  expect(await debounce(world, 3)).toMatchObject({ deduplicated: false });
+  expect(await debounce(world, 3)).toMatchObject({ deduplicated: true, replaced: true });
+  expect(await leaseAll(world)).toEqual([]);
   await ackAll(queue, running);
-  expect(payloads(await leaseAll(world))).toEqual([2, 3]);
+  expect(payloads(await leaseAll(world))).toEqual([3]);
 });
 
 test.each(['replace', 'debounce'] as const)('%s drops the progress of the old payload', async (onDuplicate) => {
