@@ -293,8 +293,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'replace-drops-ttl',
     'a replaced task keeps its old time to live',
-    'task.payload), metadata, priority, expiresAt };',
-    'task.payload), metadata, priority };',
+    'priority, expiresAt, progress: null };',
+    'priority, progress: null };',
     { seeds: 1_000 },
   ),
   one(
