@@ -21,6 +21,14 @@ export interface KeeperOptions {
 }
 
 const NEVER = Number.POSITIVE_INFINITY;
+const SPARE_MS = 1_000;
+
+/**
+ * Returns how long before its end to extend a lease. The time suffices for two tries, because the first may get no
+ * answer. A short lease is extended at half of its time.
+ */
+export const leadMsOf = (leaseMs: number, requestTimeoutMs: number): number =>
+  Math.min(2 * requestTimeoutMs + SPARE_MS, leaseMs / 2);
 
 /** All leases share one timer, because most tasks are settled before their first extension. */
 export class LeaseKeeper {

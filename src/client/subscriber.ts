@@ -7,7 +7,7 @@ import { Delivery, type DeliveryHost } from './delivery.ts';
 import { Drainable, type Parent } from './drainable.ts';
 import { handled, isRefusal, UnrecoverableError } from './errors.ts';
 import { Fetcher, type Taker } from './fetcher.ts';
-import { LeaseKeeper } from './lease-keeper.ts';
+import { LeaseKeeper, leadMsOf } from './lease-keeper.ts';
 import { Presence } from './presence.ts';
 import { eachBatch, eachTask, Runner, type Work } from './runner.ts';
 import { Settlements } from './settlements.ts';
@@ -38,8 +38,6 @@ export interface Health {
   readonly hung: number;
 }
 
-/** An extension begins two request time-outs and this margin before its lease ends, so that one try may get no answer. */
-const SPARE_MS = 1_000;
 /** How often a draining subscriber looks for tasks that handlers wait for. Another worker can take them meanwhile. */
 const AWAITED_POLL_MS = 250;
 
@@ -75,7 +73,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       settings.returnAfterMs === null
         ? null
         : new Presence(context.backend, worker, settings.returnAfterMs, onLeaseError);
-    const leadMs = Math.min(2 * context.requestTimeoutMs + SPARE_MS, leaseMs / 2);
+    const leadMs = leadMsOf(leaseMs, context.requestTimeoutMs);
     const settlements = new Settlements(context, closing, { leaseMs, leadMs });
     const extend = (leaseId: string) => settlements.extend(leaseId, leaseMs);
     const host: DeliveryHost = {

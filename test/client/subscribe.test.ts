@@ -1,6 +1,7 @@
 /** Subscribers: handlers, iterations, and the leases under which they work. */
 import { expect, it } from 'vitest';
 import { Client, QueueError, RetryAfterError, type Task, UnrecoverableError } from '../../src/client/index.ts';
+import { leadMsOf } from '../../src/client/lease-keeper.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import type { SettleRequest } from '../../src/index.ts';
 import { eventually } from '../http/support/server.ts';
@@ -424,27 +425,9 @@ it('no extension is sent, and none counts, once a task is being settled', async 
   expect(signal.aborted).toBe(false);
 });
 
-it('a lease is extended two request time-outs and a second before its end', async () => {
-  const extended = deferred<number>();
-  const { client } = await startTapped(
-    (queue) => ({
-      settle: (request: SettleRequest) => {
-        if (request.extend?.length) extended.resolve(performance.now());
-        return queue.settle(request);
-      },
-    }),
-    { requestTimeoutMs: 250 },
-  );
-  const begun = deferred<number>();
-  await client.publisher().publish('mail', 1);
-  void client.subscriber('mail', { leaseMs: 4_000 }).run(async () => {
-    begun.resolve(performance.now());
-    await extended.promise;
-  });
-  const after = (await extended.promise) - (await begun.promise);
-  expect(after).toBeGreaterThan(2_400);
-  expect(after).toBeLessThan(3_500);
-  await client.drain();
+it('a lease is extended early enough for two tries, but not before half of its time', () => {
+  expect(leadMsOf(60_000, 10_000)).toBe(21_000);
+  expect(leadMsOf(30_000, 10_000)).toBe(15_000);
 });
 
 it('a queue that answers before its time, and with nothing, is not asked without a pause', async () => {
