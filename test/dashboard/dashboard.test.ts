@@ -313,7 +313,10 @@ describe('with keys', () => {
     await page.keyboard.press('Enter');
     await page.getByRole('textbox', { name: 'Name' }).fill('billing');
     await page.getByLabel('produce').check();
-    await page.getByRole('button', { name: 'Create' }).click();
+    await page.locator('form.toolbar').evaluate((form: { requestSubmit(): void }) => {
+      form.requestSubmit();
+      form.requestSubmit();
+    });
     const made = (await page.locator('.made code').textContent())!;
     const callWith = () => server.call('GET', '/v1/me', { headers: { authorization: `Bearer ${made}` } });
     expect((await callWith()).json).toMatchObject({ name: 'billing', roles: ['produce'] });
@@ -322,6 +325,7 @@ describe('with keys', () => {
     await page.getByRole('dialog').getByRole('button', { name: 'Revoke' }).click();
     await page.getByText('Revoked the key billing.').waitFor();
     expect((await callWith()).status).toBe(401);
+    expect(await page.getByRole('row', { name: 'billing' }).count()).toBe(1);
   });
 
   it('asks for one, and a key that can only look sees nothing to press', async () => {

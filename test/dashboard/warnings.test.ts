@@ -169,3 +169,15 @@ it('names this server in a suggested command, so that the command changes no oth
   await visit('#/schedules');
   expect(await page.locator('.command code').textContent()).toContain(` --url '${scene.url}'`);
 });
+
+it('moves no tick box when the diagnosis changes above a frozen list', async () => {
+  await visit((await fill('frozen', { maxInFlight: 1 })).topic);
+  const running = page.getByText('has been running');
+  await running.waitFor();
+  const all = page.getByLabel('Select all tasks');
+  await all.check();
+  const before = await all.boundingBox();
+  await queue.configure('frozen/a', { maxInFlight: null });
+  await running.waitFor({ state: 'detached' });
+  expect(await all.boundingBox()).toEqual(before);
+});

@@ -1,5 +1,5 @@
 /** The API keys of the store. */
-import { useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import { type ApiKey, endOf, isUsable, ROLES } from '../../core/api-key.ts';
 import { type CallError, call, path, serverNow, withQuery } from '../api.ts';
 import { refresh, useLive } from '../live.ts';
@@ -109,7 +109,10 @@ function Revoke({ id, name }: ApiKey) {
 
 function Create({ onMade }: { readonly onMade: OnMade }) {
   const [error, setError] = useState<CallError | null>(null);
+  const isBusy = useRef(false);
   const submit = async (form: HTMLFormElement): Promise<void> => {
+    if (isBusy.current) return;
+    isBusy.current = true;
     const fields = new FormData(form);
     const prefix = withoutStar(String(fields.get('prefix')));
     const body = {
@@ -127,6 +130,7 @@ function Create({ onMade }: { readonly onMade: OnMade }) {
     } catch (error) {
       setError(error as CallError);
     }
+    isBusy.current = false;
   };
   return (
     <form

@@ -11,6 +11,7 @@ import { Cursors } from '../parts/cursors.tsx';
 import { EndedKeys } from '../parts/ended-keys.tsx';
 import { Charts } from '../parts/history.tsx';
 import { Settings } from '../parts/settings.tsx';
+import { AboveTasks } from '../parts/task-table.tsx';
 import {
   type Attempts,
   Failures,
@@ -48,14 +49,16 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
         {counts.dead > 0 && <Redrive topic={topic} dead={counts.dead} />}
         {waiting > 0 && <Purge topic={topic} counts={counts} />}
       </PageTitle>
-      {snapshot !== null && (
-        <Diagnosis {...snapshot} attempts={attempts} isTroubled={refusal !== null || isFailing(attempts)} />
-      )}
-      {refusal !== null && <Refusal {...refusal} />}
-      {isFailing(attempts) && <Failures info={info} attempts={attempts} />}
-      <Tiles counts={counts} linkTo={(state) => toTopic(topic, { state })} />
-      <Tabs label="Section" tabs={tabs} />
-      {tab === 'tasks' && snapshot !== null && <Cursors cursors={snapshot.cursors} />}
+      <AboveTasks>
+        {snapshot !== null && (
+          <Diagnosis {...snapshot} attempts={attempts} isTroubled={refusal !== null || isFailing(attempts)} />
+        )}
+        {refusal !== null && <Refusal {...refusal} />}
+        {isFailing(attempts) && <Failures info={info} attempts={attempts} />}
+        <Tiles counts={counts} linkTo={(state) => toTopic(topic, { state })} />
+        <Tabs label="Section" tabs={tabs} />
+        {tab === 'tasks' && snapshot !== null && <Cursors cursors={snapshot.cursors} />}
+      </AboveTasks>
       {tab === 'tasks' && <TopicTasks topic={topic} counts={counts} query={query} />}
       {tab === 'charts' && mayObserve && <Charts scope={topic} figures={{ counts, at: live.at }} query={query} />}
       {tab === 'settings' && <Settings info={info} />}

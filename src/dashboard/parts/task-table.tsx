@@ -1,6 +1,7 @@
 /** A table of tasks, with tick boxes to retry, cancel or reprioritise several at once. */
 import { ArrowUpDown, Ban, RotateCcw } from 'lucide-preact';
-import { useState } from 'preact/hooks';
+import type { ComponentChildren } from 'preact';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { TaskState } from '../../api/queue.ts';
 import type { CallError, WireTask } from '../api.ts';
 import { counted, shortened, taskName } from '../format.ts';
@@ -18,6 +19,24 @@ interface Selection {
   /** The rows when the user ticked the first box. They are frozen, so that a refresh moves no row under the pointer. */
   readonly rows: readonly WireTask[];
   readonly ids: readonly string[];
+}
+
+/** Holds live content above a table of tasks. It keeps its height while the table is frozen, so that no row moves. */
+export function AboveTasks({ children }: { readonly children: ComponentChildren }) {
+  const box = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => {
+    const element = box.current!;
+    const observer = new ResizeObserver(([entry]) =>
+      element.style.setProperty('--height', `${entry!.contentRect.height}px`),
+    );
+    observer.observe(element);
+    return () => observer.disconnect();
+  }, []);
+  return (
+    <div ref={box} class="stack above-tasks">
+      {children}
+    </div>
+  );
 }
 
 /** Give the table a new `key` for each list, so that no selection outlives its list. */
