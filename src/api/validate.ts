@@ -276,6 +276,8 @@ export function checkLease(request: LeaseRequest): CheckedLease {
   if (worker !== undefined && (typeof worker !== 'string' || utf8Bytes(worker) > WORKER_BYTES)) {
     throw invalid('/worker', worker, `a string of at most ${WORKER_BYTES} bytes`, '"crawler-7"');
   }
+  if (worker !== undefined && !isWellFormed(worker))
+    throw invalid('/worker', worker, 'well-formed Unicode', '"crawler-7"');
   if (order !== undefined && order !== 'fair' && order !== 'priority') {
     throw invalid('/order', order, 'one of "fair", "priority"', '"fair"');
   }

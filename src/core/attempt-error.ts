@@ -21,9 +21,14 @@ const ERROR_FIELDS: ReadonlySet<string> = new Set<keyof AttemptError>(['name', '
 const CAUSE_FIELDS: ReadonlySet<string> = new Set(['name', 'code', 'message']);
 const EXAMPLE = '{"name": "TypeError"}';
 
-/** Cuts a text to a length, without leaving half of a surrogate pair. */
+/** Cuts a text to a length, without leaving half of a surrogate pair. Other lone surrogates become U+FFFD, as in the store. */
 export const cut = (text: string, length: number): string =>
-  detached(text.slice(0, length).replace(/[\ud800-\udbff]$/, ''));
+  detached(
+    text
+      .slice(0, length)
+      .replace(/[\ud800-\udbff]$/, '')
+      .replace(/\p{Surrogate}/gu, '\ufffd'),
+  );
 
 /** Validates an attempt error, and cuts it to its bounds. @throws QueueError `invalid-input` */
 export function checkAttemptError(value: unknown, path: string): AttemptError {

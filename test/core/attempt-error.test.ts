@@ -30,3 +30,7 @@ test('an error of another realm is an error', () => {
     error: { name: 'TypeError' },
   });
 });
+
+test('a reason has no lone surrogate, which a restart would change', () => {
+  expect(describeFailure(new Error('\ud83d and 😀')).reason).toBe('\ufffd and 😀');
+});

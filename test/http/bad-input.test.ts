@@ -115,6 +115,7 @@ describe('a lease call that breaks a rule', () => {
     [{ leaseMs: 99 }],
     [{ leaseMs: 43_200_001 }],
     [{ worker: '' }],
+    [{ worker: '\ud800' }],
     [{ worker: 'x'.repeat(129) }],
     [{ signal: {} }],
     [{ topic: 'a' }],
