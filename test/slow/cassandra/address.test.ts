@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { openKeyspace } from '../../../src/storage/cassandra/cql/connect.ts';
 import { database, newKeyspace, queueOn } from './support/keyspace.ts';
 
 describe.skipIf(database === null)('an address that does not fit', () => {
@@ -7,5 +8,11 @@ describe.skipIf(database === null)('an address that does not fit', () => {
     await expect(queueOn(address.replace('replication=1', 'replication=7'))).rejects.toThrow('7 copies need 7 nodes');
     await queueOn(`${address}&consistency=global`);
     await expect(queueOn(address)).rejects.toThrow('uses consistency=global. Write that in its address');
+
+    const warnings: string[] = [];
+    const log = { info() {}, warn: (_: object, message: string) => void warnings.push(message) };
+    const more = `${address.replace('replication=1', 'replication=3')}&consistency=global`;
+    await (await openKeyspace({ address: more, log })).close();
+    expect(warnings.join('\n')).toContain('To add replicas, stop all servers first');
   });
 });

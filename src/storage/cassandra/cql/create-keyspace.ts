@@ -3,7 +3,7 @@ import { refused } from '../../../core/errors.ts';
 import type { StoreLog } from '../wide-column.ts';
 import type { CassandraAddress } from './address.ts';
 import type { CqlClient } from './client.ts';
-import { replicationOf } from './node-checks.ts';
+import { MORE_REPLICAS, replicationOf } from './node-checks.ts';
 
 /** The default replication factor. */
 const REPLICAS = 3;
@@ -16,7 +16,7 @@ export async function createKeyspace(client: CqlClient, address: CassandraAddres
   if (address.replication === null && Object.values(factors).some((count) => count < REPLICAS)) {
     log.warn(
       { keyspace: client.keyspace, replication: factors },
-      'using fewer than three replicas of each task, because there are fewer than three nodes. Set the number (replication=3), or change it later (ALTER KEYSPACE, then nodetool repair --full)',
+      `using fewer than three replicas of each task, because there are fewer than three nodes. ${MORE_REPLICAS}`,
     );
   }
   await client.define(

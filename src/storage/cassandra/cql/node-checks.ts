@@ -10,6 +10,10 @@ const OLDEST_MAJOR = 5;
 /** The maximum number of nodes that one measurement of the clock queries. */
 const CLOCK_NODES = 9;
 
+/** New replicas are empty until the repair ends. A server that reads a quorum of them reuses the ids of waiting tasks. */
+export const MORE_REPLICAS =
+  'To add replicas, stop all servers first, or tasks are lost. Then use ALTER KEYSPACE, and let nodetool repair --full finish on each node';
+
 interface NodeAnswer extends Omit<ClockReading, 'theirs'> {
   readonly host: Host;
   readonly rows: readonly Row[];
@@ -53,7 +57,7 @@ export async function checkSettings(
   if (wanted !== undefined && wanted !== replicas) {
     log.warn(
       { keyspace: client.keyspace, replicas, asked: wanted },
-      'found another number of replicas than the address of the store says. To change it, use ALTER KEYSPACE, then nodetool repair --full',
+      `found another number of replicas than the address of the store says. ${MORE_REPLICAS}`,
     );
   }
   for (const { host, rows } of await settingsOf(client, log)) {
@@ -69,7 +73,7 @@ export async function checkSettings(
     if (replicas === 1 && settings.get('commitlog_sync') === 'periodic') {
       log.warn(
         { node, keyspace: client.keyspace },
-        'found ONE replica of each task and a commit log that is synced periodically. If this node crashes, tasks acknowledged in the last seconds are lost. Set commitlog_sync: group, or add replicas',
+        `found ONE replica of each task and a commit log that is synced periodically. If this node crashes, tasks acknowledged in the last seconds are lost. Set commitlog_sync: group, or add replicas. ${MORE_REPLICAS}`,
       );
     }
   }
