@@ -35,9 +35,10 @@ describe('the address of a keyspace', () => {
     expect(parseCassandraAddress('cassandra://a/q?replication=dc1:3,dc2:2').replication).toEqual({ dc1: 3, dc2: 2 });
   });
 
-  it('is shown in short, without the default port', () => {
+  it('is shown in short, with only the options that open the keyspace again', () => {
     const short = (text: string) => describeAddress(parseCassandraAddress(text));
-    expect(short('cassandra://a:9042,b/q?dc=dc1')).toBe('cassandra://a,b/q');
+    expect(short('cassandra://a:9042,b/q?replication=3&shards=8')).toBe('cassandra://a,b/q');
+    expect(short('cassandra://a/q?consistency=global&dc=dc1')).toBe('cassandra://a/q?dc=dc1&consistency=global');
     expect(short('cassandra://a,b:9043/q')).toBe('cassandra://a,b:9043/q');
   });
 

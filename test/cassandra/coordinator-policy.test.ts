@@ -57,7 +57,7 @@ describe('the query plan', () => {
   it('uses the only datacenter, and refuses to choose among several', async () => {
     const { policy } = await policyOf(null, 'local', [host('a'), host('b')]);
     expect(policy.dc).toBe('dc1');
-    await expect(policyOf(null, 'local')).rejects.toThrow(/dc=dc1 or dc2/);
+    await expect(policyOf(null, 'local')).rejects.toThrow(/several datacenters. Add dc=dc1 or dc2/);
     await expect(policyOf('dc3', 'local')).rejects.toThrow(/"dc3" is not one of the datacenters/);
   });
 });

@@ -145,9 +145,12 @@ function fail(error: Error): never {
   throw error;
 }
 
-/** A short form of the address, for messages. */
-export const describeAddress = ({ hosts, port, keyspace }: CassandraAddress): string =>
-  `cassandra://${hosts.join(',')}${port === DEFAULT_PORT ? '' : `:${port}`}/${keyspace}`;
+/** The address for messages. People paste it into commands, so it keeps the options that an existing keyspace needs. */
+export function describeAddress({ hosts, port, keyspace, dc, consistency }: CassandraAddress): string {
+  const options = [...(dc === null ? [] : [`dc=${dc}`]), ...(consistency === 'global' ? ['consistency=global'] : [])];
+  const query = options.length === 0 ? '' : `?${options.join('&')}`;
+  return `cassandra://${hosts.join(',')}${port === DEFAULT_PORT ? '' : `:${port}`}/${keyspace}${query}`;
+}
 
 /** Credentials in the form that the driver expects. */
 export interface Access {

@@ -8,7 +8,7 @@
  * The policy affects only speed. Paxos stays correct if servers choose different coordinators.
  */
 import cassandra, { type Client, type ExecutionOptions, type Host, type HostMap } from 'cassandra-driver';
-import { invalid } from '../../../core/errors.ts';
+import { invalid, refused } from '../../../core/errors.ts';
 
 /** The driver's types require an error argument, even after success. */
 const NO_ERROR = null as unknown as Error;
@@ -47,10 +47,10 @@ export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalanc
     this.#hosts = hosts;
     const found = [...new Set(hosts.values().map((host) => host.datacenter))].sort();
     if (this.#dc === null && found.length === 1) this.#dc = found[0]!;
-    const isKnown = this.#dc !== null && found.includes(this.#dc);
-    callback(
-      isKnown ? NO_ERROR : invalid('dc', this.#dc, 'one of the datacenters that are there', `dc=${found.join(' or ')}`),
-    );
+    const choice = `dc=${found.join(' or ')}`;
+    if (this.#dc === null) callback(refused('dc', `the cluster has several datacenters. Add ${choice} to the address`));
+    else if (found.includes(this.#dc)) callback(NO_ERROR);
+    else callback(invalid('dc', this.#dc, 'one of the datacenters that are there', choice));
   }
 
   override getDistance(host: Host): cassandra.types.distance {
