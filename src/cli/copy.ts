@@ -4,7 +4,7 @@ import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { copyStore, unsealStore } from '../copy/copy.ts';
 import { count } from '../core/text.ts';
-import { openTables } from '../open.ts';
+import { openTables, StoreSealedError } from '../open.ts';
 import { FencedError, StoreInUseError, StoreOutdatedError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
 import { ConfigError, readStoreSettings } from './config/read.ts';
@@ -33,8 +33,14 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
     throw usage(`${word(to)} cannot take the copy. Name a new file or keyspace, such as sqlite:./copy.db`);
   }
   if (address.kind === 'cassandra') checkDurabilityNamed(from, to);
-  await withTables({ ...flags, store: from }, env, false, (source) =>
-    withTables({ ...flags, store: to }, env, true, async (target) => {
+  // A new file has every payload, so only its owner may read it, as with a backup.
+  process.umask(0o077);
+  await withTables({ ...flags, store: from }, env, noSource, async (source) => {
+    const [seal] = await source.scan('seal', null, 1);
+    // Such a source cannot begin a copy, so the target is not created. A moved source can still finish its copy.
+    const isSpent = seal !== undefined && seal.state !== 'source';
+    const ifMissing = isSpent ? () => new StoreSealedError(source.description, seal) : 'create';
+    await withTables({ ...flags, store: to }, env, ifMissing, async (target) => {
       const { entries, messages, found } = await copyStore(source, target, { keep, progress: progressLines() });
       const summary = `Copied ${count(entries)} task rows and ${count(messages)} message ids to ${target.description}.`;
       const fate = keep ? 'Both stores now have the same tasks: serve only one.' : `${source.description} is sealed.`;
@@ -43,12 +49,12 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
       throw new CommandError(
         `An audit of the copy has found ${count(found)} problems.\nSee them:  ebbmark audit --store ${word(to)}`,
       );
-    }),
-  );
+    });
+  });
 }
 
 export async function unseal(flags: Flags, env: Environment): Promise<void> {
-  await withTables(flags, env, false, async (store) => {
+  await withTables(flags, env, noSource, async (store) => {
     const outcome = (await unsealStore(store)) ? 'is unsealed: servers can use it again' : 'was not sealed';
     print({}, null, () => `${store.description} ${outcome}.`);
   });
@@ -87,17 +93,20 @@ function checkDurabilityNamed(from: string, to: string): void {
 async function withTables(
   flags: Flags,
   env: Environment,
-  mayCreate: boolean,
+  ifMissing: 'create' | ((address: StoreAddress) => Error),
   work: (store: Tables) => Promise<void>,
 ): Promise<void> {
   const { address, options } = readStoreSettings(flags, env);
-  if (!mayCreate && address.kind === 'sqlite' && !existsSync(address.path)) throw noSource(address);
+  const mayCreate = ifMissing === 'create';
+  if (!mayCreate && address.kind === 'sqlite' && !existsSync(address.path)) throw ifMissing(address);
   const deadline = performance.now() + (address.kind === 'cassandra' ? IDLE_WAIT_MS : 0);
   let store: Tables | null = null;
   while (store === null) {
     store = await openTables({ ...options, migrate: mayCreate, log: WARNINGS }).catch((error: unknown) => {
       if (error instanceof StoreInUseError && performance.now() < deadline) return sleep(RETRY_MS, null);
-      throw error instanceof StoreOutdatedError ? noSource(address) : storeFailure(error, address, 'file');
+      throw !mayCreate && error instanceof StoreOutdatedError
+        ? ifMissing(address)
+        : storeFailure(error, address, 'file');
     });
   }
   try {

@@ -1,5 +1,5 @@
 /** What `ebbmark copy` tells its user. test/copy tests the copy itself. */
-import { writeFileSync } from 'node:fs';
+import { existsSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, vi } from 'vitest';
 import { openQueue } from '../../src/index.ts';
@@ -28,13 +28,18 @@ it('names the argument that has a wrong address', async () => {
   expect((await run(['copy', 'sqlite:old.db', 'new.db'])).err).toMatch(/^TO: "new.db" is not the address of a store/);
 });
 
-it('tells interim counts from the total', async () => {
+it('tells interim counts from the total, protects the new file, and creates none when it refuses', async () => {
   const store = `sqlite:${join(tempDir(), 'old.db')}`;
   const queue = await openQueue({ store });
   await queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }]);
   await queue.stop();
-  const { code, out, err } = await run(['copy', store, `sqlite:${join(tempDir(), 'new.db')}`]);
+  const [target, second] = [join(tempDir(), 'new.db'), join(tempDir(), 'second.db')];
+  const { code, out, err } = await run(['copy', store, `sqlite:${target}`]);
   expect(code).toBe(0);
   expect(err).toMatch(/^(rows (copied|compared|audited) so far: \d+\n)+$/);
   expect(out).toMatch(/^Copied 2 task rows/);
+  expect(statSync(target).mode & 0o777).toBe(0o600);
+
+  expect((await run(['copy', store, `sqlite:${second}`])).err).toContain(`was moved to sqlite:${target}`);
+  expect(existsSync(second)).toBe(false);
 });
