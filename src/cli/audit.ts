@@ -41,7 +41,7 @@ function refuse(error: unknown, address: StoreAddress): never {
 
 function reportText(report: AuditReport, repair: boolean): string {
   const { store, entries, messages, rules, found, repaired } = report;
-  const read = `${count(entries)} entries and ${count(messages)} message rows`;
+  const read = `${count(entries)} task rows and ${count(messages)} message ids`;
   if (found === 0) return `${store}: no problems in ${read}.`;
   const heads = ['problem', 'kind', 'found', ...(repair ? ['repaired'] : []), 'meaning'];
   const rows = rules.map((rule) => [rule.rule, rule.group, rule.found, ...(repair ? [rule.repaired] : []), rule.about]);

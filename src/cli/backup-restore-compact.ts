@@ -58,7 +58,7 @@ export async function restore(file: string, options: FileFlags, env: Environment
       const { entries, messages, found, repaired } = report;
       print(options, { store: address.text, replaced, entries, messages, found, repaired }, () =>
         [
-          `${address.text} is restored: ${count(entries)} entries, ${count(messages)} message rows.`,
+          `${address.text} is restored: ${count(entries)} task rows, ${count(messages)} message ids.`,
           ...(found === 0
             ? []
             : [
