@@ -95,9 +95,9 @@ describe('a backup of a running server', () => {
 
   it('is refused with a reason if the store is not a file', async () => {
     const keyspace = await run(['backup', at('x.db'), '--store', 'cassandra://127.0.0.1:9/none']);
-    expect(keyspace).toMatchObject({ code: 1, err: expect.stringContaining('docs/cassandra.md') });
+    expect(keyspace).toMatchObject({ code: 1, err: expect.stringContaining('ebbmark copy --help') });
     const restored = await run(['restore', at('x.db'), '--store', 'cassandra://127.0.0.1:9/none']);
-    expect(restored).toMatchObject({ code: 1, err: expect.stringContaining('docs/cassandra.md') });
+    expect(restored).toMatchObject({ code: 1, err: expect.stringContaining('ebbmark copy --help') });
     expect((await run(['backup'])).code).toBe(2);
   });
 });
