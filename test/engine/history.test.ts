@@ -252,3 +252,22 @@ test('short prefixes that have become quiet make room for a busy longer one', as
   await server.pass(20_000);
   expect(sum((await server.queue.history('hooks/acme/*')).enqueued)).toBe(10);
 });
+
+test('gives charts to a topic and a prefix that become the busiest, but not to those that only equal the others', async () => {
+  const server = await recording();
+  const steady = Array.from({ length: 20 }, (_, index) => [`steady-${index}/a`, 2] as const);
+  for (let interval = 0; interval < 24; interval++) {
+    const late = [['busiest/a', 6] as const, ['equal/a', interval % 6 === 0 ? 4 : 2] as const];
+    const rates = interval < 6 ? steady : [...steady, ...late];
+    await Promise.all(rates.map(([topic, count]) => server.queue.enqueue(topic, tasksOf(count))));
+    await server.pass(10_000);
+  }
+  await server.pass(1_000);
+  const enqueued = async (scope: string, span: '5m' | '1h') => (await server.queue.history(scope, { span })).enqueued;
+  for (const scope of ['busiest/a', 'busiest/*']) {
+    expect((await enqueued(scope, '5m')).slice(-12), scope).toEqual(Array(12).fill(6));
+    expect((await enqueued(scope, '1h')).slice(-4), scope).toEqual(Array(4).fill(18));
+  }
+  expect(sum(await enqueued('equal/a', '5m'))).toBe(0);
+  await server.queue.stop();
+});

@@ -19,6 +19,8 @@ const RECORDED = 20;
 const RUNNERS_UP = 200;
 /** The factor by which the weight of a scope decays in each interval. */
 const DECAY = 0.9;
+/** The factor on the weight of a scope that has a chart. Otherwise equally busy scopes would take turns, and all have gaps. */
+const INCUMBENT = 1.5;
 /**
  * The delay between the end of an interval and its recording. It allows for small differences between the servers'
  * clocks.
@@ -47,7 +49,8 @@ export class HistoryRecorder {
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
   /**
    * The weight of each tracked scope: its count of events, decaying over time. A scope is dropped only when a busier
-   * one needs its place. So a topic that gets stuck, and has no more events, keeps its chart.
+   * one needs its place. So a topic that gets stuck, and has no more events, keeps its chart. The runners-up have weights
+   * too. Otherwise a new scope would have to match the whole weight of another within one interval.
    */
   #weights: ReadonlyMap<string, number> = new Map();
   /** The last draft of each ring that this server has stored. */
@@ -123,7 +126,10 @@ export class HistoryRecorder {
       ...(current !== null && last?.row.endsAt === current.endsAt ? last.runnersUp : []),
       ...events,
     ]);
-    const recorded = busiest(sums, RECORDED, (one) => countEvents(one) + (this.#weights.get(one.scope) ?? 0));
+    const incumbents = new Set(last?.recorded.map(({ scope }) => scope));
+    const weightOf = (scope: string): number =>
+      (this.#weights.get(scope) ?? 0) * (incumbents.has(scope) ? INCUMBENT : 1);
+    const recorded = busiest(sums, RECORDED, (one) => countEvents(one) + weightOf(one.scope));
     const others = sums.filter((one) => !recorded.includes(one));
     const row = { ...keyOfStep(span, at), version: (stored?.version ?? 0) + 1, startsAt, endsAt };
     // Servers keep their events for `KEPT_MS`, so a shorter delay of the recorder loses none.
@@ -146,7 +152,7 @@ export class HistoryRecorder {
     const weights = new Map([...this.#weights].map(([scope, weight]) => [scope, weight * DECAY]));
     for (const one of events) weights.set(one.scope, (weights.get(one.scope) ?? 0) + countEvents(one));
     const weighted = [...weights].map(([scope, weight]) => ({ scope, weight }));
-    const kept = busiest(weighted, RECORDED, ({ weight }) => weight);
+    const kept = busiest(weighted, RECORDED + RUNNERS_UP, ({ weight }) => weight);
     this.#weights = new Map(kept.map(({ scope, weight }) => [scope, weight]));
   }
 }
