@@ -6,7 +6,7 @@
  *
  * All calls of one API key with the same selection share the watch. See docs/adr/0019-a-lease-asks-few-servers.md.
  */
-import type { Environment } from '../api/environment.ts';
+import { type Environment, whenOver } from '../api/environment.ts';
 import type { LeaseRequest } from '../api/queue.ts';
 import { LEASE_TASKS } from '../core/bounds.ts';
 import { KNOBS } from '../core/knobs.ts';
@@ -85,9 +85,13 @@ export class Watch {
     this.#cancelRepoll();
     const askedAt = this.#env.monotonic();
     this.#askedAt = askedAt;
-    const request = { ...this.#selection.filter, max: LEASE_TASKS, waitMs: KNOBS.peerPollMs, signal };
+    // Aborts an overdue long poll. A firewall may have dropped its connection, and then no waiting call would be woken.
+    const overdue = new AbortController();
+    const cancel = whenOver(this.#env, KNOBS.peerPollMs + PEER_TIMEOUT_MS, signal, () => overdue.abort());
+    const request = { ...this.#selection.filter, max: LEASE_TASKS, waitMs: KNOBS.peerPollMs, signal: overdue.signal };
     // No log line is needed here: the link monitor reports a peer that stays unreachable.
     const counts = await this.peer.ready(request).catch(() => null);
+    cancel();
     this.#askedAt = null;
     if (signal.aborted) return;
     this.#failures = counts === null ? this.#failures + 1 : 0;

@@ -1,10 +1,13 @@
 /** A lease call over several servers. Each server is a real queue. */
+import { once } from 'node:events';
 import { expect, test } from 'vitest';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import { Handouts } from '../../src/cluster/handouts.ts';
 import { LeaseFanOut, type Source } from '../../src/cluster/lease-fan-out.ts';
+import { PEER_TIMEOUT_MS } from '../../src/cluster/peer-client.ts';
 import { IDLE_SELECTIONS } from '../../src/cluster/peer-watch.ts';
 import { ANSWER_BYTES } from '../../src/core/bounds.ts';
+import { KNOBS } from '../../src/core/knobs.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { tasksOf, testQueue } from '../support/queue.ts';
@@ -42,7 +45,18 @@ async function twoServers(arrival?: Promise<void>) {
     () => ({ isHere: true, others: [source] }),
   );
   const lease = (request: LeaseRequest) => leasing.lease(request, () => false);
-  return { env, here, peer, leasing, calls, lease, release, leased: leased.promise, released: released.promise };
+  return {
+    env,
+    here,
+    peer,
+    source,
+    leasing,
+    calls,
+    lease,
+    release,
+    leased: leased.promise,
+    released: released.promise,
+  };
 }
 
 test('a server that fails costs no task of another one, whichever is asked first', async () => {
@@ -137,4 +151,22 @@ test('only the watches of the latest selections outlive their calls', async () =
     await lease({ topics: [`${index}/*`], max: 10, waitMs: 5_000 });
   }
   expect(calls.watches.map(({ aborted }) => aborted)).toEqual([true, true, ...Array(IDLE_SELECTIONS).fill(false)]);
+});
+
+test('a watch whose connection was dropped in silence is replaced, so that it wakes the waiting call', async () => {
+  const { env, peer, source, lease } = await twoServers();
+  const { ready } = source;
+  const dropped = deferred<AbortSignal>();
+  source.ready = async ({ signal }) => {
+    source.ready = ready;
+    dropped.resolve(signal!);
+    await once(signal!, 'abort');
+    throw signal!.reason;
+  };
+  const leasing = lease({ waitMs: 30_000 });
+  const signal = await dropped.promise;
+  await peer.enqueue('t', { payload: 1 });
+  await env.advance(KNOBS.peerPollMs + 2 * PEER_TIMEOUT_MS);
+  expect(signal.aborted).toBe(true);
+  expect(await leasing).toMatchObject([{ payload: 1 }]);
 });
