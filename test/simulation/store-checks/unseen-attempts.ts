@@ -54,11 +54,15 @@ export class UnseenAttempts {
       Math.max(durableAt, row.leaseUntil! - EPOCH) + AFTERMATH_MS,
     ];
     if (owner.troubles.during(from, to, ['process', 'database', 'link'])) return true;
-    // A call whose connection broke can still lease tasks until its wait is over.
+    // A call whose connection broke can still lease tasks until its wait is over. On a paused server, that wait ends only
+    // when the server resumes.
     return calls.some(({ args, began, answer, server }) => {
-      if (args.worker !== row.worker || began.at > to || began.at + (args.waitMs ?? 0) < from - AFTERMATH_MS)
-        return false;
-      return answer?.kind === 'lost' || this.#servers.get(server)?.troubles.during(from, to, ['process']);
+      if (args.worker !== row.worker || began.at > to) return false;
+      const troubles = this.#servers.get(server)?.troubles;
+      const isLost = answer?.kind === 'lost';
+      const isWaitOver = began.at + (args.waitMs ?? 0) < from - AFTERMATH_MS;
+      if (isWaitOver) return isLost && troubles?.during(from, durableAt, ['resume']);
+      return isLost || troubles?.during(from, to, ['process']);
     });
   }
 }

@@ -150,6 +150,7 @@ export class ServerProcess {
     const steps = this.#pausedSteps!;
     this.#pausedSteps = null;
     this.#endPause();
+    this.troubles.add('resume', 0);
     for (const run of steps) this.#loop.after(0, () => this.receive(run));
   }
 

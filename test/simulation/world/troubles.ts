@@ -1,7 +1,7 @@
 import type { EventLoop } from './event-loop.ts';
 
-/** The target of a fault: the server's process, its connection to the database, or a link to a peer. */
-export type Trouble = 'process' | 'database' | 'link';
+/** The target of a fault: the server's process, its connection to the database, or a link to a peer. `resume` is the moment at which a pause ends. */
+export type Trouble = 'process' | 'database' | 'link' | 'resume';
 
 /** The periods in which faults have hit one server. Checkers use them to decide whether a fault explains an anomaly. */
 export class Troubles {
