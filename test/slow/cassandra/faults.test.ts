@@ -4,8 +4,9 @@
  */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { jarsFault } from '../../support/cassandra/jars.ts';
-import { CASSANDRA_SCENARIOS, type CassandraScenario, Rig, setupOf } from '../faults/support/cassandra-scenarios.ts';
+import { CASSANDRA_SCENARIOS } from '../faults/support/cassandra-scenarios.ts';
 import { asTable } from '../faults/support/report.ts';
+import { type CassandraScenario, Rig, setupOf } from '../faults/support/rig.ts';
 import { faultOf, type Measure } from '../faults/support/scenario.ts';
 
 const fault = await jarsFault();

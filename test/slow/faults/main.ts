@@ -5,8 +5,9 @@
 import { cpus } from 'node:os';
 import { parseArgs } from 'node:util';
 import { jarsFault } from '../../support/cassandra/jars.ts';
-import { CASSANDRA_SCENARIOS, type CassandraScenario, Rig, setupOf } from './support/cassandra-scenarios.ts';
+import { CASSANDRA_SCENARIOS } from './support/cassandra-scenarios.ts';
 import { asTable, faultsIn } from './support/report.ts';
+import { type CassandraScenario, Rig, setupOf } from './support/rig.ts';
 import type { Measure, Result, Scenario } from './support/scenario.ts';
 import { SQLITE_SCENARIOS } from './support/sqlite-scenarios.ts';
 
@@ -30,6 +31,7 @@ fails for a lost task, a phantom task, a task that was settled twice, or an erro
   --pause S          how long a node or a server is paused, in seconds
   --kills N          how often a server or a worker is killed
   --topics N         the number of topics in many-topics (20000)
+  --minutes N        how long random-faults goes on (30)
   --limit S          start no scenario after S seconds (${LIMIT_S.short}, or ${LIMIT_S.long} with --long)
   --json             print JSON instead of a table
 
@@ -51,6 +53,7 @@ const { values } = parseArgs({
     pause: { type: 'string' },
     kills: { type: 'string' },
     topics: { type: 'string' },
+    minutes: { type: 'string' },
     limit: { type: 'string' },
     json: { type: 'boolean', default: false },
     help: { type: 'boolean', default: false },
@@ -62,7 +65,10 @@ function refuse(text: string): never {
   process.exit(2);
 }
 
-function positive(name: 'rate' | 'phase' | 'pause' | 'kills' | 'topics' | 'limit', fallback: number): number {
+function positive(
+  name: 'rate' | 'phase' | 'pause' | 'kills' | 'topics' | 'minutes' | 'limit',
+  fallback: number,
+): number {
   if (values[name] === undefined) return fallback;
   const value = Number(values[name]);
   if (Number.isFinite(value) && value > 0) return value;
@@ -77,6 +83,7 @@ function measureOf(): Measure {
     pauseMs: positive('pause', base.pauseMs / 1_000) * 1_000,
     kills: positive('kills', base.kills),
     topics: positive('topics', 20_000),
+    minutes: positive('minutes', 30),
   };
 }
 

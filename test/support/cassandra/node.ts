@@ -1,11 +1,12 @@
 /** Cassandra nodes as child processes, on loopback addresses: one for most tests, three for those that take some down. */
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as wait } from 'node:timers/promises';
+import { promisify } from 'node:util';
 import cassandra from 'cassandra-driver';
 import { freePort } from '../free-port.ts';
 import { cassandraJars } from './jars.ts';
@@ -21,6 +22,8 @@ export interface NodeOptions {
   readonly storagePort: number;
   /** The address of the node that the others join. */
   readonly seed: string;
+  /** The loopback port for `nodetool`. Without it, the node offers no JMX. */
+  readonly jmxPort?: number;
   readonly heapMb?: number;
   /** Replaces or adds lines of cassandra.yaml. */
   readonly settings?: Readonly<Record<string, string>>;
@@ -40,6 +43,7 @@ const HEAP_MB = 512;
 /** How long a node may take until it answers; the first on two busy cores takes 10 to 20 s. */
 const START_MS = 180_000;
 const STOP_MS = 20_000;
+const REPAIR_MS = 600_000;
 const POLL_MS = 250;
 const READY = 'Starting listening for CQL clients';
 /** The number of log lines in the error if a node fails to start. */
@@ -79,10 +83,12 @@ export async function startCluster(
   options: Pick<NodeOptions, 'heapMb' | 'settings'> = {},
 ): Promise<{ readonly nodes: readonly CassandraNode[]; readonly options: readonly NodeOptions[] }> {
   const [cqlPort, storagePort] = [await freePort(), await freePort()];
-  const all = Array.from({ length: count }, (_, i): NodeOptions => {
-    const address = `127.0.0.${i + 1}`;
-    return { ...options, directory: join(directory, address), address, cqlPort, storagePort, seed: '127.0.0.1' };
-  });
+  const shared = { ...options, cqlPort, storagePort, seed: '127.0.0.1' };
+  const all: NodeOptions[] = [];
+  for (let index = 1; index <= count; index++) {
+    const address = `127.0.0.${index}`;
+    all.push({ ...shared, directory: join(directory, address), address, jmxPort: await freePort() });
+  }
   const nodes: CassandraNode[] = [];
   try {
     for (const one of all) nodes.push(await startNode(one));
@@ -92,6 +98,13 @@ export async function startCluster(
     throw error;
   }
   return { nodes, options: all };
+}
+
+/** Runs `nodetool repair --full` on a node of `startCluster`. @throws if the repair fails, as it does while a node is down */
+export async function repair({ directory, jmxPort }: NodeOptions): Promise<void> {
+  const nodetool = ['org.apache.cassandra.tools.NodeTool', '--host', '127.0.0.1', '--port', String(jmxPort)];
+  const java = ['-Xmx128m', ...modulesAndClassPath(join(directory, 'conf'), await cassandraJars())];
+  await promisify(execFile)('java', [...java, ...nodetool, 'repair', '--full'], { timeout: REPAIR_MS });
 }
 
 /** Waits until a node knows its peers. A driver that connects earlier would never discover them. */
@@ -222,7 +235,18 @@ const EXPORTS = [
   'jdk.unsupported/sun.misc',
 ];
 
-function javaArguments({ directory, heapMb = HEAP_MB }: NodeOptions, conf: string, jars: string): readonly string[] {
+const modulesAndClassPath = (conf: string, jars: string): readonly string[] => [
+  ...OPENS.flatMap((name) => ['--add-opens', `${name}=ALL-UNNAMED`]),
+  ...EXPORTS.flatMap((name) => ['--add-exports', `${name}=ALL-UNNAMED`]),
+  '-cp',
+  `${conf}:${join(jars, '*')}`,
+];
+
+function javaArguments(
+  { directory, jmxPort, heapMb = HEAP_MB }: NodeOptions,
+  conf: string,
+  jars: string,
+): readonly string[] {
   const properties = {
     'jdk.attach.allowAttachSelf': 'true',
     'cassandra.config': `file://${join(conf, 'cassandra.yaml')}`,
@@ -232,15 +256,13 @@ function javaArguments({ directory, heapMb = HEAP_MB }: NodeOptions, conf: strin
     // Gossip on one machine needs only a short delay.
     'cassandra.ring_delay_ms': '2000',
     'cassandra.skip_wait_for_gossip_to_settle': '0',
+    ...(jmxPort !== undefined && { 'cassandra.jmx.local.port': jmxPort }),
   };
   return [
     `-Xms${heapMb}m`,
     `-Xmx${heapMb}m`,
-    ...OPENS.flatMap((name) => ['--add-opens', `${name}=ALL-UNNAMED`]),
-    ...EXPORTS.flatMap((name) => ['--add-exports', `${name}=ALL-UNNAMED`]),
     ...Object.entries(properties).map(([name, value]) => `-D${name}=${value}`),
-    '-cp',
-    `${conf}:${join(jars, '*')}`,
+    ...modulesAndClassPath(conf, jars),
     'org.apache.cassandra.service.CassandraDaemon',
   ];
 }

@@ -16,6 +16,8 @@ export interface Measure {
   readonly kills: number;
   /** The number of topics in the scenario `many-topics`. */
   readonly topics?: number;
+  /** How long the scenario `random-faults` starts new faults. */
+  readonly minutes?: number;
 }
 
 export interface Result extends Verdict {
