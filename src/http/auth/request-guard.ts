@@ -50,7 +50,7 @@ const SECURITY_HEADERS = {
 };
 
 const FOREIGN_HOST =
-  'This server asks for no API keys, so it refuses host names that it does not know; to allow this one, start it with --allowed-hosts NAME (EBBMARK_ALLOWED_HOSTS)';
+  'This server asks for no API keys, so it refuses host names that it does not know. Behind a proxy, start it with EBBMARK_REQUIRE_KEYS=on. Or let everybody who reaches this name do everything, with --allowed-hosts NAME (EBBMARK_ALLOWED_HOSTS)';
 const LOOPBACK_HOST = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d*)?$/i;
 
 function acceptsHost({ anyHost = false, anyAddress = false, allowedHosts = [] }: HostRules, host: string): boolean {

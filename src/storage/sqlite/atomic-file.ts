@@ -93,6 +93,10 @@ function assertWritable(path: string, overwrite = false): void {
   checkDirectory(dirname(path));
   const stat = statSync(path, { throwIfNoEntry: false });
   if (stat !== undefined && !stat.isFile()) throw new StoreUnavailableError(`${path} is not a file`);
+  if (existsSync(`${path}-wal`))
+    throw new StoreUnavailableError(
+      `${path} has a log (-wal) beside it, so it is a store that is or was in use. Give the backup another name`,
+    );
   if (stat !== undefined && !overwrite) throw alreadyExists(path);
 }
 

@@ -7,7 +7,7 @@
  * 3. Link the old file to a second name, and rename the new file to the path.
  * 4. Unlock the old file.
  */
-import { existsSync, linkSync, realpathSync, renameSync, rmSync } from 'node:fs';
+import { chmodSync, existsSync, linkSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { StoreDamagedError, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
@@ -132,6 +132,7 @@ export function compactSqliteStore(target: string): Compaction {
       Number(of.pragma('page_count', { simple: true })) * Number(of.pragma('page_size', { simple: true }));
     const before = bytes(db);
     db.prepare('VACUUM INTO ?').run(partial);
+    chmodSync(partial, statSync(path).mode);
     sync(partial);
     checkCopy(partial, partial);
     const made = new Database(partial, { readonly: true });

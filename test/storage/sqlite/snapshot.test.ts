@@ -3,6 +3,7 @@ import { appendFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
+import { saveSnapshot } from '../../../src/storage/sqlite/atomic-file.ts';
 import { openFile } from '../../../src/storage/sqlite/open-file.ts';
 import { Snapshots } from '../../../src/storage/sqlite/snapshot.ts';
 import type { Snapshot } from '../../../src/storage/store.ts';
@@ -120,4 +121,13 @@ it('ends with the store', async () => {
     message: `${path} is closed`,
   });
   expect(await idsOf(opened(path))).toHaveLength(1_000);
+});
+
+it('never replaces a store that is in use', async () => {
+  const path = tempFile();
+  const store = opened(path);
+  await fill(store, 0, 1);
+  await expect(saveSnapshot(store.file!.snapshot()!, path, { overwrite: true })).rejects.toThrow('in use');
+  await fill(store, 1, 1);
+  expect(await idsOf(store)).toEqual([0, 1]);
 });

@@ -1,4 +1,4 @@
-import { statSync } from 'node:fs';
+import { chmodSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { compactSqliteStore } from '../../../src/storage/sqlite/replace.ts';
@@ -98,7 +98,9 @@ it('is given back at once by a compaction', async () => {
   expect(() => compactSqliteStore(path)).toThrow('already open in this process');
   await store.close();
 
+  chmodSync(path, 0o600);
   const { before, after } = compactSqliteStore(path);
+  expect(statSync(path).mode & 0o777).toBe(0o600);
   expect(before).toBe(bytes);
   expect(after).toBeLessThan(MIB);
   expect(Object.keys(contents(directory))).toEqual(['store.db']);
