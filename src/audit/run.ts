@@ -5,16 +5,15 @@ import type { AuditReport } from './report.ts';
 
 /**
  * Opens a store, audits it, and closes it.
- * @throws the errors of `openTables`
- * @throws StoreSealedError for an incomplete copy, and for a repair of its source. The copy relies on an unchanged source
+ * @throws the errors of `openTables` and `auditStore`
+ * @throws StoreSealedError for an incomplete copy
  */
 export async function auditAt(open: OpenOptions, options: AuditOptions): Promise<AuditReport> {
   const store = await openTables(open);
   try {
     const [seal] = await store.scan('seal', null, 1);
-    if (seal?.state === 'target' || (seal?.state === 'source' && options.repair)) {
-      throw new StoreSealedError(store.description, seal);
-    }
+    // This check is not in `auditStore`, because a copy audits its own target before it unseals it.
+    if (seal?.state === 'target') throw new StoreSealedError(store.description, seal);
     return await auditStore(store, options);
   } finally {
     await store.close();
