@@ -18,6 +18,9 @@ const REPOLL_MS = 250;
 /** The maximum number of idle selections whose watches stay open. Each keeps a connection to each peer. */
 export const IDLE_SELECTIONS = 16;
 
+/** The age at which a long poll is overdue. */
+const overdueMs = (): number => KNOBS.peerPollMs + PEER_TIMEOUT_MS;
+
 type Env = Pick<Environment, 'monotonic' | 'timer' | 'random'>;
 type Filter = Pick<LeaseRequest, 'topics' | 'priorities' | 'order' | 'key'>;
 
@@ -55,7 +58,7 @@ export class Watch {
    * may be dead.
    */
   get isQuiet(): boolean {
-    return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < KNOBS.peerPollMs + PEER_TIMEOUT_MS;
+    return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < overdueMs();
   }
 
   /** Wakes a call once, when the peer has a task for it. @returns a function that unsubscribes the call */
@@ -87,7 +90,7 @@ export class Watch {
     this.#askedAt = askedAt;
     // Aborts an overdue long poll. A firewall may have dropped its connection, and then no waiting call would be woken.
     const overdue = new AbortController();
-    const cancel = whenOver(this.#env, KNOBS.peerPollMs + PEER_TIMEOUT_MS, signal, () => overdue.abort());
+    const cancel = whenOver(this.#env, overdueMs(), signal, () => overdue.abort());
     const request = { ...this.#selection.filter, max: LEASE_TASKS, waitMs: KNOBS.peerPollMs, signal: overdue.signal };
     // No log line is needed here: the link monitor reports a peer that stays unreachable.
     const counts = await this.peer.ready(request).catch(() => null);
