@@ -17,6 +17,8 @@ export class PeerHandler implements PeerAnswers {
   readonly #router: Router;
   readonly #status: Queue['status'];
   readonly #handouts: Handouts;
+  /** The ids of the bulk calls that are running (`bulk-calls.ts`). */
+  readonly #bulkCalls = new Set<string>();
 
   /** @param release releases leases at their owners, in the background */
   constructor(
@@ -58,6 +60,7 @@ export class PeerHandler implements PeerAnswers {
       this.#handouts.abandon(args[0] as string);
       return true;
     }
+    if (method === 'isRunning') return this.#bulkCalls.has(args[0] as string);
     if (method === 'status') return this.#status();
     if (method === 'isPresent') return isPresent(this.present, args[0] as PresentWorker);
     if (method === 'greet') {
@@ -69,10 +72,15 @@ export class PeerHandler implements PeerAnswers {
     const isShare = method === 'share';
     const [called, ...rest] = (isShare ? args : [method, ...args]) as readonly [string, ...unknown[]];
     if (!isPeerMethod(called)) throw new QueueError('not-found');
+    const run = (args: readonly unknown[]) => this.#router[isShare ? 'share' : 'here'](called, args);
+    const { bulk, waits } = PEER_METHODS[called];
+    if (bulk) {
+      const callId = rest[0] as string;
+      this.#bulkCalls.add(callId);
+      return run(rest.slice(1)).finally(() => this.#bulkCalls.delete(callId));
+    }
     // A call that waits must end when the calling peer disconnects.
-    const given =
-      PEER_METHODS[called].waits === undefined ? rest : rest.with(-1, { ...(rest.at(-1) as object), signal });
-    return isShare ? this.#router.share(called, given) : this.#router.here(called, given);
+    return run(waits === undefined ? rest : rest.with(-1, { ...(rest.at(-1) as object), signal }));
   }
 }
 

@@ -12,6 +12,7 @@ import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isDamageError } from '../engine/state/state.ts';
 import { partlyDone } from '../engine/store-errors.ts';
+import { probed } from './bulk-calls.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
 import { PEER_TIMEOUT_MS, type Peer, PeerUnreachableError } from './peer-client.ts';
@@ -29,7 +30,7 @@ import { retryMs } from './triggered-job.ts';
 const OWNER_MS = 30_000;
 /** The time-out of a call to a peer. Longer than the 20 seconds after which the peer itself gives up on a commit. */
 const ANSWER_MS = 30_000;
-/** The time-out of a bulk call to a peer. A cut link or a dead peer ends it earlier. */
+/** The time-out of a bulk call to a peer. A cut link, a dead peer or a lost connection ends it earlier. */
 const BULK_MS = 3_600_000;
 /** The maximum number of attempts to tell a peer that a lease call was abandoned. */
 const ABANDON_ATTEMPTS = 8;
@@ -186,6 +187,12 @@ export class Router {
     const timeoutMs = bulk ? BULK_MS : ANSWER_MS + Math.max(0, Math.min(waitMs, WAIT_MS));
     const send = (args: readonly unknown[], signal?: AbortSignal) =>
       this.#send(peer, isShare ? 'share' : method, isShare ? [method, ...args] : args, timeoutMs, signal, method);
+    if (bulk) {
+      const { env } = this.#self;
+      const callId = env.token();
+      const isRunning = () => this.tryCall<boolean>(peer, 'isRunning', [callId]);
+      return probed(env, (signal) => send([callId, ...args], signal), isRunning);
+    }
     if (waits === undefined) return send(args);
     const { signal, ...options } = args.at(-1) as { readonly signal?: AbortSignal };
     // If the signal is already aborted, asks for the current state without waiting. A local call behaves the same way.

@@ -1,8 +1,10 @@
 /** Calls that change tasks on all servers, and count them. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
+import { probed } from '../../src/cluster/bulk-calls.ts';
 import { Router } from '../../src/cluster/router.ts';
 import { QueueError } from '../../src/core/errors.ts';
+import { manualEnvironment } from '../support/manual-environment.ts';
 import { startServers } from './support/servers.ts';
 
 const { share } = Router.prototype;
@@ -50,4 +52,18 @@ test('a redrive with a limit ends at a quarantined topic, because the count so f
   const queue = await twoDeadLetters(quarantined);
   await expect(queue.redrive('t/*', { limit: 1 })).rejects.toMatchObject({ code: 'topic-damaged' });
   expect((await queue.topic('t/*')).counts.dead).toBe(1);
+});
+
+test.each([
+  { peer: 'runs it', answers: [true, true, true, true], isAborted: false },
+  { peer: 'has not received it, or has answered', answers: [true, false, false], isAborted: true },
+  { peer: 'received it late', answers: [false, true, false, true], isAborted: false },
+  { peer: 'cannot be asked', answers: [false, null, null, null], isAborted: false },
+])('a bulk call without an answer, while the peer $peer', async ({ answers, isAborted }) => {
+  const env = manualEnvironment();
+  let signal: AbortSignal | undefined;
+  const unanswered = (given: AbortSignal) => new Promise(() => (signal = given));
+  void probed(env, unanswered, async () => answers.shift()!);
+  await env.advance(45_000);
+  expect({ answers, isAborted: signal!.aborted }).toEqual({ answers: [], isAborted });
 });

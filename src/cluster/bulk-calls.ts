@@ -1,0 +1,35 @@
+/**
+ * A bulk call, such as a purge, may run for an hour. So a time-out cannot tell it from a call whose connection a firewall
+ * has dropped without a reset. Instead, the caller asks the peer at intervals whether the call is still running.
+ */
+import type { Environment } from '../api/environment.ts';
+
+const PROBE_MS = 10_000;
+/** How often in a row the peer must deny that the call is running. After one denial, the answer may be on its way. */
+const DENIALS = 2;
+
+/**
+ * Makes a bulk call, and aborts it if its request or its answer is lost.
+ * @param isRunning asks the peer. Null: the peer did not answer, which the link monitor handles
+ */
+export async function probed<T>(
+  { timer }: Pick<Environment, 'timer'>,
+  call: (signal: AbortSignal) => Promise<T>,
+  isRunning: () => Promise<boolean | null>,
+): Promise<T> {
+  const ending = new AbortController();
+  let denials = 0;
+  const probe = async (): Promise<void> => {
+    const answer = await isRunning();
+    if (answer !== null) denials = answer ? 0 : denials + 1;
+    if (denials === DENIALS) ending.abort();
+    if (!ending.signal.aborted) cancel = timer(PROBE_MS, probe);
+  };
+  let cancel = timer(PROBE_MS, probe);
+  try {
+    return await call(ending.signal);
+  } finally {
+    cancel();
+    ending.abort();
+  }
+}
