@@ -3,6 +3,7 @@ import { DEAD_TIER } from '../../src/core/bounds.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { Administrator } from './actors/administrator.ts';
 import { Client, type World } from './actors/client.ts';
+import { Inspector } from './actors/inspector.ts';
 import { Operator } from './actors/operator.ts';
 import { Producer } from './actors/producer.ts';
 import { ScheduleKeeper } from './actors/schedule-keeper.ts';
@@ -52,12 +53,12 @@ export class Phases {
 
   async run(): Promise<void> {
     const { servers, loop, scenario } = this.#world;
-    const inspector = this.#client('inspector');
+    const inspector = new Inspector('inspector', this.#random.fork(), this.#world);
     const administrator = new Administrator('administrator', this.#random.fork(), this.#world);
     await servers.start(scenario.servers);
     // Waits out the lease grace, because the rules for calm runs expect leases to run out on time.
     if (scenario.store === 'cassandra' && scenario.profile === 'calm') await loop.sleep(LEASE_GRACE_MS);
-    for (const { name, patch } of scenario.topics) await inspector.configureWithRetry(name, patch);
+    await inspector.configureTopics();
     const keeper = scenario.schedule === null ? null : new ScheduleKeeper(scenario.schedule, this.#world);
     await keeper?.create();
     this.setup = servers.calls.map(({ n }) => n);
@@ -91,11 +92,7 @@ export class Phases {
       await loop.sleep(MAX_LATENCY_MS / 5);
       if (!servers.idle) idleSince = loop.now;
     }
-    for (const { name, patch } of scenario.topics) {
-      // With `stopAtDead`, a dead letter would block the topic for ever.
-      await inspector.configureWithRetry(name, { paused: false, ...(patch.stopAtDead ? { stopAtDead: false } : {}) });
-    }
-    await loop.sleep(this.#world.lastDueAt - loop.now);
+    await inspector.prepareDrain();
     if (keeper !== null && !(await loop.within(CALL_TIMEOUT_MS, keeper.delete()))) {
       this.violations.push('liveness: the schedule missed a firing, or could not be deleted');
     }
@@ -109,7 +106,7 @@ export class Phases {
       await servers.untilHealthy();
       await this.#drain();
     }
-    await this.#readFinalState(inspector);
+    await inspector.readFinalState();
     await this.#checkWakeUps();
     if (scenario.store === 'sqlite' && scenario.jumpEveryMs > 0) await this.#correctClock();
     await administrator.checkPrefix();
@@ -131,10 +128,6 @@ export class Phases {
     };
     let cancel = loop.after(0, call);
     return () => cancel();
-  }
-
-  #client(name: string): Client {
-    return new Client(name, this.#random.fork(), this.#world);
   }
 
   #actors(
@@ -269,7 +262,7 @@ export class Phases {
     const { loop } = this.#world;
     let lastAt = loop.now;
     const workers = ['last worker 1', 'last worker 2'].map(async (name) => {
-      const client = this.#client(name);
+      const client = new Client(name, this.#random.fork(), this.#world);
       while (loop.now - lastAt < DRAIN_IDLE_MS) {
         const answer = await client.lease({ max: 100, maxPerTopic: 100, waitMs: DRAIN_SETTLED_MS, worker: name });
         // A failed call does not show that the queue is empty, so it restarts the wait.
@@ -289,24 +282,5 @@ export class Phases {
   #isSettled(): boolean {
     const logs = this.#deployment.tables.page('checkpoint', null, Number.POSITIVE_INFINITY) as readonly CheckpointRow[];
     return logs.every(({ tier, ready, delayed, leased }) => tier === DEAD_TIER || ready + delayed + leased === 0);
-  }
-
-  /** Reads the final state of all topics and tasks. The calls enter the history, where the checker verifies them. */
-  async #readFinalState(inspector: Client): Promise<void> {
-    const { scenario, enqueued: known } = this.#world;
-    for (const { name } of scenario.topics) {
-      await inspector.counts(name);
-      await inspector.drained(name, 0);
-      await inspector.cursors(name);
-      const listed = await inspector.list(name, null);
-      // Tasks with a message id are looked up too, because a later task may have taken that id.
-      const seen = new Set(
-        listed.kind === 'ok' ? listed.value.flatMap(({ id, messageId }) => (messageId === null ? id : [])) : [],
-      );
-      for (const id of new Set(known.filter(({ topic }) => topic === name).map((task) => task.id))) {
-        if (!seen.has(id)) await inspector.task(name, id);
-      }
-    }
-    if (scenario.schedule !== null) await inspector.list(scenario.schedule.topic, null);
   }
 }

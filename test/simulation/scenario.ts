@@ -1,6 +1,7 @@
 /** A scenario is the configuration that a seed draws: topics, actors, load and fault rates. */
 import type { SettingsPatch } from '../../src/api/queue.ts';
 import type { Knobs } from '../../src/core/knobs.ts';
+import { DEFAULT_SETTINGS, type TopicSettings } from '../../src/core/settings.ts';
 import type { Random } from './random.ts';
 import { type FaultRates, NO_FAULTS } from './world/faults.ts';
 import { drawKnobs } from './world/knobs.ts';
@@ -107,6 +108,13 @@ export interface PlannedSchedule {
 /** Returns the initial settings of a topic. */
 export const patchOf = ({ topics, schedule }: Scenario, topic: string): SettingsPatch =>
   topic === schedule?.topic ? schedule.patch : topics.find(({ name }) => name === topic)!.patch;
+
+/** The initial settings of all topics, with their defaults. */
+export function settingsOf({ topics, schedule }: Scenario): ReadonlyMap<string, TopicSettings> {
+  const settings = new Map(topics.map(({ name, patch }) => [name, { ...DEFAULT_SETTINGS, ...patch }]));
+  if (schedule !== null) settings.set(schedule.topic, { ...DEFAULT_SETTINGS, ...schedule.patch });
+  return settings;
+}
 
 /** The names of all topics that get tasks. */
 export const topicsOf = ({ topics, schedule }: Scenario): readonly string[] => [

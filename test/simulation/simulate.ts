@@ -1,12 +1,19 @@
 /** Runs one seed: builds the simulated world, runs its phases, and collects the violations of all checkers. */
 import { DUE_TICK_MS } from '../../src/core/bounds.ts';
-import { DEFAULT_SETTINGS } from '../../src/core/settings.ts';
 import type { World } from './actors/client.ts';
 import type { AnyCall, History } from './history.ts';
 import { checkHistory } from './history-checks/check-history.ts';
 import { Phases } from './phases.ts';
 import { Random } from './random.ts';
-import { ALL_TOPICS_FIT, drawScenario, type Profile, type Scenario, type StoreKind, withOrder } from './scenario.ts';
+import {
+  ALL_TOPICS_FIT,
+  drawScenario,
+  type Profile,
+  type Scenario,
+  type StoreKind,
+  settingsOf,
+  withOrder,
+} from './scenario.ts';
 import type { Deployment } from './world/deployment.ts';
 import { EventLoop } from './world/event-loop.ts';
 import { type FaultCounts, Faults, NO_FAULTS, type Trace } from './world/faults.ts';
@@ -113,12 +120,6 @@ async function run(seed: number, scenario: Scenario, random: Random, options: Si
     lastedMs: loop.now,
     fingerprint: fingerprintOf(servers.calls, loop),
   };
-}
-
-function settingsOf({ topics, schedule }: Scenario): History['settings'] {
-  const settings = new Map(topics.map(({ name, patch }) => [name, { ...DEFAULT_SETTINGS, ...patch }]));
-  if (schedule !== null) settings.set(schedule.topic, { ...DEFAULT_SETTINGS, ...schedule.patch });
-  return settings;
 }
 
 /** Checks the store at random intervals until a check fails. The returned array fills with the violations. */

@@ -1,6 +1,6 @@
 import { RETENTION_MS } from '../world/deployment.ts';
 import type { ServerQueue } from '../world/servers.ts';
-import { Client } from './client.ts';
+import { Client, type World } from './client.ts';
 
 /** Each server refuses a revoked key after this time. The documentation promises five seconds. */
 const REVOKED_MS = 5_000;
@@ -13,7 +13,7 @@ const SETTINGS_MS = 15_000;
 const HUGE_QUOTA = 1_000_000;
 
 /** An actor that works across topics: it manages API keys, configures prefixes, and makes the dashboard's queries. */
-export class Administrator extends Client {
+export class Administrator extends Client<World> {
   readonly violations: string[] = [];
   readonly #revoked: { readonly key: string; readonly at: number }[] = [];
 

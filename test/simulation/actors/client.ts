@@ -6,10 +6,10 @@ import type { Scenario } from '../scenario.ts';
 import type { EventLoop } from '../world/event-loop.ts';
 import type { ServerQueue, Servers } from '../world/servers.ts';
 
-/** The state that all actors share. */
-export interface World {
-  readonly loop: EventLoop;
-  readonly servers: Servers;
+/** The state that all actors share. A run against real servers provides it too (`slow/faults/support/actor-load.ts`). */
+export interface ActorWorld {
+  readonly loop: Readonly<Pick<EventLoop, 'now' | 'sleep'>>;
+  readonly servers: Pick<Servers, 'call'>;
   readonly scenario: Scenario;
   /** True once faults have stopped. Each actor then finishes its current call and exits. */
   quiet: boolean;
@@ -20,15 +20,21 @@ export interface World {
   nextToken(): number;
 }
 
+/** The world of a simulation, for actors that also look inside the servers. */
+export interface World extends ActorWorld {
+  readonly loop: EventLoop;
+  readonly servers: Servers;
+}
+
 const abortedBy = (signal: AbortSignal | undefined): { signal?: AbortSignal } =>
   signal === undefined ? {} : { signal };
 
-export class Client {
+export class Client<W extends ActorWorld = ActorWorld> {
   readonly name: string;
   readonly random: Random;
-  readonly world: World;
+  readonly world: W;
 
-  constructor(name: string, random: Random, world: World) {
+  constructor(name: string, random: Random, world: W) {
     this.name = name;
     this.random = random;
     this.world = world;

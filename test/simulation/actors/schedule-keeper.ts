@@ -6,7 +6,7 @@ import { Client, type World } from './client.ts';
 const CATCH_UP_MS = 3_600_000;
 
 /** An actor that creates a schedule, updates its payload repeatedly, and finally deletes it. */
-export class ScheduleKeeper extends Client {
+export class ScheduleKeeper extends Client<World> {
   readonly #plan: PlannedSchedule;
   #version = 0;
 

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { LeasedTask, SettingsPatch } from '../../../src/api/queue.ts';
 import { RETENTION_MS } from '../world/deployment.ts';
 import type { ServerQueue } from '../world/servers.ts';
-import { Client } from './client.ts';
+import { Client, type World } from './client.ts';
 
 const PREFIX = 'tenant/';
 const ALL = `${PREFIX}*`;
@@ -17,7 +17,7 @@ const LONG_RETENTION_MS = 300 * 86_400_000;
  * An actor whose topics take all their settings from a prefix. It runs alone, after the faults have ended, so it knows
  * the exact answer to each call. After any step, it may kill a server.
  */
-export class Tenant extends Client {
+export class Tenant extends Client<World> {
   readonly violations: string[] = [];
   readonly #topics = Array.from({ length: this.random.int(2, 7) }, (_, index) => `${PREFIX}${index}`);
 

@@ -1,10 +1,18 @@
 /**
  * Random faults of servers and of nodes, which overlap. One server and one node can be faulty at the same time, so
- * Cassandra always has a quorum. Each fault is printed when it begins.
+ * Cassandra always has a quorum. Each fault is printed when it begins. The simulator's actors add to the usual load.
  */
 import { randomInt } from 'node:crypto';
+import { writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
+import { serialize } from 'node:v8';
+import type { History } from '../../../simulation/history.ts';
+import { checkHistory } from '../../../simulation/history-checks/check-history.ts';
+import { Facts, name as nameOf } from '../../../simulation/history-checks/facts.ts';
 import { kill, untilEven } from '../../../support/server-process.ts';
+import { ActorLoad } from './actor-load.ts';
 import type { CassandraScenario, Rig } from './rig.ts';
 import { PHASE_MS } from './scenario.ts';
 
@@ -64,7 +72,10 @@ export const randomFaults: CassandraScenario = {
   settings: { hinted_handoff_enabled: 'false' },
   async run(rig, measure) {
     const { minutes = 1 } = measure;
+    const seed = randomInt(2 ** 31);
+    const actors = new ActorLoad(rig.servers, seed);
     const result = await rig.under(this, measure, async (clients, note) => {
+      await actors.start();
       const began = performance.now();
       const seconds = (): number => Math.round((performance.now() - began) / 1_000);
       const counts = new Map<string, number>();
@@ -90,6 +101,22 @@ export const randomFaults: CassandraScenario = {
       });
       note([...counts].map(([name, count]) => `${count} × ${name}`).join(', '));
     });
-    return { ...result, notes: [...result.notes, `audit: ${await rig.stopAndAudit()}`] };
+    const history = await actors.finish();
+    const audit = await rig.stopAndAudit();
+    return { ...result, notes: [...result.notes, checked(history, seed), `audit: ${audit}`] };
   },
 };
+
+/** Checks the actors' history. @returns a summary. @throws if it breaks a rule, after saving it for debugging */
+function checked(history: History, seed: number): string {
+  const violations = checkHistory(history);
+  const internal = history.calls.filter(({ answer }) => answer?.kind === 'refused' && answer.code === 'internal');
+  const all = [...violations, ...internal.map((call) => `${nameOf(call)} failed with an internal error`)];
+  if (all.length === 0) {
+    const { tasks } = new Facts(history);
+    return `the simulator's checker: no violation in ${history.calls.length} calls on ${tasks.size} tasks`;
+  }
+  const file = join(tmpdir(), `ebbmark-history-${seed}.v8`);
+  writeFileSync(file, serialize(history));
+  throw new Error(`${all.length} violations in the history (${file}):\n${all.slice(0, 20).join('\n')}`);
+}

@@ -1,0 +1,36 @@
+import { Client } from './client.ts';
+
+/** The actor that sets the topics up, and reads them after the load. */
+export class Inspector extends Client {
+  async configureTopics(): Promise<void> {
+    for (const { name, patch } of this.world.scenario.topics) await this.configureWithRetry(name, patch);
+  }
+
+  /** Resumes all topics, and waits until the last delayed task is due. */
+  async prepareDrain(): Promise<void> {
+    for (const { name, patch } of this.world.scenario.topics) {
+      // With `stopAtDead`, a dead letter would block the topic for ever.
+      await this.configureWithRetry(name, { paused: false, ...(patch.stopAtDead ? { stopAtDead: false } : {}) });
+    }
+    await this.sleep(this.world.lastDueAt - this.world.loop.now);
+  }
+
+  /** Reads the final state of all topics and tasks. The calls enter the history, where the checker verifies them. */
+  async readFinalState(): Promise<void> {
+    const { scenario, enqueued: known } = this.world;
+    for (const { name } of scenario.topics) {
+      await this.counts(name);
+      await this.drained(name, 0);
+      await this.cursors(name);
+      const listed = await this.list(name, null);
+      // Tasks with a message id are looked up too, because a later task may have taken that id.
+      const seen = new Set(
+        listed.kind === 'ok' ? listed.value.flatMap(({ id, messageId }) => (messageId === null ? id : [])) : [],
+      );
+      for (const id of new Set(known.filter(({ topic }) => topic === name).map((task) => task.id))) {
+        if (!seen.has(id)) await this.task(name, id);
+      }
+    }
+    if (scenario.schedule !== null) await this.list(scenario.schedule.topic, null);
+  }
+}
