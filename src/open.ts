@@ -27,7 +27,7 @@ import { SqliteStore } from './storage/sqlite/store.ts';
 import type { Migration } from './storage/store.ts';
 
 export type { QueueLogger } from './api/logger.ts';
-export { StoreSealedError } from './storage/seal.ts';
+export { readSeal, StoreSealedError } from './storage/seal.ts';
 export type { CopyOptions, SavedCopy } from './storage/sqlite/backup-types.ts';
 
 /** The store of a queue, and its surroundings. */

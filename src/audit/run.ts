@@ -1,5 +1,5 @@
 import { type OpenOptions, openTables } from '../open.ts';
-import { StoreSealedError } from '../storage/seal.ts';
+import { readSeal, StoreSealedError } from '../storage/seal.ts';
 import { type AuditOptions, auditStore } from './audit.ts';
 import type { AuditReport } from './report.ts';
 
@@ -11,7 +11,7 @@ import type { AuditReport } from './report.ts';
 export async function auditAt(open: OpenOptions, options: AuditOptions): Promise<AuditReport> {
   const store = await openTables(open);
   try {
-    const [seal] = await store.scan('seal', null, 1);
+    const seal = await readSeal(store);
     // This check is not in `auditStore`, because a copy audits its own target before it unseals it.
     if (seal?.state === 'target') throw new StoreSealedError(store.description, seal);
     return await auditStore(store, options);

@@ -4,7 +4,7 @@ import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { copyStore, unsealStore } from '../copy/copy.ts';
 import { count } from '../core/text.ts';
-import { openTables, StoreSealedError } from '../open.ts';
+import { openTables, readSeal, StoreSealedError } from '../open.ts';
 import { FencedError, StoreInUseError, StoreOutdatedError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
 import { ConfigError, readStoreSettings } from './config/read.ts';
@@ -36,9 +36,9 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
   // A new file has every payload, so only its owner may read it, as with a backup.
   process.umask(0o077);
   await withTables({ ...flags, store: from }, env, noSource, async (source) => {
-    const [seal] = await source.scan('seal', null, 1);
+    const seal = await readSeal(source);
     // Such a source cannot begin a copy, so the target is not created. A moved source can still finish its copy.
-    const isSpent = seal !== undefined && seal.state !== 'source';
+    const isSpent = seal !== null && seal.state !== 'source';
     const ifMissing = isSpent ? () => new StoreSealedError(source.description, seal) : 'create';
     await withTables({ ...flags, store: to }, env, ifMissing, async (target) => {
       const { entries, messages, found } = await copyStore(source, target, { keep, progress: progressLines() });

@@ -1,5 +1,5 @@
 import type { AuditableStore } from '../storage/auditable-store.ts';
-import { StoreSealedError } from '../storage/seal.ts';
+import { readSeal, StoreSealedError } from '../storage/seal.ts';
 import type { Change } from '../storage/store.ts';
 import type { SealRow } from '../storage/tables.ts';
 
@@ -64,6 +64,6 @@ export class Seal {
    * server looks for the seal only in the table, not in journals.
    */
   async #flush(): Promise<void> {
-    [this.row = null] = await this.store.scan('seal', null, 1);
+    this.row = await readSeal(this.store);
   }
 }

@@ -26,8 +26,14 @@ export interface SealReader {
   scan(table: 'seal', after: null, limit: number): Promise<readonly object[]>;
 }
 
+/** Reads the seal of a store. Null: the store is not sealed. */
+export async function readSeal(tables: SealReader): Promise<SealRow | null> {
+  const [seal = null] = await tables.scan('seal', null, 1);
+  return seal as SealRow | null;
+}
+
 /** @param store the store's description @throws StoreSealedError */
 export async function assertUnsealed(store: string, tables: SealReader): Promise<void> {
-  const [seal] = await tables.scan('seal', null, 1);
-  if (seal !== undefined) throw new StoreSealedError(store, seal as SealRow);
+  const seal = await readSeal(tables);
+  if (seal !== null) throw new StoreSealedError(store, seal);
 }
