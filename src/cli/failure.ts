@@ -101,6 +101,16 @@ export const noKey = (store: string): CommandError =>
     ].join('\n'),
   );
 
+/** Makes the error for a server on loopback whose store has API keys, and whose settings do not say whether to ask for them. */
+export const ignoredKeys = (store: string): CommandError =>
+  new CommandError(
+    [
+      'The store has API keys, but a server on loopback asks for none by default. Through a proxy, anyone could do anything.',
+      `Ask for keys:    EBBMARK_REQUIRE_KEYS=on ebbmark serve --store ${word(store)}`,
+      `Or ignore them:  EBBMARK_REQUIRE_KEYS=off ebbmark serve --store ${word(store)}`,
+    ].join('\n'),
+  );
+
 /**
  * The error for a key command sent to a server that has authentication off. That server refuses to manage keys, because
  * anyone could create a key that stays valid once authentication is on.

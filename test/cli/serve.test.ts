@@ -206,6 +206,15 @@ describe('ebbmark serve', () => {
     expect(apart.out).toContain('ANYONE who reaches the address of the status page');
   });
 
+  it('ignores the keys of its store only on request', async () => {
+    const store = tempStore();
+    await run(['keys', 'create', 'me', '--role', 'admin', '--store', store]);
+    const refused = await run(['serve', '--listen', '127.0.0.1:0', '--store', store]);
+    expect(refused).toMatchObject({ code: 1, err: expect.stringContaining('EBBMARK_REQUIRE_KEYS=on ebbmark serve') });
+    const { url } = await serve(['--store', store, '--require-keys', 'off']);
+    expect((await fetch(`${url}/v1/topics`)).status).toBe(200);
+  });
+
   it('takes budgets from flags and environment, and warns of memory that is more than half of what there is', async () => {
     const server = await serve(['--max-connections', '2'], {
       EBBMARK_MAX_MEMORY_BYTES: '8388607g',

@@ -99,7 +99,7 @@ export const SETTINGS = {
     placeholder: KEY_RULES.join('|'),
     fallback: 'auto',
     about:
-      'Whether calls need an API key (`ebbmark keys create`). `auto`: yes, unless the server listens on loopback or runs with `--allow-public`.',
+      'Whether calls need an API key (`ebbmark keys create`). `auto`: yes, unless the server listens on loopback or runs with `--allow-public`. If the store has keys, a server on loopback needs `on` or `off`.',
     rule: 'one of on, off, auto',
     example: 'on',
     read: (text) => ((KEY_RULES as readonly string[]).includes(text) ? { value: text as KeyRule } : { fault: '' }),

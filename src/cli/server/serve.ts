@@ -15,7 +15,7 @@ import { StoreInUseError } from '../../storage/store.ts';
 import type { ListenAddress, StoreAddress } from '../config/parsers.ts';
 import { isGiven, needsKeys, readServerSettings, storeOptionsOf, unknownSettings } from '../config/read.ts';
 import { type Environment, type Flags, SETTINGS } from '../config/settings.ts';
-import { CommandError, noKey, storeFailure } from '../failure.ts';
+import { CommandError, ignoredKeys, noKey, storeFailure } from '../failure.ts';
 import { createLogger } from '../logging/logger.ts';
 import { advertisedUrl } from './advertise.ts';
 import { Certificates } from './certificates.ts';
@@ -100,6 +100,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   let statusUrl: string | null = null;
   try {
     if (asksForKeys) await mustHaveKey(queue, options.store, log);
+    else if (settings.requireKeys === 'auto' && !settings.allowPublic) await mustHaveNoKey(queue, options.store, log);
     server = await createServer(queue, {
       // Raises the body limit to fit the largest payload, which base64 makes a third larger.
       maxBodyBytes: Math.max(settings.maxBodyBytes, 1.5 * (settings.maxPayloadBytes ?? 0)),
@@ -205,17 +206,32 @@ function memoryWarnings(
  * until it can read the keys.
  * @throws CommandError
  */
-async function mustHaveKey(
-  queue: { readonly keys: Pick<Keyring, 'hasAny'> },
-  store: string,
-  log: HttpLogger,
-): Promise<void> {
-  const hasKey = await queue.keys.hasAny().catch((error: unknown) => {
+async function mustHaveKey(queue: WithKeys, store: string, log: HttpLogger): Promise<void> {
+  const warning = 'calls need an API key, and keys cannot be read until the store is reached';
+  if ((await hasKey(queue, log, warning)) === false) throw noKey(store);
+}
+
+/**
+ * Fails the start if the server would ignore the store's keys only by default. A proxy in front of it would open the
+ * queue to everybody. The server cannot detect a proxy, because nginx and HAProxy add no header by default.
+ * @throws CommandError
+ */
+async function mustHaveNoKey(queue: WithKeys, store: string, log: HttpLogger): Promise<void> {
+  const warning = `calls need no API key, even if the unreachable store has keys. Behind a proxy, set ${SETTINGS.requireKeys.env}=on`;
+  if (await hasKey(queue, log, warning)) throw ignoredKeys(store);
+}
+
+interface WithKeys {
+  readonly keys: Pick<Keyring, 'hasAny'>;
+}
+
+/** Whether the store has a valid API key. If the store is unreachable, it logs the warning and returns null. */
+function hasKey({ keys }: WithKeys, log: HttpLogger, warning: string): Promise<boolean | null> {
+  return keys.hasAny().catch((error: unknown) => {
     if (!(error instanceof QueueError) || error.code !== 'store-unavailable') throw error;
-    log.warn({ err: error }, 'calls need an API key, and keys cannot be read until the store is reached');
-    return true;
+    log.warn({ err: error }, warning);
+    return null;
   });
-  if (!hasKey) throw noKey(store);
 }
 
 /** Checks that an address is free, by listening on it briefly. @throws the system's error */
