@@ -24,7 +24,7 @@ import { openFile } from './storage/sqlite/open-file.ts';
 import { compactSqliteStore, stageSqliteStore } from './storage/sqlite/replace.ts';
 import { snapshotOfFile } from './storage/sqlite/snapshot.ts';
 import { SqliteStore } from './storage/sqlite/store.ts';
-import type { Migration } from './storage/store.ts';
+import { type Migration, NO_FILE } from './storage/store.ts';
 
 export type { QueueLogger } from './api/logger.ts';
 export { readSeal, StoreSealedError } from './storage/seal.ts';
@@ -260,8 +260,6 @@ const cassandraOptions = ({ store, cassandra, migrate, log }: OpenOptions) => ({
   ...(migrate === undefined ? {} : { migrate }),
   ...(log === undefined ? {} : { log }),
 });
-
-const NO_FILE = 'This works only with a store in a SQLite file. For Cassandra, see ebbmark copy --help.';
 
 function filePathOf(address: string): string {
   if (isCassandra(address)) throw new QueueError('unsupported', NO_FILE);

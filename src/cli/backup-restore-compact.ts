@@ -2,7 +2,17 @@ import type { AuditReport } from '../audit/report.ts';
 import { auditAt } from '../audit/run.ts';
 import type { HttpQueue } from '../client/http-queue.ts';
 import { count, safeText, size } from '../core/text.ts';
-import { backupStore, type CopyOptions, compactStore, type SavedCopy, saveBackup, stageRestore } from '../open.ts';
+import {
+  backupStore,
+  type CopyOptions,
+  compactStore,
+  openTables,
+  readSeal,
+  type SavedCopy,
+  StoreSealedError,
+  saveBackup,
+  stageRestore,
+} from '../open.ts';
 import { readStoreSettings } from './config/read.ts';
 import type { Environment, Flags } from './config/settings.ts';
 import { remoteQueue } from './connect.ts';
@@ -50,13 +60,16 @@ export async function restore(file: string, options: FileFlags, env: Environment
     });
     progress.end();
     try {
+      const seal = await sealOf(staged.path);
+      // The audit refuses a part of an unfinished copy too, but its error would name the temporary file.
+      if (seal !== null && seal.state !== 'moved') throw new StoreSealedError(`sqlite:${file}`, seal);
       // Audits and repairs the copy before installing it. This also upgrades its schema.
       const report = await auditAt({ store: `sqlite:${staged.path}` }, { repair: true });
       const left = report.rules.filter(({ group, found, repaired }) => group !== 'left over' && repaired < found);
       if (left.length > 0 && options.force !== true) throw new CommandError(refusal(file, left));
       const replaced = staged.install();
       const { entries, messages, found, repaired } = report;
-      print(options, { store: address.text, replaced, entries, messages, found, repaired }, () =>
+      print(options, { store: address.text, replaced, entries, messages, found, repaired, sealed: seal !== null }, () =>
         [
           `${address.text} is restored: ${count(entries)} task rows, ${count(messages)} message ids.`,
           ...(found === 0
@@ -65,6 +78,11 @@ export async function restore(file: string, options: FileFlags, env: Environment
                 `An audit found ${count(found)} problems and repaired ${count(repaired)}. See what is left: ebbmark audit`,
               ]),
           ...(replaced === null ? [] : [`The earlier store is now ${safeText(replaced, 500)}`]),
+          ...(seal === null
+            ? []
+            : [
+                `The backup was sealed, so no server starts on it: ${new StoreSealedError(address.text, seal).message}`,
+              ]),
         ].join('\n'),
       );
     } finally {
@@ -75,6 +93,11 @@ export async function restore(file: string, options: FileFlags, env: Environment
   } finally {
     progress.end();
   }
+}
+
+async function sealOf(path: string) {
+  const store = await openTables({ store: `sqlite:${path}` });
+  return readSeal(store).finally(() => store.close());
 }
 
 const refusal = (file: string, left: AuditReport['rules']): string =>

@@ -120,11 +120,11 @@ async function withTables(
 }
 
 /** Prints a line when a step begins, and then every few seconds. A copy can take hours, so the lines also suit a log file. */
-function progressLines(): (step: string, rows: number) => void {
+function progressLines(): (step: string, rows: number, total?: number) => void {
   let last = { step: '', at: 0 };
-  return (step, rows) => {
+  return (step, rows, total) => {
     if (step === last.step && performance.now() - last.at < PROGRESS_MS) return;
     last = { step, at: performance.now() };
-    note(`rows ${step} so far: ${count(rows)}`);
+    note(`rows ${step} so far: ${count(rows)}${total === undefined ? '' : ` of ${count(total)}`}`);
   };
 }

@@ -4,7 +4,7 @@ import { dirname, resolve } from 'node:path';
 import type { ConnectionError } from '../client/errors.ts';
 import type { ErrorCode, QueueError } from '../core/errors.ts';
 import { safeText } from '../core/text.ts';
-import { StoreInUseError, StoreOutdatedError, StoreUnavailableError } from '../storage/store.ts';
+import { FileUnavailableError, StoreInUseError, StoreOutdatedError, StoreUnavailableError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
 import { word } from './output.ts';
 import { readServerRecord } from './server/pid-file.ts';
@@ -57,9 +57,19 @@ export function queueFailure({ code, detail }: QueueError): string {
 export function storeFailure(error: unknown, address: StoreAddress, purpose: Purpose): unknown {
   if (error instanceof StoreInUseError) return new CommandError(inUseBy(address, purpose));
   if (error instanceof StoreOutdatedError) return outdated(error.message, address.text);
-  if (!(error instanceof StoreUnavailableError) || address.kind !== 'sqlite') return error;
-  const step = stepFor(codeOf(error), resolve(address.path));
+  if (!(error instanceof StoreUnavailableError)) return error;
+  let step: string | null = null;
+  if (error instanceof FileUnavailableError) step = stepForFile(codeOf(error), dirname(error.path));
+  else if (address.kind === 'sqlite') step = stepFor(codeOf(error), resolve(address.path));
   return step === null ? error : new CommandError(`${error.message}.\n${step}`);
+}
+
+/** The hint for a file that a backup or a restore reads or writes. It can be on another disk than the store. */
+function stepForFile(code: string, folder: string): string | null {
+  if (code === 'ENOSPC') return `The disk is full. See how much is free:  df -h ${word(folder)}`;
+  return /^(?:EACCES|EPERM|EROFS)/.test(code)
+    ? `This user lacks the right. See who has it:  ls -la ${word(folder)}`
+    : null;
 }
 
 function stepFor(code: string, path: string): string | null {

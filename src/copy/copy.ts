@@ -29,8 +29,11 @@ import { COPIED, itemsOf } from './tables.ts';
 export interface StoreCopyOptions {
   /** Whether servers may use the source afterwards, as after a backup. Default: the source stays sealed. */
   readonly keep?: boolean;
-  /** Called after each batch, with the number of rows that the current step has processed. */
-  readonly progress?: (step: 'copied' | 'compared' | 'audited', rows: number) => void;
+  /**
+   * Called after each batch, with the number of rows that the current step has processed. Only the
+   * comparison knows its total: counting the rows beforehand would take another pass over the source.
+   */
+  readonly progress?: (step: 'copied' | 'compared' | 'audited', rows: number, total?: number) => void;
 }
 
 interface Progress {
@@ -38,6 +41,8 @@ interface Progress {
   /** Null: the step is at its beginning. */
   readonly position: Position | null;
   readonly rows: number;
+  /** The number of rows that the previous step has processed. */
+  readonly total?: number;
 }
 
 const SUMS_PER_COMMIT = 1_000;
@@ -116,10 +121,10 @@ async function fill(source: AuditableStore, seal: Seal, { progress }: StoreCopyO
     const { step } = at;
     for await (const { rows, position } of batchesOf(itemsOf(route, at.position))) {
       if (step === 'compared') await compare(target, rows);
-      await advance({ step, position, rows: at.rows + rows.length }, step === 'copied' ? insertsOf(target, rows) : []);
-      progress?.(step, at.rows);
+      await advance({ ...at, position, rows: at.rows + rows.length }, step === 'copied' ? insertsOf(target, rows) : []);
+      progress?.(step, at.rows, at.total);
     }
-    await advance({ step: step === 'copied' ? 'compared' : 'complete', position: null, rows: 0 });
+    await advance({ step: step === 'copied' ? 'compared' : 'complete', position: null, rows: 0, total: at.rows });
   }
   const sums: Change[] = [];
   for await (const change of wrongSums(target)) {

@@ -24,7 +24,7 @@ import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/
 import { checkLease } from '../api/validate.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
 import { formatLeaseToken } from '../core/lease-token.ts';
-import { FencedError, type Store } from '../storage/store.ts';
+import { FencedError, NO_FILE, type Store } from '../storage/store.ts';
 import type { PrefixRow } from '../storage/tables.ts';
 import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
@@ -229,8 +229,7 @@ export class EngineQueue extends QueueBase implements Queue {
   backup(): Promise<Backup> {
     return this.#run(async () => {
       const { file } = this.#engine.store;
-      if (file === null)
-        throw new QueueError('unsupported', 'only a store in a SQLite file can be backed up by the queue');
+      if (file === null) throw new QueueError('unsupported', NO_FILE);
       const snapshot = file.snapshot();
       if (snapshot === null) throw new QueueError('busy', 'a backup is under way; one is made at a time');
       return snapshot;

@@ -195,6 +195,9 @@ export interface StoreFile {
   snapshot(): Snapshot | null;
 }
 
+/** The message for a backup, restore or compaction of a store that is no file. */
+export const NO_FILE = 'This works only with a store in a SQLite file. For Cassandra, see ebbmark copy --help.';
+
 /** The store could not be reached, or refused the write. Nothing was written. */
 export class StoreUnavailableError extends Error {
   override readonly name = 'StoreUnavailableError';
@@ -205,6 +208,16 @@ export class StoreUnavailableError extends Error {
  * replicas.
  */
 export class PartitionUnavailableError extends StoreUnavailableError {}
+
+/** A backup or a restore failed to read or write a file other than the store's own. */
+export class FileUnavailableError extends StoreUnavailableError {
+  readonly path: string;
+
+  constructor(path: string, cause: unknown) {
+    super(`${path}: ${(cause as Error).message}`, { cause });
+    this.path = path;
+  }
+}
 
 /** The store is corrupt, or has a format that this version cannot read. The server has not changed it. */
 export class StoreDamagedError extends Error {

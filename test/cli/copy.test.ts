@@ -36,10 +36,19 @@ it('tells interim counts from the total, protects the new file, and creates none
   const [target, second] = [join(tempDir(), 'new.db'), join(tempDir(), 'second.db')];
   const { code, out, err } = await run(['copy', store, `sqlite:${target}`]);
   expect(code).toBe(0);
-  expect(err).toMatch(/^(rows (copied|compared|audited) so far: \d+\n)+$/);
+  expect(err).toMatch(/^(rows (copied|compared|audited) so far: \d+( of \d+)?\n)+$/);
+  expect(err).toMatch(/rows copied so far: (\d+)\nrows compared so far: \1 of \1\n/);
   expect(out).toMatch(/^Copied 2 task rows/);
   expect(statSync(target).mode & 0o777).toBe(0o600);
 
   expect((await run(['copy', store, `sqlite:${second}`])).err).toContain(`was moved to sqlite:${target}`);
   expect(existsSync(second)).toBe(false);
+});
+
+it('says that a restored store is sealed', async () => {
+  const [old, restored] = [join(tempDir(), 'old.db'), `sqlite:${join(tempDir(), 'restored.db')}`];
+  await (await openQueue({ store: `sqlite:${old}` })).stop();
+  await run(['copy', `sqlite:${old}`, `sqlite:${join(tempDir(), 'new.db')}`]);
+  const { code, out } = await run(['restore', old, '--store', restored]);
+  expect([code, out]).toEqual([0, expect.stringContaining(`ebbmark unseal --store ${restored}`)]);
 });

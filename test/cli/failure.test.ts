@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { storeFailure } from '../../src/cli/failure.ts';
-import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { FileUnavailableError, StoreUnavailableError } from '../../src/storage/store.ts';
 import { tempDirForFile } from '../support/temp.ts';
 
 const folder = tempDirForFile();
@@ -31,4 +31,11 @@ describe('a store that does not open', () => {
   it('adds nothing to an error that it does not know', () => {
     expect(withHint('SQLITE_IOERR')).toBe(`${join(folder, 'queue.db')}: cannot be opened`);
   });
+});
+
+it("names the disk of a backup that does not fit, not the store's", () => {
+  const error = new FileUnavailableError('/backups/queue.db', Object.assign(new Error('full'), { code: 'ENOSPC' }));
+  const path = join(folder, 'queue.db');
+  const { message } = storeFailure(error, { kind: 'sqlite', path, text: `sqlite:${path}` }, 'calls') as Error;
+  expect(message).toMatch(/df -h \/backups$/);
 });

@@ -148,6 +148,7 @@ it('fails if the target disk is full, and the server is unharmed', async () => {
   await clients.acknowledge(50, PHASE_MS);
   const full = await run(['backup', join(target, 'backup.db'), '--url', server.url]);
   expect(full).toMatchObject({ code: 1, err: expect.stringContaining('ENOSPC') });
+  expect(full.err).toContain(`df -h ${target}`);
   expect(await readdir(target)).toEqual([]);
   await clients.acknowledge(50, PHASE_MS);
   expect(await server.readiness()).toEqual({ ready: true, reasons: [] });

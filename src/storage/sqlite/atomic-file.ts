@@ -8,7 +8,7 @@ import { type FileHandle, open } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import type { Snapshot } from '../store.ts';
-import { StoreUnavailableError } from '../store.ts';
+import { FileUnavailableError, StoreUnavailableError } from '../store.ts';
 import type { CopyOptions, SavedCopy } from './backup-types.ts';
 import { storeError } from './driver-errors.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
@@ -85,7 +85,7 @@ async function withFileErrors<T>(path: string, act: () => Promise<T>): Promise<T
   try {
     return await act();
   } catch (error) {
-    throw new StoreUnavailableError(`${path}: ${(error as Error).message}`, { cause: error });
+    throw new FileUnavailableError(path, error);
   }
 }
 
