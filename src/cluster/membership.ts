@@ -114,7 +114,7 @@ export class Membership {
 
   #logOpenFailure(error: unknown): void {
     this.#openFailure = `the server has not reached its store yet: ${reasonOf(error)}`;
-    this.#log.warn({ err: error }, 'failed to open the store; will retry');
+    this.#log.warn(fieldsOf(error), 'failed to open the store; will retry');
   }
 
   /** The current session. @throws QueueError `store-unavailable` if the server has not reached the database yet */
@@ -173,7 +173,7 @@ export class Membership {
         await this.#join(keyspace);
         return;
       } catch (error) {
-        this.#log.warn({ err: error }, 'failed to join the other servers; will retry');
+        this.#log.warn(fieldsOf(error), 'failed to join the other servers; will retry');
         await pause(this.env, retryMs(this.env, failures));
       }
     }
@@ -219,3 +219,10 @@ export class Membership {
     await keyspace.close();
   }
 }
+
+/**
+ * The log fields of a failure to open or join. The log omits the `detail` of a QueueError, which may quote a caller's
+ * input. These errors have no caller, and their detail says what to change.
+ */
+const fieldsOf = (error: unknown): object =>
+  error instanceof QueueError ? { err: error, detail: error.detail } : { err: error };

@@ -3,9 +3,11 @@ import { expect, onTestFinished, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { HttpTransport } from '../../src/cluster/http-transport.ts';
 import { ClusterQueue } from '../../src/cluster/queue.ts';
+import { refused } from '../../src/core/errors.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import type { WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { connectTo } from '../cassandra/memory-keyspace.ts';
 import { MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
@@ -56,4 +58,15 @@ test.each([
   expect(await state()).toBe('leased');
   await env.advance(10_000);
   expect(await state()).toBe('ready');
+});
+
+test('the log says what is wrong with an address that the database refuses after an outage', async () => {
+  const env = { ...manualEnvironment(), soon: setImmediate };
+  const lines: object[] = [];
+  const log = { ...silentLogger, warn: (fields: object) => void lines.push(fields) };
+  const open = () => Promise.reject(lines.length === 0 ? new StoreUnavailableError('away') : refused('dc', 'unknown'));
+  const queue = await ClusterQueue.start(open, { env, log, transport: new HttpTransport({}, silentLogger) }, 0);
+  onTestFinished(() => queue.stop());
+  await env.advance(5_000);
+  expect(lines[1]).toMatchObject({ detail: 'dc: unknown' });
 });
