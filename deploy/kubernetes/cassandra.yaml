@@ -4,7 +4,7 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: ebbmark
+  name: ebbmark-cluster
 spec:
   replicas: 3
   # An upgrade starts a new pod, waits until it is ready, and only then stops an old one.
@@ -15,7 +15,7 @@ spec:
   minReadySeconds: 10
   selector:
     matchLabels: &labels
-      app: ebbmark
+      app: ebbmark-cluster
   template:
     metadata:
       labels: *labels
@@ -98,22 +98,22 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: ebbmark
+  name: ebbmark-cluster
 spec:
   maxUnavailable: 1
   # No pod is ready while Cassandra is away. That must not block the drain of a node.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
-      app: ebbmark
+      app: ebbmark-cluster
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: ebbmark
+  name: ebbmark-cluster
 spec:
   selector:
-    app: ebbmark
+    app: ebbmark-cluster
   ports:
     - name: http
       port: 8080

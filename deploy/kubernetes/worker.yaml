@@ -20,6 +20,7 @@ spec:
           image: registry.example.org/mail-worker:1.0.0
           command: [node, worker.js]
           env:
+            # With cassandra.yaml: http://ebbmark-cluster:8080
             - name: EBBMARK_URL
               value: http://ebbmark:8080
             - name: EBBMARK_KEY

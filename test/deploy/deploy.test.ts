@@ -95,6 +95,12 @@ test('the servers of the Deployment have valid settings, a Service and a disrupt
   expect([budget.spec.selector.matchLabels, service.spec.selector]).toEqual([metadata.labels, metadata.labels]);
 });
 
+test('the server on SQLite and the servers on Cassandra share no Service', async () => {
+  const [single, cluster] = [(await manifests('server.yaml')).at(-1), (await manifests('cassandra.yaml')).at(-1)];
+  expect(single.metadata.name).not.toBe(cluster.metadata.name);
+  expect(single.spec.selector).not.toEqual(cluster.spec.selector);
+});
+
 test.each(['server.yaml', 'cassandra.yaml'])('the pods of %s have room for twice their heap', async (name) => {
   const [container] = (await manifests(name))[0].spec.template.spec.containers;
   const heapMiB = Number(variablesOf(container).NODE_OPTIONS!.replace('--max-old-space-size=', ''));
