@@ -14,7 +14,7 @@ export function refusalOf(settings: TopicSettings, { tasks, bytes }: Waiting, si
   if (maxWaiting !== null && tasks >= maxWaiting) {
     return new QueueError(
       'topic-full',
-      `${tasks} tasks are waiting in the topic, and its quota is ${maxWaiting} (maxWaiting)`,
+      `${tasks} ${tasks === 1 ? 'task is' : 'tasks are'} waiting in the topic, and its quota is ${maxWaiting} (maxWaiting)`,
     );
   }
   if (maxWaitingBytes === null) return null;

@@ -76,7 +76,7 @@ describe('the rate of a key', () => {
     const over = [first, second, third].find(({ status }) => status === 429)!;
     expectProblem(over, 429, 'rate-limited');
     expect(over.headers['retry-after']).toBe('1');
-    expect(over.json.detail).toContain('1 requests a second');
+    expect(over.json.detail).toContain('1 request a second');
     expect((await send('GET', '/v1/topics', admin)).status).toBe(200);
     // Routes that need no key do not count.
     expect((await send('GET', '/healthz', key)).status).toBe(200);

@@ -110,7 +110,7 @@ describe('a quota of tasks', () => {
     await env.advance(150_000);
     expect(await queue.schedule('every-minute')).toMatchObject({
       fired: 0,
-      refusal: '1 tasks are waiting in the topic, and its quota is 1 (maxWaiting)',
+      refusal: '1 task is waiting in the topic, and its quota is 1 (maxWaiting)',
     });
     // Each firing is tried only once.
     const { refused } = queue.status();

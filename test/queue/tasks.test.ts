@@ -271,7 +271,7 @@ describe('delays and times to live', () => {
     await env.advance(1_000);
     expect((await queue.task('x', id)).state).toBe('expired');
     expect((await queue.lease({ max: 5 })).map((task) => task.payload)).toEqual([2]);
-    expect(await queue.task('x', id)).toMatchObject({ state: 'expired', reason: 'ttlMs is over' });
+    expect(await queue.task('x', id)).toMatchObject({ state: 'expired', reason: 'its time to live is over' });
   });
 });
 

@@ -98,7 +98,11 @@ export function refusalToRedrive(state: State, task: AnyTask, now: number): Refu
   if (task.messageId !== null && pointersOf(state, task).every(isByUid))
     return { id, code: 'task-replaced', detail: 'another task has taken its message id; cancel this dead letter' };
   if (task.expiresAt !== null && task.expiresAt <= now)
-    return { id, code: 'task-settled', detail: 'its ttlMs is over; enqueue it anew, and cancel this dead letter' };
+    return {
+      id,
+      code: 'task-settled',
+      detail: 'its time to live is over; enqueue it anew, and cancel this dead letter',
+    };
   return null;
 }
 

@@ -100,7 +100,11 @@ export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
 
 /** Why a task has ended. A purged or expired task has no stored reason until a service updates its row. */
 const reasonOf = (task: AnyTask, state: TaskState): string | null =>
-  task.status !== 'ready' || state === 'dead' ? task.reason : state === 'expired' ? 'ttlMs is over' : 'purged';
+  task.status !== 'ready' || state === 'dead'
+    ? task.reason
+    : state === 'expired'
+      ? 'its time to live is over'
+      : 'purged';
 
 function attemptsOf(task: AnyTask): readonly AttemptInfo[] {
   const { history, status, attempt, worker, leasedAt, leaseUntil, changedAt, reason } = task;

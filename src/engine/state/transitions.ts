@@ -171,7 +171,7 @@ export function end(
 }
 
 export const expire = (state: State, task: AnyTask, now: number): TaskRow =>
-  end(state, task, 'expired', { reason: 'ttlMs is over' }, now);
+  end(state, task, 'expired', { reason: 'its time to live is over' }, now);
 
 /**
  * Moves a task to the dead letters. The time for which its message id stays taken (the dedup window) starts now, as if

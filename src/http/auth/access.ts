@@ -198,4 +198,4 @@ export function mayLease(key: KeyRow | null, topics: readonly string[] | undefin
 }
 
 const rateText = ({ rate }: KeyRow): string =>
-  `This key allows ${rate!.perSecond} requests a second to each server, and up to ${rate!.burst} at once`;
+  `This key allows ${rate!.perSecond} request${rate!.perSecond === 1 ? '' : 's'} a second to each server, and up to ${rate!.burst} at once`;
