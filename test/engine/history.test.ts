@@ -60,6 +60,13 @@ test('records rates, backlog and durations for all topics, a prefix and a topic,
   }
 });
 
+test('the counts of a worker cover a whole minute, also early in an interval', async () => {
+  const server = await recording();
+  for (let round = 0; round < 14; round++) await work(server, 'steady', 0, 5_000);
+  // Nine tasks succeed every five seconds, and the minute includes both of its ends.
+  expect((await server.queue.workers()).workers).toMatchObject([{ completed: 13 * 9, failed: 13 }]);
+});
+
 test('an idle queue writes once in five minutes, and only a stopped one leaves a gap', async () => {
   const server = await recording();
   await server.queue.enqueue('stuck', { payload: 1 });

@@ -17,6 +17,8 @@ import { busiest, countEvents, noEvents } from './scopes.ts';
 
 export const INTERVAL_MS = 10_000;
 export const KEPT_MS = 60_000;
+/** An interval that began less than this long ago overlaps the last minute. */
+const OVERLAPPING_MS = KEPT_MS + INTERVAL_MS;
 /** The maximum number of topics, of prefixes and of workers in an interval. */
 const TRACKED = 1_000;
 /**
@@ -71,20 +73,21 @@ export class Activity {
     return [...new Set(events.map(({ scope }) => scope).reverse())];
   }
 
-  /** One entry for each worker and interval. */
+  /** One entry for each worker and interval. The oldest interval counts with the part that lies in the last minute. */
   workers(now: number): readonly WorkerActivity[] {
-    return this.#recent(now).flatMap(({ workers }) =>
-      [...workers].map(([name, { completed, failed, topics }]) => ({
+    return this.#recent(now, OVERLAPPING_MS).flatMap(({ at, workers }) => {
+      const part = Math.min(1, (at + OVERLAPPING_MS - now) / INTERVAL_MS);
+      return [...workers].map(([name, { completed, failed, topics }]) => ({
         name,
-        completed,
-        failed,
+        completed: Math.round(completed * part),
+        failed: Math.round(failed * part),
         recentTopics: [...topics],
-      })),
-    );
+      }));
+    });
   }
 
-  #recent(now: number): readonly Interval[] {
-    return this.#intervals.filter(({ at }) => at + KEPT_MS > now && at <= now);
+  #recent(now: number, withinMs = KEPT_MS): readonly Interval[] {
+    return this.#intervals.filter(({ at }) => at + withinMs > now && at <= now);
   }
 
   #intervalAt(now: number): Interval {
@@ -100,7 +103,7 @@ export class Activity {
     };
     for (const { scope } of last === undefined ? [] : busiestOf(last))
       (last!.topics.has(scope) ? next.topics : next.prefixes).set(scope, noEvents(scope));
-    this.#intervals = [...this.#recent(now), next];
+    this.#intervals = [...this.#recent(now, OVERLAPPING_MS), next];
     return next;
   }
 }
