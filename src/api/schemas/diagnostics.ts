@@ -174,7 +174,8 @@ export const WorkerList = Strict({
 export const PriorityCursors = Strict({
   priority: {
     type: ['integer', 'string'],
-    description: 'The priority, or `dead` for the dead letters.',
+    description:
+      'The priority, or `dead` for the dead letters. With `bands` or `buckets`, the index of the band or bucket. With `ordered`, 5.',
     [TRAITS]: { typeText: "number | 'dead'" },
   } as Schema<number | 'dead'>,
   nextId: Count('The auto-increment id of the next task.'),

@@ -36,8 +36,9 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
   const { counts, settings, sources } = info;
   const waiting = counts.ready + counts.delayed;
   const refusal = refusalOf(info, snapshot);
-  const tab = query.get('tab') ?? 'tasks';
-  const tabs = ['tasks', ...(mayObserve ? ['charts'] : []), 'settings'].map((one) => ({
+  const names = ['tasks', ...(mayObserve ? ['charts'] : []), 'settings'];
+  const tab = names.find((name) => name === query.get('tab')) ?? 'tasks';
+  const tabs = names.map((one) => ({
     title: capitalized(one),
     href: toTopic(topic, { tab: one }),
     isCurrent: one === tab,
@@ -57,10 +58,10 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
         {isFailing(attempts) && <Failures info={info} attempts={attempts} />}
         <Tiles counts={counts} linkTo={(state) => toTopic(topic, { state })} />
         <Tabs label="Section" tabs={tabs} />
-        {tab === 'tasks' && snapshot !== null && <Cursors cursors={snapshot.cursors} />}
+        {tab === 'tasks' && snapshot !== null && <Cursors cursors={snapshot.cursors} settings={settings} />}
       </AboveTasks>
       {tab === 'tasks' && <TopicTasks topic={topic} counts={counts} query={query} />}
-      {tab === 'charts' && mayObserve && <Charts scope={topic} figures={{ counts, at: live.at }} query={query} />}
+      {tab === 'charts' && <Charts scope={topic} figures={{ counts, at: live.at }} query={query} />}
       {tab === 'settings' && <Settings info={info} />}
     </>
   );

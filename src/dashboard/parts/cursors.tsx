@@ -2,7 +2,9 @@
 import { ScanSearch } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { PriorityCursors, TopicCursors } from '../../api/queue.ts';
+import { DEFAULT_PRIORITY } from '../../core/bounds.ts';
 import { scannerText } from '../../core/scanner-text.ts';
+import type { TopicSettings } from '../../core/settings.ts';
 import { brief, counted, timeOfDay } from '../format.ts';
 import { toTask } from '../route.ts';
 import { Card, Icon, NumberCell, Table } from './basics.tsx';
@@ -10,7 +12,18 @@ import { Card, Icon, NumberCell, Table } from './basics.tsx';
 /** The number of priorities to show. The others are collapsed, so that the task list stays in view. */
 const SHOWN = 3;
 
-export function Cursors({ cursors: { topic, priorities, scanner } }: { readonly cursors: TopicCursors }) {
+/** Names the priorities of the new tasks that a log takes. */
+function prioritiesOf(tier: number, { ordered, buckets, bands }: TopicSettings): string {
+  const unused = 'from earlier settings';
+  if (ordered) return tier === DEFAULT_PRIORITY ? 'any' : unused;
+  if (buckets !== null) return tier < buckets ? `any (bucket ${tier + 1})` : unused;
+  if (bands === null) return `${tier}`;
+  const [from, next] = bands.slice(tier);
+  return from === undefined ? unused : next === undefined ? `${from} and up` : `${from} to ${next - 1}`;
+}
+
+export function Cursors({ cursors, settings }: { readonly cursors: TopicCursors; readonly settings: TopicSettings }) {
+  const { topic, priorities, scanner } = cursors;
   const [isUnfolded, setUnfolded] = useState(false);
   const logs = priorities.filter(({ priority }) => priority !== 'dead');
   if (logs.length === 0) return null;
@@ -41,7 +54,7 @@ export function Cursors({ cursors: { topic, priorities, scanner } }: { readonly 
         {shown.map((log) => (
           <tr key={log.priority}>
             <th scope="row" data-label="Priority">
-              {log.priority}
+              {prioritiesOf(log.priority as number, settings)}
             </th>
             <td class="wide bar">
               <Bar of={log} scale={scale} />

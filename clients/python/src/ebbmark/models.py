@@ -224,7 +224,9 @@ class PriorityCursorsOldestUnsettled(Model):
 @dataclass(frozen=True, kw_only=True)
 class PriorityCursors(Model):
     priority: int
-    """The priority, or `dead` for the dead letters."""
+    """The priority, or `dead` for the dead letters. With `bands` or `buckets`, the index of the band or bucket. With
+    `ordered`, 5.
+    """
     next_id: int
     """The auto-increment id of the next task."""
     scan_cursor: int
