@@ -1,9 +1,15 @@
-/** The y axes of charts. */
+/** The axes of charts. */
 import type uPlot from 'uplot';
 
 const times = (unit: number, factors: readonly number[]) => factors.map((factor) => factor * unit);
 
 const WHOLE_STEPS = Array.from({ length: 12 }, (_, power) => times(10 ** power, [1, 2, 5])).flat();
+/** The steps of a time axis. uPlot's own go from one minute to five, which leaves a narrow chart with one label. */
+export const TIME_STEPS = [
+  ...times(1_000, [5, 10, 15, 30]),
+  ...times(60_000, [1, 2, 3, 5, 10, 15, 30]),
+  ...times(3_600_000, [1, 2, 4, 6, 8, 12, 24, 48, 72, 168]),
+];
 /** The labels of a logarithmic axis of durations, in milliseconds. */
 const DURATIONS = [
   ...[1, 3, 10, 30, 100, 300],

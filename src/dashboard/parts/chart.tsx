@@ -2,7 +2,7 @@
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
 import type { Tone } from './basics.tsx';
-import { cutAt, Y_AXES } from './chart-axes.ts';
+import { cutAt, TIME_STEPS, Y_AXES } from './chart-axes.ts';
 
 export interface Line {
   readonly name: string;
@@ -102,10 +102,10 @@ const colour =
   (): string =>
     getComputedStyle(document.body).getPropertyValue(`--${name}`).trim() + alpha;
 
-/** The indexes of values without a neighbour. A line would not show them. */
+/** The indexes of values without a neighbour, which a line would not show. The last two can share one pixel. */
 const isolated = ({ data }: uPlot, series: number): number[] =>
   [...data[series]!].flatMap((value, at, all) =>
-    value !== null && all[at - 1] == null && all[at + 1] == null ? [at] : [],
+    value !== null && all[at - 1] == null && (all[at + 1] == null || at === all.length - 2) ? [at] : [],
   );
 
 function optionsOf(
@@ -124,7 +124,14 @@ function optionsOf(
     ms: 1,
     padding: [8, 26, 0, 0],
     legend: { show: false },
-    cursor: { y: false, drag: { x: false }, sync: { key: 'charts' }, points: { size: 7 } },
+    cursor: {
+      y: false,
+      drag: { x: false },
+      sync: { key: 'charts' },
+      points: { size: 7 },
+      // Without a mouse, the value of a tap stays until the next tap.
+      ...(matchMedia('(hover: none)').matches && { bind: { mouseleave: () => null } }),
+    },
     hooks: { setCursor: [({ cursor }) => onPointer(cursor.idx ?? null)] },
     scales: { y: Y_AXES[kind].scale },
     axes: [
@@ -132,6 +139,7 @@ function optionsOf(
         ...axis,
         size: 26,
         space: 72,
+        incrs: TIME_STEPS,
         grid: { show: false },
         values: (_, times, __, ___, stepMs) => times.map((at) => tickText(at, stepMs)),
       },
@@ -152,7 +160,12 @@ function optionsOf(
         // An area means nothing on a logarithmic scale.
         ...(index === 0 && kind !== 'duration' && { fill: colour(`${tone}-solid`, '1c') }),
         points: { show: false, filter: isolated, size: 5, fill: colour(`${tone}-solid`) },
-        ...(hasBars && { paths: uPlot.paths.bars!({ size: [0.8] }), width: 0, fill: colour(`${tone}-solid`) }),
+        // Later bars are narrower, so that they do not hide earlier ones.
+        ...(hasBars && {
+          paths: uPlot.paths.bars!({ size: [0.8 / (index + 1)] }),
+          width: 0,
+          fill: colour(`${tone}-solid`),
+        }),
       })),
     ],
   };
