@@ -313,6 +313,10 @@ describe('with keys', () => {
     await page.keyboard.press('Enter');
     await page.getByRole('textbox', { name: 'Name' }).fill('billing');
     await page.getByLabel('produce').check();
+    for (const prefix of ['mail/ ', 'a/, b/', 'mail/']) {
+      await page.getByLabel('Topic prefix').fill(prefix);
+      expect(await page.locator('input:invalid').count(), prefix).toBe(prefix === 'mail/' ? 0 : 1);
+    }
     await page.locator('form.toolbar').evaluate((form: { requestSubmit(): void }) => {
       form.requestSubmit();
       form.requestSubmit();

@@ -146,7 +146,14 @@ function Create({ onMade }: { readonly onMade: OnMade }) {
           <input type="checkbox" name="role" value={role} /> {role}
         </label>
       ))}
-      <input name="prefix" placeholder="Prefix, such as mail/" aria-label="Topic prefix" autocomplete="off" />
+      <input
+        name="prefix"
+        pattern="[^\s,]([^,]*[^\s,])?"
+        title="One prefix, without commas, and without spaces at its ends"
+        placeholder="Prefix, such as mail/"
+        aria-label="Topic prefix"
+        autocomplete="off"
+      />
       <button type="submit" class="main">
         Create
       </button>
