@@ -17,12 +17,18 @@ const decoded = (text: string): string => {
 
 export const withoutStar = (prefix: string): string => prefix.replace(/\*$/, '');
 
+const TASK_ID = /^[0-9A-Z]{26}[.~]/;
+
 function currentRoute(): Route {
   const [path = '', query = ''] = location.hash.slice(2).split('?');
   const params = new URLSearchParams(query);
   // Users write a prefix as `mail/*`, but filters take `mail/`, and would find nothing.
   if (params.has('prefix')) params.set('prefix', withoutStar(params.get('prefix')!));
-  return { path: path.split('/').map(decoded), query: params };
+  const parts = path.split('/').map(decoded);
+  if (parts[0] !== 'topics' || parts.length < 3) return { path: parts, query: params };
+  // A user who types an address does not encode the slashes of a topic.
+  const task = TASK_ID.test(parts.at(-1)!) ? parts.splice(-1) : [];
+  return { path: ['topics', parts.slice(1).join('/'), ...task], query: params };
 }
 
 export const to = (path: readonly string[], query: Query = {}): string =>

@@ -10,7 +10,7 @@ import { FoundTaskList } from '../parts/found-tasks.tsx';
 import { TaskTable } from '../parts/task-table.tsx';
 import { PrefixFilter } from '../parts/topic-input.tsx';
 import { TopicTable } from '../parts/topic-table.tsx';
-import { to, withoutStar } from '../route.ts';
+import { to, toScope, withoutStar } from '../route.ts';
 
 /** A search is costly, so it is seldom repeated. */
 const REPEAT_MS = 300_000;
@@ -85,7 +85,12 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
       ) : (
         <>
           <p class="quiet">
-            {coverage(found)} As of {timeOfDay(byId.at)}.
+            {coverage(found)} As of {timeOfDay(byId.at)}.{' '}
+            {found.tasks.length === 0 && !topics.some(({ topic }) => topic === text) && (
+              <>
+                A topic without tasks is not listed, but you can <a href={toScope(text)}>open it by this name</a>.
+              </>
+            )}
           </p>
           {found.tasks.length > 0 && (
             <Card

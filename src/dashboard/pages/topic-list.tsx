@@ -26,6 +26,8 @@ const SORTS: Readonly<Record<TopicSort | 'name', string>> = {
   name: 'By name',
 };
 const LIMIT = 50;
+const SECTIONS = ['topics', 'charts', 'settings'];
+const ONLY_ACTIVE = 'A paused topic without tasks is not listed. To open it, search for its full name.';
 
 interface Props {
   readonly prefix: string;
@@ -76,7 +78,7 @@ function ByName({ prefix, query, ranked = [] }: Props & { readonly ranked?: read
 function Ranked({ prefix, query }: Props) {
   const sort = query.get('sort') ?? 'ready';
   const isPrefix = useCoversPrefix(prefix) && hasSums(prefix);
-  const tab = (isPrefix && query.get('tab')) || 'topics';
+  const tab = SECTIONS.find((name) => isPrefix && name === query.get('tab')) ?? 'topics';
   const live = useLive<Overview>(withQuery(path('admin', 'overview'), { prefix, limit: LIMIT }));
   const info = useLive<TopicInfo>(isPrefix ? path('topics', `${prefix}*`) : null).data;
   // The ranking omits topics without ready tasks, so a healthy queue would leave the default list empty.
@@ -97,11 +99,12 @@ function Ranked({ prefix, query }: Props) {
     .filter(({ topic }, index, all) => all.findIndex((one) => one.topic === topic) === index)
     .slice(0, LIMIT);
   const notes = [
+    sort === 'paused' && ONLY_ACTIVE,
     topics.length === LIMIT && `These are the first ${LIMIT}.`,
     sample !== null && `The order covers ${sample}.`,
     (topics.length === LIMIT || sample !== null) && 'The search box finds any other by the beginning of its name.',
   ];
-  const sections = ['topics', 'charts', 'settings'].map((one) => ({
+  const sections = SECTIONS.map((one) => ({
     title: capitalized(one),
     href: toPrefix(prefix, { tab: one }),
     isCurrent: one === tab,
@@ -124,13 +127,13 @@ function Ranked({ prefix, query }: Props) {
         linkTo={(state) => (state === 'dead' ? to(['dead'], { prefix }) : to(['tasks'], { prefix, state }))}
       />
       {isPrefix && <Tabs label="Section" tabs={sections} />}
-      {tab === 'charts' && isPrefix && <Charts scope={`${prefix}*`} figures={{ counts, at: live.at }} query={query} />}
+      {tab === 'charts' && <Charts scope={`${prefix}*`} figures={{ counts, at: live.at }} query={query} />}
       {tab === 'settings' && info !== null && <Settings info={info} topics={active} />}
       {tab === 'topics' && prefixes.length > 0 && prefixes[0]!.prefix !== prefix && (
         <Folders prefix={prefix} prefixes={prefixes} isSampled={sample !== null} />
       )}
       {tab === 'topics' && (
-        <Card note={sort !== 'name' && topics.length > 0 && notes.filter(Boolean).join(' ')}>
+        <Card note={sort !== 'name' && (topics.length > 0 || sort === 'paused') && notes.filter(Boolean).join(' ')}>
           <div class="toolbar">
             <Tabs label="Order" kind="segments" tabs={sorts} />
           </div>
@@ -168,7 +171,7 @@ const Folders = ({
         <li key={child.prefix}>
           <a href={toPrefix(child.prefix)}>
             <Icon of={Folder} />
-            <b>{child.prefix.slice(prefix.length)}</b>
+            <b>{child.prefix.slice(prefix.lastIndexOf('/') + 1)}</b>
             <small>
               {atLeast(child.isLowerBound) + counted(child.topics, 'topic')} · {count(child.counts.ready)} ready
             </small>
