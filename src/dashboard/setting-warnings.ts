@@ -32,7 +32,16 @@ export function checkSettings(info: TopicInfo, patch: SettingsPatch): readonly s
     !changed(['ordered', 'buckets']).every(isInForce) && 'An order and buckets ignore priorities.',
     changed(PLACEMENTS).length > 0 &&
       'Tasks that wait already keep their place, and may run neither by priority nor by age. An urgent task may wait behind all of them.',
+    changed(['bands']).length > 0 &&
+      `The server then refuses new tasks with a priority ${
+        patch.bands
+          ? `below ${patch.bands[0]}`
+          : patch.unset?.includes('bands')
+            ? 'outside 0 to 9, or below the first inherited band'
+            : 'outside 0 to 9'
+      }.`,
     changed(['maxRunMs']).length > 0 && patch.maxRunMs !== null && checkTimeout(info),
+    patch.unset?.some((name) => RETENTIONS.includes(name)) === true && 'The inherited time may be shorter or longer.',
     mayKeep(-1) && 'The server may delete data sooner. An undo does not bring deleted data back.',
     mayKeep(1) &&
       'A longer time applies only to tasks that end or fail from now on. The server still deletes earlier ones at their old time.',

@@ -1,6 +1,6 @@
 /** Each button that breaks an order, a limit or a quota says so first. */
 import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import type { Queue, SettingsPatch } from '../../src/api/queue.ts';
 import { tasksOf } from '../support/queue.ts';
 import { openPage, startBrowser } from './support/browser.ts';
@@ -112,6 +112,7 @@ it('warns that a higher priority of the same band puts a task further back', asy
   await queue.configure('raised', { bands: [1, 101] });
   await queue.enqueue('raised', tasksOf(2, { priority: 10 }));
   await visit('#/topics/raised');
+  expect(await page.locator('[data-label=Priority]').textContent()).toBe('1 to 100');
   await page.locator('tbody').getByRole('checkbox').first().check();
   expect(await warningsOf('Change priority')).toContain('Only a higher band gives precedence in raised');
   expect(await page.getByRole('dialog').textContent()).toContain('goes to the end of the line');
@@ -150,11 +151,76 @@ it('warns before a change of settings, and before its undo', async () => {
   expect(await page.getByRole('button', { name: 'Undo' }).count()).toBe(0);
 });
 
-it('warns that a mistyped number counts as empty', async () => {
+it('saves no mistyped or missing value, and points to its field', async () => {
   await visit(`${(await fill('mistyped', { maxInFlight: 3 })).topic}?tab=settings`);
-  await page.getByLabel('Tasks at a time').press('-');
-  await page.getByLabel('Tasks at a time').press('e');
-  expect(await warningsOf('Save')).toContain('“Tasks at a time” is mistyped');
+  for (const [label, wrong, right] of [
+    ['Tasks at a time', '1,5', '2'],
+    ['Priority bands', '1.5 high', '1, 5'],
+    ['Attempts', '', '4'],
+  ] as const) {
+    const field = page.getByLabel(label, { exact: true });
+    await field.clear();
+    await field.pressSequentially(wrong);
+    await page.getByRole('button', { name: 'Save' }).click();
+    expect(await page.locator('input:focus').getAttribute('aria-label')).toBe(label);
+    await field.fill(right);
+  }
+  expect(await warningsOf('Save')).toContain('refuses new tasks with a priority below 1.');
+});
+
+/** Holds back the page's calls with this method. @returns a function that lets them pass */
+async function hold(method: string): Promise<() => void> {
+  let release = (): void => {};
+  const released = new Promise<void>((resolve) => {
+    release = resolve;
+  });
+  await page.route('**/v1/**', async (route) => {
+    if (route.request().method() === method) await released;
+    await route.continue();
+  });
+  onTestFinished(() => page.unrouteAll({ behavior: 'ignoreErrors' }));
+  return release;
+}
+
+it('keeps an edit that the user makes during a save, and drops it at a reset', async () => {
+  await visit(`${(await fill('edited', {})).topic}?tab=settings`);
+  const weight = page.getByLabel('Weight', { exact: true });
+  await weight.fill('4');
+  const release = await hold('PUT');
+  await warningsOf('Save');
+  await confirm('Save');
+  await weight.fill('5');
+  release();
+  await page.getByText('Changed 1 setting of edited/a.').waitFor();
+  await warningsOf('Reset');
+  expect(await page.getByText('1 unsaved change').count()).toBe(1);
+  await confirm('Reset');
+  await page.getByText('Set here').waitFor({ state: 'detached' });
+  expect([await weight.inputValue(), await page.locator('.dock').count()]).toEqual(['1', 0]);
+});
+
+it('offers no way to clear the ticks while their change is running', async () => {
+  await visit((await fill('locked', {})).list('ready'));
+  const release = await hold('DELETE');
+  await warningsOf('Cancel 1');
+  await confirm('Cancel 1');
+  await page.getByText('Changing the tasks').waitFor();
+  expect(await page.locator('.dock button, table input:enabled').count()).toBe(0);
+  release();
+  await page.getByText('Cancelled 1 task.').waitFor();
+});
+
+it('opens a paused topic without tasks from the search', async () => {
+  await queue.pause('dormant');
+  await visit('#/search?q=dormant');
+  await page.getByRole('link', { name: 'open it by this name' }).click();
+  await page.getByRole('button', { name: 'Resume' }).first().waitFor();
+});
+
+it('opens a topic whose address was typed by hand', async () => {
+  await fill('typed/by', {});
+  await visit('#/topics/typed/by/a?tab=unknown');
+  await page.getByLabel('Select all tasks').waitFor();
 });
 
 it('offers to resume a paused prefix that has no topics', async () => {
@@ -180,4 +246,17 @@ it('moves no tick box when the diagnosis changes above a frozen list', async () 
   await queue.configure('frozen/a', { maxInFlight: null });
   await running.waitFor({ state: 'detached' });
   expect(await all.boundingBox()).toEqual(before);
+
+  await queue.configure('frozen/a', { maxInFlight: 1, maxWaiting: 1, paused: true });
+  await page.evaluate("dispatchEvent(new Event('refresh'))");
+  // The page scrolls, so that the new callouts do not push the cursors out of their box.
+  await vi.waitUntil(() => page.evaluate('scrollY > 0'), { timeout: 30_000 });
+  expect(Math.abs((await all.boundingBox())!.y - before!.y)).toBeLessThan(1);
+});
+
+it('says so if the browser denies the clipboard', async () => {
+  await visit('#/schedules');
+  await page.context().grantPermissions([]);
+  await page.getByRole('button', { name: 'Copy the command' }).click();
+  await page.getByText('Copy the command by hand.').waitFor();
 });

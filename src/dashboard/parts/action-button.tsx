@@ -20,6 +20,8 @@ interface Props {
   readonly ask?: ComponentChildren;
   /** Looks up what the action would break. If it returns any warning, the button asks first even without `ask`. */
   readonly check?: () => Promise<readonly string[]> | readonly string[];
+  /** Validates the page's fields at the click. False: the button does nothing. */
+  readonly isValid?: () => boolean;
   /** A text that the user must type to confirm, for actions that affect many tasks. */
   readonly typed?: string | undefined;
   readonly kind?: 'main' | 'danger' | undefined;
@@ -35,7 +37,7 @@ interface Asked extends Props {
 }
 
 export function Action(props: Props) {
-  const { children, icon, roles = ['admin'], run, ask, check, kind } = props;
+  const { children, icon, roles = ['admin'], run, ask, check, isValid, kind } = props;
   const [isBusy, setBusy] = useState(false);
   const confirm = async (fields: FormData): Promise<void> => {
     setBusy(true);
@@ -44,6 +46,7 @@ export function Action(props: Props) {
     refresh();
   };
   const click = async (): Promise<void> => {
+    if (isValid?.() === false) return;
     const { hash } = location;
     setBusy(true);
     const warnings = (await check?.()) ?? [];

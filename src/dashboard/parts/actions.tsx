@@ -10,6 +10,7 @@ import { checkSettings, namesOf } from '../setting-warnings.ts';
 import { cancel, endAttempt, type ShownTask } from '../task-changes.ts';
 import { checkAction, checkCancel, checkPurge, checkRedrive } from '../task-warnings.ts';
 import { Action } from './action-button.tsx';
+import { NUMBER_FIELD } from './basics.tsx';
 import type { Outcome } from './toast.tsx';
 
 export const admin = (topic: string, verb: string): string => path('admin', 'topics', topic, verb);
@@ -152,14 +153,7 @@ export function SetTimeout({ info }: { readonly info: TopicInfo }) {
       </p>
       <label>
         Time-out in minutes
-        <input
-          name="minutes"
-          type="number"
-          required
-          min="0.1"
-          step="any"
-          defaultValue={(info.settings.maxRunMs ?? 300_000) / 60_000}
-        />
+        <input name="minutes" {...NUMBER_FIELD} required defaultValue={(info.settings.maxRunMs ?? 300_000) / 60_000} />
       </label>
     </>
   );
@@ -192,7 +186,7 @@ export async function changeSettings(shown: TopicInfo, patch: SettingsPatch): Pr
       .then(close)
       .then(() => `Restored the settings of ${topic}.`);
   return {
-    text: `Changed ${names.join(', ')} of ${topic}.`,
+    text: `Changed ${counted(names.length, 'setting')} of ${topic}.`,
     undo: (close) => (
       <Action run={() => restore(close)} check={() => checkSettings(changed, restored)}>
         Undo

@@ -82,11 +82,26 @@ export const Empty = (
   </div>
 );
 
+/** The attributes of a field for a number. A native number field changes with the mouse wheel, and reads `1,5` as 15. */
+export const NUMBER_FIELD = {
+  class: 'amount',
+  inputMode: 'decimal',
+  autocomplete: 'off',
+  pattern: ' *\\d*\\.?\\d+ *',
+  title: 'A number without commas, such as 1500 or 1.5',
+} as const;
+
 export function CopyButton({ text, what }: { readonly text: string; readonly what: string }) {
   const [copied, setCopied] = useState<string | null>(null);
+  const [isDenied, setDenied] = useState(false);
   // Browsers have no clipboard for pages that come over plain HTTP from another machine.
   if (!window.isSecureContext) return null;
-  const copy = () => navigator.clipboard.writeText(text).then(() => setCopied(text));
+  if (isDenied) return <small role="alert">The browser denies the clipboard. Copy {what} by hand.</small>;
+  const copy = () =>
+    navigator.clipboard.writeText(text).then(
+      () => setCopied(text),
+      () => setDenied(true),
+    );
   return (
     <button type="button" class="plain" aria-label={`Copy ${what}`} onClick={copy} onBlur={() => setCopied(null)}>
       <Icon of={copied === text ? Check : Copy} />

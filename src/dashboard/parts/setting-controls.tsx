@@ -1,15 +1,23 @@
 /** One control for each type of setting. An empty field stands for null. */
 import type { ComponentType } from 'preact';
 import { useState } from 'preact/hooks';
-import { type RateSettings, type SettingName, TOPIC_SETTINGS, type TopicSettings } from '../../core/settings.ts';
+import {
+  isNullable,
+  type RateSettings,
+  type SettingName,
+  TOPIC_SETTINGS,
+  type TopicSettings,
+} from '../../core/settings.ts';
 import { duration } from '../../core/text.ts';
 import { count, size } from '../format.ts';
+import { NUMBER_FIELD } from './basics.tsx';
 
 export type Value = TopicSettings[SettingName];
 
 interface Props<T> {
   readonly label: string;
   readonly value: T | null;
+  readonly required?: boolean;
   readonly onChange: (value: T | null) => void;
 }
 
@@ -27,7 +35,7 @@ export function Control({ name, ...props }: Props<Value> & { readonly name: Sett
     bands: Bands,
   };
   const Input = inputs[typeOf(name)] as ComponentType<Props<Value>>;
-  return <Input {...props} />;
+  return <Input {...props} required={!isNullable(TOPIC_SETTINGS[name])} />;
 }
 
 const Switch = ({ label, value, onChange }: Props<boolean>) => (
@@ -41,14 +49,16 @@ const Switch = ({ label, value, onChange }: Props<boolean>) => (
   />
 );
 
-const Whole = ({ label, value, onChange }: Props<number>) => (
+const Whole = ({ label, value, required = false, onChange }: Props<number>) => (
   <input
-    type="number"
-    step="any"
-    placeholder="none"
+    {...NUMBER_FIELD}
+    required={required}
+    placeholder={required ? '' : 'none'}
     aria-label={label}
     defaultValue={value ?? ''}
-    onInput={({ currentTarget }) => onChange(currentTarget.value === '' ? null : currentTarget.valueAsNumber)}
+    onInput={({ currentTarget: { value, validity } }) =>
+      onChange(value !== '' && validity.valid ? Number(value) : null)
+    }
   />
 );
 
@@ -60,7 +70,7 @@ const Bytes = (props: Props<number>) => <Quantity {...props} units={SIZE_UNITS} 
 
 /** A number with a choice of units. @param props.usual the unit of an empty field */
 function Quantity(props: Props<number> & { readonly units: Readonly<Record<string, number>>; readonly usual: number }) {
-  const { label, value, onChange, units, usual } = props;
+  const { label, value, required = false, onChange, units, usual } = props;
   const [typed, setTyped] = useState(() => {
     const unit = value ? Object.values(units).findLast((unit) => value % unit === 0)! : usual;
     return { amount: value === null ? null : value / unit, unit };
@@ -71,7 +81,12 @@ function Quantity(props: Props<number> & { readonly units: Readonly<Record<strin
   };
   return (
     <span class="joined">
-      <Whole label={label} value={typed.amount} onChange={(amount) => change({ ...typed, amount })} />
+      <Whole
+        label={label}
+        required={required}
+        value={typed.amount}
+        onChange={(amount) => change({ ...typed, amount })}
+      />
       <select
         aria-label={`Unit of ${label}`}
         value={typed.unit}
@@ -120,6 +135,8 @@ function Time({ label, value, onChange }: Props<number>) {
 
 const Bands = ({ label, value, onChange }: Props<readonly number[]>) => (
   <input
+    pattern=" *-?\d+([, ]+-?\d+)* *"
+    title="Whole numbers, such as 1, 101, 1001"
     placeholder="none"
     aria-label={label}
     defaultValue={value?.join(', ') ?? ''}

@@ -75,11 +75,9 @@ export function Consequences({ info, patch }: { readonly info: TopicInfo; readon
   );
 }
 
-/** A browser reports a mistyped number or an incomplete date as an empty field, which removes a limit. */
-const checkFields = (): readonly string[] =>
-  [...document.querySelectorAll<HTMLInputElement>('.setting input')]
-    .filter(({ validity }) => validity.badInput)
-    .map(({ ariaLabel }) => `“${ariaLabel}” is mistyped or incomplete, and counts as empty.`);
+/** Points to the first mistyped field. Its value would count as empty, which removes a limit. */
+const areFieldsValid = (): boolean =>
+  [...document.querySelectorAll<HTMLInputElement>('.setting input')].every((input) => input.reportValidity());
 
 /** @param props.topics for a prefix: the active topics that a change concerns, in words */
 export function Settings({ info, topics }: { readonly info: TopicInfo; readonly topics?: string }) {
@@ -102,8 +100,20 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
   );
   const save = async () => {
     const outcome = await changeSettings(info, patch);
-    setEdits({});
+    // Keeps the edits that the user has made during the call.
+    setEdits((now) =>
+      Object.fromEntries(Object.entries(now).filter(([name, value]) => value !== edits[name as SettingName])),
+    );
     return outcome;
+  };
+  const discardAllBut = (kept: typeof edits): void => {
+    setEdits(kept);
+    setDiscards(discards + 1);
+  };
+  const reset = (name: SettingName) => {
+    const { [name]: _, ...others } = edits;
+    discardAllBut(others);
+    return changeSettings(info, { unset: [name] });
   };
   const row = (name: SettingName) => (
     <div key={name} class="setting">
@@ -121,7 +131,7 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
       </div>
       <fieldset disabled={!mayChange}>
         {sources[name] === topic && (
-          <Action run={() => changeSettings(info, { unset: [name] })} ask={question({ unset: [name] })}>
+          <Action run={() => reset(name)} ask={question({ unset: [name] })}>
             Reset…
           </Action>
         )}
@@ -136,10 +146,6 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
       </fieldset>
     </div>
   );
-  const discard = (): void => {
-    setEdits({});
-    setDiscards(discards + 1);
-  };
   return (
     <>
       {GROUPS.map(({ title, names }) => (
@@ -150,10 +156,10 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
       {changes.length > 0 && (
         <div class="dock">
           <b>{counted(changes.length, 'unsaved change')}</b>
-          <button type="button" onClick={discard}>
+          <button type="button" onClick={() => discardAllBut({})}>
             Discard
           </button>
-          <Action run={save} ask={question(patch)} check={checkFields} kind="main">
+          <Action run={save} ask={question(patch)} isValid={areFieldsValid} kind="main">
             Save…
           </Action>
         </div>

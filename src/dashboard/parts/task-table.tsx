@@ -19,16 +19,25 @@ interface Selection {
   /** The rows when the user ticked the first box. They are frozen, so that a refresh moves no row under the pointer. */
   readonly rows: readonly WireTask[];
   readonly ids: readonly string[];
+  /** Whether a change of these tasks is running. A change of the ticks would not stop it, so they are locked. */
+  readonly isLocked?: boolean;
 }
 
-/** Holds live content above a table of tasks. It keeps its height while the table is frozen, so that no row moves. */
+/**
+ * Holds live content above a table of tasks. While the table is frozen, no row may move. So this box then does not
+ * shrink, and the page scrolls by as much as the box grows.
+ */
 export function AboveTasks({ children }: { readonly children: ComponentChildren }) {
   const box = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => {
     const element = box.current!;
-    const observer = new ResizeObserver(([entry]) =>
-      element.style.setProperty('--height', `${entry!.contentRect.height}px`),
-    );
+    let before = 0;
+    const observer = new ResizeObserver(([entry]) => {
+      const { height } = entry!.contentRect;
+      if (document.querySelector('tr.selected')) scrollBy(0, Math.round(height) - Math.round(before));
+      before = height;
+      element.style.setProperty('--height', `${height}px`);
+    });
     observer.observe(element);
     return () => observer.disconnect();
   }, []);
@@ -52,12 +61,13 @@ export function TaskTable({
 }) {
   const mayChange = useMay('admin');
   const [selection, setSelection] = useState<Selection | null>(null);
-  const { rows, ids } = selection ?? { rows: tasks, ids: [] };
+  const { rows, ids, isLocked = false }: Selection = selection ?? { rows: tasks, ids: [] };
   const select = (next: readonly string[]) => setSelection(next.length === 0 ? null : { rows, ids: next });
   const all = (
     <input
       type="checkbox"
       aria-label="Select all tasks"
+      disabled={isLocked}
       checked={ids.length === rows.length}
       onChange={({ currentTarget }) => select(currentTarget.checked ? rows.map(({ id }) => id) : [])}
     />
@@ -76,6 +86,7 @@ export function TaskTable({
                   <input
                     type="checkbox"
                     aria-label={`Select ${taskName(task)}`}
+                    disabled={isLocked}
                     checked={ids.includes(id)}
                     onChange={({ currentTarget }) =>
                       select(currentTarget.checked ? [...ids, id] : ids.filter((one) => one !== id))
@@ -121,7 +132,17 @@ export function TaskTable({
           );
         })}
       </Table>
-      {ids.length > 0 && <Bulk tasks={rows.filter(({ id }) => ids.includes(id))} onDone={() => select([])} />}
+      {isLocked ? (
+        <div class="dock">Changing the tasks, one by one…</div>
+      ) : (
+        ids.length > 0 && (
+          <Bulk
+            tasks={rows.filter(({ id }) => ids.includes(id))}
+            onStart={() => setSelection({ rows, ids, isLocked: true })}
+            onDone={() => select([])}
+          />
+        )
+      )}
     </>
   );
 }
@@ -139,13 +160,25 @@ export const PriorityField = ({ value }: { readonly value: number }) => (
       topic, it keeps its place.
     </p>
     <label>
-      New priority (higher comes first)
-      <input name="priority" type="number" required defaultValue={value} />
+      New priority (0 to 9, unless the topic has bands; higher comes first)
+      <input
+        name="priority"
+        class="amount"
+        autocomplete="off"
+        pattern="-?\d+"
+        title="A whole number"
+        required
+        defaultValue={value}
+      />
     </label>
   </>
 );
 
-function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly onDone: () => void }) {
+function Bulk({
+  tasks,
+  onStart,
+  onDone,
+}: { readonly tasks: readonly WireTask[] } & Record<'onStart' | 'onDone', () => void>) {
   const inState = (...states: readonly TaskState[]) => tasks.filter(({ state }) => states.includes(state));
   const [retriable, waiting, open] = [
     inState('dead', 'delayed'),
@@ -155,6 +188,7 @@ function Bulk({ tasks, onDone }: { readonly tasks: readonly WireTask[]; readonly
   const forEach =
     (some: readonly WireTask[], verb: string, change: (task: WireTask, fields: FormData) => Promise<unknown>) =>
     async (fields: FormData): Promise<Outcome> => {
+      onStart();
       let failure = '';
       let changed = 0;
       // One call at a time, the oldest task first, so that retried tasks keep their order.
