@@ -29,7 +29,9 @@ interface Suite {
  * sockets. The simulator covers the protocols above them.
  */
 const SLOW_IN_CI = [
-  ...['storage', 'differential', 'servers', 'mixed-load'].map((name) => `test/slow/cassandra/${name}.test.ts`),
+  ...['storage', 'differential', 'servers', 'mixed-load', 'replication'].map(
+    (name) => `test/slow/cassandra/${name}.test.ts`,
+  ),
   'test/slow/faults/sqlite.test.ts',
 ];
 

@@ -35,7 +35,7 @@ export const SETTINGS = {
     placeholder: 'store',
     fallback: 'sqlite:./ebbmark.db',
     about:
-      'Where tasks are kept. Either a SQLite file, which the server creates, or a Cassandra keyspace: `cassandra://HOST[:PORT],…/KEYSPACE`. Options of a keyspace: `?dc=` (datacenter), `replication=` and `shards=` (when the server creates the keyspace), and `consistency=` (`local` or `global`).',
+      'Where tasks are kept. Either a SQLite file, which the server creates, or a Cassandra keyspace: `cassandra://HOST[:PORT],…/KEYSPACE`. Options of a keyspace: `?dc=` (datacenter), `replication=` (the number of copies), `shards=` (when the server creates the keyspace), and `consistency=` (`local` or `global`).',
     rule: 'the address of a store, which begins with sqlite: or cassandra://',
     example: 'sqlite:./ebbmark.db or cassandra://10.0.0.1,10.0.0.2/ebbmark?dc=datacenter1&replication=3',
     read: readStore,

@@ -122,7 +122,7 @@ function readReplication(text: string | null): CassandraAddress['replication'] {
     invalid(
       'store',
       text,
-      'a number of replicas from 1 to 99, or one number for each datacenter',
+      'a number of copies from 1 to 99, or one number for each datacenter',
       'replication=dc1:3,dc2:3',
     );
   if (!text.includes(':')) return readFactor(text) ?? fail(refuse());

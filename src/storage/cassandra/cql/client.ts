@@ -11,7 +11,7 @@ import { Semaphore } from '../../../core/semaphore.ts';
 import { throttledWarnings, type Warn } from '../../../core/throttled-warnings.ts';
 import { StoreUnavailableError } from '../../store.ts';
 import { type Access, type CassandraAddress, describeAddress } from './address.ts';
-import { serializeRefreshes } from './control-connection.ts';
+import { onKeyspaceAltered, serializeRefreshes } from './control-connection.ts';
 import { RingOrderPolicy } from './coordinator-policy.ts';
 import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './driver-errors.ts';
 import { systemRuntime } from './system-runtime.ts';
@@ -60,6 +60,10 @@ export class CqlClient {
   readonly #inFlight = new Set<Promise<unknown>>();
   readonly #slots = new Semaphore(MAX_REQUESTS);
   #closing: Promise<void> | null = null;
+  /** The check after the latest change of the keyspace. */
+  #checking: Promise<void> = Promise.resolve();
+  /** Why the client refuses all requests. Null: it has not halted. */
+  #haltReason: string | null = null;
 
   private constructor(address: CassandraAddress, access: Access, log: { warn: Warn }) {
     const { consistencies } = cassandra.types;
@@ -118,6 +122,11 @@ export class CqlClient {
     return this.#policy.dc ?? '';
   }
 
+  /** The names of all datacenters of the cluster. */
+  get datacenters(): readonly string[] {
+    return [...new Set(this.#client.hosts.values().map((host) => host.datacenter))].sort();
+  }
+
   /** The nodes that are up, in a stable order. */
   get hosts(): readonly Host[] {
     return this.#policy.plan(this.keyspace, null).filter((host) => host.isUp());
@@ -130,14 +139,12 @@ export class CqlClient {
     { serial, pageRows }: ReadOptions = {},
   ): Promise<readonly Row[]> {
     const options = { consistency: serial ? this.#serial : this.#quorum, fetchSize: pageRows ?? PAGE_ROWS };
-    let result = await this.#withRetries(() => this.#client.execute(query, params as unknown[], options));
+    let result = await this.#page(query, params, options);
     if (result.pageState === null || result.pageState === undefined) return result.rows;
     const rows: Row[] = [...result.rows];
     while (result.pageState) {
       const { pageState } = result;
-      result = await this.#withRetries(() =>
-        this.#client.execute(query, params as unknown[], { ...options, pageState }),
-      );
+      result = await this.#page(query, params, { ...options, pageState });
       rows.push(...result.rows);
     }
     return rows;
@@ -188,6 +195,19 @@ export class CqlClient {
     }
   }
 
+  /** Runs `check` after each `ALTER KEYSPACE`. Reads hold back their rows meanwhile. @param check must not reject */
+  onAltered(check: () => Promise<void>): void {
+    onKeyspaceAltered(this.#client, this.keyspace, () => {
+      this.#checking = this.#checking.then(check);
+    });
+  }
+
+  /** Logs the reason, and refuses all later requests with it. Running reads fail too. */
+  halt(reason: string): void {
+    if (this.#haltReason === null) this.warn({ keyspace: this.keyspace }, reason);
+    this.#haltReason ??= reason;
+  }
+
   get isClosed(): boolean {
     return this.#closing !== null;
   }
@@ -198,6 +218,17 @@ export class CqlClient {
       withTimeout(systemRuntime, this.#client.shutdown(), CONNECT_MS, timedOut).catch(() => {}),
     );
     return this.#closing;
+  }
+
+  async #page(query: string, params: readonly unknown[], options: QueryOptions): Promise<cassandra.types.ResultSet> {
+    const page = await this.#withRetries(() => this.#client.execute(query, params as unknown[], options));
+    await this.#checking;
+    this.#assertNotHalted();
+    return page;
+  }
+
+  #assertNotHalted(): void {
+    if (this.#haltReason !== null) throw new StoreUnavailableError(`${this.name}: ${this.#haltReason}`);
   }
 
   #send(statements: readonly Statement[]): Promise<cassandra.types.ResultSet> {
@@ -219,6 +250,7 @@ export class CqlClient {
 
   async #run<T>(send: () => Promise<T>, ms = CALL_MS): Promise<T> {
     if (this.#closing !== null) throw new StoreUnavailableError(`${this.name} is closed`);
+    this.#assertNotHalted();
     const run = this.#slots.run(() => withTimeout(systemRuntime, send(), ms, timedOut));
     this.#inFlight.add(run);
     try {

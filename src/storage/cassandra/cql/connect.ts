@@ -8,6 +8,7 @@ import { CqlClient } from './client.ts';
 import { createKeyspace } from './create-keyspace.ts';
 import { CqlDatabase } from './database.ts';
 import { checkSettings, checkVersions } from './node-checks.ts';
+import { guardReplication } from './replication.ts';
 import { CQL_TABLES, hasAllTables } from './schema.ts';
 import { systemRuntime } from './system-runtime.ts';
 
@@ -43,7 +44,7 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
       }
     }
     await client.learnReplicas();
-    await checkSettings(client, address.replication, log);
+    await checkSettings(client, await guardReplication(client, address, log), log);
     // Stores the datacenter's name with `local`, so that servers in other datacenters are refused. Their local quorums
     // could miss the latest writes.
     const consistency = address.consistency === 'local' ? `local ${client.dc}` : 'global';

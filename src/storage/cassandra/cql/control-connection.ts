@@ -1,6 +1,7 @@
 /**
- * Works around a bug in cassandra-driver 4.10 that ends the process.
+ * The control connection is the driver's private connection for events and metadata. This file has all uses of it.
  *
+ * `serializeRefreshes` works around a bug in cassandra-driver 4.10 that ends the process.
  * If the control connection reconnects through the contact points, the driver registers its health listeners twice: in
  * `_initializeConnection`, and again in `_refresh`. The next failure then starts two refreshes. Each sets `connection` and
  * `host` to null while the other uses them. The TypeError is an unhandled rejection, because a timer started the refresh.
@@ -10,13 +11,24 @@ import type { Client } from 'cassandra-driver';
 interface ControlConnection {
   /** Reconnects the control connection. @param hosts set when a running refresh calls itself to try the next host */
   _refresh(hosts?: unknown): Promise<void>;
+  /** Takes each schema event of the node, and schedules a refresh of the driver's metadata. */
+  handleSchemaChange(event: SchemaEvent, processNow: boolean): Promise<void>;
 }
+
+interface SchemaEvent {
+  readonly schemaChangeType: string;
+  readonly keyspace: string;
+  readonly isKeyspace?: boolean;
+}
+
+const controlOf = (client: Client): ControlConnection =>
+  (client as unknown as { readonly controlConnection: ControlConnection }).controlConnection;
 
 const RETRY_MS = 500;
 
 /** Runs the refreshes of the control connection one at a time, and retries a refresh that throws. */
 export function serializeRefreshes(client: Client, onError: (error: unknown) => void): void {
-  const control = (client as unknown as { readonly controlConnection: ControlConnection }).controlConnection;
+  const control = controlOf(client);
   const refresh = control._refresh.bind(control);
   let [isRunning, isWanted] = [false, false];
   control._refresh = async (hosts) => {
@@ -32,5 +44,15 @@ export function serializeRefreshes(client: Client, onError: (error: unknown) => 
       });
     }
     isRunning = false;
+  };
+}
+
+/** Calls `listener` when a node announces an `ALTER KEYSPACE`. The driver has no public event, and updates its metadata a second later. */
+export function onKeyspaceAltered(client: Client, keyspace: string, listener: () => void): void {
+  const control = controlOf(client);
+  const handle = control.handleSchemaChange.bind(control);
+  control.handleSchemaChange = (event, processNow) => {
+    if (event.isKeyspace && event.keyspace === keyspace && event.schemaChangeType === 'UPDATED') listener();
+    return handle(event, processNow);
   };
 }

@@ -1,22 +1,23 @@
 /** Creates a missing keyspace, with the replication that the address asks for. */
-import { refused } from '../../../core/errors.ts';
+import { invalid, refused } from '../../../core/errors.ts';
 import type { StoreLog } from '../wide-column.ts';
 import type { CassandraAddress } from './address.ts';
 import type { CqlClient } from './client.ts';
-import { MORE_REPLICAS, replicationOf } from './node-checks.ts';
+import { MORE_COPIES } from './node-checks.ts';
+import { hasKeyspace } from './replication.ts';
 
 /** The default replication factor. */
-const REPLICAS = 3;
+const COPIES = 3;
 
 export async function createKeyspace(client: CqlClient, address: CassandraAddress, log: StoreLog): Promise<void> {
-  if ((await replicationOf(client)) !== null) return;
+  if (await hasKeyspace(client)) return;
   const factors = factorsFor(client, address);
   const options = Object.entries(factors).map(([dc, count]) => `, '${dc}': ${count}`);
   log.info({ keyspace: client.keyspace, replication: factors }, 'creating the keyspace');
-  if (address.replication === null && Object.values(factors).some((count) => count < REPLICAS)) {
+  if (address.replication === null && Object.values(factors).some((count) => count < COPIES)) {
     log.warn(
       { keyspace: client.keyspace, replication: factors },
-      `using fewer than three replicas of each task, because there are fewer than three nodes. ${MORE_REPLICAS}`,
+      `using fewer than three copies of each task, because there are fewer than three nodes. ${MORE_COPIES}`,
     );
   }
   await client.define(
@@ -24,14 +25,17 @@ export async function createKeyspace(client: CqlClient, address: CassandraAddres
   );
 }
 
-/** The replication factor of each datacenter. @throws QueueError if it exceeds the number of local nodes */
+/** The replication factor of each datacenter. @throws QueueError if a datacenter is unknown, or has too few nodes */
 function factorsFor(client: CqlClient, { replication }: CassandraAddress): Readonly<Record<string, number>> {
   const nodes = (dc: string): number => client.hosts.filter((host) => host.datacenter === dc).length;
-  if (replication === null) return { [client.dc]: Math.min(REPLICAS, nodes(client.dc)) };
+  if (replication === null) return { [client.dc]: Math.min(COPIES, nodes(client.dc)) };
   const factors = typeof replication === 'number' ? { [client.dc]: replication } : replication;
   for (const [dc, count] of Object.entries(factors)) {
+    if (!client.datacenters.includes(dc)) {
+      throw invalid('replication', dc, 'one of the datacenters that are there', client.datacenters.join(' or '));
+    }
     const available = nodes(dc);
-    // With local consistency, the driver may not see the nodes of other datacenters.
+    // With local consistency, the client does not use the nodes of other datacenters.
     if (dc === client.dc && count > available) {
       const message = `${count} copies need ${count} nodes, but ${dc} has only ${available}. Add nodes, or write replication=${available}`;
       throw refused('replication', message);

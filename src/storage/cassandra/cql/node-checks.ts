@@ -2,7 +2,6 @@
 import type { Host } from 'cassandra-driver';
 import { invalid } from '../../../core/errors.ts';
 import type { ClockReading, StoreLog } from '../wide-column.ts';
-import type { CassandraAddress } from './address.ts';
 import type { CqlClient, Row } from './client.ts';
 
 /** The oldest major version of Cassandra on which the tests run. */
@@ -10,9 +9,9 @@ const OLDEST_MAJOR = 5;
 /** The maximum number of nodes that one measurement of the clock queries. */
 const CLOCK_NODES = 9;
 
-/** New replicas are empty until the repair ends. A server that reads a quorum of them reuses the ids of waiting tasks. */
-export const MORE_REPLICAS =
-  'To add replicas, stop all servers first, or tasks are lost. Then use ALTER KEYSPACE, and let nodetool repair --full finish on each node';
+/** The advice that goes with each warning about too few copies. `replication.ts` gives the reason. */
+export const MORE_COPIES =
+  'To add copies, stop all servers first, or tasks are lost. Then use ALTER KEYSPACE, and let nodetool repair --full finish on each node';
 
 interface NodeAnswer extends Omit<ClockReading, 'theirs'> {
   readonly host: Host;
@@ -23,7 +22,11 @@ interface NodeAnswer extends Omit<ClockReading, 'theirs'> {
  * Queries each node separately. It skips nodes that fail, so one dead node cannot block the start of a server.
  * @throws the first error if all nodes fail
  */
-async function queryEach(client: CqlClient, hosts: readonly Host[], query: string): Promise<readonly NodeAnswer[]> {
+export async function queryEach(
+  client: CqlClient,
+  hosts: readonly Host[],
+  query: string,
+): Promise<readonly NodeAnswer[]> {
   const answers = await Promise.allSettled(
     hosts.map(async (host): Promise<NodeAnswer> => {
       const sentAt = performance.now();
@@ -46,20 +49,8 @@ export async function checkVersions(client: CqlClient): Promise<void> {
   }
 }
 
-/** Warns about settings that cost speed, or could lose tasks. @param asked the replication factor in the address */
-export async function checkSettings(
-  client: CqlClient,
-  asked: CassandraAddress['replication'],
-  log: StoreLog,
-): Promise<void> {
-  const replicas = await localReplicas(client);
-  const wanted = typeof asked === 'number' ? asked : asked?.[client.dc];
-  if (wanted !== undefined && wanted !== replicas) {
-    log.warn(
-      { keyspace: client.keyspace, replicas, asked: wanted },
-      `found another number of replicas than the address of the store says. ${MORE_REPLICAS}`,
-    );
-  }
+/** Warns about settings that cost speed, or could lose tasks. @param copies the number of copies in this datacenter */
+export async function checkSettings(client: CqlClient, copies: number, log: StoreLog): Promise<void> {
   for (const { host, rows } of await settingsOf(client, log)) {
     const settings = new Map(rows.map((row) => [String(row.name), String(row.value)]));
     const node = host.address;
@@ -70,10 +61,10 @@ export async function checkSettings(
         'found Paxos v2 switched off: each conditional write takes four round trips instead of two. Set paxos_variant: v2 in cassandra.yaml',
       );
     }
-    if (replicas === 1 && settings.get('commitlog_sync') === 'periodic') {
+    if (copies === 1 && settings.get('commitlog_sync') === 'periodic') {
       log.warn(
         { node, keyspace: client.keyspace },
-        `found ONE replica of each task and a commit log that is synced periodically. If this node crashes, tasks acknowledged in the last seconds are lost. Set commitlog_sync: group, or add replicas. ${MORE_REPLICAS}`,
+        `found ONE copy of each task and a commit log that is synced periodically. If this node crashes, tasks acknowledged in the last seconds are lost. Set commitlog_sync: group, or add copies. ${MORE_COPIES}`,
       );
     }
   }
@@ -87,22 +78,6 @@ async function settingsOf(client: CqlClient, log: StoreLog): Promise<readonly No
     log.warn({ err: error }, 'failed to read system_views.settings, so the settings of the nodes were not checked');
     return [];
   }
-}
-
-/** The keyspace's replication factor in each datacenter. Null: the keyspace does not exist. */
-export async function replicationOf(client: CqlClient): Promise<ReadonlyMap<string, number> | null> {
-  const [row] = await client.rows('SELECT replication FROM system_schema.keyspaces WHERE keyspace_name = ?', [
-    client.keyspace,
-  ]);
-  if (row === undefined) return null;
-  const { class: _, ...replicas } = row.replication as Readonly<Record<string, string>>;
-  return new Map(Object.entries(replicas).map(([name, count]) => [name, Number.parseInt(count, 10)]));
-}
-
-/** The replication factor in this server's datacenter. */
-async function localReplicas(client: CqlClient): Promise<number> {
-  const replication = await replicationOf(client);
-  return replication?.get(client.dc) ?? replication?.get('replication_factor') ?? 0;
 }
 
 /** Reads the clock of each node. @throws the first error if all nodes fail */
