@@ -60,6 +60,11 @@ describe('the verdict on a driver error', () => {
     expect((error as Error).message).toBe('cassandra://a/q: no node answered (10.0.0.1:9042: refused)');
   });
 
+  it('tells a failed login from silence', () => {
+    const refusal = new errors.NoHostAvailableError({ a: new errors.AuthenticationError('requires authentication') });
+    expect((storeError(refusal, 's') as Error).message).toMatch(/^s: failed to log in .*--cassandra-user/);
+  });
+
   it('distinguishes an unavailable partition from an unavailable database', () => {
     expect(storeError(response(codes.unavailableException), 's')).toBeInstanceOf(PartitionUnavailableError);
     expect(storeError(response(codes.overloaded), 's')).not.toBeInstanceOf(PartitionUnavailableError);

@@ -57,8 +57,12 @@ describe.skipIf(fault !== null)(`a node with authentication${fault === null ? ''
   });
 
   it.each<[string, (given: CassandraCredentials) => CassandraCredentials, RegExp]>([
-    ['a wrong password', ({ passwordFile: _, ...given }) => ({ ...given, password: 'guess' }), /incorrect/],
-    ['no password', ({ user: _, passwordFile: __, ...given }) => given, /requires authentication/],
+    [
+      'a wrong password',
+      ({ passwordFile: _, ...given }) => ({ ...given, password: 'guess' }),
+      /failed to log in.*incorrect/,
+    ],
+    ['no password', ({ user: _, passwordFile: __, ...given }) => given, /failed to log in.*requires authentication/],
     ['no certificate', ({ tlsCert: _, tlsKey: __, ...given }) => given, /no node answered/],
     [
       'a certificate of the node that somebody else signed',

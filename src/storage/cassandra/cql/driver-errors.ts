@@ -101,5 +101,8 @@ function reasonOf(error: unknown): string {
   const first = Object.entries(innerErrors ?? {})[0];
   if (first === undefined) return message;
   const inner = first[1];
-  return `no node answered (${first[0]}: ${inner instanceof Error ? inner.message : String(inner)})`;
+  const reason = `${first[0]}: ${inner instanceof Error ? inner.message : String(inner)}`;
+  return inner instanceof cassandra.errors.AuthenticationError
+    ? `failed to log in (${reason}). Check the user and the password: --cassandra-user and --cassandra-password-file`
+    : `no node answered (${reason})`;
 }
