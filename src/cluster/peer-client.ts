@@ -4,6 +4,8 @@ import type { KeyShare } from '../api/queue.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
+import { isWrite, targetOf } from './peer-methods.ts';
+import { WriteFence } from './write-fence.ts';
 
 /** The time-out of an RPC that needs no long work or wait. */
 export const PEER_TIMEOUT_MS = 2_000;
@@ -50,11 +52,13 @@ export interface PeerTransport {
 }
 
 export class Peers {
+  readonly fence: WriteFence;
   readonly #env: Pick<Environment, 'timer'>;
   readonly #transport: PeerTransport;
   #isClosed = false;
 
-  constructor(env: Pick<Environment, 'timer'>, transport: PeerTransport) {
+  constructor(env: Pick<Environment, 'timer' | 'token'>, transport: PeerTransport) {
+    this.fence = new WriteFence(env.token());
     this.#env = env;
     this.#transport = transport;
   }
@@ -75,9 +79,19 @@ export class Peers {
     const { address } = peer;
     if (address === null) throw new PeerUnreachableError('the server has no address', false);
     if (this.#isClosed) throw new PeerUnreachableError('this server has stopped', false);
+    const [pool, stamp] = [targetOf(method, args), this.fence.stampFor(peer.name)];
+    const request = { peer: { ...peer, address }, method, pool, key, body: toWire([stamp, args]) };
+    try {
+      return await this.#exchange(request, timeoutMs, signal);
+    } catch (error) {
+      if (error instanceof PeerUnreachableError && error.wasSent && isWrite(pool)) this.fence.giveUp(peer.name, stamp);
+      throw error;
+    }
+  }
+
+  async #exchange(request: Omit<PeerRequest, 'signal'>, timeoutMs: number, signal?: AbortSignal): Promise<unknown> {
+    const { address } = request.peer;
     const ending = new AbortController();
-    const pool = method === 'share' ? String(args[0]) : method;
-    const request = { peer: { ...peer, address }, method, pool, key, body: toWire(args), signal: ending.signal };
     let cancel = (): void => {};
     const { status, body } = await new Promise<PeerResponse>((resolve, reject) => {
       // Rejects without waiting for the transport, because undici ignores an abort while it connects.
@@ -85,7 +99,7 @@ export class Peers {
         reject(new PeerUnreachableError(`${address} gave no answer`, true));
         ending.abort(ABORTED);
       });
-      this.#transport.send(request).then(resolve, reject);
+      this.#transport.send({ ...request, signal: ending.signal }).then(resolve, reject);
     }).finally(() => cancel());
     if (status === 200) return fromWire(body);
     const { code, detail, errors } = problemIn(body);

@@ -8,8 +8,9 @@ import { Handouts } from './handouts.ts';
 import type { Membership } from './membership.ts';
 import { PEER_TIMEOUT_MS, type Peer } from './peer-client.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
-import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
+import { isPeerMethod, isWrite, PEER_METHODS, targetOf } from './peer-methods.ts';
 import type { Router } from './router.ts';
+import type { Stamp } from './write-fence.ts';
 
 export class PeerHandler implements PeerAnswers {
   readonly present: PresentWorker[] = [];
@@ -40,7 +41,8 @@ export class PeerHandler implements PeerAnswers {
 
   async answer(method: string, body: Uint8Array, signal: AbortSignal): ReturnType<PeerAnswers['answer']> {
     const { members } = this.#self.joined;
-    const args = fromWire(body) as readonly unknown[];
+    const [stamp, args] = fromWire(body) as readonly [Stamp, readonly unknown[]];
+    if (!this.#self.peers.fence.receive(stamp) && isWrite(targetOf(method, args))) throw new QueueError('not-owner');
     const value = await this.#answer(method, args, signal);
     const unsent = (): void => {
       if (method === 'lease') this.#handouts.abandon(args[0] as string);

@@ -9,6 +9,7 @@ import type { EngineQueue } from '../engine/queue.ts';
 
 /** The properties of an operation (see `OPERATIONS`) that routing needs. */
 interface Traits {
+  readonly writes?: boolean;
   readonly waits?: string;
   readonly repeatable?: boolean | ((...args: never[]) => boolean);
   readonly bulk?: true;
@@ -17,7 +18,7 @@ interface Traits {
 export const KEY_STORE_METHODS: Readonly<Record<keyof KeyStore, Traits>> = {
   readKeysVersion: {},
   readKeys: {},
-  changeKeys: {},
+  changeKeys: { writes: true },
 };
 
 const OTHER_METHODS = {
@@ -26,8 +27,8 @@ const OTHER_METHODS = {
   settle: OPERATIONS.settle,
   ready: { waits: 'waitMs' },
   prefix: {},
-  applyPrefix: {},
-  rescue: { bulk: true as const },
+  applyPrefix: { writes: true },
+  rescue: { writes: true, bulk: true as const },
   ...KEY_STORE_METHODS,
 };
 
@@ -42,6 +43,12 @@ export const PEER_METHODS: Readonly<Record<Method, Traits>> = {
 };
 
 export const isPeerMethod = (name: string): name is Method => Object.hasOwn(PEER_METHODS, name);
+
+export const isWrite = (name: string): boolean => isPeerMethod(name) && PEER_METHODS[name].writes === true;
+
+/** The method that an RPC runs. The RPC `share` takes the method as its first argument. */
+export const targetOf = (method: string, args: readonly unknown[]): string =>
+  method === 'share' ? String(args[0]) : method;
 
 /** Whether a call is safe to retry although the peer may already have executed it. */
 export function isRepeatable(method: Method, args: readonly unknown[]): boolean {

@@ -4,10 +4,9 @@
  */
 import type { Implementations, NamesWith } from '../api/operations/index.ts';
 import type { RedriveRequest, RedriveResult, SettingsPatch, TopicInfo } from '../api/queue.ts';
-import { QueueError } from '../core/errors.ts';
 import { sumOf } from '../engine/queries/merge-answers.ts';
 import { PREFIXES_VERSION } from '../engine/state/prefixes.ts';
-import { partlyDone } from '../engine/store-errors.ts';
+import { failAfterChange } from '../engine/store-errors.ts';
 import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
 import { untilWritten } from './until-written.ts';
@@ -81,14 +80,6 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
       return isEmpty(first) && isEmpty(second) && first.done === second.done;
     },
   };
-}
-
-/** The errors of an outage that tell the caller that nothing was written. */
-const NOTHING_WRITTEN: ReadonlySet<string> = new Set(['store-unavailable', 'not-owner', 'shutting-down', 'busy']);
-
-/** Rethrows the error of a call that some servers may have carried out already. */
-function failAfterChange(error: unknown): never {
-  throw error instanceof QueueError && NOTHING_WRITTEN.has(error.code) ? partlyDone(error) : error;
 }
 
 const isEmpty = ({ counts }: TopicInfo): boolean => counts.ready + counts.delayed + counts.leased === 0;

@@ -11,7 +11,7 @@ import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isDamageError } from '../engine/state/state.ts';
-import { partlyDone } from '../engine/store-errors.ts';
+import { failAfterChange, partlyDone } from '../engine/store-errors.ts';
 import { probed } from './bulk-calls.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
@@ -20,6 +20,7 @@ import {
   type AnswerOf,
   type ArgsOf,
   isRepeatable,
+  isWrite,
   KEY_STORE_METHODS,
   type Method,
   PEER_METHODS,
@@ -70,7 +71,10 @@ export class Router {
   /** Calls all owners in parallel. */
   async each<M extends Method>(method: M, args: ArgsOf<M>): Promise<readonly AnswerOf<M>[]> {
     return this.untilOwned(method, args, async ({ members }) => {
-      const all = await Promise.all(members.owners.map((owner) => this.#shareOf(owner, method, args)));
+      const calls = members.owners.map((owner) => this.#shareOf(owner, method, args));
+      // A write must have ended at each owner before a retry. Otherwise it could arrive after the retry has succeeded.
+      if (isWrite(method)) await Promise.allSettled(calls);
+      const all = await Promise.all(calls);
       this.#checkComplete(all);
       return all.map(({ answer }) => answer);
     });
@@ -134,36 +138,37 @@ export class Router {
     return { shards: owned.join() === before ? owned : [], answer };
   }
 
-  /** Retries a call while shards move. @param attempt returns null if a topic of the call has no owner */
+  /**
+   * Retries a call while shards move.
+   * @param attempt returns null if a topic of the call has no owner
+   * @throws QueueError `outcome-unknown` if the retries fail after a write got no answer
+   */
   async untilOwned<T>(
     method: Method,
     args: readonly unknown[],
     attempt: (session: Session) => Promise<T> | null,
   ): Promise<T> {
     const { env } = this.#self;
+    let mayHaveWritten = false;
+    const fail = (error: unknown) => (mayHaveWritten ? failAfterChange(error) : Promise.reject(error));
     for (let deadline: number | null = null; ; ) {
       try {
         const answer = attempt(this.#self.joined);
         if (answer !== null) return await answer;
       } catch (error) {
-        this.#throwUnlessRetryable(error, isRepeatable(method, args));
+        if (!isRetryable(error)) return fail(error);
+        if (error instanceof PeerUnreachableError && error.wasSent) {
+          if (!isRepeatable(method, args)) throw partlyDone(error);
+          mayHaveWritten = isWrite(method);
+        }
       }
-      if (this.#self.isStopped) throw new QueueError('shutting-down');
+      if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
       // The deadline counts from the first failure, because a long poll may have waited before it failed.
       deadline ??= env.monotonic() + OWNER_MS;
       const { members } = this.#self.joined;
-      if (env.monotonic() >= deadline) throw new QueueError('not-owner', members.unreadyReason ?? undefined);
+      if (env.monotonic() >= deadline) return fail(new QueueError('not-owner', members.unreadyReason ?? undefined));
       await within(env, PEER_TIMEOUT_MS, members.refresh(), undefined);
     }
-  }
-
-  #throwUnlessRetryable(error: unknown, mayRepeat: boolean): void {
-    if (error instanceof PeerUnreachableError) {
-      if (error.wasSent && !mayRepeat) throw new QueueError('outcome-unknown', undefined, [], error);
-      return;
-    }
-    const isMoved = error instanceof QueueError && (error.code === 'not-owner' || error.code === 'shutting-down');
-    if (!isMoved) throw error;
   }
 
   /** Calls a server by its name. @returns null if the server is not alive */
@@ -288,10 +293,15 @@ export class Router {
     try {
       return await lease();
     } catch (error) {
-      this.#throwUnlessRetryable(error, true);
+      if (!isRetryable(error)) throw error;
       if (!this.#self.isStopped)
         await within(this.#self.env, PEER_TIMEOUT_MS, this.#self.joined.members.refresh(), undefined);
       return [];
     }
   }
 }
+
+/** Whether a call failed because its owner is unreachable, is stopping, or is no longer the owner. */
+const isRetryable = (error: unknown): boolean =>
+  error instanceof PeerUnreachableError ||
+  (error instanceof QueueError && (error.code === 'not-owner' || error.code === 'shutting-down'));

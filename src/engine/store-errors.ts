@@ -22,6 +22,20 @@ export function toQueueError(error: unknown): unknown {
  */
 export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
 
+/** The errors of an outage or an overload that tell the caller that nothing was written. */
+const NOTHING_WRITTEN: ReadonlySet<string> = new Set([
+  'store-unavailable',
+  'not-owner',
+  'shutting-down',
+  'busy',
+  'rate-limited',
+]);
+
+/** Rethrows the error of a call that some servers may have carried out already. */
+export function failAfterChange(error: unknown): never {
+  throw error instanceof QueueError && NOTHING_WRITTEN.has(error.code) ? partlyDone(error) : error;
+}
+
 export const isNotOwner = (error: unknown): boolean =>
   error instanceof FencedError || (error instanceof QueueError && error.code === 'not-owner');
 

@@ -85,3 +85,24 @@ test('a schedule for a new topic may use the priorities of its prefix', async ()
   const schedule = { topic: 't/new', pattern: '@daily', payload: 1, priority: 500 };
   expect(await queue.setSchedule('s', schedule)).toMatchObject({ priority: 500 });
 });
+
+test('a purge that arrives after its retry has succeeded deletes no later task (Q1)', async () => {
+  const { servers, topicAt } = await startServers(2);
+  const [entry, owner] = [servers[0]!, servers[1]!];
+  const topic = await topicAt(owner, 't/');
+  await owner.queue.enqueue(topic, { payload: 'before' });
+  const held = entry.transport.holdNext('purge');
+  await entry.queue.purge(topic);
+  await owner.queue.enqueue(topic, { payload: 'after' });
+  await (await held)();
+  expect(await entry.queue.lease({ topics: [topic], max: 10 })).toMatchObject([{ payload: 'after' }]);
+});
+
+test('a write without an answer has an unknown outcome, also if its retry is refused', async () => {
+  const { servers, topicAt } = await startServers(2);
+  const [entry, owner] = [servers[0]!, servers[1]!];
+  const topic = await topicAt(owner, 't/');
+  void entry.transport.holdNext('enqueue').then(() => entry.queue.stop());
+  const enqueued = entry.queue.enqueue(topic, { payload: 1, messageId: 'm' });
+  await expect(enqueued).rejects.toMatchObject({ code: 'outcome-unknown' });
+});

@@ -25,7 +25,7 @@ test.each([
       const peers = new Peers(systemEnvironment(), new HttpTransport({}, silentLogger));
       const links = new LinkMonitor(name, { monotonic: () => now }, peers, silentLogger);
       const answer = async (_method: string, body: Uint8Array) => {
-        const [caller] = fromWire(body) as [string];
+        const [, [caller]] = fromWire(body) as [unknown, [string]];
         return { body: toWire(links.isUnreachable(caller)), unsent: () => {} };
       };
       const { url, close } = await listenForPeers({ present: [], knows: () => true, answer }, '127.0.0.1', 0);

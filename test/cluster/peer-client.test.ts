@@ -24,7 +24,7 @@ test('an invalid certificate is logged once, and the next connection uses a rene
     knows: (secret: string) => secret === 'theirs',
     answer: async (method: string, body: Uint8Array) => {
       if (method === 'refuse') throw new QueueError('forbidden', 'over its quota');
-      return { body: toWire([method, fromWire(body)]), unsent: () => {} };
+      return { body: toWire([method, (fromWire(body) as unknown[])[1]]), unsent: () => {} };
     },
   };
   const server = await createServer(queue, { peers, tls: { ...own, clientCa: authority.ca } });

@@ -4,6 +4,7 @@ import { expect, onTestFinished } from 'vitest';
 import { systemEnvironment } from '../../../src/api/environment.ts';
 import { silentLogger } from '../../../src/api/logger.ts';
 import { HttpTransport } from '../../../src/cluster/http-transport.ts';
+import { type PeerRequest, type PeerResponse, PeerUnreachableError } from '../../../src/cluster/peer-client.ts';
 import { ClusterQueue } from '../../../src/cluster/queue.ts';
 import { ROLES } from '../../../src/core/api-key.ts';
 import { shardOf } from '../../../src/core/message-keys.ts';
@@ -81,19 +82,35 @@ export async function startServers(count: number, options: ServerOptions = {}) {
   };
 }
 
+/** A transport on which a connection can break while its request is still on the way. */
+class LateTransport extends HttpTransport {
+  #onSend: { readonly method: string; take(request: PeerRequest): void } | null = null;
+
+  /** Fails the next request of this method. @returns a function that delivers that request after all */
+  holdNext(method: string): Promise<() => Promise<PeerResponse>> {
+    return new Promise((resolve) => {
+      this.#onSend = { method, take: (request) => resolve(() => super.send(request)) };
+    });
+  }
+
+  override async send(request: PeerRequest): Promise<PeerResponse> {
+    if (this.#onSend?.method !== request.pool) return super.send(request);
+    this.#onSend.take({ ...request, signal: new AbortController().signal });
+    this.#onSend = null;
+    throw new PeerUnreachableError('the connection broke', true);
+  }
+}
+
 async function startServer(database: WideColumnDatabase, options: ServerOptions) {
   const connection = { database, runtime: systemRuntime, log: silentLogger };
   const open = () => startKeyspace(connection, { shards: SHARDS, consistency: 'global', isNew: true });
   const env = { ...systemEnvironment(), soon: setImmediate };
-  const queue = await ClusterQueue.start(open, {
-    env,
-    log: silentLogger,
-    transport: new HttpTransport({}, silentLogger),
-  });
+  const transport = new LateTransport({}, silentLogger);
+  const queue = await ClusterQueue.start(open, { env, log: silentLogger, transport });
   const http = await createServer(queue, { ...options, keys: queue.keys, peers: queue.peers });
   onTestFinished(() => http.stop(0).then(() => queue.stop()));
   const url = await http.listen('127.0.0.1', 0);
   /** The number of calls of a method that this server has made to its peers, and that have ended. */
   const peerCalls = (method: string): number => queue.measures().peerCalls.get(method)?.seconds.count ?? 0;
-  return { queue, budgets: http.budgets, url, peerCalls };
+  return { queue, transport, budgets: http.budgets, url, peerCalls };
 }
