@@ -6,6 +6,7 @@ import {
   inOrder,
   isOrderUnknown,
   mayBeRecalled,
+  mayHaveEnded,
   name,
   replaces,
   type TaskFacts,
@@ -67,17 +68,6 @@ const wasReplaced = (facts: Facts, task: TaskFacts): boolean =>
       facts.attempts.some((other) => other.topic === topic && other.messageId === messageId && replaces(other.sent)),
   );
 
-/**
- * Whether a refused release may have been applied. A server repeats a call if the owner's answer is lost. The repetition is
- * refused if the task was leased again in between.
- */
-const mayBeRepeated = ({ history }: Facts, before: Delivery | undefined, next: Delivery): boolean =>
-  !history.calm &&
-  history.servers > 1 &&
-  (before?.settlements ?? []).some(
-    ({ kind, call }) => kind === 'release' && (call.ended?.at ?? 0) > next.call.began.at,
-  );
-
 /** Each delivery raises the attempt number by one, unless the previous lease was released. */
 export function attemptsCount(facts: Facts): readonly string[] {
   const violations: string[] = [];
@@ -96,7 +86,8 @@ export function attemptsCount(facts: Facts): readonly string[] {
       if (before !== undefined && isOrderUnknown(facts, before, delivery)) continue;
       const released = before?.settlements.some(({ kind, ok }) => kind === 'release' && ok !== false) ?? false;
       const uncounted =
-        released || mayBeRepeated(facts, before, delivery) || (before !== undefined && mayBeRecalled(facts, before));
+        released ||
+        (before !== undefined && (mayHaveEnded(facts, before, 'release', delivery) || mayBeRecalled(facts, before)));
       const least = before === undefined ? 1 : before.task.attempt + (uncounted ? 0 : 1);
       if (attempt < least) report(`after attempt ${before?.task.attempt ?? 0}`);
       const nacked = before?.settlements.some(({ kind, ok }) => kind === 'nack' && ok !== false) ?? false;

@@ -249,6 +249,18 @@ const REPEAT_MS = 50;
 export const mayBeRepeated = ({ history }: Facts, { began, ended }: Call<'enqueue'>): boolean =>
   history.servers > 1 && !history.calm && ended!.at - began.at >= REPEAT_MS;
 
+/**
+ * Whether a refused settlement may have ended a lease before the next delivery. A server repeats a call if the owner's
+ * answer is lost. The repetition is refused if the task was leased again in between.
+ */
+export const mayHaveEnded = ({ history }: Facts, lease: Delivery, by: SettleKind, next: Delivery): boolean =>
+  !history.calm &&
+  history.servers > 1 &&
+  lease.settlements.some(
+    ({ kind, call }) =>
+      kind === by && call.began.at < next.call.ended!.at && (call.ended?.at ?? 0) > next.call.began.at,
+  );
+
 /** True if an enqueue replaces the waiting task with its message id. */
 export const replaces = ({ input }: SentTask): boolean =>
   input.onDuplicate === 'replace' || input.onDuplicate === 'debounce';
