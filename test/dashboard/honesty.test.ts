@@ -470,3 +470,37 @@ it('says which lists and numbers come from a sample', async () => {
     await page.getByText(text).waitFor();
   }
 });
+
+it('names no exact count before a discard that would take more', async () => {
+  let [time, stepMs] = [0, 0];
+  const engine = await started({ monotonic: () => (time += stepMs) });
+  const fail = async (topic: string, reasons: readonly string[]) => {
+    await engine.queue.enqueue(topic, tasksOf(reasons.length));
+    const leased = await engine.queue.lease({ topics: [topic], max: reasons.length });
+    await engine.queue.settle({
+      nack: leased.map(({ leaseId }, at) => ({ leaseId, dead: true, reason: reasons[at]! })),
+    });
+  };
+  // More groups than a server reports.
+  await fail('many/a', ['broken', 'broken', ...Array.from({ length: 100 }, (_, at) => 'x'.repeat(at + 1))]);
+  // The scan of the ranking seems slow, so it stays cached, and lacks `late/unseen`.
+  await fail('late/a', ['broken']);
+  stepMs = 1;
+  await engine.queue.overview({ prefix: 'late/' });
+  stepMs = 0;
+  await engine.pass(1);
+  for (const topic of ['late/unseen', 'late/a']) await fail(topic, ['broken']);
+
+  const server = await createServer(engine.queue);
+  const url = await server.listen('127.0.0.1', 0);
+  onTestFinished(() => server.stop(0));
+  const page = await open('#/workers');
+  for (const prefix of ['many/', 'late/']) {
+    await page.goto(`${url}/ui/#/dead?prefix=${prefix}`);
+    await page.getByText(`Dead letters of ${prefix}`).waitFor();
+    await page.getByRole('button', { name: 'Discard' }).first().click();
+    expect
+      .soft(await page.getByRole('dialog').textContent(), prefix)
+      .toContain('Discard at least 2 tasks in at least 1 topic?');
+  }
+});

@@ -127,10 +127,14 @@ export const DeadLetterGroup = Strict({
 });
 
 export const DeadLetterSummary = Strict({
+  at: Time('When `dead` was counted. The groups include only some of the later dead letters.'),
   dead: Count('The number of all dead letters.'),
   isLowerBound: lowerBound('`dead`'),
   read: Count('The size of the sample: the newest dead letters of some topics with many or recent failures.'),
-  groups: List(DeadLetterGroup, 'The sample, grouped by reason. At most 100 groups, the largest first.'),
+  groups: List(
+    DeadLetterGroup,
+    'The sample, grouped by reason. At most 100 groups, the largest first. If they do not add up to `dead`, the count of each can be too low.',
+  ),
 });
 
 export const DiscardRequest = Strict(

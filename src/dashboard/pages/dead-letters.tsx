@@ -27,10 +27,13 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const prefix = query.get('prefix') ?? (prefixes?.length === 1 ? prefixes[0]! : '');
   const live = useLive<DeadLetterSummary>(withQuery(path('admin', 'dead-letters'), { prefix }), EVERY_MS);
   if (live.data === null) return <Missing live={live} />;
-  const { dead, read, groups, isLowerBound } = live.data;
-  const isAll = read >= dead && !isLowerBound;
+  const { at, dead, read, groups, isLowerBound } = live.data;
   const grouped = groups.reduce((sum, group) => sum + group.count, 0);
-  const coverage = !isAll
+  // The server reads only the topics that had dead letters at `at`, so a later letter suggests others that it has missed.
+  const isAllRead = read >= dead && !isLowerBound && groups.every(({ last }) => last.at <= at);
+  // Each server reports only its largest groups. If any is left out, a listed group may lack one server's letters.
+  const isAll = isAllRead && grouped === read;
+  const coverage = !isAllRead
     ? ` The groups count a sample of ${count(grouped)}: the newest in some topics with many or recent failures.`
     : grouped < read
       ? ` The ${groups.length} largest groups cover ${count(grouped)}.`
@@ -61,7 +64,7 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
         about={
           dead > 0 &&
           capitalized(
-            `${atLeast(isLowerBound)}${counted(dead, 'task')} failed for good, as of ${timeOfDay(live.at)}.${coverage}`,
+            `${atLeast(isLowerBound)}${counted(dead, 'task')} failed for good, as of ${timeOfDay(at)}.${coverage}`,
           )
         }
       />

@@ -24,22 +24,24 @@ const READ_OF_RECENT = 20;
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;
 
+type Sample = Pick<DeadLetterSummary, 'read' | 'groups'>;
+
 export async function deadLetterSummary(
   engine: Engine,
   prefix: string,
   only: readonly string[] | null,
 ): Promise<DeadLetterSummary> {
-  const { sums, first, lastFailed } = await rankingBelow(engine, prefix, only);
+  const { at, sums, first, lastFailed } = await rankingBelow(engine, prefix, only);
   const scan = async (): Promise<DeadLetterSummary> => {
-    const summaries: DeadLetterSummary[] = [];
+    const samples: Sample[] = [];
     let unspent = READ;
     for (const topic of new Set([...first.dead, ...lastFailed])) {
       if (unspent <= 0 && !lastFailed.includes(topic)) continue;
-      const summary = await lettersOf(engine, topic, unspent > 0 ? READ_OF_TOPIC : READ_OF_RECENT);
-      summaries.push(summary);
-      unspent -= summary.read;
+      const sample = await lettersOf(engine, topic, unspent > 0 ? READ_OF_TOPIC : READ_OF_RECENT);
+      samples.push(sample);
+      unspent -= sample.read;
     }
-    return { ...mergeDeadLetterSummaries(summaries), dead: sums.counts.dead, isLowerBound: sums.isLowerBound };
+    return { at, dead: sums.counts.dead, isLowerBound: sums.isLowerBound, ...mergeSamples(samples) };
   };
   return engine.queryCache.share(`letters of ${prefix}`, scan, only);
 }
@@ -48,9 +50,9 @@ export async function deadLetterSummary(
  * Groups up to `limit` dead letters of a topic by their reason. It reads the newest ids first. If some of those are no
  * longer dead letters, it fills up with the oldest.
  */
-async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: number): Promise<DeadLetterSummary> {
+async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: number): Promise<Sample> {
   const log = topic.log(DEAD_TIER).toRow();
-  const { completionCursor, nextId, ready, purgedReady } = log;
+  const { completionCursor, nextId } = log;
   const groups = new Map<string, DeadLetterGroup>();
   let read = 0;
   const addLetter = (row: TaskRow): void => {
@@ -81,20 +83,25 @@ async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: num
   const newest = Math.max(completionCursor, nextId - limit);
   await readRange(newest, nextId);
   await readRange(completionCursor, Math.min(newest, completionCursor + limit - read));
-  return { dead: ready - purgedReady, isLowerBound: false, read, groups: [...groups.values()] };
+  return { read, groups: [...groups.values()] };
 }
 
 /** Merges summaries that cover different topics. */
-export function mergeDeadLetterSummaries(summaries: readonly DeadLetterSummary[]): DeadLetterSummary {
+export const mergeDeadLetterSummaries = (summaries: readonly DeadLetterSummary[]): DeadLetterSummary => ({
+  at: Math.min(...summaries.map(({ at }) => at)),
+  dead: summaries.reduce((sum, { dead }) => sum + dead, 0),
+  isLowerBound: summaries.some(({ isLowerBound }) => isLowerBound),
+  ...mergeSamples(summaries),
+});
+
+function mergeSamples(samples: readonly Sample[]): Sample {
   const groups = new Map<string, DeadLetterGroup>();
-  for (const group of summaries.flatMap((summary) => summary.groups)) {
+  for (const group of samples.flatMap((sample) => sample.groups)) {
     const known = groups.get(group.reason);
     groups.set(group.reason, known === undefined ? group : joinGroups(known, group));
   }
   return {
-    dead: summaries.reduce((sum, { dead }) => sum + dead, 0),
-    isLowerBound: summaries.some(({ isLowerBound }) => isLowerBound),
-    read: summaries.reduce((sum, { read }) => sum + read, 0),
+    read: samples.reduce((sum, { read }) => sum + read, 0),
     groups: [...groups.values()].sort((a, b) => b.count - a.count).slice(0, GROUPS),
   };
 }

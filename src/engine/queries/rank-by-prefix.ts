@@ -20,6 +20,8 @@ const CHILD_PREFIXES = 100;
 type Totals = Omit<TopTopics, 'topics'>;
 
 export interface Ranking {
+  /** When the scan began. It may have missed later changes. */
+  readonly at: number;
   readonly sums: Totals;
   readonly first: Readonly<Record<TopicSort, readonly Topic[]>>;
   /**
@@ -40,6 +42,7 @@ async function rankAll(engine: Engine, prefix: string, only: readonly string[] |
   const { topicScan, env, scheduler } = engine;
   // Without this pause, a series of short scans would block the event loop.
   await topicScan.pause();
+  const at = env.now();
   const first = TOPIC_SORTS.map((order) => ({ order, rankOf: RANKS[order], best: new TopK<Topic>(RANKED) }));
   const [byFirstFailure, byLastLease] = [new TopK<Topic>(RANKED), new TopK<Topic>(RANKED)];
   let since = Number.POSITIVE_INFINITY;
@@ -62,6 +65,7 @@ async function rankAll(engine: Engine, prefix: string, only: readonly string[] |
   if (prefix === '' && only === null) topicScan.noteReadySince(since);
   const ranked = first.map(({ order, best }) => [order, best.take()]);
   return {
+    at,
     sums: mergeSums(ranges),
     first: Object.fromEntries(ranked) as Ranking['first'],
     lastFailed: [...new Set([...byFirstFailure.take(), ...byLastLease.take()])],

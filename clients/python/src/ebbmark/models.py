@@ -505,6 +505,8 @@ class DeadLetterGroup(Model):
 
 @dataclass(frozen=True, kw_only=True)
 class DeadLetterSummary(Model):
+    at: datetime
+    """When `dead` was counted. The groups include only some of the later dead letters."""
     dead: int
     """The number of all dead letters."""
     is_lower_bound: bool
@@ -512,7 +514,9 @@ class DeadLetterSummary(Model):
     read: int
     """The size of the sample: the newest dead letters of some topics with many or recent failures."""
     groups: list[DeadLetterGroup]
-    """The sample, grouped by reason. At most 100 groups, the largest first."""
+    """The sample, grouped by reason. At most 100 groups, the largest first. If they do not add up to `dead`, the count
+    of each can be too low.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
