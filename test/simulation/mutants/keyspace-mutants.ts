@@ -134,6 +134,12 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     const results = await enqueuing.catch(`,
   ),
   onKeyspace(
+    'late-write-applied',
+    'an owner applies a forwarded write that arrives after its retry',
+    'return epoch >= highest;',
+    'return true;',
+  ),
+  onKeyspace(
     'replacement-hangs',
     'a new server greets a silent peer without a time-out, in the loop that would presume the peer dead',
     'if (!this.#isAnnounced) this.#jobs.join.trigger();',

@@ -16,6 +16,7 @@ export type LinkFault = 'slow' | 'silent' | 'refused';
 
 const LATENCY_MS = 0.3;
 const SLOW_MS = 700;
+const BACK_OFF_MS = 10_000;
 
 interface Listener {
   readonly process: ServerProcess;
@@ -31,6 +32,8 @@ interface Exchange {
   /** Breaks the connection. */
   reset(): void;
 }
+
+type Connected = Exchange & { readonly to: ServerProcess };
 
 export class Network {
   readonly #loop: EventLoop;
@@ -125,17 +128,24 @@ export class Network {
   }
 
   /** Delivers one message of an exchange to one of its two ends, unless the link drops it. */
-  #carry(exchange: Record<'from' | 'to', ServerProcess>, receiver: ServerProcess, deliver: () => unknown): void {
+  #carry(exchange: Connected, receiver: ServerProcess, deliver: () => unknown): void {
     const { from, to } = exchange;
     const fault = this.#faults.get(linkOf(from, to));
     if (fault === 'silent') {
       // A firewall may also forget the connection, and then the message never arrives.
-      if (this.#random.chance(0.8)) this.#dropped.push(() => this.#carry(exchange, receiver, deliver));
+      if (this.#random.chance(0.8)) this.#dropped.push(() => this.#retransmit(exchange, receiver, deliver));
       return;
     }
     const ms = fault === 'slow' ? this.#random.exponential(SLOW_MS) : this.#latency();
     if (fault === 'slow') for (const process of [from, to]) process.troubles.add('link', ms);
     this.#loop.after(ms, () => receiver.receive(deliver));
+  }
+
+  /** Sends a dropped message again. If its caller has given up, TCP has backed off, and newer calls overtake the message. */
+  #retransmit(exchange: Connected, receiver: ServerProcess, deliver: () => unknown): void {
+    const carry = (): void => this.#carry(exchange, receiver, deliver);
+    if (this.#exchanges.has(exchange)) carry();
+    else this.#loop.after(this.#random.between(0, BACK_OFF_MS), carry);
   }
 
   #latency(): number {
