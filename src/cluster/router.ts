@@ -9,6 +9,7 @@ import { invoke } from '../api/operations/index.ts';
 import type { KeyShare, LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
+import { KNOBS } from '../core/knobs.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isDamageError } from '../engine/state/state.ts';
 import { failAfterChange, partlyDone } from '../engine/store-errors.ts';
@@ -27,8 +28,6 @@ import {
 } from './peer-methods.ts';
 import { retryMs } from './triggered-job.ts';
 
-/** How long a call waits for its topic to get an owner that answers. */
-const OWNER_MS = 30_000;
 /** The time-out of a call to a peer. Longer than the 20 seconds after which the peer itself gives up on a commit. */
 const ANSWER_MS = 30_000;
 /** The time-out of a bulk call to a peer. A cut link, a dead peer or a lost connection ends it earlier. */
@@ -164,7 +163,7 @@ export class Router {
       }
       if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
       // The deadline counts from the first failure, because a long poll may have waited before it failed.
-      deadline ??= env.monotonic() + OWNER_MS;
+      deadline ??= env.monotonic() + KNOBS.ownerWaitMs;
       const { members } = this.#self.joined;
       if (env.monotonic() >= deadline) return fail(new QueueError('not-owner', members.unreadyReason ?? undefined));
       await within(env, PEER_TIMEOUT_MS, members.refresh(), undefined);

@@ -107,6 +107,8 @@ export const KNOBS = {
   journalCleanerMs: 60_000,
   /** The duration of one long poll at a peer. */
   peerPollMs: 20_000,
+  /** How long a call waits for its topic to get an owner that answers. */
+  ownerWaitMs: 30_000,
 };
 
 export type Knobs = typeof KNOBS;
