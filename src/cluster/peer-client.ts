@@ -79,12 +79,12 @@ export class Peers {
     const { address } = peer;
     if (address === null) throw new PeerUnreachableError('the server has no address', false);
     if (this.#isClosed) throw new PeerUnreachableError('this server has stopped', false);
-    const [pool, stamp] = [targetOf(method, args), this.fence.stampFor(peer.name)];
+    const [pool, stamp] = [targetOf(method, args), this.fence.stamp];
     const request = { peer: { ...peer, address }, method, pool, key, body: toWire([stamp, args]) };
     try {
       return await this.#exchange(request, timeoutMs, signal);
     } catch (error) {
-      if (error instanceof PeerUnreachableError && error.wasSent && isWrite(pool)) this.fence.giveUp(peer.name, stamp);
+      if (error instanceof PeerUnreachableError && error.wasSent && isWrite(pool)) this.fence.giveUp(stamp);
       throw error;
     }
   }
