@@ -138,6 +138,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'an owner applies a forwarded write that arrives after its retry',
     'return epoch >= highest;',
     'return true;',
+    { test: 'test/cluster/forwarding.test.ts' },
   ),
   onKeyspace(
     'replacement-hangs',
@@ -185,6 +186,14 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a server reads API keys only from the owner of shard 0, so a cut hides revocations',
     'return found ?? fromTables()',
     "return found ?? Promise.reject(new QueueError('store-unavailable'))",
+    {
+      edits: [
+        {
+          find: 'export function sharedKeys(',
+          replace: `import { QueueError } from '../core/errors.ts';\nexport function sharedKeys(`,
+        },
+      ],
+    },
   ),
   onKeyspace(
     'schedule-row-evicted',

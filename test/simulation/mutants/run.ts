@@ -28,6 +28,9 @@ const ROOT = resolve(import.meta.dirname, '../../..');
 /** The paths that each temporary copy contains. */
 const COPIED = ['src', 'test', 'package.json', 'tsconfig.json'];
 
+/** A mutant that fails in this way has not put its bug into the code, so the failure is no catch. */
+const MISSING_NAME = /ReferenceError|is not defined|is not a function/;
+
 const { values: opt } = parseArgs({
   options: {
     only: { type: 'string' },
@@ -121,6 +124,8 @@ async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
     ];
     const { code, out, err } = await run(process.execPath, args, scratch, seconds);
     const caught = code === 1 ? ((JSON.parse(out) as { broken: readonly Broken[] }).broken[0] ?? null) : null;
+    const outdated = caught?.violations.find((text) => MISSING_NAME.test(text));
+    if (outdated !== undefined) throw new Error(`${mutant.name} uses a name that the code lacks: ${outdated}`);
     const failure =
       code === 0 || code === 1 ? null : code === null ? `timed out after ${seconds} s` : `ended with ${code}: ${err}`;
     return { mutant, seeds, seconds: (performance.now() - began) / 1_000, caught, failure };
