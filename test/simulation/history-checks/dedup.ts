@@ -97,9 +97,9 @@ export function mayBeSettledAt(facts: Facts, task: TaskFacts): number {
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
   }
   // A server may also lose the answer of one peer, and give the worker a quick answer without it.
-  const lastAttempt = task.seen.find(({ info }) => info?.state === 'dead')?.info!.attempts.at(-1);
+  const lastAttempt = task.seen.find(({ info }) => info?.state === 'dead')?.info?.attempts.at(-1);
   if (!facts.history.calm && facts.history.servers > 1 && lastAttempt?.outcome === 'lapsed')
-    times.push(lastAttempt.endedAt - facts.history.epoch - facts.history.clockErrorMs);
+    times.push(lastAttempt.endedAt! - facts.history.epoch - facts.history.clockErrorMs);
   return Math.min(Number.POSITIVE_INFINITY, ...times);
 }
 
