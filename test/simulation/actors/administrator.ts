@@ -1,5 +1,5 @@
 import { RETENTION_MS } from '../world/deployment.ts';
-import type { ServerQueue } from '../world/servers.ts';
+import type { Running, ServerQueue } from '../world/servers.ts';
 import { Client, type World } from './client.ts';
 
 /** Each server refuses a revoked key after this time. The documentation promises five seconds. */
@@ -15,16 +15,23 @@ const HUGE_QUOTA = 1_000_000;
 /** An actor that works across topics: it manages API keys, configures prefixes, and makes the dashboard's queries. */
 export class Administrator extends Client<World> {
   readonly violations: string[] = [];
-  readonly #revoked: { readonly key: string; readonly at: number }[] = [];
+  /** The key to revoke next. A fault can begin between its creation and its revocation. */
+  #valid: { readonly id: string; readonly key: string } | null = null;
+  readonly #keyChecks: Promise<unknown>[] = [];
 
+  /** Keys have a loop of their own, because a query of all servers waits for the end of a cut. */
   async run(): Promise<void> {
+    await Promise.all([
+      this.#repeat(200, () => (this.random.chance(0.85) ? this.#read() : this.#setPrefix())),
+      this.#repeat(300, () => this.#rotateKey()),
+    ]);
+    await Promise.all(this.#keyChecks);
+  }
+
+  async #repeat(pauseMs: number, act: () => Promise<unknown>): Promise<void> {
     while (!this.world.quiet) {
-      await this.pause(150);
-      const action = this.random.weighted({ read: 6, prefix: 1, revoke: this.#revoked.length === 0 ? 3 : 0.3, key: 3 });
-      if (action === 'read') await this.#read();
-      else if (action === 'prefix') await this.#setPrefix();
-      else if (action === 'revoke') await this.#createAndRevoke();
-      else if (this.#revoked.length > 0) await this.#tryRevokedKey();
+      await this.pause(pauseMs);
+      await act();
     }
   }
 
@@ -85,27 +92,29 @@ export class Administrator extends Client<World> {
     return this.#ask('configure *', async (queue) => void (await queue.configure('*', patch)));
   }
 
-  async #createAndRevoke(): Promise<void> {
+  /** Revokes the current key, and creates the next. */
+  async #rotateKey(): Promise<void> {
+    const { servers } = this.world;
+    const old = this.#valid;
+    if (old !== null && (await this.#ask('revokeKey', (queue) => queue.keys.revokeKey(old.id))) !== null) {
+      const tryAll = () => Promise.all(servers.running.map((server) => this.#tryRevokedKey(server, old.key)));
+      this.#keyChecks.push(this.sleep(REVOKED_MS).then(tryAll));
+    }
     const made = await this.#ask('createKey', (queue) => queue.keys.createKey({ name: 'key', roles: ['produce'] }));
+    this.#valid = made;
     if (made === null) return;
-    // Several servers cache the key while it is valid.
-    for (let count = 0; count < 3; count++) await this.#ask('check', (queue) => queue.keys.check(made.key));
-    const revoked = await this.#ask('revokeKey', (queue) => queue.keys.revokeKey(made.id));
-    if (revoked !== null) this.#revoked.push({ key: made.key, at: this.world.loop.now });
+    // All servers cache the key while it is valid.
+    for (const { process, queue } of servers.running)
+      process.receive(() => void queue.keys.check(made.key).catch(() => {}));
   }
 
   /** A server that reaches its database must refuse a revoked key, even if it reaches no peer. */
-  async #tryRevokedKey(): Promise<void> {
-    const { servers, loop } = this.world;
-    const [{ key, at }, server] = [this.random.pick(this.#revoked), servers.pick(this.random)];
-    if (server === null || loop.now - at < REVOKED_MS) return;
-    const { process, queue } = server;
+  async #tryRevokedKey({ process, queue }: Running, key: string): Promise<void> {
+    const { loop } = this.world;
     const askedAt = loop.now;
     const row = await process.ask(() => queue.keys.check(key).catch(() => null));
     if (row === null || process.troubles.during(askedAt - 3 * REVOKED_MS, loop.now, ['process', 'database'])) return;
-    this.violations.push(
-      `keys: server ${process.id} accepts a key that was revoked ${(askedAt - at).toFixed(0)} ms ago`,
-    );
+    this.violations.push(`keys: server ${process.id} accepts a key that was revoked ${REVOKED_MS} ms ago`);
   }
 
   /** Makes a call that the history checker ignores. @returns null if it failed */

@@ -5,7 +5,7 @@ import { Client, type World } from './client.ts';
 /** Longer than any simulated outage, so that the schedule must catch up on each firing. */
 const CATCH_UP_MS = 3_600_000;
 
-/** An actor that creates a schedule, updates its payload repeatedly, and finally deletes it. */
+/** An actor that creates a schedule, may update its payload repeatedly, and finally deletes it. */
 export class ScheduleKeeper extends Client<World> {
   readonly #plan: PlannedSchedule;
   #version = 0;
@@ -22,6 +22,8 @@ export class ScheduleKeeper extends Client<World> {
   }
 
   async run(): Promise<void> {
+    // An update starts a stalled schedule again, which would hide the stall. So most runs have no updates.
+    if (this.random.chance(0.6)) return;
     while (!this.world.quiet) {
       // The cap keeps this actor from delaying the end of the simulation.
       await this.sleep(Math.min(this.random.exponential(1_500), 2_000) * this.world.scenario.timeScale);

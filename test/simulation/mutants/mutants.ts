@@ -288,7 +288,8 @@ export const MUTANTS: readonly Mutant[] = [
     'the tasks of one lease run out in any order, also in an ordered topic',
     'return due.sort((a, b) => a - b);',
     'return due.reverse();',
-    { seeds: 1_000 },
+    // `lapse` has a second guard against this defect.
+    { seeds: 1_000, edits: [{ find: 'leasesInOrder(engine, topic).some(isEarlier)', replace: 'false' }] },
   ),
   one(
     'replace-drops-ttl',
