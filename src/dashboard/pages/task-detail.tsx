@@ -101,7 +101,9 @@ function Diagnosis({ task, info }: Props) {
         icon={Hourglass}
         title={`${worker ?? 'A worker'} has been running this task for ${brief(runMs)}`}
       >
-        {task.maxRunMs === null && <p>It has no time-out, so a handler that hangs keeps it for ever.</p>}
+        {task.maxRunMs === null && (
+          <p>It has no time-out. Unless its subscriber has one, a handler that hangs keeps it for ever.</p>
+        )}
         <div class="buttons">
           <EndAttempt task={task} />
           <SetTimeout info={info} />
