@@ -199,8 +199,17 @@ it('keeps an edit that the user makes during a save, and drops it at a reset', a
   expect([await weight.inputValue(), await page.locator('.dock').count()]).toEqual(['1', 0]);
 });
 
-it('offers no way to clear the ticks while their change is running', async () => {
+it('offers no way to change the ticks from the click on their button until the end of their change', async () => {
   await visit((await fill('locked', {})).list('ready'));
+  const answerCheck = await hold('GET');
+  await page.getByRole('button', { name: 'Cancel 1' }).click();
+  const controls = page.locator('.dock button:enabled:text("Clear"), table input:enabled');
+  const enabled = await controls.count();
+  answerCheck();
+  expect(enabled).toBe(0);
+  await page.getByRole('button', { name: 'Keep as it is' }).click();
+  expect(await controls.count()).toBe(3);
+
   const release = await hold('DELETE');
   await warningsOf('Cancel 1');
   await confirm('Cancel 1');

@@ -23,6 +23,10 @@ interface Selection {
   readonly isLocked?: boolean;
 }
 
+type Check = () => Promise<readonly string[]>;
+/** Wraps a button's check, so that the ticks are locked while it runs. */
+type Lock = (check: Check) => Check;
+
 /**
  * Holds live content above a table of tasks. While the table is frozen, no row may move. So this box then does not
  * shrink, and the page scrolls by as much as the box grows.
@@ -63,11 +67,18 @@ export function TaskTable({
   const [selection, setSelection] = useState<Selection | null>(null);
   const { rows, ids, isLocked = false }: Selection = selection ?? { rows: tasks, ids: [] };
   const select = (next: readonly string[]) => setSelection(next.length === 0 ? null : { rows, ids: next });
+  const [checks, setChecks] = useState(0);
+  // A button acts on the tasks that were ticked at its click. So the ticks stay as they are until its question opens.
+  const lockDuring: Lock = (check) => () => {
+    setChecks((running) => running + 1);
+    return check().finally(() => setChecks((running) => running - 1));
+  };
+  const isDisabled = isLocked || checks > 0;
   const all = (
     <input
       type="checkbox"
       aria-label="Select all tasks"
-      disabled={isLocked}
+      disabled={isDisabled}
       checked={ids.length === rows.length}
       onChange={({ currentTarget }) => select(currentTarget.checked ? rows.map(({ id }) => id) : [])}
     />
@@ -86,7 +97,7 @@ export function TaskTable({
                   <input
                     type="checkbox"
                     aria-label={`Select ${taskName(task)}`}
-                    disabled={isLocked}
+                    disabled={isDisabled}
                     checked={ids.includes(id)}
                     onChange={({ currentTarget }) =>
                       select(currentTarget.checked ? [...ids, id] : ids.filter((one) => one !== id))
@@ -138,6 +149,8 @@ export function TaskTable({
         ids.length > 0 && (
           <Bulk
             tasks={rows.filter(({ id }) => ids.includes(id))}
+            isDisabled={isDisabled}
+            lockDuring={lockDuring}
             onStart={() => setSelection({ rows, ids, isLocked: true })}
             onDone={() => select([])}
           />
@@ -174,11 +187,14 @@ export const PriorityField = ({ value }: { readonly value: number }) => (
   </>
 );
 
-function Bulk({
-  tasks,
-  onStart,
-  onDone,
-}: { readonly tasks: readonly WireTask[] } & Record<'onStart' | 'onDone', () => void>) {
+interface BulkProps extends Record<'onStart' | 'onDone', () => void> {
+  readonly tasks: readonly WireTask[];
+  /** Whether the ticks are locked. */
+  readonly isDisabled: boolean;
+  readonly lockDuring: Lock;
+}
+
+function Bulk({ tasks, isDisabled, lockDuring, onStart, onDone }: BulkProps) {
   const inState = (...states: readonly TaskState[]) => tasks.filter(({ state }) => states.includes(state));
   const [retriable, waiting, open] = [
     inState('dead', 'delayed'),
@@ -217,7 +233,7 @@ function Bulk({
           icon={RotateCcw}
           kind="main"
           run={forEach(retriable, 'Retried', retry)}
-          check={() => checkRetry(retriable)}
+          check={lockDuring(() => checkRetry(retriable))}
         >
           {`Retry ${retriable.length} now`}
         </Action>
@@ -227,7 +243,7 @@ function Bulk({
           icon={ArrowUpDown}
           run={forEach(waiting, 'Changed the priority of', prioritize)}
           ask={<PriorityField value={9} />}
-          check={() => checkAction('prioritize', waiting)}
+          check={lockDuring(() => checkAction('prioritize', waiting))}
         >
           {`Change priority of ${waiting.length}…`}
         </Action>
@@ -237,13 +253,13 @@ function Bulk({
           icon={Ban}
           kind="danger"
           run={forEach(open, 'Cancelled', cancel)}
-          check={() => checkCancel(open)}
+          check={lockDuring(() => checkCancel(open))}
           ask={<p>Cancel {counted(open.length, 'task')}? They do not come back.</p>}
         >
           {`Cancel ${open.length}…`}
         </Action>
       )}
-      <button type="button" onClick={onDone}>
+      <button type="button" disabled={isDisabled} onClick={onDone}>
         Clear
       </button>
     </div>
