@@ -130,8 +130,9 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'schedule-dies',
     'a schedule stops for good if its topic has no owner for half a minute',
     'const results = await enqueuing.catch(',
-    `if (await enqueuing.then(() => false, (error) => error.code === 'not-owner')) return;
+    `if (await enqueuing.then(() => false, (error) => (error.cause ?? error).code === 'not-owner')) return;
     const results = await enqueuing.catch(`,
+    { profile: 'schedules' },
   ),
   onKeyspace(
     'late-write-applied',
