@@ -22,6 +22,7 @@ const PLACES: Readonly<Record<string, RegExp>> = {
   'deploy/kubernetes/server.yaml': /\/ebbmark:/,
   'deploy/kubernetes/cassandra.yaml': /\/ebbmark:/,
   'deploy/kubernetes/cassandra-setup.yaml': /\/ebbmark:/,
+  'deploy/kubernetes/restore.yaml': /\/ebbmark:/,
 };
 
 /**
