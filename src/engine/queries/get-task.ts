@@ -14,7 +14,7 @@ import { decode, metadataOf, valueIn } from '../state/task-content.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
+import { EXPIRED_REASON, find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 
 /** Returns a task by its id. @throws QueueError `task-not-found` */
 export const getTask = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
@@ -100,11 +100,7 @@ export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
 
 /** Why a task has ended. A purged or expired task has no stored reason until a service updates its row. */
 const reasonOf = (task: AnyTask, state: TaskState): string | null =>
-  task.status !== 'ready' || state === 'dead'
-    ? task.reason
-    : state === 'expired'
-      ? 'its time to live is over'
-      : 'purged';
+  task.status !== 'ready' || state === 'dead' ? task.reason : state === 'expired' ? EXPIRED_REASON : 'purged';
 
 function attemptsOf(task: AnyTask): readonly AttemptInfo[] {
   const { history, status, attempt, worker, leasedAt, leaseUntil, changedAt, reason } = task;

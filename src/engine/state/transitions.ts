@@ -170,8 +170,10 @@ export function end(
   return ended;
 }
 
+export const EXPIRED_REASON = 'its time to live is over';
+
 export const expire = (state: State, task: AnyTask, now: number): TaskRow =>
-  end(state, task, 'expired', { reason: 'its time to live is over' }, now);
+  end(state, task, 'expired', { reason: EXPIRED_REASON }, now);
 
 /**
  * Moves a task to the dead letters. The time for which its message id stays taken (the dedup window) starts now, as if

@@ -12,7 +12,7 @@ import { throttledWarnings, type Warn } from '../../../core/throttled-warnings.t
 import { StoreUnavailableError } from '../../store.ts';
 import { type Access, type CassandraAddress, describeAddress } from './address.ts';
 import { onKeyspaceAltered, serializeRefreshes } from './control-connection.ts';
-import { RingOrderPolicy } from './coordinator-policy.ts';
+import { datacentersOf, RingOrderPolicy } from './coordinator-policy.ts';
 import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './driver-errors.ts';
 import { systemRuntime } from './system-runtime.ts';
 
@@ -124,7 +124,7 @@ export class CqlClient {
 
   /** The names of all datacenters of the cluster. */
   get datacenters(): readonly string[] {
-    return [...new Set(this.#client.hosts.values().map((host) => host.datacenter))].sort();
+    return datacentersOf(this.#client.hosts);
   }
 
   /** The nodes that are up, in a stable order. */

@@ -45,7 +45,7 @@ export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalanc
   override init(client: Client, hosts: HostMap, callback: (error: Error) => void): void {
     this.#client = client;
     this.#hosts = hosts;
-    const found = [...new Set(hosts.values().map((host) => host.datacenter))].sort();
+    const found = datacentersOf(hosts);
     if (this.#dc === null && found.length === 1) this.#dc = found[0]!;
     const choice = `dc=${found.join(' or ')}`;
     if (this.#dc === null) callback(refused('dc', `the cluster has several datacenters. Add ${choice} to the address`));
@@ -101,3 +101,7 @@ export class RingOrderPolicy extends cassandra.policies.loadBalancing.LoadBalanc
     return hosts.sort((a, b) => (rank(a) < rank(b) ? -1 : 1));
   }
 }
+
+/** The names of the datacenters of these nodes, sorted. */
+export const datacentersOf = (hosts: HostMap): readonly string[] =>
+  [...new Set(hosts.values().map((host) => host.datacenter))].sort();
