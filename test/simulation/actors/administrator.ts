@@ -17,6 +17,8 @@ export class Administrator extends Client<World> {
   readonly violations: string[] = [];
   /** The key to revoke next. A fault can begin between its creation and its revocation. */
   #valid: { readonly id: string; readonly key: string } | null = null;
+  /** The keys that were revoked at least `REVOKED_MS` ago. */
+  readonly #revoked: string[] = [];
   readonly #keyChecks: Promise<unknown>[] = [];
 
   /** Keys have a loop of their own, because a query of all servers waits for the end of a cut. */
@@ -97,8 +99,7 @@ export class Administrator extends Client<World> {
     const { servers } = this.world;
     const old = this.#valid;
     if (old !== null && (await this.#ask('revokeKey', (queue) => queue.keys.revokeKey(old.id))) !== null) {
-      const tryAll = () => Promise.all(servers.running.map((server) => this.#tryRevokedKey(server, old.key)));
-      this.#keyChecks.push(this.sleep(REVOKED_MS).then(tryAll));
+      this.#keyChecks.push(this.#checkRevocation(old.key));
     }
     const made = await this.#ask('createKey', (queue) => queue.keys.createKey({ name: 'key', roles: ['produce'] }));
     this.#valid = made;
@@ -108,13 +109,21 @@ export class Administrator extends Client<World> {
       process.receive(() => void queue.keys.check(made.key).catch(() => {}));
   }
 
+  /** Tries a revoked key at each server when its time is over. Tries the earlier ones again, because none may come back. */
+  async #checkRevocation(key: string): Promise<void> {
+    await this.sleep(REVOKED_MS);
+    this.#revoked.push(key);
+    const { running } = this.world.servers;
+    await Promise.all(running.flatMap((server) => this.#revoked.map((one) => this.#tryRevokedKey(server, one))));
+  }
+
   /** A server that reaches its database must refuse a revoked key, even if it reaches no peer. */
   async #tryRevokedKey({ process, queue }: Running, key: string): Promise<void> {
     const { loop } = this.world;
     const askedAt = loop.now;
     const row = await process.ask(() => queue.keys.check(key).catch(() => null));
     if (row === null || process.troubles.during(askedAt - 3 * REVOKED_MS, loop.now, ['process', 'database'])) return;
-    this.violations.push(`keys: server ${process.id} accepts a key that was revoked ${REVOKED_MS} ms ago`);
+    this.violations.push(`keys: server ${process.id} accepts a key that was revoked at least ${REVOKED_MS} ms ago`);
   }
 
   /** Makes a call that the history checker ignores. @returns null if it failed */
