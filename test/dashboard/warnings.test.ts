@@ -2,6 +2,7 @@
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import type { Queue, SettingsPatch } from '../../src/api/queue.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { tasksOf } from '../support/queue.ts';
 import { openPage, startBrowser } from './support/browser.ts';
 import { startFilled } from './support/scene.ts';
@@ -170,10 +171,7 @@ it('saves no mistyped or missing value, and points to its field', async () => {
 
 /** Holds back the page's calls with this method. @returns a function that lets them pass */
 async function hold(method: string): Promise<() => void> {
-  let release = (): void => {};
-  const released = new Promise<void>((resolve) => {
-    release = resolve;
-  });
+  const { promise: released, resolve: release } = deferred<void>();
   await page.route('**/v1/**', async (route) => {
     if (route.request().method() === method) await released;
     await route.continue();
@@ -260,7 +258,12 @@ it('moves no tick box when the diagnosis changes above a frozen list', async () 
   await page.evaluate("dispatchEvent(new Event('refresh'))");
   // The page scrolls, so that the new callouts do not push the cursors out of their box.
   await vi.waitUntil(() => page.evaluate('scrollY > 0'), { timeout: 30_000 });
-  expect(Math.abs((await all.boundingBox())!.y - before!.y)).toBeLessThan(1);
+  // The page scrolls in a ResizeObserver, just before a frame is painted. A later observer sees what the user sees.
+  const painted = await page.evaluate<number>(`new Promise((resolve) => {
+    const box = document.querySelector('[aria-label="Select all tasks"]');
+    new ResizeObserver(() => resolve(box.getBoundingClientRect().y)).observe(box);
+  })`);
+  expect(Math.abs(painted - before!.y)).toBeLessThan(1);
 });
 
 it('says so if the browser denies the clipboard', async () => {
