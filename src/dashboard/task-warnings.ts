@@ -1,7 +1,7 @@
 /** Finds out whether an action on tasks breaks the order or a limit of their topics, so that its button can warn first. */
-import type { TaskInfo, TopicInfo, TopTopics } from '../api/queue.ts';
+import type { TaskInfo, TopicInfo } from '../api/queue.ts';
 import { isPrefix } from '../core/names.ts';
-import { call, path, withQuery } from './api.ts';
+import { call, path } from './api.ts';
 import { count, counted, taskName } from './format.ts';
 import type { ShownTask } from './task-changes.ts';
 
@@ -10,11 +10,12 @@ const CHECKED = 20;
 
 export const SKIPS_A_TASK = 'later tasks will run, although an earlier one has not.';
 export const REFUSES_TASKS = 'A full topic refuses new tasks.';
+const UNCHECKED = 'The page has not checked all topics, so the following may not apply to any of them.';
 const NEWER_PAYLOAD =
   'A producer can replace the payload of a waiting task that has a message id. This cancels the newest payload, even if the page has not shown it.';
 
-/** A topic, and the number of its tasks that an action changes. Without a count, the action may change all. */
-interface Target {
+/** A topic or a prefix, and the most tasks that an action changes there. Without a count, it may change all. */
+export interface Bound {
   readonly topic: string;
   readonly count?: number;
 }
@@ -89,23 +90,25 @@ const ACTIONS = {
 } as const satisfies Record<string, readonly (keyof typeof RISKS)[]>;
 
 /**
- * @param targets a topic may occur several times
- * @param isAll whether `targets` lists all topics that the action affects
+ * @param bounds the bounds of the action's requests. A topic may occur several times. A prefix can gain topics at any
+ *   time, so it gets the warnings for all kinds of topic
  * @returns the warnings, which also mention any unchecked topics. Empty: the action breaks nothing
  */
-export async function checkAction(action: keyof typeof ACTIONS, targets: readonly Target[], isAll = true) {
+export async function checkAction(action: keyof typeof ACTIONS, bounds: readonly Bound[]): Promise<readonly string[]> {
   const tasks = new Map<string, number>();
-  for (const { topic, count = Number.POSITIVE_INFINITY } of targets) tasks.set(topic, (tasks.get(topic) ?? 0) + count);
+  for (const { topic, count = Number.POSITIVE_INFINITY } of bounds) tasks.set(topic, (tasks.get(topic) ?? 0) + count);
   const read = (topic: string) => call<TopicInfo>('GET', path('topics', topic)).catch(() => null);
-  const infos = await Promise.all([...tasks.keys()].slice(0, CHECKED).map(read));
-  const isChecked = isAll && tasks.size <= CHECKED && !infos.includes(null);
-  return ACTIONS[action].flatMap((name) => {
+  const topics = [...tasks.keys()].filter((topic) => !isPrefix(topic));
+  const infos = await Promise.all(topics.slice(0, CHECKED).map(read));
+  const isChecked = infos.length === tasks.size && !infos.includes(null);
+  const warnings = ACTIONS[action].flatMap((name) => {
     const { applies, kind, warning }: Risk = RISKS[name];
     const [first, ...others] = infos.filter((info) => info !== null && applies(info, tasks.get(info.topic)!));
     if (!isChecked && kind !== null) return warning(first ? `${first.topic} and any other ${kind}` : `any ${kind}`);
     if (!first) return [];
     return warning(others.length > 0 ? `${first.topic} and ${count(others.length)} more` : first.topic);
   });
+  return isChecked ? warnings : [UNCHECKED, ...warnings];
 }
 
 /** Checks a time-out in the settings of a topic or a prefix. The topics below a prefix may have limits of their own. */
@@ -123,10 +126,6 @@ export async function checkCancel(tasks: readonly ShownTask[]): Promise<readonly
   return isReplaceable ? [...warnings, NEWER_PAYLOAD] : warnings;
 }
 
-/** Checks a purge of a topic or a prefix. It also cancels tasks that start while its question is open. */
-export const checkPurge = (scope: string) =>
-  scope.endsWith('*') ? checkAction('cancelRunning', [], false) : checkAction('cancelRunning', [{ topic: scope }]);
-
 /** Checks a retry of dead and delayed tasks. A debounced task without a due time waits for a running one. */
 export async function checkRetry(tasks: readonly TaskInfo[]): Promise<readonly string[]> {
   const dead = tasks.filter(({ state }) => state === 'dead').map(({ topic }) => ({ topic, count: 1 }));
@@ -136,14 +135,4 @@ export async function checkRetry(tasks: readonly TaskInfo[]): Promise<readonly s
     unstarted.length > 0 && `This starts ${counted(unstarted.length, 'delayed task')} early that did not run before.`,
     unstarted.some(({ dueAt }) => dueAt === null) && 'A debounced task may then run beside the one that it waits for.',
   ].filter((warning) => warning !== false);
-}
-
-/** Checks a redrive of all dead letters of a topic, or of a prefix such as `crawl/*`. */
-export async function checkRedrive(scope: string): Promise<readonly string[]> {
-  if (!scope.endsWith('*')) return checkAction('redrive', [{ topic: scope }]);
-  const ranking = withQuery(path('admin', 'topics'), { prefix: scope.slice(0, -1), sort: 'dead', limit: CHECKED + 1 });
-  const top = await call<TopTopics>('GET', ranking).catch(() => null);
-  if (top === null) return checkAction('redrive', [], false);
-  const listed = top.topics.reduce((sum, { counts }) => sum + counts.dead, 0);
-  return checkAction('redrive', top.topics, !top.isSampled || (!top.isLowerBound && listed >= top.counts.dead));
 }

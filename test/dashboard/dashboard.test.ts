@@ -114,7 +114,9 @@ describe('an operator', () => {
     const page = await open('#/topics/old');
     await page.getByRole('button', { name: 'Purge…' }).click();
     const dialog = page.getByRole('dialog');
-    expect(await dialog.textContent()).toContain('Cancel 1,001 waiting tasks of old? This includes any that arrive');
+    expect(await dialog.textContent()).toContain(
+      'dead letters of old? The page has counted 1,001 waiting tasks. Any that arrive',
+    );
     const purge = dialog.getByRole('button', { name: 'Purge' });
     expect(await purge.isDisabled()).toBe(true);
     await dialog.getByRole('textbox').fill('old');
@@ -135,12 +137,10 @@ describe('an operator', () => {
     const page = await open('#/dead');
     await page.getByRole('row', { name: 'teapot' }).getByRole('button', { name: 'Redrive' }).click();
     const dialog = page.getByRole('dialog');
-    expect(await dialog.textContent()).toContain(
-      'Give 1 task of broken another try, with new attempts? This includes any',
-    );
+    expect(await dialog.textContent()).toContain('Give 1 task of broken another try, with new attempts?');
     expect(await dialog.evaluate((box) => box.scrollWidth - box.clientWidth), 'hidden width').toBe(0);
     await dialog.getByRole('button', { name: 'Redrive' }).click();
-    await page.getByText('Redrove 1 dead letter.').waitFor();
+    await page.getByText('Redrove 1 dead letter of broken.').waitFor();
     expect(await scene.queue.topic('broken')).toMatchObject({ counts: { ready: 1, dead: 1 } });
   });
 
@@ -153,7 +153,7 @@ describe('an operator', () => {
       }
     }
     const page = await open('#/topics?prefix=hooks%2F');
-    await page.getByRole('button', { name: 'Redrive 1,002 dead letters' }).click();
+    await page.getByRole('button', { name: 'Redrive all dead letters' }).click();
     await page.getByRole('dialog').getByLabel('Type hooks/* to confirm').fill('hooks/*');
     await page.getByRole('dialog').getByRole('button', { name: 'Redrive' }).click();
     await page.getByText('Redrove 1,002 dead letters of hooks/*.').waitFor();
@@ -232,7 +232,7 @@ describe('an operator', () => {
     const topic = await open('#/topics/urgent');
     await topic.getByRole('button', { name: 'Purge…' }).click();
     expect(await topic.getByRole('dialog').textContent()).toContain(
-      'Cancel 1 waiting task and 1 dead letter of urgent?',
+      'of urgent? The page has counted 1 waiting task and 1 dead letter.',
     );
     await page.getByRole('button', { name: 'Redrive' }).waitFor();
     await page.getByRole('button', { name: 'Cancel…' }).click();

@@ -113,8 +113,10 @@ it('offers nothing that the server refuses in a folder that is too deep for a pr
   onTestFinished(() => page.context().close());
   await page.getByRole('link', { name: `${prefix}mail` }).waitFor();
   await page.goto(`${scene.url}/ui/#/dead?prefix=${prefix}`);
-  await page.getByRole('button', { name: 'Discard' }).waitFor();
-  expect([await page.getByRole('button', { name: 'Redrive' }).count(), faults]).toEqual([0, []]);
+  await page.getByRole('button', { name: 'Redrive' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Redrive' }).click();
+  await page.getByText('Redrove 1 dead letter').waitFor();
+  expect(faults).toEqual([]);
 });
 
 it('does not cancel a ticked dead letter that runs again by now', async () => {
@@ -151,6 +153,12 @@ it('spares the dead letters and the attempt that came while a question was open'
   const page = await open('#/dead?prefix=late/');
   await confirmAfter('Discard', () => fail('late/b'));
   await page.getByText('Discarded 1 task.').waitFor();
+  await page.getByRole('link', { name: 'late/b' }).waitFor();
+  await confirmAfter('Redrive', () => fail('late/a').then(() => fail('late/b')));
+  await page.getByText('Redrove 1 dead letter of late/b.').waitFor();
+  await page.goto(`${scene.url}/ui/#/topics/late%2Fa`);
+  await confirmAfter('Redrive 1 dead letter', () => fail('late/a'));
+  await page.getByText('Redrove 1 dead letter of late/a.').waitFor();
 
   await queue.enqueue('late/c', tasksOf(1));
   const { id, leaseId } = await leaseOne('late/c');
@@ -159,7 +167,7 @@ it('spares the dead letters and the attempt that came while a question was open'
     queue.settle({ nack: [{ leaseId, delayMs: 0 }] }).then(() => leaseOne('late/c')),
   );
   await page.getByText('That attempt has ended already.').waitFor();
-  expect((await queue.topic('late/*')).counts).toMatchObject({ dead: 1, leased: 1 });
+  expect((await queue.topic('late/*')).counts).toMatchObject({ dead: 2, leased: 1 });
 });
 
 it('warns before a retry starts a delayed task that has never run', async () => {
@@ -471,7 +479,7 @@ it('says which lists and numbers come from a sample', async () => {
   }
 });
 
-it('names no exact count before a discard that would take more', async () => {
+it('discards only what its question names, also if the summary is incomplete', async () => {
   let [time, stepMs] = [0, 0];
   const engine = await started({ monotonic: () => (time += stepMs) });
   const fail = async (topic: string, reasons: readonly string[]) => {
@@ -495,12 +503,16 @@ it('names no exact count before a discard that would take more', async () => {
   const url = await server.listen('127.0.0.1', 0);
   onTestFinished(() => server.stop(0));
   const page = await open('#/workers');
-  for (const prefix of ['many/', 'late/']) {
+  // A discard empties the cache, so the cached prefix comes first.
+  for (const prefix of ['late/', 'many/']) {
     await page.goto(`${url}/ui/#/dead?prefix=${prefix}`);
     await page.getByText(`Dead letters of ${prefix}`).waitFor();
     await page.getByRole('button', { name: 'Discard' }).first().click();
-    expect
-      .soft(await page.getByRole('dialog').textContent(), prefix)
-      .toContain('Discard at least 2 tasks in at least 1 topic?');
+    expect(await page.getByRole('dialog').textContent()).toContain(`Discard 2 tasks of ${prefix}a?`);
+    // The clock stands still, so no time tells this letter from the counted ones. Nor would the clock of a slower server.
+    await fail(`${prefix}a`, ['broken']);
+    const answer = page.waitForResponse('**/discard');
+    await page.getByRole('dialog').getByRole('button', { name: 'Discard' }).click();
+    expect(await (await answer).json(), prefix).toEqual({ discarded: 2 });
   }
 });

@@ -60,12 +60,12 @@ it('warns before each kind of redrive that breaks an order or exceeds a quota', 
   const pages = await fill('orders', { ordered: true, maxWaiting: 1 }, 1);
   for (const [hash, button] of [
     [pages.groups, 'Redrive'],
-    [pages.prefix, 'Redrive'],
     [pages.topic, 'Redrive'],
     [pages.dead, 'Redrive'],
     [pages.list('dead'), 'Retry'],
   ] as const)
     expect(await warningsAt(hash, button), hash).toMatch(/breaks the order of orders\/a.*the quota of orders\/a/);
+  expect(await warningsAt(pages.prefix, 'Redrive')).toMatch(/may not apply.*any ordered topic.*any topic with a quota/);
   expect((await queue.topic('orders/a')).counts.dead).toBe(1);
 });
 

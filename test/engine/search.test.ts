@@ -69,6 +69,24 @@ test('a group of dead letters with different names can be listed and discarded, 
   expect((await queue.topic('hooks/*')).counts.dead).toBe(3);
 });
 
+test('a discard with `topics` takes no more than their counts, the oldest first, also over several steps', async () => {
+  const { queue } = await started();
+  for (const topic of ['named', 'other']) {
+    await queue.enqueue(
+      topic,
+      Array.from({ length: 450 }, (_, payload) => ({ payload })),
+    );
+    const leased = await queue.lease({ topics: [topic], max: 450 });
+    await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true, reason: 'broken' })) });
+  }
+  const discard = (count: number) =>
+    queue.discardDeadLetters({ reason: 'broken', topics: [{ topic: 'named', count }] });
+  await expect(discard(-1)).rejects.toMatchObject({ code: 'invalid-input' });
+  expect(await discard(250)).toEqual({ discarded: 250 });
+  expect((await queue.tasks('named', { state: 'dead', limit: 1 })).tasks).toMatchObject([{ payload: 250 }]);
+  expect((await queue.topic('other')).counts.dead).toBe(450);
+});
+
 const JAVASCRIPT = `Error: x
     at request (/app/node_modules/got/index.js:1:1)
     at deliver (file:///app/src/hooks.js:12:9)

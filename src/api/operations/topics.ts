@@ -128,6 +128,8 @@ export const TOPIC_OPERATIONS = {
     summary: 'Cancel all dead letters of one reason, over all topics or those with a prefix',
     http: 'POST /v1/admin/dead-letters/discard', tag: 'admin', roles: ['admin'],
     body: S.DiscardRequest, output: S.DiscardResult, errors: ['outcome-unknown'],
-    route: 'all', scope: 'filter', writes: true, repeatable: true, bulk: true,
+    route: 'all', scope: 'filter', writes: true, bulk: true,
+    // With `topics`, a retry could discard more than their counts.
+    repeatable: ({ topics }: Infer<typeof S.DiscardRequest>) => topics === undefined,
   },
 } as const satisfies Record<string, Operation>;

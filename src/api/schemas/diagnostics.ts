@@ -1,4 +1,5 @@
 /** The schemas of the operators' queries: top topics, dead letters, workers, cursors and blockers. */
+import { PAGE_TASKS } from '../../core/bounds.ts';
 import { lowerBound, OldestReadyMs, PrefixFilter, TaskId } from './common.ts';
 import {
   Component,
@@ -142,6 +143,13 @@ export const DiscardRequest = Strict(
     prefix: PrefixFilter,
     reason: Text('The reason of a group, as `deadLetterSummary` reports it.', { maxLength: 10_000 }),
     until: Optional(Time('Spares the tasks that became dead letters after this time, such as `last.at` of the group.')),
+    topics: Optional(
+      List(
+        Strict({ topic: Text(), count: Count() }),
+        'Discards only in these topics, and at most `count` letters in each, the oldest first. Pass `topics` of the group. Default: no limit.',
+        { maxItems: PAGE_TASKS },
+      ),
+    ),
   },
   undefined,
   { examples: [{ prefix: 'mail/', reason: '550 mailbox … is full' }] },

@@ -7,17 +7,17 @@ import { call, path, queryText, withQuery } from '../api.ts';
 import { atLeast, capitalized, count, counted, timeOfDay } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
-import { LATER_TASKS, MANY, redrive } from '../parts/actions.tsx';
+import { countedSoFar, MANY, redrive } from '../parts/actions.tsx';
 import { Ago, Card, Empty, Missing, NumberCell, PageTitle, Table } from '../parts/basics.tsx';
 import { FoundTaskList } from '../parts/found-tasks.tsx';
-import { MeContext, useCoversPrefix } from '../rights.ts';
+import { MeContext, useCoversPrefix, useMay } from '../rights.ts';
 import { to, toTopic } from '../route.ts';
 import { checkAction } from '../task-warnings.ts';
 
 const TOPICS_SHOWN = 2;
 /** A group's count and its list are polled at the same interval, so that they change together. */
 const EVERY_MS = 15_000;
-const titleOf = (reason: string): string => reason || 'No reason given';
+const titleOf = (reason: string): string => reason.trim() || 'No reason given';
 
 const lettersOf = (group: DeadLetterGroup, isAll: boolean): string =>
   `${atLeast(!isAll)}${counted(group.count, 'task')} in ${atLeast(!isAll)}${counted(group.topicCount, 'topic')}`;
@@ -29,16 +29,19 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   if (live.data === null) return <Missing live={live} />;
   const { at, dead, read, groups, isLowerBound } = live.data;
   const grouped = groups.reduce((sum, group) => sum + group.count, 0);
+  const isSample = read < dead || isLowerBound;
   // The server reads only the topics that had dead letters at `at`, so a later letter suggests others that it has missed.
-  const isAllRead = read >= dead && !isLowerBound && groups.every(({ last }) => last.at <= at);
+  const hasLater = groups.some(({ last }) => last.at > at);
   // Each server reports only its largest groups. If any is left out, a listed group may lack one server's letters.
-  const isAll = isAllRead && grouped === read;
-  const coverage = !isAllRead
+  const isAll = !isSample && !hasLater && grouped === read;
+  const coverage = isSample
     ? ` The groups count a sample of ${count(grouped)}: the newest in some topics with many or recent failures.`
     : grouped < read
       ? ` The ${groups.length} largest groups cover ${count(grouped)}.`
-      : '';
-  const buttons = (group: DeadLetterGroup) => <Buttons prefix={prefix} group={group} isAll={isAll} />;
+      : hasLater
+        ? ' The groups include some later ones.'
+        : '';
+  const buttons = (group: DeadLetterGroup) => <Buttons prefix={prefix} group={group} isSample={isSample} />;
   if (query.has('group')) {
     const reason = query.get('reason') ?? '';
     const group = groups.find((one) => one.reason === reason);
@@ -127,59 +130,60 @@ function Letters({ prefix, reason }: { readonly prefix: string; readonly reason:
   );
 }
 
-function Buttons({
-  prefix,
-  group,
-  isAll,
-}: {
-  readonly prefix: string;
-  readonly group: DeadLetterGroup;
-  readonly isAll: boolean;
-}) {
+/**
+ * The question, the warnings and the requests of a group's buttons all follow from the same bounds. So an old or
+ * incomplete summary cannot make the server do more than the question says.
+ */
+function Buttons(props: { readonly prefix: string; readonly group: DeadLetterGroup; readonly isSample: boolean }) {
+  const { prefix, group, isSample } = props;
   const { reason, topicCount, topics } = group;
   const below = `${prefix}*`;
-  const typed = group.count > MANY || !isAll ? below : undefined;
-  const check = (action: 'redrive' | 'cancel') => () =>
-    // The counts of a sample are too low.
-    checkAction(action, isAll ? topics : topics.map(({ topic }) => ({ topic })), isAll && topics.length === topicCount);
+  const isListed = !isSample && topics.length === topicCount;
+  const bounds = isListed ? topics : [{ topic: below }];
+  const typed = group.count > MANY || !isListed ? below : undefined;
+  const mayRedrivePrefix = useCoversPrefix(prefix) && hasSums(prefix);
+  const mayChange = useMay('admin');
   const discard = async (): Promise<string> => {
     const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), {
       prefix,
       reason,
-      // The dialog has shown an exact count, so dead letters that arrived later must not be discarded.
-      ...(isAll && { until: group.last.at }),
+      // `until` spares later letters that have taken the place of counted ones.
+      ...(isListed && { topics, until: group.last.at }),
     });
     return `Discarded ${counted(discarded, 'task')}.`;
   };
-  const letters = isAll
-    ? `${counted(group.count, 'task')} of ${topicCount === 1 ? topics[0]!.topic : counted(topicCount, 'topic')}`
-    : lettersOf(group, false);
+  const letters = isListed
+    ? new Intl.ListFormat('en-GB').format(topics.map(({ topic, count }) => `${counted(count, 'task')} of ${topic}`))
+    : `all dead letters of ${below} with this error`;
   const ask = (question: string) => (
     <>
       <p>{question}</p>
       <p class="message">{titleOf(reason)}</p>
+      {!isListed && <p>{countedSoFar(lettersOf(group, false))}</p>}
     </>
   );
   return (
     <>
-      {useCoversPrefix(prefix) && hasSums(prefix) && (
+      {isListed || mayRedrivePrefix ? (
         <Action
-          run={() => redrive(below, { reason })}
-          check={check('redrive')}
+          run={() => redrive(bounds, reason)}
+          check={() => checkAction('redrive', bounds)}
           icon={RotateCcw}
           typed={typed}
-          ask={ask(`Give ${letters} another try, with new attempts? ${LATER_TASKS}`)}
+          ask={ask(`Give ${letters} another try, with new attempts?`)}
         >
           Redrive…
         </Action>
+      ) : (
+        mayChange && <small>To redrive, open a folder or a topic.</small>
       )}
       <Action
         run={discard}
-        check={check('cancel')}
+        check={() => checkAction('cancel', bounds)}
         icon={Trash2}
         kind="danger"
         typed={typed}
-        ask={ask(`Discard ${letters}? ${isAll ? '' : `${LATER_TASKS} `}They do not come back.`)}
+        ask={ask(`Discard ${letters}? They do not come back.`)}
       >
         Discard…
       </Action>

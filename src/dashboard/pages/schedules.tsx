@@ -53,7 +53,7 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
                 <td class="actions">
                   <RunNow name={one.name} />
                   <Pause name={one.name} isPaused={one.paused} />
-                  <Delete name={one.name} topic={one.topic} />
+                  <Delete name={one.name} />
                 </td>
               </tr>
             ))}
@@ -172,14 +172,14 @@ function RunNow({ name }: { readonly name: string }) {
   );
 }
 
-function Delete({ name, topic }: { readonly name: string; readonly topic: string }) {
+function Delete({ name }: { readonly name: string }) {
   const run = async (): Promise<string> => {
     await call('DELETE', path('schedules', name));
     return `Deleted the schedule ${name}.`;
   };
   const ask = (
     <p>
-      Delete the schedule <b>{name}</b>? It puts no more tasks into <b>{topic}</b>. Existing tasks stay.
+      Delete the schedule <b>{name}</b>? It enqueues no more tasks. Existing tasks stay.
     </p>
   );
   return (

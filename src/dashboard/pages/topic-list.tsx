@@ -202,7 +202,7 @@ function Buttons({ prefix, top, info }: { readonly prefix: string; readonly top:
       {prefix !== '' && counts.dead > 0 && <Redrive topic={below} dead={counts.dead} isLowerBound={isLowerBound} />}
       {/* No button purges the whole queue. */}
       {prefix !== '' && counts.ready + counts.delayed > 0 && (
-        <Purge topic={below} counts={counts} isLowerBound={isLowerBound} of={`${topics}, all of ${below}`} />
+        <Purge topic={below} counts={counts} isLowerBound={isLowerBound} topics={topics} />
       )}
     </>
   );

@@ -4,22 +4,23 @@ import type { ComponentChildren } from 'preact';
 import type { RedriveResult, SettingsPatch, TopicCounts, TopicInfo } from '../../api/queue.ts';
 import { REFUSALS_SHOWN } from '../../core/bounds.ts';
 import type { SettingName } from '../../core/settings.ts';
-import { call, path } from '../api.ts';
+import { type CallError, call, path } from '../api.ts';
 import { atLeast, count, counted, taskName } from '../format.ts';
 import { checkSettings, namesOf } from '../setting-warnings.ts';
 import { cancel, endAttempt, type ShownTask } from '../task-changes.ts';
-import { checkAction, checkCancel, checkPurge, checkRedrive } from '../task-warnings.ts';
+import { type Bound, checkAction, checkCancel } from '../task-warnings.ts';
 import { Action } from './action-button.tsx';
 import { NUMBER_FIELD } from './basics.tsx';
-import type { Outcome } from './toast.tsx';
+import { failureText, type Outcome } from './toast.tsx';
 
 export const admin = (topic: string, verb: string): string => path('admin', 'topics', topic, verb);
 
 /** The user must type the name of the topic to purge or redrive more tasks than this. */
 export const MANY = 1_000;
 
-/** A dialog shows a count, but a purge or a redrive also affects tasks that arrive before the user confirms. */
-export const LATER_TASKS = 'This includes any that arrive while this question is open.';
+/** The question of an action without a limit names only its scope. The count follows as a hint, because it can be old. */
+export const countedSoFar = (tasks: string): string =>
+  `The page has counted ${tasks}. Any that arrive before you confirm are included.`;
 
 export function Pause({ topic, ask }: { readonly topic: string; readonly ask?: ComponentChildren }) {
   const run = () => call('POST', admin(topic, 'pause')).then(() => `Paused ${topic}.`);
@@ -44,13 +45,24 @@ export function Resume({ topic }: { readonly topic: string }) {
 
 const letters = (dead: number): string => counted(dead, 'dead letter');
 
-/** Redrives the dead letters of a topic or a prefix, and says why the server has refused some. */
-export async function redrive(topic: string, filter: { readonly reason?: string }): Promise<Outcome> {
-  const { redriven, refused } = await call<RedriveResult>('POST', admin(topic, 'redrive'), filter);
-  const text = `Redrove ${letters(redriven)}${topic === '*' ? '' : ` of ${topic}`}.`;
-  if (refused.length === 0) return text;
-  const number = atLeast(refused.length === REFUSALS_SHOWN) + count(refused.length);
-  return { text: `${text} The server refused ${number}: ${refused[0]!.detail}`, isFailure: true };
+/** Redrives dead letters within the bounds, and says why the server has refused some. */
+export async function redrive(bounds: readonly Bound[], reason?: string): Promise<Outcome> {
+  let total = 0;
+  let failure = '';
+  for (const { topic, count: limit } of bounds) {
+    try {
+      const { redriven, refused } = await call<RedriveResult>('POST', admin(topic, 'redrive'), { reason, limit });
+      total += redriven;
+      const number = atLeast(refused.length === REFUSALS_SHOWN) + count(refused.length);
+      if (refused.length > 0) failure = `The server refused ${number} in ${topic}: ${refused[0]!.detail}`;
+    } catch (error) {
+      if (total === 0) throw error;
+      failure = `Stopped at ${topic}. ${failureText(error as CallError)}`;
+      break;
+    }
+  }
+  const text = `Redrove ${letters(total)}${bounds.length > 1 || bounds[0]!.topic === '*' ? '' : ` of ${bounds[0]!.topic}`}.`;
+  return failure === '' ? text : { text: `${text} ${failure}`, isFailure: true };
 }
 
 interface OfTopics {
@@ -59,28 +71,32 @@ interface OfTopics {
   readonly isLowerBound?: boolean;
 }
 
+/** Redrives the counted dead letters of a topic, or all dead letters of a prefix. */
 export function Redrive({ topic, dead, isLowerBound = false }: OfTopics & { readonly dead: number }) {
-  const run = () => redrive(topic, {});
+  const isAll = topic.endsWith('*');
+  const bounds = [isAll ? { topic } : { topic, count: dead }];
+  const what = isAll ? 'all dead letters' : letters(dead);
   const ask = (
     <p>
-      Give {atLeast(isLowerBound) + letters(dead)} of <b>{topic}</b> another try, with new attempts? {LATER_TASKS}
+      Give {what} of <b>{topic}</b> another try, with new attempts?{' '}
+      {isAll && countedSoFar(atLeast(isLowerBound) + count(dead))}
     </p>
   );
   return (
     <Action
-      run={run}
+      run={() => redrive(bounds)}
       ask={ask}
-      check={() => checkRedrive(topic)}
+      check={() => checkAction('redrive', bounds)}
       typed={isLowerBound || dead > MANY ? topic : undefined}
       icon={RotateCcw}
     >
-      {`Redrive ${atLeast(isLowerBound)}${letters(dead)}…`}
+      {`Redrive ${what}…`}
     </Action>
   );
 }
 
-export function Purge(props: OfTopics & { readonly counts: TopicCounts; readonly of?: string }) {
-  const { topic, counts, of = topic, isLowerBound = false } = props;
+export function Purge(props: OfTopics & { readonly counts: TopicCounts; readonly topics?: string }) {
+  const { topic, counts, topics, isLowerBound = false } = props;
   const waiting = counts.ready + counts.delayed;
   const run = () => call('DELETE', path('topics', topic)).then(() => `Purged ${topic}.`);
   const parts = [
@@ -90,7 +106,10 @@ export function Purge(props: OfTopics & { readonly counts: TopicCounts; readonly
   ];
   const ask = (
     <p>
-      Cancel <b>{atLeast(isLowerBound) + new Intl.ListFormat('en-GB').format(parts)}</b> of <b>{of}</b>? {LATER_TASKS}{' '}
+      Cancel all waiting tasks, running tasks and dead letters of <b>{topic}</b>?{' '}
+      {countedSoFar(
+        atLeast(isLowerBound) + new Intl.ListFormat('en-GB').format(parts) + (topics ? ` in ${topics}` : ''),
+      )}{' '}
       They do not come back.
     </p>
   );
@@ -98,7 +117,7 @@ export function Purge(props: OfTopics & { readonly counts: TopicCounts; readonly
     <Action
       run={run}
       ask={ask}
-      check={() => checkPurge(topic)}
+      check={() => checkAction('cancelRunning', [{ topic }])}
       kind="danger"
       icon={Trash2}
       typed={isLowerBound || waiting + counts.dead > MANY ? topic : undefined}

@@ -498,6 +498,7 @@ class AsyncOperations(ABC):
         prefix: str | None = None,
         reason: str,
         until: datetime | None = None,
+        topics: Sequence[models.DeadLetterGroupTopic] | None = None,
     ) -> models.DiscardResult:
         """Cancel all dead letters of one reason, over all topics or those with a prefix. See
         `Client.discard_dead_letters`.
@@ -509,8 +510,10 @@ class AsyncOperations(ABC):
                 "prefix": prefix,
                 "reason": reason,
                 "until": until,
+                "topics": topics,
             },
             is_bulk=True,
+            is_repeatable=False,
         )
         return await self._call(call, models.DiscardResult)
 

@@ -670,6 +670,7 @@ class Operations(ABC):
         prefix: str | None = None,
         reason: str,
         until: datetime | None = None,
+        topics: Sequence[models.DeadLetterGroupTopic] | None = None,
     ) -> models.DiscardResult:
         """Cancel all dead letters of one reason, over all topics or those with a prefix.
 
@@ -678,6 +679,8 @@ class Operations(ABC):
         prefix: Selects only topics whose names begin with this text.
         reason: The reason of a group, as `dead_letter_summary` reports it.
         until: Spares the tasks that became dead letters after this time, such as `last.at` of the group.
+        topics: Discards only in these topics, and at most `count` letters in each, the oldest first. Pass `topics` of
+            the group. Default: no limit.
         """
         call = Call(
             "POST",
@@ -686,8 +689,10 @@ class Operations(ABC):
                 "prefix": prefix,
                 "reason": reason,
                 "until": until,
+                "topics": topics,
             },
             is_bulk=True,
+            is_repeatable=False,
         )
         return self._call(call, models.DiscardResult)
 
