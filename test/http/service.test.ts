@@ -1,8 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { ERROR_CODES } from '../../src/core/errors.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { parseMetrics } from './support/prometheus.ts';
-import { serverForFile, serverForTest } from './support/server.ts';
+import { connectRaw, rawPost, serverForFile, serverForTest } from './support/server.ts';
 
 const server = await serverForFile();
 
@@ -145,4 +146,16 @@ describe('every answer', () => {
     const preflight = await server.call('OPTIONS', '/v1/leases', { headers: { origin: 'http://example.org' } });
     expect(preflight.status).toBe(405);
   });
+});
+
+it('logs the change of an operator who hangs up before the answer', async () => {
+  const logged = deferred<object>();
+  const info = (fields: object, message: string) =>
+    void (message === 'changed by an operator' && logged.resolve(fields));
+  const ignore = (): void => {};
+  const { port } = await serverForTest({ log: { debug: ignore, info, warn: ignore, error: ignore } }, (app) =>
+    app.server.on('request', (request, response) => request.on('end', () => setImmediate(() => response.destroy()))),
+  );
+  (await connectRaw(port)).socket.write(rawPost('/v1/admin/topics/mail/pause', '{}'));
+  expect(await logged.promise).toMatchObject({ operation: 'pause', topic: 'mail' });
 });
