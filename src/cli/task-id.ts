@@ -1,11 +1,12 @@
 /** Task ids can have over 100 characters. Commands show and accept the first 26 characters, which are unique. */
 import type { QueueCalls } from '../client/http-queue.ts';
 import { isFromKey } from '../core/message-keys.ts';
+import { UID_PATTERN } from '../core/short-id.ts';
 import { safeText } from '../core/text.ts';
 import { CommandError } from './failure.ts';
 import { type OutputOptions, word } from './output.ts';
 
-const SHORT_ID = /^([0-9A-HJKMNP-TV-Z]{26})…?$/;
+const SHORT_ID = new RegExp(`^(${UID_PATTERN})…?$`);
 /** Ids up to this length are shown whole. */
 const WHOLE = 40;
 const PAGE = 1_000;

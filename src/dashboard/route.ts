@@ -1,5 +1,6 @@
 /** Routes live in the URL's fragment. Browsers never send it, so no proxy can rewrite the topic names in it. */
 import { useLayoutEffect, useState } from 'preact/hooks';
+import { UID_PATTERN } from '../core/short-id.ts';
 import { type Query, withQuery } from './api.ts';
 
 export interface Route {
@@ -17,7 +18,7 @@ const decoded = (text: string): string => {
 
 export const withoutStar = (prefix: string): string => prefix.replace(/\*$/, '');
 
-const TASK_ID = /^[0-9A-Z]{26}[.~]/;
+const TASK_ID = new RegExp(`^${UID_PATTERN}[.~]`);
 
 function currentRoute(): Route {
   const [path = '', query = ''] = location.hash.slice(2).split('?');

@@ -2,6 +2,7 @@
  * Formats and parses the two identifiers of a task. The *task id* is public, and never changes. The *place* is the key
  * of the task's row within its topic, and changes when the task moves.
  */
+import { UID_PATTERN } from '../../core/short-id.ts';
 import type { DelayedRow, TaskRow } from '../../storage/tables.ts';
 
 export type AnyTask = TaskRow | DelayedRow;
@@ -32,7 +33,7 @@ export const placeIdOf = (task: AnyTask): string => task.taskId ?? `${task.uid}.
 export const idWithMessage = (uid: string, messageId: string): string =>
   `${uid}~${Buffer.from(messageId, 'utf8').toString('base64url')}`;
 
-const UID = /^[0-9A-HJKMNP-TV-Z]{26}$/;
+const UID = new RegExp(`^${UID_PATTERN}$`);
 
 /** The inverse of `taskIdOf`. Null: the text is not a task id. */
 export function parseTaskId(
