@@ -2,6 +2,7 @@
 import { expect, test } from 'vitest';
 import { failureKind } from '../../src/core/reason.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
+import { mergeSums } from '../../src/engine/queries/merge-answers.ts';
 import { tasksOf } from '../support/queue.ts';
 import { Server, started } from './support/server.ts';
 
@@ -152,4 +153,23 @@ test('finds a task once, although its message id and its uid both point to it', 
   const [leased] = await queue.lease({ topics: ['mail'] });
   await queue.settle({ nack: [{ leaseId: leased!.leaseId, dead: true }] });
   expect((await queue.search({ text: task!.id! })).tasks).toHaveLength(1);
+});
+
+test('a merged prefix is a lower bound if a server has cut it off its list', async () => {
+  const { queue } = await started();
+  await Promise.all(Array.from({ length: 100 }, (_, at) => queue.enqueue(`f${at}/a`, { payload: 1 })));
+  const full = await queue.topTopics({});
+  const other = { ...full, prefixes: [{ ...full.prefixes[0]!, prefix: 'other/', topics: 2 }] };
+  expect(mergeSums([full, other]).prefixes.slice(0, 2)).toMatchObject([
+    { prefix: 'other/', isLowerBound: true },
+    { isLowerBound: false },
+  ]);
+});
+
+test('does not advise more workers for a task of a paused topic', async () => {
+  const { queue } = await started();
+  const [, second] = await queue.enqueue('mail', tasksOf(2));
+  await queue.pause('mail');
+  const { blockers } = await queue.why('mail', { task: second!.id! });
+  expect(blockers.at(-1)!.remedy).toBe('A higher priority: reschedule the task.');
 });

@@ -74,6 +74,11 @@ export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<T
       ...anyOf(both, ['isLowerBound']),
     });
   }
+  // A server lists only its largest prefixes. If its list is full, it may have topics of an unlisted one too.
+  const fullLists = answers.map((answer) => answer.prefixes).filter(({ length }) => length >= PREFIXES);
+  for (const [prefix, child] of prefixes)
+    if (fullLists.some((list) => list.every((one) => one.prefix !== prefix)))
+      prefixes.set(prefix, { ...child, isLowerBound: true });
   return {
     ...sums(answers, ['count', 'sampledTopics']),
     counts: sumOf(answers.map(({ counts }) => counts)),

@@ -36,7 +36,7 @@ export function why(engine: Engine, name: string, id: string | undefined): Expla
   const refusal = info.state === 'dead' ? refusalToRedrive(engine.state, task, now) : null;
   const blockers =
     info.state === 'ready'
-      ? [...ofTopic, ...positionBlockers(engine.state, topic, task)]
+      ? [...ofTopic, ...positionBlockers(engine.state, topic, task, ofTopic.length > 0)]
       : [stateBlocker(topic, info, refusal?.detail ?? null)];
   const servable = blockers.length === 0;
   const isInTier = (tier: number): boolean =>
@@ -144,8 +144,8 @@ function aheadInLog(
   return (open?.firstRetry === task.id ? 0 : retries - 1) + (isBehindHead ? ready - retries : 0);
 }
 
-/** Counts the ready tasks of the topic that workers may get before this task. */
-function positionBlockers(state: State, topic: Topic, task: AnyTask): readonly Blocker[] {
+/** Counts the ready tasks of the topic that workers may get before this task. @param isBlocked whether a limit holds the topic back, so that more workers would not help */
+function positionBlockers(state: State, topic: Topic, task: AnyTask, isBlocked: boolean): readonly Blocker[] {
   if (isDelayed(task)) return [];
   const { ordered, buckets, tierShare } = topic.settings;
   const mayComeFirst = (log: Log): boolean =>
@@ -157,7 +157,9 @@ function positionBlockers(state: State, topic: Topic, task: AnyTask): readonly B
   }
   if (count <= 0) return [];
   const detail = `Up to ${count} ${count === 1 ? 'task of the topic is' : 'tasks of the topic are'} handed out before it.`;
-  const remedy = ordered ? 'Wait: the topic is ordered.' : 'More workers, or a higher priority: reschedule the task.';
+  const remedy = ordered
+    ? 'Wait: the topic is ordered.'
+    : `${isBlocked ? 'A' : 'More workers, or a'} higher priority: reschedule the task.`;
   return [{ code: 'behind-others', detail, until: null, remedy, leases: [] }];
 }
 
