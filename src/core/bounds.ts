@@ -101,6 +101,8 @@ export const KEY_TIME = {
 export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
 /** The maximum number of dead letters that one redrive moves. */
 export const REDRIVE_TASKS = 1_000_000_000;
+/** The longest text that a search for tasks takes. */
+export const SEARCH_CHARACTERS = 1_000;
 /** The maximum number of disconnected workers for which a server keeps a reconnection timer. */
 export const ABSENT_WORKERS = 10_000;
 /** The most workers in the answer of `workers`. */

@@ -183,6 +183,7 @@ function Page({ route }: { readonly route: Route }) {
   if (found === undefined) return <p>There is no such page.</p>;
   // Every page is allowed until the caller's roles are known.
   if (me === NOBODY || found.isOpen(me)) return <found.Page query={route.query} />;
+  if (!me.requiresKeys) return <p>This server does not ask for API keys.</p>;
   return page === '' ? <Topics query={route.query} /> : <p>This key does not open this page.</p>;
 }
 

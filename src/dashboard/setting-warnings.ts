@@ -1,5 +1,6 @@
 /** Finds out whether a change of settings, or its undo, breaks an order, changes a limit, or deletes data sooner. */
 import type { SettingsPatch, TopicInfo } from '../api/queue.ts';
+import { isPrefix } from '../core/names.ts';
 import type { SettingName } from '../core/settings.ts';
 import { checkTimeout, REFUSES_TASKS, SKIPS_A_TASK } from './task-warnings.ts';
 
@@ -28,7 +29,9 @@ export function checkSettings(info: TopicInfo, patch: SettingsPatch): readonly s
         Math.sign(Number(patch[name] ?? Infinity) - Number(settings[name] ?? Infinity)) === sign,
     );
   return [
-    changed(['ordered', 'stopAtDead']).some(isInForce) && `This breaks the order: ${SKIPS_A_TASK}`,
+    (settings.ordered || isPrefix(topic)) &&
+      changed(['ordered', 'stopAtDead']).some(isInForce) &&
+      `This breaks the order: ${SKIPS_A_TASK}`,
     !changed(['ordered', 'buckets']).every(isInForce) && 'An order and buckets ignore priorities.',
     changed(PLACEMENTS).length > 0 &&
       'Tasks that wait already keep their place, and may run neither by priority nor by age. An urgent task may wait behind all of them.',

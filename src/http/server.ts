@@ -3,6 +3,7 @@ import Fastify, { type FastifyError, type FastifyInstance, type FastifyReply, ty
 import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
+import { REFUSALS } from '../core/refusals.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
 import { controlAccess } from './auth/access.ts';
@@ -25,7 +26,6 @@ import { Accounts } from './overload/key-accounts.ts';
 import { KeyScheduler } from './overload/key-scheduler.ts';
 import { LongPolls } from './overload/long-polls.ts';
 import { limitPipelining } from './overload/pipelining.ts';
-import { REFUSALS } from './overload/refusals.ts';
 import { admitRequests, skipClosedConnections } from './overload/request-hooks.ts';
 import { type BudgetLimits, limitsFrom } from './overload/sizing.ts';
 import { SlowReaders } from './overload/slow-readers.ts';

@@ -235,7 +235,7 @@ describe('an operator', () => {
       'of urgent? The page has counted 1 waiting task and 1 dead letter.',
     );
     await page.getByRole('button', { name: 'Redrive' }).waitFor();
-    await page.getByRole('button', { name: 'Cancel…' }).click();
+    await page.getByRole('button', { name: 'Cancel the task…' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Cancel' }).click();
     await page.getByText('Cancelled the task.').waitFor();
     expect(await scene.queue.topic('urgent')).toMatchObject({ counts: { ready: 1, dead: 0 } });
@@ -312,6 +312,8 @@ describe('with keys', () => {
     await page.getByLabel('API key').fill(key);
     await page.keyboard.press('Enter');
     await page.getByRole('textbox', { name: 'Name' }).fill('billing');
+    await page.keyboard.press('Enter');
+    await page.getByText('Tick at least one role.').waitFor();
     await page.getByLabel('produce').check();
     for (const prefix of ['mail/ ', 'a/, b/', 'mail/']) {
       await page.getByLabel('Topic prefix').fill(prefix);
@@ -330,6 +332,8 @@ describe('with keys', () => {
     await page.getByText('Revoked the key billing.').waitFor();
     expect((await callWith()).status).toBe(401);
     expect(await page.getByRole('row', { name: 'billing' }).count()).toBe(1);
+    await page.getByRole('row', { name: 'operator' }).getByRole('button', { name: 'Revoke…' }).click();
+    await page.getByRole('dialog').getByText('You are logged in with this key.').waitFor();
   });
 
   it('asks for one, and a key that can only look sees nothing to press', async () => {

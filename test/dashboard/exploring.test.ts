@@ -113,7 +113,7 @@ it('shows the end of a long message id, and says that a cancel takes a replaced 
   await scene.queue.enqueue('urls', { payload: 1, messageId: `https://example.org/${'a/'.repeat(60)}page-17` });
   await visit('#/tasks?prefix=urls');
   await page.getByRole('link', { name: /^https.*….*page-17$/ }).click();
-  await page.getByRole('button', { name: 'Cancel…' }).click();
+  await page.getByRole('button', { name: 'Cancel the task…' }).click();
   await page.getByRole('dialog').getByText('This cancels the newest payload').waitFor();
 });
 

@@ -145,6 +145,7 @@ it('warns before a change of settings, and before its undo', async () => {
   expect(await warningsOf('Save')).toMatch(/ignore priorities.*A longer time.*changes a quota/);
   await confirm('Save');
   expect(await warningsOf('Undo')).toMatch(/breaks the order.*delete data sooner.*changes a limit.*changes a quota/);
+  await page.getByRole('dialog').getByText('Tasks at a time: 5 → inherited').waitFor();
   expect((await queue.topic('undone/a')).settings.ordered).toBe(true);
   await confirm('Undo');
   await page.getByText('Restored the settings').waitFor();
@@ -154,7 +155,9 @@ it('warns before a change of settings, and before its undo', async () => {
 
 it('saves no mistyped or missing value, and points to its field', async () => {
   await visit(`${(await fill('mistyped', { maxInFlight: 3 })).topic}?tab=settings`);
+  await page.getByLabel('Rate', { exact: true }).fill('5');
   for (const [label, wrong, right] of [
+    ['Period of Rate', '', '2'],
     ['Tasks at a time', '1,5', '2'],
     ['Priority bands', '1.5 high', '1, 5'],
     ['Attempts', '', '4'],
@@ -271,4 +274,41 @@ it('says so if the browser denies the clipboard', async () => {
   await page.context().grantPermissions([]);
   await page.getByRole('button', { name: 'Copy the command' }).click();
   await page.getByText('Copy the command by hand.').waitFor();
+});
+
+it('gives no warning or remedy that cannot apply', async () => {
+  const loose = await fill('loose', { stopAtDead: true });
+  expect(await warningsAt(`${loose.topic}?tab=settings`, 'Reset')).toBe('');
+  await visit((await fill('single', { ordered: true, maxInFlight: 1 })).topic);
+  await page.getByRole('button', { name: 'Set a time-out' }).click();
+  await page.getByLabel('Time-out in minutes').fill('0');
+  expect([await page.getByText('Allow 2').count(), await page.locator('input:invalid').count()]).toEqual([0, 1]);
+  await visit('#/keys');
+  await page.getByText('This server does not ask for API keys.').waitFor();
+});
+
+it('shows odd texts: a blank reason, a reversing character, and a match after İ or with a quote', async () => {
+  await queue.enqueue('odd/a', { payload: { city: 'İstanbul ÄÖ', say: 'a"b' }, messageId: 'x\u202Ey' });
+  const [task] = await queue.lease({ topics: ['odd/a'] });
+  await queue.settle({ nack: [{ leaseId: task!.leaseId, dead: true, reason: ' ' }] });
+  await visit(`#/search?q=${'x'.repeat(3_000)}`);
+  await page.getByText('the text has more than 1,000 characters').waitFor();
+  await visit('#/dead?prefix=odd/');
+  await page.getByRole('link', { name: 'No reason given' }).waitFor();
+  for (const [find, marked] of Object.entries({ äö: 'ÄÖ', 'a"b': 'a\\"b' })) {
+    await visit(`#/tasks?prefix=odd/&find=${find}`);
+    expect(await page.locator('mark').textContent()).toBe(marked);
+  }
+  await page.locator('a.id').click();
+  const [name, badge] = [await page.locator('h1 .id').boundingBox(), await page.locator('h1 .badge').boundingBox()];
+  expect(badge!.x).toBeGreaterThanOrEqual(name!.x + name!.width);
+});
+
+it('covers no button of the dock with a toast on a phone', async () => {
+  await visit((await fill('phone', {})).list('ready'));
+  await page.setViewportSize({ width: 360, height: 700 });
+  onTestFinished(() => page.setViewportSize({ width: 1280, height: 800 }));
+  await page.evaluate("dispatchEvent(new CustomEvent('say', { detail: { text: 'Refused.', isFailure: true } }))");
+  const [toast, dock] = [await page.locator('.toast').boundingBox(), await page.locator('.dock').boundingBox()];
+  expect(toast!.y + toast!.height).toBeLessThanOrEqual(dock!.y);
 });

@@ -8,6 +8,7 @@ import {
   PAGE_TASKS,
   PRODUCER_ID_CHARACTERS,
   RUN_MS,
+  SEARCH_CHARACTERS,
   WAIT_MS,
 } from '../../core/bounds.ts';
 import { pageRequest, Refusal, TaskId, TOPIC } from './common.ts';
@@ -262,7 +263,7 @@ export const taskFilters = {
   contains: Optional(
     Text(
       'Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.',
-      { maxLength: 1_000 },
+      { maxLength: SEARCH_CHARACTERS },
     ),
   ),
   reason: Optional(

@@ -1,7 +1,7 @@
 /** The API keys of the store. */
 import { useRef, useState } from 'preact/hooks';
 import { type ApiKey, endOf, isUsable, ROLES } from '../../core/api-key.ts';
-import { type CallError, call, path, serverNow, withQuery } from '../api.ts';
+import { CallError, call, path, serverNow, storedKey, withQuery } from '../api.ts';
 import { refresh, useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { Ago, Card, CopyButton, Missing, PageTitle, Problem, Table } from '../parts/basics.tsx';
@@ -90,6 +90,8 @@ function Renew({ of, onMade }: { readonly of: ApiKey; readonly onMade: OnMade })
 const create = (body: object) =>
   call<{ readonly key: string; readonly name: string }>('POST', path('admin', 'keys'), body);
 
+const OWN_KEY = 'You are logged in with this key. Without another admin key, only the command line can make a new one.';
+
 function Revoke({ id, name }: ApiKey) {
   const run = async (): Promise<string> => {
     await call('DELETE', path('admin', 'keys', id));
@@ -97,11 +99,11 @@ function Revoke({ id, name }: ApiKey) {
   };
   const ask = (
     <p>
-      Revoke the key <b>{name}</b>? The server refuses its calls from now on.
+      Revoke the key <b>{name}</b> ({id})? The server refuses its calls from now on.
     </p>
   );
   return (
-    <Action run={run} ask={ask} kind="danger">
+    <Action run={run} ask={ask} check={() => (storedKey()?.includes(id) ? [OWN_KEY] : [])} kind="danger">
       Revoke…
     </Action>
   );
@@ -112,8 +114,9 @@ function Create({ onMade }: { readonly onMade: OnMade }) {
   const isBusy = useRef(false);
   const submit = async (form: HTMLFormElement): Promise<void> => {
     if (isBusy.current) return;
-    isBusy.current = true;
     const fields = new FormData(form);
+    if (!fields.has('role')) return setError(new CallError('invalid-input', 'Tick at least one role.'));
+    isBusy.current = true;
     const prefix = withoutStar(String(fields.get('prefix')));
     const body = {
       name: fields.get('name'),

@@ -1,7 +1,7 @@
 /** The results of the search box: tasks with the id, topics with the name, and tasks with the text. */
 import { Search as SearchIcon, SearchX } from 'lucide-preact';
 import type { SearchResult, TopicPage } from '../../api/queue.ts';
-import { SEARCH_RESULTS, TOPIC_BYTES } from '../../core/bounds.ts';
+import { SEARCH_CHARACTERS, SEARCH_RESULTS, TOPIC_BYTES } from '../../core/bounds.ts';
 import { path, queryText, withQuery } from '../api.ts';
 import { atLeast, count, counted, sampleOf, timeOfDay } from '../format.ts';
 import { useLive } from '../live.ts';
@@ -101,7 +101,9 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
             </Card>
           )}
           {topicCard}
-          {found.tasks.length === 0 ? (
+          {text.length > SEARCH_CHARACTERS ? (
+            <p>Payloads and errors were not searched: the text has more than {count(SEARCH_CHARACTERS)} characters.</p>
+          ) : found.tasks.length === 0 ? (
             <Card key="tasks" title="Tasks" aside={<small>by id, payload or error</small>}>
               <FoundTaskList
                 query={queryText({ prefix, contains: text })}

@@ -1,7 +1,9 @@
 /** All servers and their shards, and details of the server that answers. */
+
+import { REFUSALS, type RefusalReason } from '../../core/refusals.ts';
 import type { Status } from '../../http/observability/status-page.ts';
 import { path, serverNow } from '../api.ts';
-import { brief, count, size } from '../format.ts';
+import { brief, count, counted, size } from '../format.ts';
 import { useLive } from '../live.ts';
 import { Badge, Card, Facts, Missing, NumberCell, PageTitle, Table } from '../parts/basics.tsx';
 import { type Cluster, countShards, Outages } from '../parts/outages.tsx';
@@ -62,11 +64,11 @@ function Own() {
             <Budget name="Tasks in progress" {...budgets.tasks} />
             <Budget name="Memory for incoming tasks" {...budgets.memory.input} show={size} />
             <Budget name="Memory for other requests" {...budgets.memory.rest} show={size} />
-            {refused.length > 0 && (
-              <p class="error">
-                Refused requests: {refused.map(([reason, times]) => `${reason} ${count(times)}`).join(', ')}
+            {refused.map(([reason, times]) => (
+              <p key={reason} class="quiet">
+                {counted(times, 'time')} since the start, the server {REFUSALS[reason as RefusalReason]}.
               </p>
-            )}
+            ))}
             {logLinesDropped > 0 && <p class="error">{count(logLinesDropped)} log lines were dropped.</p>}
           </div>
         </Card>

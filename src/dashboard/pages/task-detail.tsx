@@ -63,7 +63,7 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
             Redrive
           </Action>
         )}
-        {(task.settledAt === null || state === 'dead') && <Cancel task={task} title="Cancel…" />}
+        {(task.settledAt === null || state === 'dead') && <Cancel task={task} title="Cancel the task…" />}
       </PageTitle>
       {info !== null && <Diagnosis task={task} info={info} />}
       <div class="split">

@@ -1,16 +1,15 @@
 /** Buttons that change a task, a topic, or all topics below a prefix. */
 import { Ban, CircleStop, Pause as PauseIcon, Play, RotateCcw, Timer, Trash2 } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
-import type { RedriveResult, SettingsPatch, TopicCounts, TopicInfo } from '../../api/queue.ts';
+import type { RedriveResult, TopicCounts, TopicInfo } from '../../api/queue.ts';
 import { REFUSALS_SHOWN } from '../../core/bounds.ts';
-import type { SettingName } from '../../core/settings.ts';
 import { type CallError, call, path } from '../api.ts';
 import { atLeast, count, counted, taskName } from '../format.ts';
-import { checkSettings, namesOf } from '../setting-warnings.ts';
 import { cancel, endAttempt, type ShownTask } from '../task-changes.ts';
 import { type Bound, checkAction, checkCancel } from '../task-warnings.ts';
 import { Action } from './action-button.tsx';
 import { NUMBER_FIELD } from './basics.tsx';
+import { changeSettings } from './setting-changes.tsx';
 import { failureText, type Outcome } from './toast.tsx';
 
 export const admin = (topic: string, verb: string): string => path('admin', 'topics', topic, verb);
@@ -172,7 +171,14 @@ export function SetTimeout({ info }: { readonly info: TopicInfo }) {
       </p>
       <label>
         Time-out in minutes
-        <input name="minutes" {...NUMBER_FIELD} required defaultValue={(info.settings.maxRunMs ?? 300_000) / 60_000} />
+        <input
+          name="minutes"
+          {...NUMBER_FIELD}
+          pattern={`(?=.*[1-9])${NUMBER_FIELD.pattern}`}
+          title="A number above 0, such as 5 or 1.5"
+          required
+          defaultValue={(info.settings.maxRunMs ?? 300_000) / 60_000}
+        />
       </label>
     </>
   );
@@ -181,35 +187,4 @@ export function SetTimeout({ info }: { readonly info: TopicInfo }) {
       Set a time-out…
     </Action>
   );
-}
-
-/** A patch that gives these settings the values that a topic or prefix sets itself, and unsets the inherited ones. */
-function ownOf({ topic, settings, sources }: TopicInfo, names: readonly SettingName[]): SettingsPatch {
-  const own = names.filter((name) => sources?.[name] === topic);
-  const unset = names.filter((name) => !own.includes(name));
-  return { ...Object.fromEntries(own.map((name) => [name, settings[name]])), unset };
-}
-
-/** Changes settings, and offers an undo. The server refuses either if another call has changed the settings since. */
-export async function changeSettings(shown: TopicInfo, patch: SettingsPatch): Promise<Outcome> {
-  const { topic } = shown;
-  const names = namesOf(patch);
-  const before = ownOf(shown, names);
-  const change = (ifOwn: SettingsPatch, to: SettingsPatch) =>
-    call<TopicInfo>('PUT', path('topics', topic), { ...to, ifOwn });
-  const changed = await change(before, patch);
-  const restored = Object.fromEntries(names.map((name) => [name, shown.settings[name]]));
-  // After a failure the toast stays, so that the user can try again.
-  const restore = (close: () => void) =>
-    change(patch, before)
-      .then(close)
-      .then(() => `Restored the settings of ${topic}.`);
-  return {
-    text: `Changed ${counted(names.length, 'setting')} of ${topic}.`,
-    undo: (close) => (
-      <Action run={() => restore(close)} check={() => checkSettings(changed, restored)}>
-        Undo
-      </Action>
-    ),
-  };
 }

@@ -6,9 +6,9 @@ import { useLive } from '../live.ts';
 import { toTask } from '../route.ts';
 import { retry } from '../task-changes.ts';
 import { Action } from './action-button.tsx';
-import { admin, Cancel, changeSettings, EndAttempt, Redrive, Resume, SetTimeout } from './actions.tsx';
+import { admin, Cancel, EndAttempt, Redrive, Resume, SetTimeout } from './actions.tsx';
 import { Ago } from './basics.tsx';
-import { Consequences } from './settings.tsx';
+import { Consequences, changeSettings } from './setting-changes.tsx';
 
 /** A blocker that ends within this time needs no remedy. */
 const SOON_MS = 60_000;
@@ -24,13 +24,18 @@ interface Props {
   readonly blocker: Blocker;
 }
 
-export const Blockers = ({ info, blockers }: { readonly info: TopicInfo; readonly blockers: readonly Blocker[] }) => (
-  <>
-    {blockers.map((one) => (
-      <Cause key={one.code} info={info} blocker={one} />
-    ))}
-  </>
-);
+export function Blockers({ info, blockers }: { readonly info: TopicInfo; readonly blockers: readonly Blocker[] }) {
+  // An ordered topic runs one task at a time, so a higher `maxInFlight` would not help.
+  const waitsInOrder = blockers.some(({ code, leases }) => code === 'in-order' && leases.length > 0);
+  const shown = blockers.filter(({ code }) => !(waitsInOrder && code === 'in-flight-limit'));
+  return (
+    <>
+      {shown.map((one) => (
+        <Cause key={one.code} info={info} blocker={one} />
+      ))}
+    </>
+  );
+}
 
 /** Shows one blocker. Its text and its buttons use the same read of the blocking task, so they mean the same task. */
 function Cause({ info, blocker }: Props) {

@@ -108,6 +108,12 @@ const isolated = ({ data }: uPlot, series: number): number[] =>
     value !== null && all[at - 1] == null && (all[at + 1] == null || at === all.length - 2) ? [at] : [],
   );
 
+/** Widens the time axis by half a step at each end, because a bar is centred on its time. */
+function withWholeBars({ data: [times] }: uPlot, min: number, max: number): uPlot.Range.MinMax {
+  const half = (max - min) / Math.max(1, times.length - 1) / 2;
+  return [min - half, max + half];
+}
+
 function optionsOf(
   { lines, show, axis: kind, hasBars }: Props,
   width: number,
@@ -133,7 +139,7 @@ function optionsOf(
       ...(matchMedia('(hover: none)').matches && { bind: { mouseleave: () => null } }),
     },
     hooks: { setCursor: [({ cursor }) => onPointer(cursor.idx ?? null)] },
-    scales: { y: Y_AXES[kind].scale },
+    scales: { y: Y_AXES[kind].scale, ...(hasBars && { x: { range: withWholeBars } }) },
     axes: [
       {
         ...axis,
@@ -159,7 +165,7 @@ function optionsOf(
         width: 1.75,
         // An area means nothing on a logarithmic scale.
         ...(index === 0 && kind !== 'duration' && { fill: colour(`${tone}-solid`, '1c') }),
-        points: { show: false, filter: isolated, size: 5, fill: colour(`${tone}-solid`) },
+        points: { show: false, filter: isolated, size: 7, fill: colour(`${tone}-solid`) },
         // Later bars are narrower, so that they do not hide earlier ones.
         ...(hasBars && {
           paths: uPlot.paths.bars!({ size: [0.8 / (index + 1)] }),

@@ -2,13 +2,16 @@
 
 /** One line of text with the first match marked. A narrow line cuts the text around the match, so the match stays in view. */
 export function Match({ text, find }: { readonly text: string; readonly find: string }) {
-  const at = find === '' ? -1 : text.toLowerCase().indexOf(find.toLowerCase());
-  if (at < 0) return <>{text}</>;
+  // A payload is JSON, which escapes `"` and `\`. A search in lower case would shift the match, because `İ` gets longer.
+  const forms = [JSON.stringify(find).slice(1, -1), find].map((form) => form.replace(/[$()*+.?[\\\]^{|}]/g, '\\$&'));
+  const match = find === '' ? null : new RegExp(forms.join('|'), 'iu').exec(text);
+  if (match === null) return <>{text}</>;
+  const { index: at, 0: found } = match;
   return (
     <span class="match">
       <span>{text.slice(0, at)}</span>
-      <mark>{text.slice(at, at + find.length)}</mark>
-      <span>{text.slice(at + find.length)}</span>
+      <mark>{found}</mark>
+      <span>{text.slice(at + found.length)}</span>
     </span>
   );
 }

@@ -114,8 +114,19 @@ function Rate({ label, value, onChange }: Props<RateSettings>) {
   return (
     <>
       <Whole label={label} value={typed.tasks} onChange={change('tasks')} /> per
-      <Duration label={`Period of ${label}`} value={typed.perMs} onChange={change('perMs')} /> burst
-      <Whole label={`Burst of ${label}`} value={typed.burst} onChange={change('burst')} />
+      <Duration
+        label={`Period of ${label}`}
+        required={typed.tasks !== null}
+        value={typed.perMs}
+        onChange={change('perMs')}
+      />{' '}
+      burst
+      <Whole
+        label={`Burst of ${label}`}
+        required={typed.tasks !== null}
+        value={typed.burst}
+        onChange={change('burst')}
+      />
     </>
   );
 }

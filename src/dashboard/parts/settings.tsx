@@ -4,76 +4,16 @@ import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
 import { SETTING_NAMES, type SettingName, TOPIC_SETTINGS } from '../../core/settings.ts';
 import { counted } from '../format.ts';
 import { useMay } from '../rights.ts';
-import { checkSettings, namesOf } from '../setting-warnings.ts';
 import { Action } from './action-button.tsx';
-import { changeSettings } from './actions.tsx';
 import { Badge, Card } from './basics.tsx';
-import { Control, readable, type Value } from './setting-controls.tsx';
-
-type Labels = Partial<Record<SettingName, string>>;
-
-const NAMED: Readonly<Record<string, Labels>> = {
-  Attempts: {
-    maxAttempts: 'Attempts',
-    maxRunMs: 'Time-out',
-    leaseMs: 'Lease',
-    backoffMs: 'First back-off',
-    maxBackoffMs: 'Longest back-off',
-  },
-  Limits: {
-    maxInFlight: 'Tasks at a time',
-    rate: 'Rate',
-    minIntervalMs: 'Interval',
-    cooldownMs: 'Cooldown',
-    blockedUntil: 'Blocked until',
-  },
-  'Order and priority': {
-    ordered: 'Keep the order',
-    stopAtDead: 'Stop at a dead letter',
-    weight: 'Weight',
-    tierShare: 'Share of low priorities',
-    bands: 'Priority bands',
-    buckets: 'Buckets',
-  },
-  Storage: {
-    retentionMs: 'Keep ended tasks',
-    deadRetentionMs: 'Keep dead letters',
-    dedupWindowMs: 'Keep message ids',
-    maxWaiting: 'Most waiting tasks',
-    maxWaitingBytes: 'Most waiting data',
-  },
-};
-const LABELS: Labels = Object.assign({}, ...Object.values(NAMED));
-const labelOf = (name: SettingName): string => LABELS[name] ?? name;
+import { Consequences, changeSettings, LABELS, labelOf, NAMED } from './setting-changes.tsx';
+import { Control, type Value } from './setting-controls.tsx';
 
 /** Settings without a label go into the group "Other". `paused` is left out, because the page has a button for it. */
 const GROUPS = [
   ...Object.entries(NAMED).map(([title, labels]) => ({ title, names: Object.keys(labels) as SettingName[] })),
   { title: 'Other', names: SETTING_NAMES.filter((name) => !(name in LABELS) && name !== 'paused') },
 ].filter(({ names }) => names.length > 0);
-
-/** Says what a change of settings does, and warns if it touches an order or a limit. */
-export function Consequences({ info, patch }: { readonly info: TopicInfo; readonly patch: SettingsPatch }) {
-  const { topic, settings, sources = {} } = info;
-  return (
-    <>
-      <ul class="changes">
-        {namesOf(patch).map((name) => (
-          <li key={name}>
-            {labelOf(name)}: {readable(name, settings[name])} →{' '}
-            <b>{patch.unset?.includes(name) ? 'inherited' : readable(name, patch[name] as Value)}</b>
-            {(sources[name] ?? topic) !== topic && `, which overrides ${sources[name]} from now on`}
-          </li>
-        ))}
-      </ul>
-      {checkSettings(info, patch).map((warning) => (
-        <p key={warning} class="warning">
-          {warning}
-        </p>
-      ))}
-    </>
-  );
-}
 
 /** Points to the first mistyped field. Its value would count as empty, which removes a limit. */
 const areFieldsValid = (): boolean =>

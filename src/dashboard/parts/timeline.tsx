@@ -105,6 +105,10 @@ export function Timeline({ task }: { readonly task: TaskInfo }) {
 
 const between = (from: number, to: number): string => duration(Math.max(0, to - from));
 
+const dayOf = (at: number): string => new Date(at).toLocaleDateString('en-GB', { dateStyle: 'medium' });
+/** The time of day, with the date unless that is today. */
+const moment = (at: number): string => (dayOf(at) === dayOf(serverNow()) ? '' : `${dayOf(at)}, `) + timeOfDay(at);
+
 function Step(props: {
   readonly look: Look;
   readonly badge?: string;
@@ -120,7 +124,7 @@ function Step(props: {
         {props.badge && <Badge tone={tone}>{props.badge}</Badge>}
         {props.at !== null && (
           <small>
-            {timeOfDay(props.at)} · <Ago at={props.at} />
+            {moment(props.at)} · <Ago at={props.at} />
           </small>
         )}
       </div>

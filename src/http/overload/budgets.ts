@@ -10,8 +10,8 @@
  *   overload, tasks would pile up faster than workers can lease them.
  */
 import { QueueError } from '../../core/errors.ts';
+import { REFUSAL_REASONS, type RefusalReason } from '../../core/refusals.ts';
 import { type Account, Accounts, BUDGET_NAMES, type Holding } from './key-accounts.ts';
-import { REFUSAL_REASONS, type RefusalReason } from './refusals.ts';
 import type { BudgetLimits } from './sizing.ts';
 
 export interface Usage {
