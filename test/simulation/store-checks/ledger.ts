@@ -76,9 +76,8 @@ export class Ledger {
     const rows = [...new Map(changing.map((write) => [nameOf(write.table, write.cells), write])).values()];
     for (const { cells } of rows) for (const name of chunkNames(cells)) this.#committedChunks.add(name);
     // A record groups its rows by their columns. The order checker needs them in the order of their ids.
-    const changes = rows
-      .sort((a, b) => Number(a.cells.id ?? -1) - Number(b.cells.id ?? -1))
-      .flatMap((write) => this.#changeOf(write));
+    const idOf = ({ table, cells }: RowWrite): number => (table === 'task' ? (cells.id as number) : -1);
+    const changes = rows.sort((a, b) => idOf(a) - idOf(b)).flatMap((write) => this.#changeOf(write));
     this.tables.apply(changes);
     const trimmed = writes.flatMap((write) => (write.kind === 'trimmed' ? this.#trim(write.range) : []));
     const hasStalled = now - this.#journals.get(server)!.stalledAt < RETENTION_MS / 5;
