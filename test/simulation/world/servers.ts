@@ -58,6 +58,7 @@ export class Servers {
   readonly #all: ServerProcess[] = [];
   /** The processes that get a replacement when they end. */
   readonly #supervised = new Set<ServerProcess>();
+  #frozenUntil = 0;
 
   constructor(context: DeploymentContext, deployment: ServerCode, random: Random) {
     this.#context = context;
@@ -139,10 +140,11 @@ export class Servers {
     await Promise.all(stopping);
   }
 
-  /** Freezes all servers for some time. Frozen servers take no simulation steps, so weeks can pass. */
+  /** Freezes all servers for some time, and lets none start. Frozen servers take no simulation steps, so weeks can pass. */
   async freezeAll(ms: number): Promise<void> {
     const frozen = this.#all.filter(({ alive }) => alive);
     for (const process of frozen) process.pause();
+    this.#frozenUntil = this.#loop.now + ms;
     await this.#loop.sleep(ms);
     for (const process of frozen) process.resume();
   }
@@ -170,6 +172,8 @@ export class Servers {
   }
 
   #boot(): void {
+    const frozenMs = this.#frozenUntil - this.#loop.now;
+    if (frozenMs > 0) return void this.#loop.after(Math.ceil(frozenMs), () => this.#boot());
     const process = this.spawn();
     this.#supervised.add(process);
     process.onExit((how) => {
