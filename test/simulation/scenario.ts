@@ -239,7 +239,7 @@ export function drawScenario(
     aheadMs: isShared ? random.pick([0, 3_600_000]) : has('clocks') ? random.pick([0, 300, 1500]) : 0,
     limits,
     saturated: random.chance(0.25),
-    schedule: random.chance(0.25) || profile === 'schedules' ? drawSchedule(random, hours) : null,
+    schedule: random.chance(0.5) || profile === 'schedules' ? drawSchedule(random, hours) : null,
     batchFactor: random.pick(BATCH_FACTORS),
     priorities: random.pick(PRIORITIES),
     topicBytes: random.pick([0, 0, 3_000, 6_000, ALL_TOPICS_FIT, ALL_TOPICS_FIT]),

@@ -132,7 +132,6 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'const results = await enqueuing.catch(',
     `if (await enqueuing.then(() => false, (error) => (error.cause ?? error).code === 'not-owner')) return;
     const results = await enqueuing.catch(`,
-    { profile: 'schedules' },
   ),
   onKeyspace(
     'late-write-applied',

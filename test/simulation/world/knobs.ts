@@ -43,7 +43,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   leastReadRows: [2, 3],
   journalCleanerMs: [2_000, 10_000],
   peerPollMs: [300, 3_000],
-  ownerWaitMs: [2_000, 8_000],
+  ownerWaitMs: [300, 2_000, 8_000],
 };
 
 const DEFAULTS = { ...KNOBS };
