@@ -1,7 +1,9 @@
 /** Commands that inspect, configure and operate topics. */
 import type { Command } from 'commander';
 import type { Blocker, Explanation, TopicCursors, TopicInfo, TopicSummary } from '../api/queue.ts';
+import { prioritiesOf } from '../core/priority.ts';
 import { scannerText } from '../core/scanner-text.ts';
+import type { TopicSettings } from '../core/settings.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
 import { positive, several, topicName, topicSelector } from './arguments.ts';
@@ -126,7 +128,8 @@ export function addTopicCommands(program: Command, context: CliContext): void {
     .argument('<topic>', TOPIC, topicName);
   withQueue(cursors, context, async ({ queue }, options: QueueOptions, name: string) => {
     const answer = await queue.cursors(name);
-    print(options, answer, () => cursorsText(answer));
+    const { settings } = await queue.topic(name);
+    print(options, answer, () => cursorsText(answer, settings));
   });
   examples(cursors, 'ebbmark cursors mail/welcome');
 }
@@ -202,13 +205,14 @@ const topicText = ({ topic, counts, done, settings, sources }: TopicInfo): strin
     settingsText(settings, topic, sources),
   ].join('\n\n');
 
-function cursorsText({ topic, priorities, scanner }: TopicCursors): string {
+function cursorsText({ topic, priorities, scanner }: TopicCursors, settings: TopicSettings): string {
+  const label = (tier: number | 'dead'): string => (tier === 'dead' ? tier : prioritiesOf(tier, settings));
   const rows = table(
     {
       nothing: `${safeText(topic)} has no tasks.`,
       heads: ['priority', 'next', 'scan', 'completion', 'trimmed', 'lag', 'ready', 'in flight', 'oldest', 'segments'],
       rows: priorities.map((tier) => [
-        String(tier.priority),
+        label(tier.priority),
         tier.nextId,
         tier.scanCursor,
         tier.completionCursor,
@@ -226,7 +230,7 @@ function cursorsText({ topic, priorities, scanner }: TopicCursors): string {
     if (oldestUnsettled === null) return [];
     const until = oldestUnsettled.leaseUntil === null ? '' : `, leased until ${shortTime(oldestUnsettled.leaseUntil)}`;
     return [
-      `Priority ${priority} waits for entry ${oldestUnsettled.entry}: task ${shortId(oldestUnsettled.task)}${until}.`,
+      `Priority ${label(priority)} waits for entry ${oldestUnsettled.entry}: task ${shortId(oldestUnsettled.task)}${until}.`,
     ];
   });
   return [rows, ...(unsettled.length === 0 ? [] : ['', ...unsettled]), '', scannerText(scanner, time)].join('\n');

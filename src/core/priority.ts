@@ -36,3 +36,13 @@ export function tierOf(
   for (let band = 0; band < settings.bands.length; band++) if (settings.bands[band]! <= priority) tier = band;
   return tier;
 }
+
+/** Names the priorities of the new tasks that a tier takes, for people. The inverse of `tierOf`. */
+export function prioritiesOf(tier: number, { ordered, buckets, bands }: TopicSettings): string {
+  const unused = 'from earlier settings';
+  if (ordered) return tier === DEFAULT_PRIORITY ? 'any' : unused;
+  if (buckets !== null) return tier < buckets ? `any (bucket ${tier + 1})` : unused;
+  if (bands === null) return `${tier}`;
+  const [from, next] = bands.slice(tier);
+  return from === undefined ? unused : next === undefined ? `${from} and up` : `${from} to ${next - 1}`;
+}

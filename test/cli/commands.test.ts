@@ -174,6 +174,9 @@ describe('the way of a task, against a running server', () => {
     expect(shown).toMatchObject({ code: 0, err: '' });
     expect(shown.out).toMatch(/^priority +next +scan +completion/);
     expect(await json(['cursors', 'more'])).toMatchObject({ topic: 'more', priorities: expect.any(Array) });
+    await json(['set', 'banded', 'bands=[1,10,100]']);
+    await json(['enqueue', 'banded', '1', '--priority', '50']);
+    expect((await ebbmark(['cursors', 'banded'])).out).toMatch(/^10 to 99 /m);
   });
 
   it('why', async () => {

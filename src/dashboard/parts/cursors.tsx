@@ -2,7 +2,7 @@
 import { ScanSearch } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { PriorityCursors, TopicCursors } from '../../api/queue.ts';
-import { DEFAULT_PRIORITY } from '../../core/bounds.ts';
+import { prioritiesOf } from '../../core/priority.ts';
 import { scannerText } from '../../core/scanner-text.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { brief, counted, timeOfDay } from '../format.ts';
@@ -11,16 +11,6 @@ import { Card, Icon, NumberCell, Table } from './basics.tsx';
 
 /** The number of priorities to show. The others are collapsed, so that the task list stays in view. */
 const SHOWN = 3;
-
-/** Names the priorities of the new tasks that a log takes. */
-function prioritiesOf(tier: number, { ordered, buckets, bands }: TopicSettings): string {
-  const unused = 'from earlier settings';
-  if (ordered) return tier === DEFAULT_PRIORITY ? 'any' : unused;
-  if (buckets !== null) return tier < buckets ? `any (bucket ${tier + 1})` : unused;
-  if (bands === null) return `${tier}`;
-  const [from, next] = bands.slice(tier);
-  return from === undefined ? unused : next === undefined ? `${from} and up` : `${from} to ${next - 1}`;
-}
 
 export function Cursors({ cursors, settings }: { readonly cursors: TopicCursors; readonly settings: TopicSettings }) {
   const { topic, priorities, scanner } = cursors;
