@@ -43,6 +43,8 @@ import { enqueue } from './enqueue.ts';
 
 /** The number of upcoming firings in the description of a schedule. */
 const NEXT = 3;
+/** The pause before a schedule tries again to enqueue into a full store. */
+const FULL_STORE_RETRY_MS = 5_000;
 
 export async function setSchedule(
   engine: Engine,
@@ -159,10 +161,13 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
       if (!isDamageError(error)) throw error;
       return tasks.map(() => refusal(error as QueueError));
     });
-    const refused = results.find((result) => 'code' in result);
+    const refusals = results.filter((result) => 'code' in result);
+    const refused = refusals.find(({ code }) => code === 'store-full') ?? refusals[0];
     if (refused !== undefined) {
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
+    // A topic's quota is meant to skip firings, but a full store is an outage: the firings stay due, and catch up.
+    if (refused?.code === 'store-full') return postpone(engine, row, refused.detail);
     const fired = await engine.execute(() => {
       // If the schedule has changed meanwhile, the loop runs again. Message ids deduplicate the repeated firings.
       const same = unchanged(engine, row);
@@ -198,6 +203,16 @@ export async function setScheduleTimers(engine: Engine): Promise<void> {
 const setTimer = ({ schedules }: Engine, { name, nextAt }: Pick<ScheduleRow, 'name' | 'nextAt'>): void => {
   if (nextAt !== null) schedules.set(name, nextAt);
 };
+
+/** Records why the due firings of a schedule were refused, and sets the timer for another try. */
+async function postpone(engine: Engine, row: ScheduleRow, detail: string): Promise<void> {
+  await engine.execute(() => {
+    const same = unchanged(engine, row);
+    if (same !== null && same.refusal !== detail)
+      engine.state.put('schedule', same, changed(same, { refusal: detail }));
+  });
+  engine.schedules.set(row.name, engine.env.now() + FULL_STORE_RETRY_MS);
+}
 
 /** The state of a schedule after a change of its definition. A new pattern applies from now on, not to past times. */
 function stateAfterChange(
