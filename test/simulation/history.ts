@@ -92,12 +92,21 @@ export interface Call<K extends CallKind = CallKind> {
 }
 export type AnyCall = { [K in CallKind]: Call<K> }[CallKind];
 
+/** A lease that the store has recorded, but no worker has received. The times are simulation times. */
+export interface UnseenLease {
+  readonly uid: string;
+  readonly from: number;
+  readonly to: number;
+}
+
 export interface History {
   readonly calls: readonly AnyCall[];
   /** True if the run had no faults. The rules on timing and fairness apply only then. */
   readonly calm: boolean;
   /** Whether the servers evict topics that have tasks. Absent: they do not. */
   readonly evicts?: boolean;
+  /** For example the tasks of a peer that has answered too late for its lease call. Absent: none are known. */
+  readonly unseenLeases?: readonly UnseenLease[];
   /** The maximum time between a delayed task's due time and its becoming ready. */
   readonly delayedLateMs: number;
   /** The wall-clock time at simulation time 0. */

@@ -98,6 +98,7 @@ async function run(seed: number, scenario: Scenario, random: Random, options: Si
     calls: servers.calls,
     calm: scenario.profile === 'calm',
     evicts: scenario.topicBytes < ALL_TOPICS_FIT,
+    unseenLeases: deployment.unseenLeases?.(servers.calls) ?? [],
     delayedLateMs: DELAYED_LATE_MS,
     epoch: EPOCH,
     setup: phases.setup,

@@ -239,6 +239,16 @@ export const wasAborted = (facts: Facts, id: string): boolean =>
 export const mayBeRecalled = (facts: Facts, { topic, call, task }: Delivery): boolean =>
   (facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1) || wasAborted(facts, task.id);
 
+/** Whether, at some time during a call, a task had a lease that no worker has received. */
+export const wasLeasedUnseen = (
+  { history }: Facts,
+  id: string,
+  { began, ended }: Pick<AnyCall, 'began' | 'ended'>,
+): boolean =>
+  (history.unseenLeases ?? []).some(
+    ({ uid, from, to }) => id.startsWith(uid) && from < (ended?.at ?? 0) && to > began.at,
+  );
+
 /** The minimum time after which a server retries a call to a peer. */
 const REPEAT_MS = 50;
 
@@ -253,12 +263,14 @@ export const mayBeRepeated = ({ history }: Facts, { began, ended }: Call<'enqueu
  * Whether a refused settlement may have ended a lease before the next delivery. A server repeats a call if the owner's
  * answer is lost. The repetition is refused if the task was leased again in between.
  */
-export const mayHaveEnded = ({ history }: Facts, lease: Delivery, by: SettleKind, next: Delivery): boolean =>
-  !history.calm &&
-  history.servers > 1 &&
+export const mayHaveEnded = (facts: Facts, lease: Delivery, by: SettleKind, next: Delivery): boolean =>
+  !facts.history.calm &&
+  facts.history.servers > 1 &&
   lease.settlements.some(
     ({ kind, call }) =>
-      kind === by && call.began.at < next.call.ended!.at && (call.ended?.at ?? 0) > next.call.began.at,
+      kind === by &&
+      call.began.at < next.call.ended!.at &&
+      ((call.ended?.at ?? 0) > next.call.began.at || wasLeasedUnseen(facts, lease.task.id, call)),
   );
 
 /** True if an enqueue replaces the waiting task with its message id. */

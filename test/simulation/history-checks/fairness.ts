@@ -3,7 +3,7 @@
  * histories without faults.
  */
 import type { Call } from '../history.ts';
-import { type Facts, name } from './facts.ts';
+import { type Facts, name, wasLeasedUnseen } from './facts.ts';
 import { type ReadyInterval, readyIntervals, unrestrictedTopics } from './readiness.ts';
 
 /** The time that the scheduler may take to notice a ready task. */
@@ -26,7 +26,8 @@ export function highestFirst(facts: Facts): readonly string[] {
         other.priority > delivery.task.priority &&
         (call.args.priorities === undefined || call.args.priorities.includes(other.priority)) &&
         other.from + KNOWN_AFTER_MS < call.began.at &&
-        other.to > call.ended!.at,
+        other.to > call.ended!.at &&
+        !wasLeasedUnseen(facts, other.task.id, call),
     );
     if (passed !== undefined) {
       violations.push(

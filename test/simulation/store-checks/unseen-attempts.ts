@@ -4,7 +4,7 @@
  */
 import type { Change } from '../../../src/storage/store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
-import type { AnyCall, Call } from '../history.ts';
+import type { AnyCall, Call, UnseenLease } from '../history.ts';
 import { EPOCH, type ServerProcess } from '../world/server-process.ts';
 import { nameOf } from './rows.ts';
 
@@ -21,7 +21,7 @@ const ULID_LENGTH = 26;
 
 export class UnseenAttempts {
   readonly #open = new Map<string, Lease>();
-  readonly #lapsed: Lease[] = [];
+  readonly #ended: (Lease & { readonly next: TaskRow; readonly endedAt: number })[] = [];
   readonly #servers = new Map<number, ServerProcess>();
 
   /** @param now the simulation time */
@@ -32,20 +32,29 @@ export class UnseenAttempts {
       const lease = this.#open.get(nameOf(row));
       if (row.status === 'leased' && row.leaseId === lease?.row.leaseId) continue;
       this.#open.delete(nameOf(row));
-      if (lease !== undefined && hasLapsed(lease.row, row)) this.#lapsed.push(lease);
+      if (lease !== undefined) this.#ended.push({ ...lease, next: row, endedAt: now });
       if (row.status === 'leased') this.#open.set(nameOf(row), { row, owner, durableAt: now });
     }
   }
 
   violations(calls: readonly AnyCall[]): readonly string[] {
-    const leaseCalls = calls.filter((call): call is Call<'lease'> => call.kind === 'lease');
-    const delivered = leaseCalls.flatMap(({ answer }) => (answer?.kind === 'ok' ? answer.value : []));
+    const leaseCalls = calls.filter(isLeaseCall);
+    return this.#unseen(leaseCalls)
+      .filter((lease) => hasLapsed(lease.row, lease.next) && !this.#isExplained(lease, leaseCalls))
+      .map(({ row }) => `attempts: a lease of ${nameOf(row)} for ${row.worker} ran out, but no worker has received it`);
+  }
+
+  /** The leases that no worker has received, whether they ran out or a server has released them. */
+  leases(calls: readonly AnyCall[]): readonly UnseenLease[] {
+    const unseen = this.#unseen(calls.filter(isLeaseCall));
+    return unseen.map(({ row, endedAt }) => ({ uid: row.uid, from: row.leasedAt! - EPOCH, to: endedAt }));
+  }
+
+  #unseen(calls: readonly Call<'lease'>[]) {
+    const delivered = calls.flatMap(({ answer }) => (answer?.kind === 'ok' ? answer.value : []));
     // A task id begins with the task's uid, and a lease token with the lease id.
     const seen = new Set(delivered.map(({ id, leaseId }) => `${id.slice(0, ULID_LENGTH)} ${leaseId.split('.')[0]}`));
-    return this.#lapsed
-      .filter(({ row }) => !seen.has(`${row.uid} ${row.leaseId}`))
-      .filter((lease) => !this.#isExplained(lease, leaseCalls))
-      .map(({ row }) => `attempts: a lease of ${nameOf(row)} for ${row.worker} ran out, but no worker has received it`);
+    return this.#ended.filter(({ row }) => !seen.has(`${row.uid} ${row.leaseId}`));
   }
 
   #isExplained({ row, owner, durableAt }: Lease, calls: readonly Call<'lease'>[]): boolean {
@@ -66,6 +75,8 @@ export class UnseenAttempts {
     });
   }
 }
+
+const isLeaseCall = (call: AnyCall): call is Call<'lease'> => call.kind === 'lease';
 
 /** Whether a lease has ended by running out. A release, a purge or a cancel costs the task nothing. */
 const hasLapsed = (leased: TaskRow, next: TaskRow): boolean =>

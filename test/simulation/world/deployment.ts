@@ -1,7 +1,7 @@
 /** A deployment is the system under test: a database, and the production code of its servers. */
 import type { Queue } from '../../../src/api/queue.ts';
 import type { MemoryTables } from '../../../src/storage/memory.ts';
-import type { AnyCall } from '../history.ts';
+import type { AnyCall, UnseenLease } from '../history.ts';
 import type { Random } from '../random.ts';
 import type { Scenario } from '../scenario.ts';
 import type { ServerCode, Servers } from './servers.ts';
@@ -22,6 +22,8 @@ export interface Deployment extends ServerCode {
   checkEnd(servers: Servers, random: Random): Promise<readonly string[]>;
   /** The violations that the deployment has seen during the run. */
   violations(calls: readonly AnyCall[]): readonly string[];
+  /** The leases that servers have taken from each other, and not passed on to a worker. */
+  unseenLeases?(calls: readonly AnyCall[]): readonly UnseenLease[];
 }
 
 /** The retention of all topics in the simulator. */

@@ -92,9 +92,10 @@ export class Servers {
 
   /** Creates a process without a server. */
   spawn(): ServerProcess {
-    const { aheadMs, drift, jumpEveryMs, store } = this.#context.scenario;
+    const { aheadMs, drift, jumpEveryMs, keyspaceFaults, store } = this.#context.scenario;
     const sign = (): number => this.#random.pick([-1, 0, 1]);
-    const mayJump = jumpEveryMs > 0 && store === 'sqlite';
+    // On Cassandra, a server follows the clock of the database.
+    const mayJump = store === 'sqlite' ? jumpEveryMs > 0 : keyspaceFaults.includes('database clock');
     const clock = { ahead: sign() * aheadMs, drift: store === 'sqlite' ? drift : sign() * drift, mayJump };
     this.#all.push(new ServerProcess(this.#all.length + 1, this.#loop, this.#random.fork(), clock));
     return this.#all.at(-1)!;
@@ -240,6 +241,9 @@ export class Servers {
   ): Promise<Answer<Calls[K]['value']> | null> {
     await this.#loop.sleep(this.#random.exponential(0.3));
     const server = this.pick(this.#random);
+    // No server starts during a freeze, so polling would only use up the simulation's steps.
+    if (server === null && this.#frozenUntil > this.#loop.now)
+      await this.#loop.sleep(this.#frozenUntil - this.#loop.now);
     if (server === null) return null;
     const { process, queue } = server;
     const now = (): Moment => ({ at: this.#loop.now, clock: this.#deployment.clockOf(process) });
