@@ -177,6 +177,17 @@ def test_a_replaced_process_of_the_pool_outlasts_a_warm_shutdown_but_not_its_wor
             eventually(lambda: not is_running(notes()[1][1]))
 
 
+def test_a_wait_ends_also_if_a_signal_handler_outlasts_its_timeout() -> None:
+    publish(
+        "import contextlib, signal",
+        "connection = app.connection_for_read().ensure_connection()",
+        "signal.signal(signal.SIGALRM, lambda *_: time.sleep(0.3))",
+        "signal.setitimer(signal.ITIMER_REAL, 0.1)",
+        "with contextlib.suppress(TimeoutError):",
+        "    connection.drain_events(timeout=0.3)",
+    )
+
+
 def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
     path = f"/v1/topics/{topic.replace('/', '%2F')}/tasks"
     publish(

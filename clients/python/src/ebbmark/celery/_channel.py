@@ -47,7 +47,6 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def __init__(self, connection: Transport, **arguments: Any) -> None:
         super().__init__(connection, **arguments)
         self._client = connection.ebbmark
-        self._arrived: queue.SimpleQueue[Channel] = connection.arrived
         self._consumers_by_queue: dict[str, Callable[[Any], object]] = {}
         self._unacknowledged: set[str] = set()
         """Queues whose consumers want no acknowledgements."""
@@ -59,6 +58,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return self._client._use()
 
     def forget_leases(self) -> None:
+        self._arrived: queue.Queue[Channel] = self.connection.arrived
         self._changing = Lock()
         """Celery acknowledges on other threads than it receives."""
         self._leasing: Leasing | None = None

@@ -42,7 +42,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     def __init__(self, client: Any, **arguments: Any) -> None:
         super().__init__(client, **arguments)
         self.lease_time: float = client.transport_options.get("lease_time", 30.0)
-        self.arrived: queue.SimpleQueue[Channel] = queue.SimpleQueue()
+        # Not `SimpleQueue`: its `get` waits for ever if a signal handler, such as Celery's, outlasts the timeout.
+        self.arrived: queue.Queue[Channel] = queue.Queue()
         """Channels that have messages to deliver."""
         self.ebbmark: Client
         self.revocations: Revocations
@@ -92,6 +93,7 @@ _transports: WeakSet[Transport] = WeakSet()
 def _leave_leases_to_parent() -> None:
     """A forked process keeps kombu's connections, for example under `gunicorn --preload`."""
     for transport in _transports:
+        transport.arrived = queue.Queue()
         for channel in transport.channels or ():
             channel.forget_leases()
 
