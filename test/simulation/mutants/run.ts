@@ -22,7 +22,7 @@ const HELP = `Puts one small bug at a time into a copy of the code, and checks t
   --seconds N   the time limit for each mutant (default: 1200)
   --verbose     print each violation, not only the names of the rules
 
-Exits with 1 if a mutant survives, and with 2 if a mutant does not apply.`;
+Exits with 1 if a mutant survives, and with 2 if a mutant does not apply or its seed fails without it too.`;
 
 const ROOT = resolve(import.meta.dirname, '../../..');
 /** The paths that each temporary copy contains. */
@@ -88,6 +88,22 @@ async function firstFailure(file: string, cwd: string, seconds: number): Promise
   return /^not ok .* > (.*?) # time/m.exec(out)?.[1];
 }
 
+/** Bundles the simulator of the code in `root`, and runs it in `scratch` with the mutant's store and profile. */
+async function simulate(root: string, scratch: string, mutant: Mutant, args: readonly string[], seconds: number) {
+  const program = join(scratch, 'sim.mjs');
+  await build({
+    entryPoints: [join(root, 'test/simulation/main.ts')],
+    outfile: program,
+    bundle: true,
+    platform: 'node',
+    format: 'esm',
+    packages: 'external',
+    logLevel: 'warning',
+  });
+  const world = ['--store', mutant.store ?? 'sqlite', ...(mutant.profile ? ['--profile', mutant.profile] : [])];
+  return run(process.execPath, [program, '--json', '--jobs', '1', ...world, ...args], scratch, seconds);
+}
+
 async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
   const began = performance.now();
   const seeds = opt.seeds === undefined ? mutant.seeds : whole('seeds', opt.seeds);
@@ -100,32 +116,14 @@ async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
       const failedTest = await firstFailure(mutant.test, scratch, seconds);
       return { mutant, seeds, seconds: (performance.now() - began) / 1_000, caught: null, failure: null, failedTest };
     }
-    const profile = mutant.profile === undefined ? [] : ['--profile', mutant.profile];
-    const program = join(scratch, 'sim.mjs');
-    await build({
-      entryPoints: [join(scratch, 'test/simulation/main.ts')],
-      outfile: program,
-      bundle: true,
-      platform: 'node',
-      format: 'esm',
-      packages: 'external',
-      logLevel: 'warning',
-    });
-    const args = [
-      program,
-      '--json',
-      '--jobs',
-      '1',
-      '--store',
-      mutant.store ?? 'sqlite',
-      '--seeds',
-      String(seeds),
-      ...profile,
-    ];
-    const { code, out, err } = await run(process.execPath, args, scratch, seconds);
+    const { code, out, err } = await simulate(scratch, scratch, mutant, ['--seeds', String(seeds)], seconds);
     const caught = code === 1 ? ((JSON.parse(out) as { broken: readonly Broken[] }).broken[0] ?? null) : null;
     const outdated = caught?.violations.find((text) => MISSING_NAME.test(text));
     if (outdated !== undefined) throw new Error(`${mutant.name} uses a name that the code lacks: ${outdated}`);
+    const control =
+      caught && (await simulate(ROOT, scratch, mutant, ['--from', String(caught.seed), '--seeds', '1'], seconds));
+    if (control && control.code !== 0)
+      throw new Error(`seed ${caught.seed} fails without ${mutant.name} too: ${control.out}`);
     const failure =
       code === 0 || code === 1 ? null : code === null ? `timed out after ${seconds} s` : `ended with ${code}: ${err}`;
     return { mutant, seeds, seconds: (performance.now() - began) / 1_000, caught, failure };
