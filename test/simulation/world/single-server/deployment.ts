@@ -22,6 +22,9 @@ interface Running {
   readonly store: SimulatedStore;
 }
 
+/** The time within which a commit is durable when there are no faults. */
+const COMMIT_MS = 1_000;
+
 export class SingleServerDeployment implements Deployment {
   readonly clockErrorMs: number;
   readonly #loop: EventLoop;
@@ -123,7 +126,8 @@ export class SingleServerDeployment implements Deployment {
       if (isRestarting) servers.pick(random)?.process.exit('kill');
       await this.#loop.sleep(RETENTION_MS * 0.625);
     }
-    const violations = leftovers([this.#running!.queue], this.tables);
+    // A background job may have just loaded a topic, which is evicted after the next commit.
+    const violations = await this.#loop.until(COMMIT_MS, () => leftovers([this.#running!.queue], this.tables));
     await servers.stopAll();
     return violations;
   }
