@@ -38,7 +38,8 @@ export const ERROR_CODES = {
   'store-full':
     'The store, or the memory for topics, is full. There is room again once old tasks are completed and deleted.',
   'store-unavailable': 'The store cannot be reached, or refuses to write. Nothing was written.',
-  'outcome-unknown': 'The store did not confirm the change in time. A retry with the same message id is safe.',
+  'outcome-unknown':
+    'The store did not confirm the change in time. A publisher can safely retry with the same message id.',
   'shutting-down': 'This server is shutting down.',
   'not-owner': 'No server could take over this topic in time. Repeat the call.',
   unsupported: 'The store of this queue does not support this.',

@@ -26,6 +26,10 @@ function currentRoute(): Route {
   // Users write a prefix as `mail/*`, but filters take `mail/`, and would find nothing.
   if (params.has('prefix')) params.set('prefix', withoutStar(params.get('prefix')!));
   const parts = path.split('/').map(decoded);
+  if (parts[0] === 'topics' && parts.at(-1)!.endsWith('*')) {
+    params.set('prefix', withoutStar(parts.slice(1).join('/')));
+    return { path: ['topics'], query: params };
+  }
   if (parts[0] !== 'topics' || parts.length < 3) return { path: parts, query: params };
   // A user who types an address does not encode the slashes of a topic.
   const task = TASK_ID.test(parts.at(-1)!) ? parts.splice(-1) : [];

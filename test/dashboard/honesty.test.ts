@@ -132,6 +132,10 @@ it('does not cancel a ticked dead letter that runs again by now', async () => {
     await route.continue();
   });
   await page.getByRole('button', { name: 'Cancel 1' }).click();
+  await page
+    .getByRole('dialog')
+    .getByText(/^Cancel 1 task of \S+\? They/)
+    .waitFor();
   await page.getByRole('dialog').getByRole('button', { name: 'Cancel 1' }).click();
   await page.getByText('Cancelled 0 of 1 task. invoice-7: Refused: The task is leased now, not dead.').waitFor();
   expect((await queue.topic('ticked')).counts.leased).toBe(1);

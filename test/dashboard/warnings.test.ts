@@ -235,7 +235,7 @@ it('opens a topic whose address was typed by hand', async () => {
 
 it('offers to resume a paused prefix that has no topics', async () => {
   await queue.pause('vacant/*');
-  await visit('#/topics?prefix=vacant/');
+  await visit('#/topics/vacant/*');
   await page.getByText('No topic matches').waitFor();
   await page.getByRole('button', { name: 'Resume vacant/*' }).click();
   await page.getByText('Resumed vacant/*.').waitFor();

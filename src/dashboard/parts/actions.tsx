@@ -19,7 +19,7 @@ export const MANY = 1_000;
 
 /** The question of an action without a limit names only its scope. The count follows as a hint, because it can be old. */
 export const countedSoFar = (tasks: string): string =>
-  `The page has counted ${tasks}. Any that arrive before you confirm are included.`;
+  `The page has counted ${tasks}. Any that arrive before the action has finished may be included.`;
 
 export function Pause({ topic, ask }: { readonly topic: string; readonly ask?: ComponentChildren }) {
   const run = () => call('POST', admin(topic, 'pause')).then(() => `Paused ${topic}.`);

@@ -15,6 +15,12 @@ import { Match } from './marked-text.tsx';
 import { endOf } from './timeline.tsx';
 import { failureText, isUnknown, type Outcome } from './toast.tsx';
 
+/** Names the topic of some tasks, or counts their topics if there are several. */
+function topicsOf(tasks: readonly WireTask[]): string {
+  const topics = new Set(tasks.map(({ topic }) => topic));
+  return topics.size === 1 ? tasks[0]!.topic : counted(topics.size, 'topic');
+}
+
 interface Selection {
   /** The rows when the user ticked the first box. They are frozen, so that a refresh moves no row under the pointer. */
   readonly rows: readonly WireTask[];
@@ -254,7 +260,11 @@ function Bulk({ tasks, isDisabled, lockDuring, onStart, onDone }: BulkProps) {
           kind="danger"
           run={forEach(open, 'Cancelled', cancel)}
           check={lockDuring(() => checkCancel(open))}
-          ask={<p>Cancel {counted(open.length, 'task')}? They do not come back.</p>}
+          ask={
+            <p>
+              Cancel {counted(open.length, 'task')} of <b>{topicsOf(open)}</b>? They do not come back.
+            </p>
+          }
         >
           {`Cancel ${open.length}…`}
         </Action>
