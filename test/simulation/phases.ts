@@ -3,6 +3,7 @@ import { DEAD_TIER } from '../../src/core/bounds.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { Administrator } from './actors/administrator.ts';
 import { Client, type World } from './actors/client.ts';
+import { Comparer } from './actors/comparer.ts';
 import { Inspector } from './actors/inspector.ts';
 import { Operator } from './actors/operator.ts';
 import { Producer } from './actors/producer.ts';
@@ -112,7 +113,10 @@ export class Phases {
     await administrator.checkPrefix();
     const tenant = new Tenant('tenant', this.#random.fork(), this.#world);
     if (tenant.random.chance(0.3)) await tenant.run();
-    this.violations.push(...tenant.violations);
+    const comparer = new Comparer('comparer', tenant.random.fork(), this.#world);
+    // The reference queue needs clocks that do not jump.
+    if (scenario.jumpEveryMs === 0 && comparer.random.chance(0.3)) await comparer.run();
+    this.violations.push(...tenant.violations, ...comparer.violations);
     this.violations.push(...administrator.violations, ...(await this.#deployment.check()));
     this.violations.push(...(await this.#deployment.checkEnd(servers, this.#random)));
   }
@@ -237,7 +241,7 @@ export class Phases {
       ),
     );
     const leased = Promise.all(workers);
-    if (!(await loop.within(WOKEN_MS, leased)))
+    if (!(await loop.within(WOKEN_MS, leased)) || (await leased).some((tasks) => tasks.length === 0))
       this.violations.push(`liveness: a worker sleeps beside a ready task of ${topic}`);
     // The acks come last, because each would wake another worker.
     const ack = (await leased).flat().map(({ leaseId }) => ({ leaseId }));

@@ -19,6 +19,7 @@ export interface Task {
   readonly messageId: string | null;
   state: TaskState;
   payload: unknown;
+  progress: number | null;
   priority: number;
   attempt: number;
   maxAttempts: number;
@@ -65,7 +66,7 @@ export class Reference {
     if (owner?.settledAt === null && onDuplicate === 'replace' && owner.state !== 'leased') {
       if (owner.state === 'delayed' && !owner.hasBegun) dueAt ??= owner.until;
       if (isTooLate(dueAt)) return ['invalid-input'];
-      this.#move(Object.assign(owner, { payload, priority, expiresAt }), dueAt);
+      this.#move(Object.assign(owner, { payload, priority, expiresAt, progress: null }), dueAt);
       return ['replaced', owner];
     }
     if (owner?.settledAt === null) return ['known', owner];
@@ -75,7 +76,7 @@ export class Reference {
     if (owner) owner.isReplaced = true;
     const task: Task = {
       ...{ id: '', messageId, state: 'ready', payload, priority, attempt: 0, maxAttempts, expiresAt, until: 0 },
-      ...{ settledAt: null, position: ++this.#positions, hasBegun: false, isReplaced: false },
+      ...{ progress: null, settledAt: null, position: ++this.#positions, hasBegun: false, isReplaced: false },
     };
     this.#move(task, dueAt);
     this.tasks.push(task);

@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { LeasedTask, SettingsPatch } from '../../../src/api/queue.ts';
+import type { QueueError } from '../../../src/core/errors.ts';
 import { RETENTION_MS } from '../world/deployment.ts';
 import type { ServerQueue } from '../world/servers.ts';
 import { Client, type World } from './client.ts';
@@ -12,6 +13,9 @@ const SETTINGS_MS = 5_000;
 const SEEN_MS = 15_000;
 /** Longer than any run, so only a shorter retention can delete a task. */
 const LONG_RETENTION_MS = 300 * 86_400_000;
+/** Each key may hold half of the leases that the other keys leave. */
+const KEY = { share: 0.5, limit: 8 };
+const [HOSTILE, HONEST] = ['aaaaaaaaaaaa', 'bbbbbbbbbbbb'];
 
 /**
  * An actor whose topics take all their settings from a prefix. It runs alone, after the faults have ended, so it knows
@@ -37,7 +41,30 @@ export class Tenant extends Client<World> {
     await this.#mayKill();
     const { discarded } = await this.#ask((queue) => queue.discardDeadLetters({ prefix: PREFIX, reason: 'broken' }));
     await this.#expect('the discarded dead letters', failed.length, async () => discarded);
+    await this.#hoard();
     await this.#configure({ retentionMs: RETENTION_MS });
+  }
+
+  /** Q10: a hostile key gets only its share of the leases, also after a failover. Another key still gets tasks. */
+  async #hoard(): Promise<void> {
+    const topic = this.random.pick(this.#topics);
+    await this.#ask((queue) => queue.configure(topic, { ordered: false }));
+    await this.#ask((queue) => queue.enqueue(topic, Array(KEY.limit).fill({ payload: 3 })));
+    const ack: { readonly leaseId: string }[] = [];
+    const leaseAll = async (id: string): Promise<number> => {
+      const key = { ...KEY, id };
+      const tasks = await this.#ask((queue) =>
+        (queue.onBehalfOf?.(key) ?? queue).lease({ topics: [topic], max: 100, key }),
+      ).catch((error: QueueError) => (error.code === 'busy' ? [] : Promise.reject(error)));
+      ack.push(...tasks.map(({ leaseId }) => ({ leaseId })));
+      return tasks.length;
+    };
+    const first = await leaseAll(HOSTILE);
+    await this.#mayKill();
+    const counts = [first, await leaseAll(HOSTILE), await leaseAll(HONEST)];
+    if (!isDeepStrictEqual(counts, [4, 0, 2])) this.violations.push(`Q10: two keys got ${counts.join(', ')} leases`);
+    await this.#ask((queue) => queue.settle({ ack }));
+    await this.#ask((queue) => queue.purge(topic));
   }
 
   async #configure(patch: SettingsPatch): Promise<void> {

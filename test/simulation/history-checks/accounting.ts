@@ -35,10 +35,10 @@ export function neverEarly(facts: Facts): readonly string[] {
     }
     for (const [index, delivery] of deliveries.entries()) {
       const next = deliveries[index + 1];
-      const back = onlyNack(delivery);
+      const back = onlyReturn(facts, delivery);
       if (
         next === undefined ||
-        back?.delayMs == null ||
+        back === null ||
         mayBeRecalled(facts, delivery) ||
         isOrderUnknown(facts, delivery, next) ||
         next.claimedAt >= back.call.began.clock + back.delayMs - tolerance
@@ -55,10 +55,18 @@ export function neverEarly(facts: Facts): readonly string[] {
 const redrivenTopics = (facts: Facts): ReadonlySet<string> =>
   new Set(facts.calls('redrive').map(({ args }) => args.topic));
 
-/** Returns the accepted nack of a lease. Null: it has none, or another settlement may have ended the lease. */
-function onlyNack({ settlements }: Delivery) {
-  const endings = settlements.filter(({ ending, ok }) => ending && ok !== false);
-  return endings.length === 1 && endings[0]!.kind === 'nack' && endings[0]!.ok === true ? endings[0] : null;
+/**
+ * Returns the accepted nack or release of a lease, with the shortest wait that it allows. Null: it has none, or
+ * another settlement may have ended the lease.
+ */
+function onlyReturn(facts: Facts, { settlements, topic, task }: Delivery) {
+  const [ending, other] = settlements.filter(({ ending, ok }) => ending && ok !== false);
+  if (other !== undefined || ending?.ok !== true) return null;
+  const { backoffMs, maxBackoffMs } = facts.settings(topic);
+  // The jitter takes up to half off a back-off.
+  const backoff = ending.kind === 'nack' ? Math.min(maxBackoffMs, backoffMs * 2 ** (task.attempt - 1)) / 2 : null;
+  const delayMs = ending.delayMs ?? backoff;
+  return delayMs === null ? null : { call: ending.call, delayMs };
 }
 
 const wasReplaced = (facts: Facts, task: TaskFacts): boolean =>

@@ -162,6 +162,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     { profile: 'calm', seeds: 40 },
   ),
   onKeyspace(
+    'woken-with-nothing',
+    'a long poll returns no task when a peer reports one',
+    'if (tasks.length > 0 || leftMs === 0) return tasks;',
+    'return tasks;',
+    { seeds: 40 },
+  ),
+  onKeyspace(
     'lease-asks-all',
     'each lease call asks every peer, also those that report no task',
     'if (watch.isQuiet) return [];',

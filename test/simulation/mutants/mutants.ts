@@ -165,6 +165,15 @@ export const MUTANTS: readonly Mutant[] = [
     '(row.leaseUntil ?? 0) + GRACE_MS',
     '(row.leaseUntil ?? 0) - GRACE_MS',
   ),
+  one(
+    'backoff-ignored',
+    'a retry ignores the back-off of its topic',
+    '(delayMs ?? backoffMs(row.attempt, topic.settings, jitter))',
+    '(delayMs ?? 0)',
+  ),
+  one('progress-lost', 'saved progress is not stored', 'changed(row, { progress: position })', 'changed(row, {})'),
+  one('redrive-ignored', 'a redrive reports tasks that stay dead', '(task) => requeue(state, task, now)', '() => {}'),
+  one('key-share-ignored', 'one API key can hold all leases', 'if (room >= max) return request;', 'return request;'),
   // ── message ids and schedules ─────────────────────────────────────────────────────────────────────────────────
   one(
     'id-free-at-once',

@@ -4,6 +4,7 @@
  */
 import type { Change } from '../../../src/storage/store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
+import { COMPARED_TOPIC } from '../../engine/support/comparison.ts';
 import type { AnyCall, Call, UnseenLease } from '../history.ts';
 import { EPOCH, type ServerProcess } from '../world/server-process.ts';
 import { nameOf } from './rows.ts';
@@ -28,7 +29,8 @@ export class UnseenAttempts {
   committed(owner: ServerProcess, changes: readonly Change[], now: number): void {
     this.#servers.set(owner.id, owner);
     for (const { table, after: row } of changes) {
-      if (table !== 'task' || row === null) continue;
+      // The history lacks the calls of the comparer, which checks its attempts itself.
+      if (table !== 'task' || row === null || row.topic === COMPARED_TOPIC) continue;
       const lease = this.#open.get(nameOf(row));
       if (row.status === 'leased' && row.leaseId === lease?.row.leaseId) continue;
       this.#open.delete(nameOf(row));

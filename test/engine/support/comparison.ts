@@ -1,0 +1,187 @@
+/** A comparison makes the same random calls on a queue and on the reference queue. It throws if their answers differ. */
+import { deepStrictEqual as equal, ok } from 'node:assert';
+import { LIST_ORDERS, type Queue, TASK_STATES, type TaskInfo, type TaskInput } from '../../../src/api/queue.ts';
+import type { QueueError } from '../../../src/core/errors.ts';
+import type { Random } from '../../simulation/random.ts';
+import { allPages } from '../../support/pages.ts';
+import { Reference, SETTINGS, type Task } from './reference.ts';
+
+const PREFIX = 'compared/';
+export const COMPARED_TOPIC = `${PREFIX}topic`;
+
+/** The weights of the calls that change the queue. */
+export const CHANGES = { enqueue: 20, lease: 20, settle: 20, cancel: 4, reschedule: 7, redrive: 6, purge: 1 };
+
+export interface Compared {
+  ask<T>(invoke: (queue: Queue) => Promise<T>): Promise<T>;
+  readonly startsAt: number;
+  /** Each delay and time to live is a multiple of this, and times are compared in this unit. */
+  readonly unitMs: number;
+  readonly order: { readonly ordered: boolean; readonly stopAtDead: boolean };
+}
+
+const outcomeOf = (call: Promise<unknown>): Promise<string> =>
+  call.then(
+    () => 'ok',
+    (error: QueueError) => error.code ?? Promise.reject(error),
+  );
+
+export class Comparison {
+  readonly reference: Reference;
+  readonly #random: Random;
+  readonly #target: Compared;
+  readonly #leaseIds = new Map<Task, string>();
+  #payloads = 0;
+
+  constructor(random: Random, target: Compared) {
+    this.#random = random;
+    this.#target = target;
+    this.reference = new Reference(target.startsAt, target.order);
+  }
+
+  async configure(): Promise<void> {
+    await this.#target.ask((queue) => queue.configure(COMPARED_TOPIC, { ...SETTINGS, ...this.#target.order }));
+  }
+
+  async enqueue(): Promise<void> {
+    const inputs = Array.from(
+      { length: this.#random.pick([1, 1, 3]) },
+      (): TaskInput => ({
+        payload: this.#payload(),
+        onDuplicate: this.#random.pick(['keep', 'again', 'replace', 'replace'] as const),
+        ...this.#maybe(0.8, 'messageId', ['a', 'b', 'c', 'd', 'é']),
+        ...this.#maybe(0.3, 'priority', [0, 9]),
+        ...this.#maybe(0.3, 'delayMs', [5_000, 30_000, 200_000].map(this.#inUnits)),
+        ...this.#maybe(0.4, 'ttlMs', [10_000, 60_000, 600_000].map(this.#inUnits)),
+        ...this.#maybe(0.3, 'maxAttempts', [1, 2]),
+      }),
+    );
+    for (const [index, result] of (
+      await this.#target.ask((queue) => queue.enqueue(COMPARED_TOPIC, inputs))
+    ).entries()) {
+      const [outcome, task] = this.reference.enqueue(inputs[index]!);
+      if (result.id === null) equal(result.code, outcome);
+      else {
+        const known = result.replaced ? 'replaced' : result.settled ? 'settled' : 'known';
+        equal(result.deduplicated ? known : 'new', outcome);
+        task!.id ||= result.id;
+        equal(result.id, task!.id);
+      }
+    }
+  }
+
+  async lease(): Promise<void> {
+    const leasable = this.reference.leasable();
+    const [leased] = await this.#target.ask((queue) => queue.lease({ topics: [COMPARED_TOPIC] }));
+    if (leased === undefined) return equal([], leasable.map(this.#shown));
+    const task = leasable.find(({ id }) => id === leased.id);
+    ok(task, `${leased.id} was leased instead of one of [${leasable.map(({ id }) => id)}]`);
+    equal([leased.payload, leased.progress], [task.payload, task.progress]);
+    this.reference.lease(task);
+    this.#leaseIds.set(task, leased.leaseId);
+  }
+
+  async settle(): Promise<void> {
+    const [random, reference] = [this.#random, this.reference];
+    if (reference.in('leased').length === 0) return;
+    const task = random.pick(reference.in('leased'));
+    const leaseId = this.#leaseIds.get(task)!;
+    const change = this.#maybe(0.3, 'payload', [this.#payload()]);
+    const [delayMs, dead] = [this.#inUnits(random.pick([0, 15_000])), random.chance(0.4)];
+    const kind = random.pick(['ack', 'nack', 'nack', 'release'] as const);
+    const item = { ack: { result: this.#payload() }, nack: { delayMs, dead, ...change }, release: change }[kind];
+    const progress = random.chance(0.3) ? [{ leaseId, position: this.#payloads++ }] : [];
+    const answer = await this.#target.ask((queue) => queue.settle({ progress, [kind]: [{ leaseId, ...item }] }));
+    equal(answer[kind], [{ leaseId, ok: true }]);
+    task.progress = progress[0]?.position ?? task.progress;
+    if (kind !== 'ack') Object.assign(task, change);
+    if (kind === 'ack') reference.end(task, 'done');
+    else if (kind === 'nack') reference.fail(task, delayMs, dead);
+    else reference.release(task);
+  }
+
+  async cancel(): Promise<void> {
+    for (const task of this.#some()) {
+      const outcome = await outcomeOf(this.#target.ask((queue) => queue.cancel(COMPARED_TOPIC, task.id)));
+      equal(outcome, this.reference.cancel(task));
+    }
+  }
+
+  async reschedule(): Promise<void> {
+    const change = this.#random.pick([
+      { priority: 7 },
+      { delayMs: 0 },
+      { delayMs: this.#inUnits(40_000), priority: 1 },
+    ]);
+    for (const task of this.#some()) {
+      const outcome = await outcomeOf(this.#target.ask((queue) => queue.reschedule(COMPARED_TOPIC, task.id, change)));
+      equal(outcome, this.reference.reschedule(task, change));
+    }
+  }
+
+  async redrive(): Promise<void> {
+    const byId = this.#random.chance(0.5);
+    const letters = byId ? this.#some() : this.reference.in('dead').sort((a, b) => a.position - b.position);
+    const request = byId ? { ids: letters.map(({ id }) => id) } : {};
+    const result = await this.#target.ask((queue) => queue.redrive(COMPARED_TOPIC, request));
+    const refused = letters.map((task) => this.reference.redrive(task)).filter((outcome) => outcome !== 'ok');
+    equal(result.refused.map(({ code }) => code).sort(), refused.sort());
+    equal(result.redriven, letters.length - refused.length);
+  }
+
+  async purge(): Promise<void> {
+    const [forget, name] = [this.#random.chance(0.5), this.#random.pick([COMPARED_TOPIC, `${PREFIX}*`])];
+    await this.#target.ask((queue) => queue.purge(name, { forget }));
+    this.reference.purge(forget);
+  }
+
+  /** Reads all tasks by their ids, and some through a list. */
+  async compareTasks(): Promise<void> {
+    const [random, reference, shown, { ask }] = [this.#random, this.reference, this.#shown, this.#target];
+    for (const task of reference.tasks) {
+      const found = await ask((queue) => queue.task(COMPARED_TOPIC, task.id)).then(
+        shown,
+        ({ code }: QueueError) => code,
+      );
+      equal(found, reference.isKept(task) ? shown(task) : 'task-not-found');
+    }
+    const filter = { ...this.#maybe(0.6, 'state', TASK_STATES), ...this.#maybe(0.3, 'contains', ['no. 1']) };
+    const request = { ...filter, order: random.pick(LIST_ORDERS), limit: random.pick([2, 100]) };
+    const pages = await allPages((from) => ask((queue) => queue.tasks(COMPARED_TOPIC, { ...request, ...from })));
+    const listed = pages.flatMap((page) => page.tasks);
+    const isAsked = ({ state, payload }: Task): boolean =>
+      state === (filter.state ?? state) && String(payload).includes(filter.contains ?? '');
+    const asked = reference.tasks.filter((task) => reference.isKept(task) && isAsked(task));
+    equal(listed.map(shown).sort(), asked.map(shown).sort());
+  }
+
+  async compareCounts(): Promise<void> {
+    const states = ['ready', 'delayed', 'leased', 'dead'] as const;
+    const { counts } = await this.#target.ask((queue) => queue.topic(COMPARED_TOPIC));
+    equal(
+      states.map((state) => `${counts[state]} ${state}`),
+      states.map((state) => `${this.reference.in(state).length} ${state}`),
+    );
+  }
+
+  readonly #inUnits = (ms: number): number => Math.ceil(ms / this.#target.unitMs) * this.#target.unitMs;
+
+  readonly #shown = ({ id, state, payload, priority, attempt, maxAttempts, expiresAt }: Task | TaskInfo): string => {
+    const expiry = expiresAt && Math.floor((expiresAt - this.#target.startsAt) / this.#target.unitMs);
+    return JSON.stringify({ id, state, priority, attempt, maxAttempts, expiry, payload }).replace(/字+/, '…');
+  };
+
+  /** Picks one of the latest tasks. Returns an empty list if there is no task. */
+  #some(): readonly Task[] {
+    return this.reference.tasks.length === 0 ? [] : [this.#random.pick(this.reference.tasks.slice(-8))];
+  }
+
+  /** Returns a unique payload. Some payloads are large enough for the content table. */
+  #payload(): string {
+    return `${'字'.repeat(this.#random.pick([0, 0, 5_000]))}no. ${this.#payloads++}`;
+  }
+
+  #maybe<K extends string, V>(chance: number, name: K, values: readonly V[]): Partial<Record<K, V>> {
+    return this.#random.chance(chance) ? ({ [name]: this.#random.pick(values) } as Record<K, V>) : {};
+  }
+}

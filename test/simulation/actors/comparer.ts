@@ -1,0 +1,61 @@
+import { AssertionError } from 'node:assert';
+import { CHANGES, COMPARED_TOPIC, Comparison } from '../../engine/support/comparison.ts';
+import { Client, type World } from './client.ts';
+
+const CALLS = 60;
+/** Each duration in the comparison is a multiple of this, including the settings of its topic. */
+const UNIT_MS = 20_000;
+/** The time that servers get to act on a deadline. */
+const LATE_MS = 1_000;
+/** Keeps the deadlines of two calls apart. */
+const GAP_MS = 5;
+
+/**
+ * An actor that compares the servers with the reference queue. It runs alone, after the faults have ended, and may kill
+ * a server between two calls.
+ *
+ * A call takes time, so the reference knows each deadline only roughly. The actor therefore waits in whole units, and all
+ * its calls together take less than one unit. So each deadline falls into a wait, and never into a call.
+ */
+export class Comparer extends Client<World> {
+  readonly violations: string[] = [];
+
+  async run(): Promise<void> {
+    const { servers } = this.world;
+    const { random } = this;
+    const ordered = random.chance(0.4);
+    let unitStartsAt = servers.clock;
+    const comparison = new Comparison(random, {
+      ask: (invoke) => servers.direct(invoke),
+      startsAt: unitStartsAt - LATE_MS,
+      unitMs: UNIT_MS,
+      order: { ordered, stopAtDead: ordered && random.chance(0.5) },
+    });
+    await comparison.configure();
+    try {
+      for (let count = 0; count < CALLS && servers.clock - unitStartsAt < UNIT_MS / 3; count++) {
+        const call = random.weighted({ ...CHANGES, wait: 4 });
+        // A failover extends leases, which the reference does not model.
+        if (call === 'wait') await this.#wait(comparison.reference.in('leased').length === 0);
+        if (call === 'wait') unitStartsAt += UNIT_MS;
+        await this.sleep(GAP_MS);
+        comparison.reference.goTo(servers.clock);
+        if (call !== 'wait') await comparison[call]();
+        await comparison.compareCounts();
+      }
+      await comparison.compareTasks();
+    } catch (error) {
+      if (!(error instanceof AssertionError)) throw error;
+      const difference = `${JSON.stringify(error.actual)} instead of ${JSON.stringify(error.expected)}`;
+      this.violations.push(`reference: ${error.generatedMessage ? difference.replace(/字+/g, '…') : error.message}`);
+    }
+    await servers.direct((queue) => queue.purge(COMPARED_TOPIC));
+  }
+
+  async #wait(mayKill: boolean): Promise<void> {
+    const { servers } = this.world;
+    if (mayKill && this.random.chance(0.5)) servers.pick(this.random)?.process.exit('kill');
+    await this.sleep(UNIT_MS + LATE_MS);
+    await servers.untilHealthy();
+  }
+}
