@@ -34,6 +34,18 @@ test('a replacement sets a new time to live, which no delay may exceed', async (
   expect(await queue.lease()).toMatchObject([{ payload: 2 }]);
 });
 
+// A long back-off moves the task to the delayed tasks, and a short one does not.
+test.each([5_000, DAY_MS])('a replacement keeps a back-off of %i ms', async (delayMs) => {
+  const { server, queue } = await started();
+  const task = { messageId: 'm', onDuplicate: 'replace' } as const;
+  await queue.enqueue('a', { ...task, payload: 1 });
+  await queue.settle({ nack: [{ leaseId: (await queue.lease())[0]!.leaseId, delayMs }] });
+  await queue.enqueue('a', { ...task, payload: 2 });
+  expect(await queue.lease()).toEqual([]);
+  await server.pass(delayMs + 1_000);
+  expect(await queue.lease()).toMatchObject([{ payload: 2, attempt: 2 }]);
+});
+
 test('a dead letter whose time to live is over stays, and does not use up the limit of a redrive', async () => {
   const { server, queue, kill } = await started();
   await queue.enqueue('a', [{ payload: 1, ttlMs: 500 }, { payload: 2 }]);

@@ -14,8 +14,8 @@ import type { Topic } from '../state/topic.ts';
 import { HELD, isDelayed, isHeld, move, tierIn } from '../state/transitions.ts';
 
 /**
- * Gives a waiting task a new payload, metadata, priority and time to live. The task keeps its delay unless the caller
- * sets one.
+ * Gives a waiting task a new payload, metadata, priority and time to live. The task keeps its delay or back-off unless
+ * the caller sets a delay.
  * @param index the position of `task` in its call, for errors
  * @returns the reason for a refusal. Null: the task was replaced
  */
@@ -55,7 +55,7 @@ export function replace(
  * `maxDelayMs`.
  */
 function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedTask, now: number): number | null {
-  const current = isHeld(known) ? message.heldDueAt : isDelayed(known) ? known.dueAt : null;
+  const current = isHeld(known) ? message.heldDueAt : known.dueAt;
   const dueAt = dueWithin(task.dueAt ?? current, known.enqueuedAt, task.maxDelayMs);
   return task.maxDelayMs !== null && dueAt !== null && dueAt <= now ? null : dueAt;
 }
