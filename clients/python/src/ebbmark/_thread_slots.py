@@ -22,7 +22,9 @@ Runner: TypeAlias = AbstractContextManager[Callable[[], BatchHandler]]
 def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
     """Supervises the slots in the calling thread, until the client drains. Signal handlers run meanwhile."""
     context = contextvars.copy_context()
-    ended = threading.Event()
+    # Released when a slot ends. Not an Event: Ctrl-C can interrupt its wait halfway, which then raises a RuntimeError.
+    ended = threading.Lock()
+    ended.acquire()
     threads: list[threading.Thread] = []
 
     def run(slot: Slot) -> None:
@@ -34,7 +36,8 @@ def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
         except BaseException as error:
             failure = error
         worker.end(slot, failure)
-        ended.set()
+        with suppress(RuntimeError):  # Another slot has released it already.
+            ended.release()
 
     try:
         while (slots := worker.supervise()) is not None:
@@ -43,8 +46,7 @@ def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
             for thread in added:
                 thread.start()
             threads = [thread for thread in threads if thread.is_alive()] + added
-            ended.wait(TICK_SECONDS)
-            ended.clear()
+            ended.acquire(timeout=TICK_SECONDS)
     except BaseException:
         worker.stop()
         deadline = time.monotonic() + GRACE_SECONDS
