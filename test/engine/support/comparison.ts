@@ -56,9 +56,8 @@ export class Comparison {
         ...this.#maybe(0.3, 'maxAttempts', [1, 2]),
       }),
     );
-    for (const [index, result] of (
-      await this.#target.ask((queue) => queue.enqueue(COMPARED_TOPIC, inputs))
-    ).entries()) {
+    const results = await this.#target.ask((queue) => queue.enqueue(COMPARED_TOPIC, inputs));
+    for (const [index, result] of results.entries()) {
       const [outcome, task] = this.reference.enqueue(inputs[index]!);
       if (result.id === null) equal(result.code, outcome);
       else {

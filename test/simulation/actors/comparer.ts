@@ -35,9 +35,11 @@ export class Comparer extends Client<World> {
     try {
       for (let count = 0; count < CALLS && servers.clock - unitStartsAt < UNIT_MS / 3; count++) {
         const call = random.weighted({ ...CHANGES, wait: 4 });
-        // A failover extends leases, which the reference does not model.
-        if (call === 'wait') await this.#wait(comparison.reference.in('leased').length === 0);
-        if (call === 'wait') unitStartsAt += UNIT_MS;
+        if (call === 'wait') {
+          // A failover extends leases, which the reference does not model.
+          await this.#wait(comparison.reference.in('leased').length === 0);
+          unitStartsAt += UNIT_MS;
+        }
         await this.sleep(GAP_MS);
         comparison.reference.goTo(servers.clock);
         if (call !== 'wait') await comparison[call]();
