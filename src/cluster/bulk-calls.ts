@@ -3,8 +3,8 @@
  * has dropped without a reset. Instead, the caller asks the peer at intervals whether the call is still running.
  */
 import type { Environment } from '../api/environment.ts';
+import { KNOBS } from '../core/knobs.ts';
 
-const PROBE_MS = 10_000;
 /** How often in a row the peer must deny that the call is running. After one denial, the answer may be on its way. */
 const DENIALS = 2;
 
@@ -23,9 +23,9 @@ export async function probed<T>(
     const answer = await isRunning();
     if (answer !== null) denials = answer ? 0 : denials + 1;
     if (denials === DENIALS) ending.abort();
-    if (!ending.signal.aborted) cancel = timer(PROBE_MS, probe);
+    if (!ending.signal.aborted) cancel = timer(KNOBS.bulkProbeMs, probe);
   };
-  let cancel = timer(PROBE_MS, probe);
+  let cancel = timer(KNOBS.bulkProbeMs, probe);
   try {
     return await call(ending.signal);
   } finally {

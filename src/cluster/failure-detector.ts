@@ -10,11 +10,11 @@
  */
 import type { Environment } from '../api/environment.ts';
 import type { KeyShare } from '../api/queue.ts';
+import { KNOBS } from '../core/knobs.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
 import type { LinkMonitor } from './link-monitor.ts';
 import { PEER_TIMEOUT_MS, type Peers, PeerUnreachableError } from './peer-client.ts';
 
-export const HEARTBEAT_MS = 1_000;
 const DEAD_MS = 6_000;
 const REFUSED_MS = 2_500;
 /** The time-out of the ping that tests whether a peer refuses connections. Kept short, because the shard poll waits for it. */
@@ -97,9 +97,9 @@ export class FailureDetector {
    */
   async observe(servers: readonly Server[]): Promise<boolean> {
     const now = this.#env.monotonic();
-    // Counts at most two heartbeat intervals between two reads. Otherwise all peers would seem dead after a database
+    // Counts at most two poll intervals between two reads. Otherwise all peers would seem dead after a database
     // outage.
-    const elapsedMs = Math.min(now - this.#observedAt, 2 * HEARTBEAT_MS);
+    const elapsedMs = Math.min(now - this.#observedAt, 2 * KNOBS.shardPollMs);
     this.#observedAt = now;
     for (const name of this.#states.keys()) {
       if (!servers.some((server) => server.name === name)) this.#states.delete(name);

@@ -4,15 +4,14 @@
  */
 import { LRUCache } from 'lru-cache';
 import type { LeasedTask } from '../api/queue.ts';
+import { KNOBS } from '../core/knobs.ts';
 
-/** The maximum number of remembered lease ids. If a peer abandons a call that was evicted, its leases simply expire. */
-const LEASES = 50_000;
 const ABANDONED: readonly string[] = [];
 
 export class Handouts {
   /** Lease ids, by the id of their call. */
   readonly #calls = new LRUCache<string, readonly string[]>({
-    maxSize: LEASES,
+    maxSize: KNOBS.handoutLeases,
     sizeCalculation: (leaseIds) => leaseIds.length + 1,
   });
   readonly #release: (leaseIds: readonly string[]) => void;

@@ -12,6 +12,7 @@ import { type Environment, whenOver, within } from '../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { ANSWER_BYTES, TIERS } from '../core/bounds.ts';
+import { KNOBS } from '../core/knobs.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
 import { type Selection, Selections, type Watch, type WatchedPeer } from './peer-watch.ts';
 
@@ -43,8 +44,6 @@ export interface LeaseHere {
 const TRUSTED_WAIT_MS = 1_000;
 /** Once a call has tasks, the maximum fraction of their lease time that it spends on asking further servers. */
 const FAN_OUT_SHARE = 0.25;
-/** The memory budget of `#rotations`. */
-const ROTATION_BYTES = 4 * 1024 * 1024;
 /** The `Source.name` of the local server. */
 const HERE = '';
 
@@ -73,7 +72,7 @@ export class LeaseFanOut {
    * counter, two alternating selections could each begin at the same source every time.
    */
   readonly #rotations = new LRUCache<string, number>({
-    maxSize: ROTATION_BYTES,
+    maxSize: KNOBS.rotationBytes,
     sizeCalculation: (_, key) => 100 + key.length,
   });
 

@@ -13,11 +13,6 @@ import { KNOBS } from '../core/knobs.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
 import { retryMs } from './triggered-job.ts';
 
-/** The pause before the next long poll, if calls still wait after an early answer. */
-const REPOLL_MS = 250;
-/** The maximum number of idle selections whose watches stay open. Each keeps a connection to each peer. */
-export const IDLE_SELECTIONS = 16;
-
 /** The age at which a long poll is overdue. */
 const overdueMs = (): number => KNOBS.peerPollMs + PEER_TIMEOUT_MS;
 
@@ -104,9 +99,10 @@ export class Watch {
       this.#wakes.delete(wake);
       wake();
     }
-    const hasTimedOut = counts?.length === 0 && this.#env.monotonic() - askedAt >= REPOLL_MS;
+    const hasTimedOut = counts?.length === 0 && this.#env.monotonic() - askedAt >= KNOBS.repollMs;
     if (hasTimedOut && this.#selection.isInUse) void this.#poll();
-    else if (this.#wakes.size > 0) this.#repollAfter(counts === null ? retryMs(this.#env, this.#failures) : REPOLL_MS);
+    else if (this.#wakes.size > 0)
+      this.#repollAfter(counts === null ? retryMs(this.#env, this.#failures) : KNOBS.repollMs);
   }
 
   #repollAfter(ms: number): void {
@@ -190,7 +186,7 @@ export class Selections {
     if (isKept) this.#idle.add(selection);
     else this.#remove(selection);
     const [oldest] = this.#idle;
-    if (this.#idle.size > IDLE_SELECTIONS) this.#remove(oldest!);
+    if (this.#idle.size > KNOBS.idleSelections) this.#remove(oldest!);
   }
 
   /** Ends all watches, so that calls ask each peer again. */

@@ -18,17 +18,15 @@ import { PeriodicJob } from '../engine/services/periodic-job.ts';
 import type { Service } from '../engine/services/service.ts';
 import type { Server, View } from '../storage/cassandra/shard-table.ts';
 import { FencedError } from '../storage/store.ts';
-import { FailureDetector, HEARTBEAT_MS } from './failure-detector.ts';
+import { FailureDetector } from './failure-detector.ts';
 import { LinkMonitor } from './link-monitor.ts';
 import { PEER_TIMEOUT_MS, type Peers } from './peer-client.ts';
 import { ShardMover, type ShardMoverContext } from './shard-mover.ts';
 import { plan } from './shard-plan.ts';
 import { TriggeredJob } from './triggered-job.ts';
 
-const POLL_MS = 1_000;
 /** The delay before a poll that `refresh` requests. Requests that arrive meanwhile share that poll. */
 const REFRESH_MS = 50;
-const PING_MS = 1_000;
 /** How long a shard may lack a live owner before this server reports that it is not ready. */
 const ORPHANED_MS = 10_000;
 
@@ -89,9 +87,9 @@ export class ShardManager {
         this.#fail((fields as { err: unknown }).err, line),
       );
     this.#services = {
-      heartbeat: every(HEARTBEAT_MS, 'commit a heartbeat', () => context.heartbeat(HEARTBEAT_MS)),
+      heartbeat: every(KNOBS.heartbeatMs, 'commit a heartbeat', () => context.heartbeat(KNOBS.heartbeatMs)),
       // The step does not wait for the answers, so a frozen peer does not delay the pings to the others.
-      pinger: every(PING_MS, 'ping the peers', async () => void this.links.pingAll()),
+      pinger: every(KNOBS.pingMs, 'ping the peers', async () => void this.links.pingAll()),
       journalCleaner: every(KNOBS.journalCleanerMs, 'delete the journals of former servers', () =>
         store.shardTable.cleanUp(),
       ),
@@ -205,7 +203,10 @@ export class ShardManager {
   #schedulePoll(): void {
     this.#cancelPoll();
     if (this.#isStopped) return;
-    this.#cancelPoll = this.#context.env.timer(POLL_MS, () => void this.#poll().then(() => this.#schedulePoll()));
+    this.#cancelPoll = this.#context.env.timer(
+      KNOBS.shardPollMs,
+      () => void this.#poll().then(() => this.#schedulePoll()),
+    );
   }
 
   #poll(): Promise<void> {

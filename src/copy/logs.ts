@@ -5,7 +5,8 @@
  * row can have another size in the target. The copy updates the checkpoint's `largeBytes` and `largeUntil`, which track
  * large rows.
  */
-import { LARGE_ROW_BYTES, rowsWithinBytes } from '../engine/state/steps.ts';
+import { KNOBS } from '../core/knobs.ts';
+import { rowsWithinBytes } from '../engine/state/steps.ts';
 import { stepBytes } from '../engine/state/task-row.ts';
 import type { AuditableStore } from '../storage/auditable-store.ts';
 import { delayedAfter, delayedPage, type Store, StoreDamagedError } from '../storage/store.ts';
@@ -76,7 +77,7 @@ async function* itemsOfLog(
   for (let page = firstPage ?? (await readTasks(route.source, log, start.next)); ; ) {
     for (const stored of page.rows) {
       const { task, contents } = await inFormOfTarget(route, stored);
-      if (stepBytes(task) > LARGE_ROW_BYTES) {
+      if (stepBytes(task) > KNOBS.largeRowBytes) {
         largeBytes = Math.max(largeBytes, stepBytes(task));
         // Delayed tasks have no ids, so their size is tracked under the id 0.
         largeUntil = Math.max(largeUntil, ('id' in task ? task.id : 0) + 1);

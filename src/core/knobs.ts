@@ -5,7 +5,7 @@
  * The simulator picks small values for each seed, as FoundationDB's does. So a simulation with 20 rows reaches code
  * that normally needs 10,000. Read a knob where you use it, and never copy it into a constant.
  */
-import { SEGMENT_SIZE } from './bounds.ts';
+import { ANSWER_BYTES, SEGMENT_SIZE } from './bounds.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -51,6 +51,104 @@ export const KNOBS = {
   timerRenewalMs: 15_000,
   /** The page size for lists in a shared store. It is small, so calls during a failover wait less. */
   sharedPageRows: 100,
+  /** The maximum size of the large rows in one step. A single row may exceed it. */
+  stepBytes: 4 * MIB,
+  /**
+   * The size above which a row counts as large. Checkpoints track only the sizes of large rows, because a full step of
+   * smaller rows takes less than 1 MB.
+   */
+  largeRowBytes: 4 * KIB,
+  /** The size of each pool of the read budget, except `decoding`. */
+  readPoolBytes: 32 * MIB,
+  /** The size of the pool `decoding`. It is small, because parsed JSON can be 20 times larger than its text. */
+  decodingBytes: MIB,
+  /** The smallest read that reserves memory from the read budget. So smaller reads never wait behind large ones. */
+  leastReservedBytes: 256 * KIB,
+  /** Content up to this size is decoded without reserving memory. */
+  smallContentBytes: 16 * KIB,
+  /**
+   * The number of loads that a usual decision needs: one each for the topic, message ids, tasks and content. After each
+   * further load, the call yields to the event loop.
+   */
+  usualLoads: 4,
+  /** If a log has more ids than this between its cursors, the loader yields to the event loop while it reads them. */
+  fewOpenTasks: 10,
+  /** The maximum number of message ids that an enqueue prefetches. */
+  prefetchedIds: 32,
+  /**
+   * The number of topics among which a large lease call divides its tasks. It uses more topics if these have too few
+   * tasks.
+   */
+  topicsPerLease: 32,
+  /** Roughly how many topics a lease call tries before it gives up looking for a task to prefetch. */
+  skippedTopics: 1_000,
+  /** The maximum number of parked topics whose tasks a server counts for a peer. Each may have to be loaded first. */
+  reportedTopics: 16,
+  /**
+   * The longest back-off for which a retry stays in its row. With a longer one it moves to the delayed tasks, because
+   * an open task holds up the completion cursor.
+   */
+  backoffInPlaceMs: 3_600_000,
+  /**
+   * After a handover, one search for ready topics removes about this many that now belong to another server. Then it
+   * returns what it has.
+   */
+  handedOverTopics: 4_000,
+  /** The memory in which the feeder remembers whose turn it is in each selection. */
+  selectionBytes: 4 * MIB,
+  /** After this many empty steps of a feed in a row, a lease by priority moves on to lower tiers. */
+  prioritySteps: 4,
+  /** After this many empty steps of a feed in a row, a lease call stops waiting for the feed. */
+  searchSteps: 8,
+  /**
+   * A feed stores how far its round has come, so that a new owner can resume it. Each shard has this many rows for
+   * that, and a hash of the feed's name selects one.
+   */
+  feedSlots: 1_000,
+  /** While a feed finds no topics, it stores its position once in this many steps. */
+  stepsPerPosition: 8,
+  /** A new owner waits for the warm-up of at most this many topics. With more, the warm-up runs in the background. */
+  awaitedTopics: 1_000,
+  /**
+   * The number of topics that a background warm-up reads at once from a remote store. It is small, because the reads
+   * and commits of callers queue behind these reads. After a failover, many callers return at just that moment.
+   */
+  backgroundTopics: 8,
+  /** The minimum time between two writes of the timer reader's position in a shard. */
+  timerPositionMs: 5_000,
+  /** The page size of the timer reader while it is not behind. Most reads find only a few due timers. */
+  timerPageRows: 16,
+  /**
+   * The timer reader pauses while more topics than this wait for the other services. Those topics cannot be evicted, so
+   * loading more would fill the memory.
+   */
+  serviceBacklog: 1_000,
+  /**
+   * The completion scanner reads between the cursors of one log at most this often in a pass. So a long log cannot hold
+   * up the pass.
+   */
+  scannerReadsPerLog: 5,
+
+  // ── Queries
+  /** The maximum number of rows that one page of a topic's tasks reads. */
+  listRows: 5_000,
+  /** The number of rows that one search for tasks across topics reads. */
+  searchRows: 20_000,
+  /** The number of bytes that one such page or search reads. */
+  queryBytes: 4 * ANSWER_BYTES,
+  /** The number of rows that a query reads by their keys, and parses, in one turn of the event loop. */
+  queryReadRows: 25,
+  /** The query of workers pauses after this many leases. */
+  leasesPerStep: 5_000,
+  /** Up to this many active topics, the longest wait of all topics is computed anew at each call. */
+  exactTopics: 1_000,
+  /** The maximum number of results in the query cache. */
+  cachedResults: 64,
+  /**
+   * The maximum number of topics in all cached results. A result keeps its topics in the heap even after they are
+   * evicted (Q10).
+   */
+  cachedResultTopics: 15_000,
 
   // ── The Cassandra store
   /** The number of task ids in one partition. */
@@ -101,8 +199,31 @@ export const KNOBS = {
    * no complete task.
    */
   leastReadRows: 10,
+  /** The size limit of one batch. A single row may exceed it. */
+  batchBytes: 512 * KIB,
+  /** The period at which a server reads the database's clock. */
+  clockSyncMs: 3_000,
 
   // ── Several servers
+  /** The period of a server's heartbeats. */
+  heartbeatMs: 1_000,
+  /** The period at which a server reads the owners of all shards. */
+  shardPollMs: 1_000,
+  /** The period at which a server pings its peers. */
+  pingMs: 1_000,
+  /** The period at which a server asks a peer whether a bulk call is still running. */
+  bulkProbeMs: 10_000,
+  /** The pause before the next long poll at a peer, if calls still wait after an early answer. */
+  repollMs: 250,
+  /** The maximum number of idle selections whose watches stay open. Each keeps a connection to each peer. */
+  idleSelections: 16,
+  /** The memory in which a server remembers which peer to ask next for each selection. */
+  rotationBytes: 4 * MIB,
+  /**
+   * The maximum number of lease ids that a server remembers for its peers. If a peer abandons an evicted call, its
+   * leases simply expire.
+   */
+  handoutLeases: 50_000,
   /** The period at which a server deletes the journals of former servers. */
   journalCleanerMs: 60_000,
   /** The duration of one long poll at a peer. */

@@ -41,24 +41,18 @@ import { TimerQueue } from './scheduling/timer-queue.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import { ContentWriteAhead } from './state/content-write-ahead.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
-import { DecisionTooLargeError, MIN_RESERVED_BYTES, reserve } from './state/read-budget.ts';
+import { DecisionTooLargeError, reserve } from './state/read-budget.ts';
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
-import { STEP_BYTES } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
 import type { TopicsUnavailableError } from './unavailable-topics.ts';
 
 /**
- * The number of loads that a usual decision needs: one each for the topic, message ids, tasks and content. After each
- * further load, the call yields to the event loop.
- */
-const USUAL_LOADS = 4;
-/**
  * The maximum bytes of large rows that one decision may load. If a bug reaches this limit, one call fails instead of
  * the whole process.
  */
-const MAX_DECISION_BYTES = 32 * STEP_BYTES;
+const MAX_DECISION_BYTES = 128 * 1024 * 1024;
 /**
  * How long no lease runs out after an outage of the store or a failover. Workers use this time to extend their leases.
  */
@@ -230,7 +224,7 @@ export class Engine {
         if (missingBytes > 0 && loadedBytes >= maxBytes)
           throw new DecisionTooLargeError(`a decision needs more than ${maxBytes} bytes of large rows`);
         const neededBytes = missingBytes === 0 ? 0 : Math.min(maxBytes, loadedBytes + missingBytes);
-        if (neededBytes >= MIN_RESERVED_BYTES && neededBytes > reservedBytes) {
+        if (neededBytes >= KNOBS.leastReservedBytes && neededBytes > reservedBytes) {
           // Releases the pin and the reservation before waiting for more memory. Holding the reservation could deadlock
           // two calls. Holding the pin would stop eviction meanwhile.
           unpin?.();
@@ -245,7 +239,7 @@ export class Engine {
           loadedBytes += await loader.load(answer.requests, maxBytes - loadedBytes);
         }
         // SQLite answers synchronously, so a long chain of reads would block the event loop.
-        if (loads > USUAL_LOADS) await this.env.yieldToEventLoop?.();
+        if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
       }
     } catch (error) {
       if (revealsState(error, commits.isRemote)) await commits.join();
@@ -261,8 +255,8 @@ export class Engine {
   }
 
   /**
-   * Like `execute`, for a list of items. If they need more than `STEP_BYTES` of large rows, it splits them into steps,
-   * each with its own decision and commit.
+   * Like `execute`, for a list of items. If they need more than `KNOBS.stepBytes` of large rows, it splits them into
+   * steps, each with its own decision and commit.
    * @param decide returns one result for each item of a step. `earlier` has the results of all items before the step
    * @throws the errors of `execute` for the first step. If a later step fails, QueueError `outcome-unknown`, because
    * the earlier steps are durable
@@ -278,7 +272,11 @@ export class Engine {
       const step = items.slice(offset, offset + size);
       try {
         results.push(
-          ...(await this.execute(() => decide(step, results), undefined, step.length > 1 ? STEP_BYTES : undefined)),
+          ...(await this.execute(
+            () => decide(step, results),
+            undefined,
+            step.length > 1 ? KNOBS.stepBytes : undefined,
+          )),
         );
       } catch (error) {
         if (error instanceof DecisionTooLargeError && step.length > 1) size = Math.ceil(step.length / 4);

@@ -23,7 +23,7 @@ import { OpenTasks, openRangesOf } from './state/open-tasks.ts';
 import type { Prefix } from './state/prefixes.ts';
 import { ReadBudget, withReserved } from './state/read-budget.ts';
 import type { State } from './state/state.ts';
-import { LARGE_ROW_BYTES, largeBytesAt, largeBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
+import { largeBytesAt, largeBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
 import { isSettled } from './state/task-row.ts';
 import { type Log, Topic } from './state/topic.ts';
 import { loadIsolated, TopicsUnavailableError } from './unavailable-topics.ts';
@@ -31,8 +31,6 @@ import { UNRECORDED } from './util/deadlines.ts';
 
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
-/** If a log has more ids than this between its cursors, the loader yields to the event loop while it reads them. */
-const FEW_OPEN_TASKS = 10;
 
 /** The tasks of a range of ids. The next range begins at `to`. */
 interface TaskRange {
@@ -169,7 +167,7 @@ export class Loader {
     return Promise.all([loading, ...inFlight]);
   }
 
-  /** Reads rows by their keys. Large rows take several reads, each within `STEP_BYTES`. */
+  /** Reads rows by their keys. Large rows take several reads, each within `KNOBS.stepBytes`. */
   async #loadKeys(request: KeysRequest, loaded: LoadedBytes): Promise<void> {
     const { store, state } = this.#context;
     const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
@@ -327,7 +325,7 @@ export class Loader {
   async #readOpen(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
     const [open, leased] = [new OpenTasks(), [] as TaskRow[]];
     const pause =
-      checkpoint.scanCursor - checkpoint.completionCursor > FEW_OPEN_TASKS ? this.#context.yieldToEventLoop : null;
+      checkpoint.scanCursor - checkpoint.completionCursor > KNOBS.fewOpenTasks ? this.#context.yieldToEventLoop : null;
     for (const range of openRangesOf(checkpoint)) {
       for (let id = range.from; id < range.to; ) {
         for (let turn = pause?.(); turn; turn = pause?.()) await turn;
@@ -345,7 +343,7 @@ export class Loader {
 }
 
 const sizeIfLarge = (entry: { readonly bytes: number } | null): number =>
-  entry !== null && entry.bytes > ROW_BYTES + LARGE_ROW_BYTES ? entry.bytes : 0;
+  entry !== null && entry.bytes > ROW_BYTES + KNOBS.largeRowBytes ? entry.bytes : 0;
 
 const NO_CONTENT = { payload: 'null', metadata: null, history: null, progress: null } as const;
 

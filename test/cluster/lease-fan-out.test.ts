@@ -5,7 +5,6 @@ import type { LeaseRequest } from '../../src/api/queue.ts';
 import { Handouts } from '../../src/cluster/handouts.ts';
 import { LeaseFanOut, type Source } from '../../src/cluster/lease-fan-out.ts';
 import { PEER_TIMEOUT_MS } from '../../src/cluster/peer-client.ts';
-import { IDLE_SELECTIONS } from '../../src/cluster/peer-watch.ts';
 import { ANSWER_BYTES } from '../../src/core/bounds.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import type { EngineQueue } from '../../src/engine/queue.ts';
@@ -146,11 +145,11 @@ test('calls that may wait skip a peer that had no task, until shards move; other
 
 test('only the watches of the latest selections outlive their calls', async () => {
   const { here, calls, lease } = await twoServers();
-  for (let index = 0; index < IDLE_SELECTIONS + 2; index++) {
+  for (let index = 0; index < KNOBS.idleSelections + 2; index++) {
     await here.enqueue(`${index}/t`, { payload: 1 });
     await lease({ topics: [`${index}/*`], max: 10, waitMs: 5_000 });
   }
-  expect(calls.watches.map(({ aborted }) => aborted)).toEqual([true, true, ...Array(IDLE_SELECTIONS).fill(false)]);
+  expect(calls.watches.map(({ aborted }) => aborted)).toEqual([true, true, ...Array(KNOBS.idleSelections).fill(false)]);
 });
 
 test('a watch whose connection was dropped in silence is replaced, so that it wakes the waiting call', async () => {

@@ -9,8 +9,8 @@ import { auditAt } from '../../src/audit/run.ts';
 import { copy as copyCommand } from '../../src/cli/copy.ts';
 import { copyStore, unsealStore } from '../../src/copy/copy.ts';
 import { COPIED } from '../../src/copy/tables.ts';
+import { KNOBS } from '../../src/core/knobs.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
-import { STEP_BYTES } from '../../src/engine/state/steps.ts';
 import { openQueue } from '../../src/index.ts';
 import { openKeys } from '../../src/open.ts';
 import type { AuditableStore } from '../../src/storage/auditable-store.ts';
@@ -172,7 +172,7 @@ test('neither the copy nor its audit reads many large tasks at once', async () =
   };
   expect(await copyStore(fileStore(path), store)).toMatchObject({ entries: 24, found: 0 });
   expect(await copyStore(store, fileStore(newPath()))).toMatchObject({ entries: 24, found: 0 });
-  expect(mostRows).toBe(Math.floor(STEP_BYTES / payload.length));
+  expect(mostRows).toBe(Math.floor(KNOBS.stepBytes / payload.length));
 });
 
 test('a copy does not go on after its source was unsealed, and a moved queue does not move twice', async () => {

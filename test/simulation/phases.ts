@@ -103,8 +103,7 @@ export class Phases {
     if (this.#random.chance(0.3)) {
       // Crash a server to expose state that was correct only in memory. Do it before the final reads, which could
       // repair that state.
-      servers.pick(this.#random)?.process.exit('kill');
-      await servers.untilHealthy();
+      await servers.crash(this.#random);
       await this.#drain();
     }
     await inspector.readFinalState();

@@ -8,6 +8,7 @@ import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.t
 import { type CheckedTask, checkCount, checkTask } from '../../api/validate.ts';
 import { ENQUEUE_TASKS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { refusalOf } from '../../core/quota.ts';
@@ -34,9 +35,6 @@ import {
   tierIn,
 } from '../state/transitions.ts';
 import { replace } from './replace.ts';
-
-/** The maximum number of message ids that an enqueue prefetches. See `needMessages`. */
-const IDS_AHEAD = 32;
 
 export type Checked = CheckedTask | QueueError;
 
@@ -135,7 +133,7 @@ function needMessages({ state }: Engine, topic: string, tasks: readonly Checked[
   const keyOf = (id: string): KeyOf<'message'> => ({ topic, key: messageIdKey(id) });
   const lastId = ids.at(-1);
   const last = lastId !== undefined && state.peek('message', keyOf(lastId)) === undefined ? keyIn(lastId) : null;
-  for (let index = 1; last !== null && index <= Math.min(last.index, IDS_AHEAD); index++) {
+  for (let index = 1; last !== null && index <= Math.min(last.index, KNOBS.prefetchedIds); index++) {
     ids.push(messageIdFromKey(last.key, last.index + index));
   }
   state.need('message', ids.map(keyOf));

@@ -28,14 +28,6 @@ import { isRetry, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/**
- * The number of topics among which a large lease call divides its tasks. It uses more topics if these have too few
- * tasks.
- */
-const TOPICS_PER_CALL = 32;
-/** Roughly how many topics a call tries before it gives up looking for a task to prefetch (see `mayPrefetch`). */
-const MAX_SKIPPED_TOPICS = 1_000;
-
 /** The tasks that one lease call has taken, and may still take, from one topic. */
 interface Share {
   readonly topic: Topic;
@@ -96,7 +88,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[
   for (let width = request.max; ; width *= 4) {
     const mayHaveMore = (request.order === 'priority' ? takeByTier : takeInRounds)(engine, call, width);
     if (!mayHaveMore || call.tasks.length > 0 || !isPrefetching(call) || isFull(call)) break;
-    if (width > MAX_SKIPPED_TOPICS) break;
+    if (width > KNOBS.skippedTopics) break;
   }
   const { worker } = request;
   for (const { topic, count } of call.shares.values()) {
@@ -210,7 +202,7 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   if (topics.length === 0) return false;
   const shares = topics.map((topic) => shareOf(engine, call, topic));
   const weight = topics.reduce((sum, { settings }) => sum + settings.weight, 0);
-  const tasksPerTurn = Math.max(1, Math.floor(request.max / TOPICS_PER_CALL), Math.floor(request.max / weight));
+  const tasksPerTurn = Math.max(1, Math.floor(request.max / KNOBS.topicsPerLease), Math.floor(request.max / weight));
   for (let limit = tasksPerTurn; !isFull(call); limit = request.max) {
     const before = call.tasks.length;
     for (const share of shares) take(engine, call, share, share.logs, limit * share.topic.settings.weight);

@@ -5,6 +5,7 @@ import { whenOver } from '../../api/environment.ts';
 import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
 import { TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { PartitionUnavailableError } from '../../storage/store.ts';
 import { decisionBytes, roughDecisionBytes } from '../commit-size.ts';
 import type { Engine } from '../engine.ts';
@@ -20,11 +21,6 @@ import { settle } from './settle.ts';
  * This applies even with `waitMs: 0`.
  */
 const CLEANUP_MS = 500;
-/**
- * The maximum number of parked topics whose tasks `untilReady` counts for a peer. It is small, because each topic may
- * have to be loaded first.
- */
-const PARKED_REPORTED = 16;
 
 /**
  * The states of a lease call. Only `LongPoll.#enter` changes the state.
@@ -281,18 +277,18 @@ function readyByTier({ state, scheduler, feeder }: Engine, request: CheckedLease
   state.undo.afterDecision(() => void feeder.fill(request));
   const counts = new Array<number>(TIERS).fill(0);
   const isByTier = request.order === 'priority';
-  const parked = isByTier ? [] : [...feeder.parked(request, PARKED_REPORTED)];
+  const parked = isByTier ? [] : [...feeder.parked(request, KNOBS.reportedTopics)];
   let left = request.max;
   for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
     const selection = { ...request, tiers: new Set([tier]) };
-    if (isByTier) parked.push(...feeder.parked(selection, PARKED_REPORTED));
+    if (isByTier) parked.push(...feeder.parked(selection, KNOBS.reportedTopics));
     let ready = 0;
     for (const topic of new Set([...scheduler.readyTopics.first(selection, left), ...parked]))
       if (topic.hasReady(selection.tiers)) ready += topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
     // If the tier has more parked topics than were counted, reports enough tasks to fill the request. Otherwise the
     // peer would move on to a lower tier.
-    if (isByTier && ready > 0 && feeder.hasMore(selection, PARKED_REPORTED)) ready = left;
+    if (isByTier && ready > 0 && feeder.hasMore(selection, KNOBS.reportedTopics)) ready = left;
     counts[tier] = Math.min(left, ready);
     left = Math.max(0, left - ready);
   }

@@ -17,12 +17,6 @@ import { changed, maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
-/**
- * The longest back-off for which a retry stays in its row. With a longer one it moves to the delayed tasks, because an
- * open task holds up the completion cursor.
- */
-const MAX_BACKOFF_IN_PLACE_MS = 3_600_000;
-
 interface Failure extends Ending {
   /** The worker has reported the failure itself. */
   readonly byWorker: boolean;
@@ -108,7 +102,7 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight ? 1 : KNOBS.retriesInPlace);
-  const isLongBackoff = dueAt !== null && dueAt > now + MAX_BACKOFF_IN_PLACE_MS;
+  const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;
   if (!ordered && (priority !== row.priority || isCrowded || isLongBackoff)) {
     const to = dueAt === null ? { tier: priority === row.priority ? row.tier : tierIn(topic, priority) } : { dueAt };
     move(state, row, to, patch, now, byWorker);

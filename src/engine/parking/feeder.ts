@@ -22,15 +22,9 @@ import type { ParkingContext } from './context.ts';
 import { FeedCache } from './feed-cache.ts';
 import { Feed } from './prefix-feed.ts';
 
-/** The memory budget of `#isLineNext`. */
-const SELECTION_BYTES = 4 * 1024 * 1024;
 /** The delay before waiting calls try again after a failed read. */
 const RETRY_MS = 500;
 
-/** After this many empty steps of a feed in a row, a lease by priority moves on to lower tiers. */
-const PRIORITY_STEPS = 4;
-/** After this many empty steps of a feed in a row, a lease call stops waiting for the feed. */
-const SEARCH_STEPS = 8;
 /** How long a feed keeps searching after the last call that needed it, so that the caller's next call finds a topic. */
 const KEEP_READING_MS = 500;
 /**
@@ -47,7 +41,7 @@ export class Feeder {
   readonly #onFailure: (error: unknown) => void;
   /** For each set of feeds, whether the next call takes from their lines before the ready topics. */
   readonly #isLineNext = new LRUCache<string, boolean>({
-    maxSize: SELECTION_BYTES,
+    maxSize: KNOBS.selectionBytes,
     sizeCalculation: (_, name) => 100 + name.length,
   });
   #turns = 0;
@@ -87,7 +81,7 @@ export class Feeder {
   /** Whether a feed of a request may soon find a topic, although its line is empty. */
   isSearching(request: Request): boolean {
     return this.#feedsOf(request).some(
-      (feed) => feed.line.size === 0 && feed.emptySteps < SEARCH_STEPS && !feed.isComplete,
+      (feed) => feed.line.size === 0 && feed.emptySteps < KNOBS.searchSteps && !feed.isComplete,
     );
   }
 
@@ -97,7 +91,7 @@ export class Feeder {
    */
   expectsMore(selection: Selection): boolean {
     if (this.#engine.shards.areAllLoaded) return false;
-    return this.#feedsOfTiers(selection).some((feed) => feed.emptySteps < PRIORITY_STEPS && !feed.isComplete);
+    return this.#feedsOfTiers(selection).some((feed) => feed.emptySteps < KNOBS.prioritySteps && !feed.isComplete);
   }
 
   /** Whether a selection may have more parked topics than `parked` returns for this count. */

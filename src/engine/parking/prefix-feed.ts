@@ -16,18 +16,10 @@ import type { ParkingContext } from './context.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /**
- * A feed stores how far its round has come, so that a new owner can resume it. Each shard has this many rows for that,
- * and a hash of the feed's name selects one.
- */
-const SLOTS = 1_000;
-/**
  * A round skips topics that entered the index more than this long after the round began, and leaves them to the next
  * round. Otherwise new topics with ascending names could prolong a round for ever.
  */
 const LISTED_LATER_MS = 10_000;
-
-/** While a feed finds no topics, it stores its position once in this many steps. */
-const STEPS_PER_POSITION = 8;
 
 interface Round {
   /** The first name that was not read yet. */
@@ -171,7 +163,8 @@ export class Feed {
     const decide = (topics: readonly Topic[]): void => {
       // The position is usually stored when a topic has had its turns. If the feed finds no topics, it is stored here
       // every few steps. Otherwise each restart would scan the same fruitless range again.
-      const isLongStretch = this.line.size === 0 && this.emptySteps % STEPS_PER_POSITION === STEPS_PER_POSITION - 1;
+      const isLongStretch =
+        this.line.size === 0 && this.emptySteps % KNOBS.stepsPerPosition === KNOBS.stepsPerPosition - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);
       state.undo.afterDecision(() => addToLine(topics));
     };
@@ -218,6 +211,6 @@ export class Feed {
   }
 
   #keyOf(shard: number) {
-    return { shard, slot: bucketOf(this.name, SLOTS) };
+    return { shard, slot: bucketOf(this.name, KNOBS.feedSlots) };
   }
 }

@@ -14,14 +14,6 @@ import type { Feeder } from './feeder.ts';
 import type { TimerReader } from './timer-reader.ts';
 import { withTopics } from './with-topics.ts';
 
-/** With at most this many topics, `enter` waits for the warm-up. With more, the warm-up runs in the background. */
-const FEW_TOPICS = 1_000;
-/**
- * The number of topics that a background warm-up reads at once from a remote store. It is small, because the reads and
- * commits of callers queue behind these reads. After a failover, many callers return at just that moment.
- */
-const BACKGROUND_TOPICS = 8;
-
 interface Context extends ParkingContext {
   readonly loader: Loader;
   readonly timerReader: TimerReader;
@@ -69,8 +61,8 @@ export class Shards {
     const { topics } = state.prefixes.sums;
     if (topics * TYPICAL_TOPIC_BYTES <= state.residents.limits.topicBytes) {
       // A warm-up only saves reads. If it fails, the feeder finds the topics.
-      const isAwaited = topics <= FEW_TOPICS;
-      const pageTopics = isAwaited || !commits.isRemote ? KNOBS.indexPageTopics : BACKGROUND_TOPICS;
+      const isAwaited = topics <= KNOBS.awaitedTopics;
+      const pageTopics = isAwaited || !commits.isRemote ? KNOBS.indexPageTopics : KNOBS.backgroundTopics;
       const warmUp = this.#warmUp(entered, pageTopics).catch(() => {});
       if (isAwaited) await warmUp;
     }

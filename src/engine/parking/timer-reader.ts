@@ -18,10 +18,6 @@ import type { TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
-/** The minimum time between two writes of a shard's position. */
-const STORE_EVERY_MS = 5_000;
-/** The page size while the reader is not behind. Most reads find only a few due timers. */
-const SHORT_PAGE = 16;
 /**
  * The pause before the reader returns to the timers that it has skipped. It must read all later timers again, so the
  * pause is a share of the oldest timer's age.
@@ -155,7 +151,7 @@ export class TimerReader {
     const { position } = timers;
     const now = env.now();
     timers.firedUpTo = now;
-    const limit = timers.isBehind ? KNOBS.indexPageTopics : Math.min(SHORT_PAGE, KNOBS.indexPageTopics);
+    const limit = timers.isBehind ? KNOBS.indexPageTopics : Math.min(KNOBS.timerPageRows, KNOBS.indexPageTopics);
     const { entries, next } = await store.readTimers(shard, position, limit);
     const due = entries.filter(({ timerAt }) => timerAt <= now);
     const absent = new Set<string>();
@@ -200,7 +196,7 @@ export class TimerReader {
     const root = state.prefixes.rootOf(shard);
     if (root?.timersFrom == null) return;
     if (!timers.hasProgress && timers.position.timerAt < root.timersFrom + KNOBS.timerPeriodMs) return;
-    const waitMs = timers.storedAt + STORE_EVERY_MS - env.monotonic();
+    const waitMs = timers.storedAt + KNOBS.timerPositionMs - env.monotonic();
     if (waitMs > 0) return this.#steps.set(shard, env.now() + Math.ceil(waitMs));
     timers.storedAt = env.monotonic();
     let from = loadedUpTo(timers);

@@ -4,11 +4,12 @@ import type { AttemptInfo, TaskInfo, TaskState } from '../../api/queue.ts';
 import { checkMessageId } from '../../api/validate.ts';
 import { parseHistory } from '../../core/attempt-history.ts';
 import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { contentBytes } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { SMALL_CONTENT_BYTES, withDecoding } from '../state/read-budget.ts';
+import { withDecoding } from '../state/read-budget.ts';
 import type { State } from '../state/state.ts';
 import { decode, metadataOf, valueIn } from '../state/task-content.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
@@ -49,7 +50,7 @@ export async function describeTask(
     return bytes > maxBytes ? bytes : describe(state, change(task, topic, now), now);
   };
   const isInfo = (answer: TaskInfo | number): answer is TaskInfo => typeof answer !== 'number';
-  const first = await engine.execute(() => decide(SMALL_CONTENT_BYTES), isInfo);
+  const first = await engine.execute(() => decide(KNOBS.smallContentBytes), isInfo);
   if (isInfo(first)) return first;
   return withDecoding(engine, name, first, () => engine.execute(() => decide(Number.POSITIVE_INFINITY) as TaskInfo));
 }

@@ -11,6 +11,7 @@ import {
 } from '../../api/queue.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { percentile } from '../../core/histogram.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
 import { HEARTBEAT_MS, RINGS, type Sample, samplesOf, slotsOf, stepOf } from '../history/rings.ts';
@@ -21,8 +22,6 @@ import { readSums } from './topic-info.ts';
 
 /** A history ends with its last recorded interval, but at most this long ago. Later steps then have no values. */
 const LATE_MS = 120_000;
-/** The number of rows that are read and parsed in one turn of the event loop. */
-const ROWS_PER_READ = 25;
 const HOUR_MS = 3_600_000;
 
 interface Step {
@@ -46,8 +45,8 @@ async function readRing(engine: Engine, span: HistorySpan): Promise<Ring> {
     const { idleUntil } = engine;
     const keys = Array.from({ length: slotsOf(span) }, (_, slot) => ({ span, slot }));
     const found: Step[] = [];
-    for (let from = 0; from < keys.length; from += ROWS_PER_READ) {
-      for (const row of await store.read('history', keys.slice(from, from + ROWS_PER_READ)))
+    for (let from = 0; from < keys.length; from += KNOBS.queryReadRows) {
+      for (const row of await store.read('history', keys.slice(from, from + KNOBS.queryReadRows)))
         if (row !== null) found.push({ startsAt: row.startsAt, endsAt: row.endsAt, samples: samplesOf(row) });
       await topicScan.pause();
     }

@@ -28,9 +28,6 @@ import { isDelayed, isPastRetention, stateOf } from '../state/transitions.ts';
 import { infoOf, outlineOf, withContent } from './get-task.ts';
 import { existingTopic } from './topic-info.ts';
 
-/** The maximum number of rows, and of bytes, that one page reads. */
-const ROWS_PER_PAGE = 5_000;
-const BYTES_PER_PAGE = 4 * ANSWER_BYTES;
 /** The number of characters before the match, in a preview from the middle of a payload. */
 const LEAD_CHARACTERS = 30;
 
@@ -75,7 +72,7 @@ export async function listTasks(engine: Engine, name: string, request: ListReque
   const start = readCursor(request.after);
   // `execute` also waits until all earlier changes are in the store. That matters, because the list bypasses the cache.
   const topic = await engine.execute(() => existingTopic(engine, name));
-  const { tasks, after } = await readPage(engine, topic, { ...request, limit }, ROWS_PER_PAGE, start);
+  const { tasks, after } = await readPage(engine, topic, { ...request, limit }, KNOBS.listRows, start);
   return after === undefined ? { tasks } : { tasks, after };
 }
 
@@ -135,7 +132,7 @@ export function mayHave({ tier, ready, delayed, leased }: Log, state: ListReques
 async function fill(engine: Engine, page: Page, reader: Reader, from: string): Promise<string | null> {
   const isFiltered = page.reason !== undefined || page.text !== '';
   for (let at: string | null = from; at !== null; ) {
-    if (page.readRows >= page.maxRows || page.readBytes >= BYTES_PER_PAGE) return at;
+    if (page.readRows >= page.maxRows || page.readBytes >= KNOBS.queryBytes) return at;
     // If other lists wait for memory, ends the page after one read of this log. So a long search cannot block them.
     if (at !== from && engine.loader.budget.pages.hasWaiters) return at;
     // Without a filter, `limit` rows usually fill the page. If many rows did not match, the next read is larger.

@@ -4,6 +4,7 @@
  * first tasks of the log.
  */
 import { TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import type { KeyOf, TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { isRetry, isUntouched } from '../state/task-row.ts';
@@ -11,8 +12,6 @@ import { type Log, type Topic, taskIn } from '../state/topic.ts';
 
 /** A query reads this many retries of a log, because the first ones may have been cancelled. */
 const RETRIES_READ = 4;
-/** The number of uncached rows in one read from the store. */
-const ROWS_PER_READ = 25;
 
 /** The candidates for the oldest ready task of a log: the task at the scan cursor, and the next retries. */
 export interface Front {
@@ -66,8 +65,8 @@ export async function longestWaits({ store, env }: Engine, topics: readonly Topi
     return [front];
   };
   const fronts = topics.map(({ logs }) => logs.flatMap(frontsOf));
-  for (let from = 0; from < uncached.length; from += ROWS_PER_READ) {
-    const keys = uncached.slice(from, from + ROWS_PER_READ);
+  for (let from = 0; from < uncached.length; from += KNOBS.queryReadRows) {
+    const keys = uncached.slice(from, from + KNOBS.queryReadRows);
     for (const [index, row] of (await store.read('task', keys)).entries()) rows.set(keys[index]!, row);
   }
   const waitOf = (front: Front): number => now - waitingSince(front, (key) => rows.get(key) ?? null);

@@ -1,4 +1,5 @@
 import { LRUCache } from 'lru-cache';
+import { KNOBS } from '../../core/knobs.ts';
 
 /**
  * Caches a result for this multiple of its scan's duration. So a repeated query takes at most a tenth of the server's
@@ -11,12 +12,6 @@ const CACHE_FACTOR = 10;
 const SLOW_MS = 50;
 /** Callers never get a result that is older than this. */
 const STALE_MS = 60_000;
-const MAX_ENTRIES = 64;
-/**
- * The maximum number of topics in all results together. A result keeps its topics in the heap even after they are
- * evicted (Q10).
- */
-const MAX_TOPICS = 15_000;
 
 interface Entry {
   /** The result of the last scan. Null: no scan has finished yet. */
@@ -34,8 +29,8 @@ interface Entry {
 export class QueryCache {
   readonly #monotonic: () => number;
   readonly #entries = new LRUCache<string, Entry>({
-    max: MAX_ENTRIES,
-    maxSize: MAX_TOPICS,
+    max: KNOBS.cachedResults,
+    maxSize: KNOBS.cachedResultTopics,
     sizeCalculation: ({ topics }) => 1 + topics,
   });
   /** The last queued scan of each tenant that has a scan running. */

@@ -6,7 +6,6 @@
 import type { FindTasksRequest, FoundTasks, ScannedTasks, ScanTasksRequest, TaskInfo } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
 import { mayUse } from '../../core/api-key.ts';
-import { ANSWER_BYTES } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
@@ -26,9 +25,6 @@ import { topics as listTopics } from './topic-info.ts';
  * - `scan`: topics in one page of `scanTasks`
  */
 const MAX_TOPICS = { recent: 50, filtered: 200, unfiltered: 50, scan: 500 };
-/** The number of rows, and of bytes, that one call reads. */
-const MAX_ROWS = 20_000;
-const MAX_BYTES = 4 * ANSWER_BYTES;
 
 /** Reads pages of many topics within one budget, and collects their tasks. */
 class Collector {
@@ -47,7 +43,7 @@ class Collector {
   }
 
   get isOverBudget(): boolean {
-    return this.readRows >= MAX_ROWS || this.#readBytes >= MAX_BYTES;
+    return this.readRows >= KNOBS.searchRows || this.#readBytes >= KNOBS.queryBytes;
   }
 
   async read(topic: Topic, part: { limit: number; tier?: number }, maxRows: number, after: string | undefined) {
@@ -99,7 +95,7 @@ export async function findTasks(engine: Engine, request: FindTasksRequest, only:
   let isComplete = true;
   // Each round gives each log a share of the remaining budget, so that a long log cannot hide the others.
   while (logsToRead.length > 0) {
-    const maxRows = Math.max(KNOBS.stepRows, Math.floor((MAX_ROWS - collector.readRows) / logsToRead.length));
+    const maxRows = Math.max(KNOBS.stepRows, Math.floor((KNOBS.searchRows - collector.readRows) / logsToRead.length));
     const limit = Math.min(
       collector.limit,
       Math.ceil(((isFiltered ? logsToRead.length : 4) * collector.limit) / logsToRead.length),
@@ -158,7 +154,7 @@ export async function scanTasks(engine: Engine, request: ScanTasksRequest, only:
     const page = await collector.read(
       topic,
       { limit: collector.limit - collector.tasks.size },
-      MAX_ROWS - collector.readRows,
+      KNOBS.searchRows - collector.readRows,
       from,
     );
     if (page.after !== undefined || collector.isOverBudget || collector.tasks.size === collector.limit)

@@ -5,6 +5,7 @@
 
 import type { Environment } from '../../api/environment.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import type { Scheduler } from '../scheduling/scheduler.ts';
 import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
@@ -19,8 +20,6 @@ const SLICE = { min: 50, max: 5_000 };
 const TOPICS_PER_BUSY_MS = 250;
 /** How long a read may examine rows without a pause. */
 const ROWS_SLICE_MS = 5;
-/** Up to this many active topics, `readySince` computes an exact value at each call. */
-const FEW_TOPICS = 1_000;
 
 interface EventLoop extends Pick<Environment, 'monotonic'> {
   soon(call: () => void): void;
@@ -130,7 +129,7 @@ export class TopicScan {
    * When the oldest ready task became ready. Null: no task is ready. With many topics, the value is from the last scan.
    */
   readySince(): number | null {
-    if (this.#state.prefixes.sums.topics > FEW_TOPICS) return this.#readySince;
+    if (this.#state.prefixes.sums.topics > KNOBS.exactTopics) return this.#readySince;
     return finite(
       [...this.#state.topics.from('')].reduce((first, topic) => Math.min(first, readySince(topic)), Infinity),
     );

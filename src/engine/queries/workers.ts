@@ -2,6 +2,7 @@
 
 import type { LeaseInfo, WorkerInfo, WorkerList } from '../../api/queue.ts';
 import { mayUse } from '../../core/api-key.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -14,7 +15,6 @@ import { TopK } from '../util/top-k.ts';
 import { mergeWorkers } from './merge-answers.ts';
 
 const LEASES = 100;
-const LEASES_PER_STEP = 5_000;
 
 interface Counted {
   leases: number;
@@ -26,7 +26,7 @@ async function eachLease({ leases, topicScan }: Engine, visit: (lease: Lease) =>
   let count = 0;
   for (const lease of leases.all()) {
     visit(lease);
-    if (++count % LEASES_PER_STEP === 0) await topicScan.pause();
+    if (++count % KNOBS.leasesPerStep === 0) await topicScan.pause();
   }
 }
 

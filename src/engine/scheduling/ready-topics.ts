@@ -12,6 +12,7 @@ import type { CheckedLease } from '../../api/validate.ts';
 import { hasLimits } from '../../core/allowance.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import type { Topic } from '../state/topic.ts';
 import type { UndoLog } from '../state/undo-log.ts';
@@ -25,11 +26,6 @@ export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max
  * front.
  */
 const NEGATIVE_RANKS = 2 ** 30;
-/**
- * Topics that now belong to another server stay in the trees until a search meets them. One search removes about this
- * many, and then returns what it has found.
- */
-const MAX_HANDED_OVER = 4_000;
 
 /**
  * Whether a worker may prefetch tasks of a topic (`ahead`). A prefetched task is leased, but waits in the worker's
@@ -89,7 +85,7 @@ export class ReadyTopics {
       const topics = this.#search(selection, width);
       if (!topics.some((topic) => topic.isHandedOver)) return width === count ? topics : topics.slice(0, count);
       for (const topic of topics) if (topic.isHandedOver) this.delete(topic);
-      if (2 * width > MAX_HANDED_OVER) return topics.filter((topic) => !topic.isHandedOver).slice(0, count);
+      if (2 * width > KNOBS.handedOverTopics) return topics.filter((topic) => !topic.isHandedOver).slice(0, count);
     }
   }
 

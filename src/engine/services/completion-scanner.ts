@@ -19,7 +19,7 @@ import { type CheckpointRow, isActive, type ScannerRow, type TaskRow } from '../
 import type { Engine } from '../engine.ts';
 import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../scanner-messages.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
-import { LARGE_ROW_BYTES, largeBytesAt, stepSize } from '../state/steps.ts';
+import { largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
 import { toQueueError } from '../store-errors.ts';
 import { PeriodicJob } from './periodic-job.ts';
@@ -27,8 +27,6 @@ import type { Service, ServiceContext } from './service.ts';
 
 /** The maximum delay before the first page after a start, and before the retry of a failed page. */
 const START_DELAY_MS = 10_000;
-/** The maximum number of reads between the cursors of one log in one pass. So a long log cannot hold up the pass. */
-const READS_PER_LOG = 5;
 
 type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck'>;
 
@@ -161,7 +159,7 @@ export class CompletionScanner implements Service {
     for (const { from, to } of rangesToRead(log, engine.env.random)) {
       const { rows } = await engine.loader.readTasks(log, from, to - from);
       yield* rows.filter(isOpen);
-      await this.#spend(Math.ceil((to - from) * Math.max(1, largeBytesAt(log, from) / LARGE_ROW_BYTES)));
+      await this.#spend(Math.ceil((to - from) * Math.max(1, largeBytesAt(log, from) / KNOBS.largeRowBytes)));
     }
   }
 
@@ -180,8 +178,8 @@ function rangesToRead(log: CheckpointRow, random: () => number): readonly { from
   const size = stepSize(log, log.completionCursor);
   const ranges = openRangesOf(log).map((range) => ({ ...range, steps: Math.ceil((range.to - range.from) / size) }));
   const total = ranges.reduce((sum, { steps }) => sum + steps, 0);
-  return Array.from({ length: Math.min(total, READS_PER_LOG) }, (_, read) => {
-    let step = read === 0 || total <= READS_PER_LOG ? read : 1 + Math.floor(random() * (total - 1));
+  return Array.from({ length: Math.min(total, KNOBS.scannerReadsPerLog) }, (_, read) => {
+    let step = read === 0 || total <= KNOBS.scannerReadsPerLog ? read : 1 + Math.floor(random() * (total - 1));
     let index = 0;
     while (step >= ranges[index]!.steps) step -= ranges[index++]!.steps;
     const from = ranges[index]!.from + step * size;

@@ -1,6 +1,7 @@
 /** The list of the engine's services, each with its budget. A server runs them for the shards that it owns. */
 
 import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { fire } from '../commands/cron-schedules.ts';
 import { finishPurge } from '../commands/purge.ts';
 import type { Engine } from '../engine.ts';
@@ -22,11 +23,9 @@ import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
 
 /**
- * The timer reader pauses while more topics than this wait for the other services. Those topics cannot be evicted, so
- * loading more would fill the memory.
+ * Topics with unavailable rows do not count for `KNOBS.serviceBacklog`. They may take this share of the memory for
+ * topics.
  */
-const MAX_BACKLOG = 1_000;
-/** Topics with unavailable rows do not count for `MAX_BACKLOG`. They may take this share of the memory for topics. */
 const ISOLATED_SHARE = 1 / 2;
 const BACKLOG_PAUSE_MS = 10;
 
@@ -69,9 +68,9 @@ export function createServices(context: ServiceContext) {
   const sumOf = (count: 'backlog' | 'isolatedBacklog') =>
     Object.values(ofTopics).reduce((sum, job) => sum + job[count], 0);
   const topicsInMemory = engine.state.residents.limits.topicBytes / TYPICAL_TOPIC_BYTES;
-  const maxIsolated = Math.max(MAX_BACKLOG, ISOLATED_SHARE * topicsInMemory);
+  const maxIsolated = Math.max(KNOBS.serviceBacklog, ISOLATED_SHARE * topicsInMemory);
   const readTimers = async (shard: string): Promise<boolean> => {
-    while (sumOf('backlog') > MAX_BACKLOG || sumOf('isolatedBacklog') > maxIsolated) {
+    while (sumOf('backlog') > KNOBS.serviceBacklog || sumOf('isolatedBacklog') > maxIsolated) {
       engine.timerReader.notePause();
       await context.sleep(BACKLOG_PAUSE_MS);
     }

@@ -3,12 +3,13 @@
  * each change of a task, inside the decision that makes the change. So the task and its checkpoint are always in the
  * same commit (Q4).
  */
+import { KNOBS } from '../../core/knobs.ts';
 import type { DelayedRow, Task, TaskRow } from '../../storage/tables.ts';
 import { assertTransition, invariant } from './invariants.ts';
 import { OpenTasks } from './open-tasks.ts';
 import { addToCount } from './prefixes.ts';
 import type { CheckpointDraft, State } from './state.ts';
-import { blockOf, LARGE_ROW_BYTES } from './steps.ts';
+import { blockOf } from './steps.ts';
 import { dueTime, isOpen, isPurged, isSettled, isUntouched, stepBytes, taskBytes } from './task-row.ts';
 import { type Log, type Topic, taskIn } from './topic.ts';
 
@@ -86,7 +87,7 @@ function count(draft: CheckpointDraft, topic: Topic, row: TaskRow, by: 1 | -1): 
 
 function trackSize(draft: CheckpointDraft, row: Task, id: number): void {
   const bytes = stepBytes(row);
-  if (bytes <= LARGE_ROW_BYTES) return;
+  if (bytes <= KNOBS.largeRowBytes) return;
   const areEarlierDeleted = draft.largeUntil <= draft.trimmed;
   draft.largeBytes = areEarlierDeleted ? bytes : Math.max(draft.largeBytes, bytes);
   draft.largeUntil = Math.max(draft.largeUntil, id + 1);

@@ -4,26 +4,20 @@
  * which they are declared below. Tenants take turns in each pool.
  */
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
-import { STEP_BYTES } from './steps.ts';
-
-const POOL_BYTES = 8 * STEP_BYTES;
-/** The size of the pool `decoding`. It is small, because parsed JSON can be 20 times larger than its text. */
-const DECODING_BYTES = 1024 * 1024;
-/** The smallest read that reserves memory. Smaller reads skip the pool, so they never wait behind large ones. */
-export const MIN_RESERVED_BYTES = 256 * 1024;
+import { KNOBS } from '../../core/knobs.ts';
 
 export class ReadBudget {
   /**
    * The pool for payloads and results that calls decode. Without it, a thousand calls that wait for the same result
    * would hold a thousand copies at once. Reserve it through `withDecoding`.
    */
-  readonly decoding = new FairSemaphore(DECODING_BYTES);
+  readonly decoding = new FairSemaphore(KNOBS.decodingBytes);
   /** The pool for the pages that list queries build up over several reads. */
-  readonly pages = new FairSemaphore(POOL_BYTES);
+  readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the rows that decisions, services and lists read. */
-  readonly rows = new FairSemaphore(POOL_BYTES);
+  readonly rows = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the open tasks that the load of a topic reads. */
-  readonly topics = new FairSemaphore(POOL_BYTES);
+  readonly topics = new FairSemaphore(KNOBS.readPoolBytes);
 }
 
 /** Waits for bytes of a pool. @param topic decides the caller's turn @returns a function that releases the bytes */
@@ -39,16 +33,13 @@ export async function withReserved<T>(
   bytes: number,
   read: () => Promise<T>,
 ): Promise<T> {
-  const release = bytes < MIN_RESERVED_BYTES ? null : await reserve(pool, topic, bytes);
+  const release = bytes < KNOBS.leastReservedBytes ? null : await reserve(pool, topic, bytes);
   try {
     return await read();
   } finally {
     release?.();
   }
 }
-
-/** Content up to this size bypasses the pool `decoding`. */
-export const SMALL_CONTENT_BYTES = 16 * 1024;
 
 interface Decoder {
   readonly loader: { readonly budget: ReadBudget };
@@ -65,7 +56,7 @@ export async function withDecoding<T>(
   bytes: number,
   build: () => T | Promise<T>,
 ): Promise<T> {
-  const release = bytes <= SMALL_CONTENT_BYTES ? null : await reserve(loader.budget.decoding, topic, bytes);
+  const release = bytes <= KNOBS.smallContentBytes ? null : await reserve(loader.budget.decoding, topic, bytes);
   try {
     return await build();
   } finally {

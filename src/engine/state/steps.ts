@@ -9,14 +9,6 @@ import { KNOBS } from '../../core/knobs.ts';
 import type { CheckpointRow, KeyOf } from '../../storage/tables.ts';
 import type { Log, Topic } from './topic.ts';
 
-/** The maximum size of the large rows in one step. A single row may exceed it. */
-export const STEP_BYTES = 4 * 1024 * 1024;
-/**
- * The size above which a row counts as large. Checkpoints track only the sizes of large rows, because a full step of
- * smaller rows takes less than 1 MB.
- */
-export const LARGE_ROW_BYTES = 4 * 1024;
-
 type RowSizes = Pick<CheckpointRow, 'largeBytes' | 'largeUntil'>;
 
 /**
@@ -24,9 +16,9 @@ type RowSizes = Pick<CheckpointRow, 'largeBytes' | 'largeUntil'>;
  */
 export const largeBytesAt = (log: RowSizes, id: number): number => (id < log.largeUntil ? log.largeBytes : 0);
 
-/** How many tasks of a log, starting at an id, fit into `STEP_BYTES`. Infinity: they are all small. */
+/** How many tasks of a log, starting at an id, fit into `KNOBS.stepBytes`. Infinity: they are all small. */
 export const rowsWithinBytes = (log: RowSizes, from: number): number =>
-  Math.max(1, Math.floor(STEP_BYTES / largeBytesAt(log, from)));
+  Math.max(1, Math.floor(KNOBS.stepBytes / largeBytesAt(log, from)));
 
 /** How many tasks of a log, starting at an id, one step may read. */
 export const stepSize = (log: RowSizes, from: number): number => Math.min(KNOBS.stepRows, rowsWithinBytes(log, from));
@@ -35,12 +27,12 @@ export const stepSize = (log: RowSizes, from: number): number => Math.min(KNOBS.
 export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, id }: KeyOf<'task'>): number =>
   topics.get(topic)?.find(tier)?.largeBytesAt(id) ?? 0;
 
-/** Returns the leading items whose total size fits into `STEP_BYTES`, but at least one item. */
+/** Returns the leading items whose total size fits into `KNOBS.stepBytes`, but at least one item. */
 export function withinBytes<T>(items: readonly T[], bytesOf: (item: T) => number): readonly T[] {
   let bytes = 0;
   const end = items.findIndex((item) => {
     bytes += bytesOf(item);
-    return bytes > STEP_BYTES;
+    return bytes > KNOBS.stepBytes;
   });
   return end < 0 ? items : items.slice(0, Math.max(1, end));
 }

@@ -12,13 +12,13 @@
  *     unsure ──the first measurement, or 3 that agree within 2 s──▶ sure
  *     sure ──a measurement that is 2 s off, or none for 60 s──▶ unsure
  */
+import { KNOBS } from '../../core/knobs.ts';
 import type { Runtime } from '../../core/runtime.ts';
 import type { ClockReading, StoreLog } from './wide-column.ts';
 
 const JUMP_MS = 2_000;
 const AGREEING = 3;
 const STALE_MS = 60_000;
-const PERIOD_MS = 3_000;
 
 export class DatabaseClock {
   readonly #read: () => Promise<readonly ClockReading[]>;
@@ -110,7 +110,7 @@ export class DatabaseClock {
   }
 
   #schedule(): void {
-    this.#cancelTimer = this.#runtime.timer(PERIOD_MS, () => {
+    this.#cancelTimer = this.#runtime.timer(KNOBS.clockSyncMs, () => {
       // A failure needs no handling here. After `STALE_MS`, the clock is unsure and the server reports that it is not ready.
       void this.measure()
         .catch(() => {})

@@ -21,8 +21,6 @@ import { type IndexWrite, isIndexWrite, type Write } from './record.ts';
 import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { GRACE_S, wideTableOf } from './wide-tables.ts';
 
-/** The size limit of one batch. A single row may exceed it. */
-const WRITE_BYTES = 512 * 1024;
 /** The limits of a batch that spans partitions. Cassandra logs a warning above them. */
 const SHARED = { bytes: 5 * 1024, partitions: 10 };
 /** The seconds added to each TTL, because the nodes' clocks may differ. */
@@ -59,7 +57,7 @@ export class TableWriter {
     let [batch, bytes]: [RowWrite[], number] = [[], 0];
     for (const write of writes) {
       const size = bytesOf(write);
-      if (batch.length === KNOBS.batchRows || (bytes + size > WRITE_BYTES && bytes > 0)) {
+      if (batch.length === KNOBS.batchRows || (bytes + size > KNOBS.batchBytes && bytes > 0)) {
         await this.#writeBatch(batch);
         [batch, bytes] = [[], 0];
       }
@@ -83,7 +81,7 @@ export class TableWriter {
       const cells = { ...primaryKeyOf(table, key), part: `${name}/${String(index).padStart(4, '0')}`, payload };
       return { kind: 'put', table: wideTableOf(table), cells, time };
     });
-    while (chunks.length > 0) await this.#database.write(chunks.splice(0, WRITE_BYTES / KNOBS.chunkCharacters));
+    while (chunks.length > 0) await this.#database.write(chunks.splice(0, KNOBS.batchBytes / KNOBS.chunkCharacters));
   }
 
   /** Deletes the chunks that `writePart` has written with this name and timestamp. */

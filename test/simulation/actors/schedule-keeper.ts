@@ -1,9 +1,7 @@
+import { CATCH_UP_MS } from '../../../src/core/bounds.ts';
 import { Random } from '../random.ts';
 import type { PlannedSchedule } from '../scenario.ts';
 import { Client, type World } from './client.ts';
-
-/** Longer than any simulated outage, so that the schedule must catch up on each firing. */
-const CATCH_UP_MS = 3_600_000;
 
 /** An actor that creates a schedule, may update its payload repeatedly, and finally deletes it. */
 export class ScheduleKeeper extends Client<World> {
@@ -52,7 +50,8 @@ export class ScheduleKeeper extends Client<World> {
 
   #set() {
     const { name, topic, pattern } = this.#plan;
-    const input = { topic, pattern, payload: { version: this.#version++ }, catchUpMs: CATCH_UP_MS };
+    // No simulated outage lasts that long, so the schedule must catch up on each firing.
+    const input = { topic, pattern, payload: { version: this.#version++ }, catchUpMs: CATCH_UP_MS.max };
     return this.call('setSchedule', { name, input }, (queue) => queue.setSchedule(name, input));
   }
 }

@@ -128,8 +128,7 @@ export class Tenant extends Client<World> {
     const { servers } = this.world;
     // The pause lets the kill hit a background job in the middle of its work.
     await this.sleep(this.random.exponential(10));
-    servers.pick(this.random)?.process.exit('kill');
-    await servers.untilHealthy();
+    await servers.crash(this.random);
   }
 
   #ask<T>(invoke: (queue: ServerQueue) => Promise<T>): Promise<T> {

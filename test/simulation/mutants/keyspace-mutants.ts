@@ -161,6 +161,9 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'return this.#reported < Infinity || this.#askedAt !== null &&',
     { profile: 'calm', seeds: 40 },
   ),
+  onKeyspace('slow-failover', 'a silent server is presumed dead too late', 'DEAD_MS = 6_000', 'DEAD_MS = 20_000', {
+    seeds: 100,
+  }),
   onKeyspace(
     'woken-with-nothing',
     'a long poll returns no task when a peer reports one',

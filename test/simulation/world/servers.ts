@@ -15,6 +15,8 @@ import { EPOCH, ServerProcess } from './server-process.ts';
 
 /** When no fault occurs, all servers are ready, and have even shares, within this time. */
 const HEALTHY_MS = 60_000;
+/** When no other fault occurs, each shard of a dead server has a new owner within this time (docs/promises.md). */
+const FAILOVER_MS = 15_000;
 /** When no fault occurs, a graceful stop takes at most this long. */
 const STOP_MS = 10_000;
 /** During faults, a supervisor kills a server that has not stopped within this time. */
@@ -114,6 +116,21 @@ export class Servers {
       return isEven ? reasons : [...reasons, `the servers own ${owned.join(', ')} shards`];
     });
     if (fault !== undefined) throw new Error(`liveness: the servers are not healthy after ${HEALTHY_MS} ms: ${fault}`);
+  }
+
+  /** Crashes a random server, and waits until all are healthy again. Use it only after the faults have ended. */
+  async crash(random: Random): Promise<void> {
+    this.pick(random)!.process.exit(random.pick(['kill', 'kill', 'power cut'] as const));
+    // A sole server is only as fast as its restart.
+    if (this.running.length > 0) {
+      const late = await this.#loop.until(FAILOVER_MS, () => {
+        const shares = this.running.map(({ queue }) => queue.status().shards);
+        const orphaned = shares.reduce((left, { owned }) => left - owned, shares[0]!.total);
+        return orphaned > 0 ? [`liveness: ${orphaned} shards have no owner ${FAILOVER_MS} ms after a crash`] : [];
+      });
+      this.violations.push(...late);
+    }
+    await this.untilHealthy();
   }
 
   /** Stops a server gracefully, during faults. */
