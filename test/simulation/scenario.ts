@@ -38,6 +38,7 @@ export type KeyspaceFault =
   | 'link'
   | 'partition'
   | 'flap'
+  | 'lost answers'
   | 'database clock'
   | 'suspend';
 
@@ -129,7 +130,8 @@ const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]
   unavailable: ['isolate', 'isolate', 'outage', 'no quorum'],
   crashes: ['kill', 'power cut'],
   restarts: ['stop', 'stop', 'join'],
-  links: ['link', 'partition', 'flap'],
+  links: ['link', 'partition', 'flap', 'lost answers'],
+  unknown: ['lost answers'],
   clocks: ['database clock'],
   hours: ['suspend', 'suspend', 'kill', 'stop'],
 };

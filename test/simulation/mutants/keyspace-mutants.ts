@@ -165,6 +165,20 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     seeds: 100,
   }),
   onKeyspace(
+    'unsafe-call-repeated',
+    'a server repeats an enqueue without message ids whose answer was lost',
+    'if (!isRepeatable(method, args)) throw partlyDone(error);',
+    '',
+    { seeds: 100 },
+  ),
+  onKeyspace(
+    'handout-kept',
+    'a server keeps the leases of a call that its peer has abandoned',
+    'if (leaseIds.length > 0) this.#release(leaseIds);',
+    '',
+    { seeds: 100 },
+  ),
+  onKeyspace(
     'woken-with-nothing',
     'a long poll returns no task when a peer reports one',
     'if (tasks.length > 0 || leftMs === 0) return tasks;',

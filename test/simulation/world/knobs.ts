@@ -83,7 +83,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   repollMs: [50],
   idleSelections: [0, 1],
   rotationBytes: [2_000],
-  handoutLeases: [20, 200],
+  handoutLeases: [150],
   journalCleanerMs: [2_000, 10_000],
   peerPollMs: [300, 3_000],
   ownerWaitMs: [300, 2_000, 8_000],

@@ -87,6 +87,12 @@ export class Nemesis {
           await this.#breakLinks(links, { ...injection, ms: random.exponential(500) });
         }
         return;
+      case 'lost answers':
+        // This is no trouble that excuses an unseen attempt, because the caller can reach the peer again at once.
+        this.#network.lostAnswers = random.pick([0.05, 0.3]);
+        await loop.sleep(ms);
+        this.#network.lostAnswers = 0;
+        return;
       case 'database clock': {
         // One wrong node must have no effect. If all nodes jump, the servers follow.
         const nodes = random.chance(0.5) ? [random.int(1, 2)] : [0, 1, 2];

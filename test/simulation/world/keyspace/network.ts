@@ -36,6 +36,8 @@ interface Exchange {
 type Connected = Exchange & { readonly to: ServerProcess };
 
 export class Network {
+  /** The probability that a connection is reset after the peer has executed its call. */
+  lostAnswers = 0;
   readonly #loop: EventLoop;
   readonly #random: Random;
   readonly #listeners = new Map<string, Listener>();
@@ -122,6 +124,7 @@ export class Network {
         // A watch changes nothing, and outlives the lease call that began it. So it does not keep a server from being idle.
         const response = await (method === 'ready' ? respond(answers, call) : to.serve(() => respond(answers, call)));
         if (closed.signal.aborted) return response.unsent();
+        if (this.lostAnswers > 0 && this.#random.chance(this.lostAnswers)) return exchange.reset();
         if (to.alive) this.#carry(exchange, from, () => this.#exchanges.delete(exchange) && resolve(response));
       });
     });
