@@ -134,14 +134,16 @@ function wronglyDeduplicated(facts: Facts, attempt: EnqueueAttempt): string | nu
       other.topic === attempt.topic &&
       other.messageId === attempt.messageId &&
       other.call.began.at < attempt.call.ended!.at &&
-      (other.id === attempt.id ? other.outcome === 'accepted' : other.outcome === 'doubtful'),
+      (other.id === attempt.id
+        ? other.outcome === 'accepted' || mayBeRepeated(facts, other.call)
+        : other.outcome === 'doubtful'),
   );
   const repeats = attempt.call.args.tasks.some(
     ({ input }) => input.messageId === attempt.messageId && input !== attempt.sent.input,
   );
   // A message id that is repeated within one call is deduplicated against its first occurrence.
   if (repeats) return null;
-  if (!made && !mayBeRepeated(facts, attempt.call)) return 'no producer enqueued that task';
+  if (!made) return 'no producer enqueued that task';
   if (!facts.history.calm) return null;
   const acks = task.deliveries.flatMap(({ settlements }) =>
     settlements.filter(({ kind, ok }) => kind === 'ack' && ok === true),
