@@ -19,6 +19,16 @@ test('a long poll asks no peer that reports no task, also in its first attempt',
   expect(await lease(0)).toMatchObject({ json: { tasks: { length: 2 } } });
 });
 
+test('the long poll of one server at another is not listed as a worker', async () => {
+  const { servers } = await startServers(2);
+  const { queue } = servers[0]!;
+  const leased = queue.lease({ worker: 'w', waitMs: 20_000 });
+  await expect.poll(() => queue.status().waiting, SOON).toBe(1);
+  expect((await queue.workers()).workers).toMatchObject([{ name: 'w', waiting: 1 }]);
+  await queue.enqueue('a', { payload: 1 });
+  await leased;
+});
+
 test('one key cannot hold all connections to a peer (Q10)', async () => {
   const { servers, tenant, topicAt, holdMessageIds } = await startServers(2);
   const [entry, owner] = [servers[0]!, servers[1]!];

@@ -66,6 +66,8 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
     const oldest: LeaseInfo[] = [];
     for (const step of stepsOver(engine, best.take()))
       oldest.push(...(await engine.execute(() => rowsOf(engine, step).map(infoOf))));
+    // A peer waits for its own workers, and lists them itself.
+    const polls = [...scheduler.waiters].filter(({ isPeer }) => !isPeer);
     const idle = { leases: 0, topics: 0, waiting: 0, completed: 0, failed: 0 };
     const entries: readonly WorkerInfo[] = [
       ...engine.activity.workers(engine.env.now()).map((activity) => ({ ...idle, ...activity })),
@@ -73,7 +75,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
         ...{ ...idle, name, leases, topics: topics.size },
         recentTopics: [...first(topics, TOPICS_OF_WORKER)],
       })),
-      ...[...scheduler.waiters].map(({ request: { worker, names, prefixes } }) => ({
+      ...polls.map(({ request: { worker, names, prefixes } }) => ({
         ...{ ...idle, name: worker, waiting: 1 },
         recentTopics: [
           ...first(names ?? [], TOPICS_OF_WORKER),
