@@ -41,7 +41,8 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
     const isSpent = seal !== null && seal.state !== 'source';
     const ifMissing = isSpent ? () => new StoreSealedError(source.description, seal) : 'create';
     await withTables({ ...flags, store: to }, env, ifMissing, async (target) => {
-      const { entries, messages, found } = await copyStore(source, target, { keep, progress: progressLines() });
+      const copying = copyStore(source, target, { keep, progress: progressLines() });
+      const { entries, messages, found } = await copying.catch((error) => explainUnfinished(error, source, from));
       const summary = `Copied ${count(entries)} task rows and ${count(messages)} message ids to ${target.description}.`;
       const fate = keep ? 'Both stores now have the same tasks: serve only one.' : `${source.description} is sealed.`;
       print({}, null, () => `${summary} ${fate}`);
@@ -58,6 +59,20 @@ export async function unseal(flags: Flags, env: Environment): Promise<void> {
     const outcome = (await unsealStore(store)) ? 'is unsealed: servers can use it again' : 'was not sealed';
     print({}, null, () => `${store.description} ${outcome}.`);
   });
+}
+
+/** Rethrows the error of a copy. If the copy has left its source sealed, the error says how to go on. */
+async function explainUnfinished(error: unknown, source: Tables, from: string): Promise<never> {
+  const isSealed = !(error instanceof FencedError) && (await readSeal(source).catch(() => null))?.state === 'source';
+  if (!isSealed) throw error;
+  throw new CommandError(
+    [
+      (error as Error).message,
+      `No server starts on ${source.description} until its copy is complete.`,
+      'Go on:       mend the cause, and repeat the same command',
+      `Or give up:  ebbmark unseal --store ${word(from)}`,
+    ].join('\n'),
+  );
 }
 
 /** Reads the address in an argument. Errors name that argument, because this command has no flag `--store`. */

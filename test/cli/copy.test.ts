@@ -1,4 +1,5 @@
 /** What `ebbmark copy` tells its user. test/copy tests the copy itself. */
+import { spawnSync } from 'node:child_process';
 import { existsSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, vi } from 'vitest';
@@ -43,6 +44,17 @@ it('tells interim counts from the total, protects the new file, and creates none
 
   expect((await run(['copy', store, `sqlite:${second}`])).err).toContain(`was moved to sqlite:${target}`);
   expect(existsSync(second)).toBe(false);
+});
+
+it.skipIf(spawnSync('prlimit').error)('says that a failed copy leaves its source sealed, and can go on', async () => {
+  const store = `sqlite:${join(tempDir(), 'old.db')}`;
+  const queue = await openQueue({ store });
+  await queue.enqueue('mail', Array(100).fill({ payload: 'x'.repeat(20_000) }));
+  await queue.stop();
+  const args = ['copy', store, `sqlite:${join(tempDir(), 'new.db')}`];
+  const failed = spawnSync('prlimit', ['--fsize=1000000', process.execPath, 'dist/cli.js', ...args]);
+  expect([failed.status, String(failed.stderr)]).toEqual([1, expect.stringContaining(`unseal --store ${store}`)]);
+  expect((await run(args)).out).toMatch(/^Copied 100 task rows/);
 });
 
 it('says that a restored store is sealed', async () => {
