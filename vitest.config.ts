@@ -79,4 +79,12 @@ const projects = [
   { ...serial(4), name: 'package', include: ['test/package/**/*.test.ts'], hookTimeout: 900_000 },
 ];
 
-export default defineConfig({ test: { projects: projects.map((test) => ({ test })) } });
+/** The code that `npm run sim:coverage` measures: all that lies between the HTTP server and the database's driver. */
+const coverage = {
+  include: ['src/{cluster,engine,storage/cassandra}/**'],
+  exclude: ['src/storage/cassandra/cql/**'],
+  reporter: ['text' as const],
+  thresholds: { lines: 90 },
+};
+
+export default defineConfig({ test: { coverage, projects: projects.map((test) => ({ test })) } });
