@@ -25,6 +25,11 @@ export default defineConfig({
     nav: sidebar.map(({ text, items }) => ({ text, link: items[0].link })),
     sidebar,
     outline: [2, 3],
-    search: { provider: 'local' },
+    search: {
+      provider: 'local',
+      // The TypeScript reference has many short sections, which would outrank the guides. The site evaluates this
+      // function from its text, so it can use nothing else of this file.
+      options: { miniSearch: { searchOptions: { boostDocument: (id) => (id.startsWith('/api/') ? 0.3 : 1) } } },
+    },
   },
 });
