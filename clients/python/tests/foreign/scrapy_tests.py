@@ -53,6 +53,7 @@ class Patient(Scheduler):
 
 class Reopened:
     reopen = True
+    scheduler_cls = Patient
     priority_queue_cls = "scrapy.pqueues.ScrapyPriorityQueue"
 
     @pytest.fixture
@@ -69,7 +70,7 @@ class Reopened:
         crawler.engine.downloader.middleware = SimpleNamespace(middlewares=())
         crawler.extensions = SimpleNamespace(middlewares=())
         crawler.request_fingerprinter = build_from_crawler(RequestFingerprinter, crawler)
-        scheduler = build_from_crawler(Patient, crawler)
+        scheduler = build_from_crawler(self.scheduler_cls, crawler)
         await ensure_awaitable(scheduler.open(Spider.from_crawler(crawler, name="spider")))
         try:
             yield scheduler
@@ -82,8 +83,23 @@ class TestScheduler(Reopened, SchedulerTestMixin):
     pass
 
 
+class Prefetched(Patient):
+    """Hosts take turns among the requests that have arrived. So this scheduler first waits for all of them."""
+
+    def has_pending_requests(self):
+        prefetcher = self._prefetcher
+        if not prefetcher._is_taking:
+            prefetcher._is_taking = True
+            prefetcher._submit(prefetcher._take, prefetcher._ahead)
+            self._flush()
+            while len(prefetcher._arrived) < len(self):
+                time.sleep(0.001)
+        return super().has_pending_requests()
+
+
 class TestFairness(Reopened, DownloaderAwareSchedulerTestMixin):
     reopen = True
+    scheduler_cls = Prefetched
 
 
 class TestInterface(test_scheduler_base.InterfaceCheckMixin):
