@@ -37,16 +37,6 @@ const SLOW_IN_CI = [
 
 const FAST = '--project fast --project fast-isolated --project thorough';
 
-/**
- * The tests that CI runs on Node 24: those of the SQLite driver, of sockets, and of the command line. The last run only there.
- * The suites `slow`, `package` and `python` start the command line on Node 20.
- */
-const ON_NODE_24_IN_CI = [
-  'test/cli/',
-  ...['conformance', 'damage', 'driver', 'lock', 'snapshot'].map((name) => `test/storage/sqlite/${name}.test.ts`),
-  ...['http/connections', 'http/leases', 'client/publish'].map((name) => `test/${name}.test.ts`),
-];
-
 /** The mutants of CI: one for each kind of checker. */
 const MUTANTS_IN_CI = [
   ...['answer-before-commit', 'refusal-not-undone', 'any-lease-settles', 'completion-passes-leases'],
@@ -63,11 +53,12 @@ export const SUITES: readonly Suite[] = [
     full: `vitest run ${FAST} --project aws --project dashboard --project cli`,
   },
   {
-    name: 'node-24',
-    minutes: 3.5,
-    short: `test/node-24.sh ${FAST} --project cli ${ON_NODE_24_IN_CI.join(' ')}`,
-    full: 'test/node-24.sh --project fast --project fast-isolated --project cli',
+    name: 'cli-24',
+    minutes: 3,
+    // CI runs these tests only on Node 24. The suites `slow`, `package` and `python` start the command line on Node 20.
+    short: 'test/node-24.sh --project cli',
   },
+  { name: 'node-24', minutes: 7, background: true, short: 'test/node-24.sh --project fast --project fast-isolated' },
   {
     name: 'package',
     minutes: 7,
