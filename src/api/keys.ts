@@ -80,7 +80,8 @@ export interface KeysChange {
 
 /** The store of the keys. Each call fails with `store-unavailable` if the store does not answer. */
 export interface KeyStore {
-  readKeys(): Promise<StoredKeys>;
+  /** @param isLatest whether the answer must have all changes. Otherwise it may lack keys that were just created */
+  readKeys(isLatest?: boolean): Promise<StoredKeys>;
   readKeysVersion(): Promise<number>;
   /** Applies a change. Returns false if the stored version differs from `change.expect`. */
   changeKeys(change: KeysChange): Promise<boolean>;
@@ -186,8 +187,8 @@ export class Keyring implements KeyCalls {
       await this.#change(({ version, keys }) => {
         const found = keys.find((row) => row.id === id);
         if (found === undefined) throw notFound(id);
-        if (found.revokedAt !== null) return found;
-        return { expect: version, drop: [], put: { ...found, revokedAt: this.#env.now() } };
+        // Stores a revoked key again. If its revocation had an unknown outcome, other servers may not see it yet.
+        return { expect: version, drop: [], put: { ...found, revokedAt: found.revokedAt ?? this.#env.now() } };
       }),
     );
   }
@@ -198,7 +199,7 @@ export class Keyring implements KeyCalls {
    */
   async #change(decide: (stored: StoredKeys) => KeysChange | KeyRow): Promise<KeyRow> {
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
-      const decision = decide(await this.#store.readKeys());
+      const decision = decide(await this.#store.readKeys(true));
       const isDone = !('put' in decision);
       if (!isDone && !(await this.#store.changeKeys(decision))) continue;
       await this.#read();

@@ -21,6 +21,7 @@ const OWNER_MS = 400;
 export function sharedKeys(self: Membership, router: Router): KeyStore {
   const { env } = self;
   const storedVersion = () => writtenVersion(self, 'apiKey', KEYS_VERSION);
+  const storedKeys = async () => ({ version: await storedVersion(), keys: await keysIn(self.joined.store) });
   const read = async <T>(fromOwner: Promise<T> | null, fromTables: () => Promise<T>): Promise<T> => {
     const answer = fromOwner?.catch(() => null);
     const found = answer === undefined ? null : await within(env, OWNER_MS, answer, null);
@@ -28,11 +29,8 @@ export function sharedKeys(self: Membership, router: Router): KeyStore {
   };
   return {
     readKeysVersion: async () => read(router.once(0, 'readKeysVersion', []), storedVersion),
-    readKeys: async () =>
-      read(router.once(0, 'readKeys', []), async () => ({
-        version: await storedVersion(),
-        keys: await keysIn(self.joined.store),
-      })),
+    readKeys: async (isLatest) =>
+      isLatest ? router.of(null, 'readKeys', []) : read(router.once(0, 'readKeys', []), storedKeys),
     changeKeys: async (change) => {
       const isChanged = await router.of(null, 'changeKeys', [change]);
       if (isChanged && change.put.revokedAt !== null)

@@ -98,7 +98,7 @@ export class Administrator extends Client<World> {
   async #rotateKey(): Promise<void> {
     const { servers } = this.world;
     const old = this.#valid;
-    if (old !== null && (await this.#ask('revokeKey', (queue) => queue.keys.revokeKey(old.id))) !== null) {
+    if (old !== null && (await this.#ask('revokeKey', (queue) => this.#revoke(queue, old.id))) !== null) {
       this.#keyChecks.push(this.#checkRevocation(old.key));
     }
     const made = await this.#ask('createKey', (queue) => queue.keys.createKey({ name: 'key', roles: ['produce'] }));
@@ -107,6 +107,14 @@ export class Administrator extends Client<World> {
     // All servers cache the key while it is valid.
     for (const { process, queue } of servers.running)
       process.receive(() => void queue.keys.check(made.key).catch(() => {}));
+  }
+
+  /** Revokes a key whose creation was confirmed. So each server has to know it. */
+  #revoke(queue: ServerQueue, id: string) {
+    return queue.keys.revokeKey(id).catch((error: { readonly code?: string }) => {
+      if (error.code === 'key-not-found') this.violations.push(`keys: the new key ${id} was not found`);
+      throw error;
+    });
   }
 
   /** Tries a revoked key at each server when its time is over. Tries the earlier ones again, because none may come back. */

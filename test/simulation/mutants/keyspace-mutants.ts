@@ -206,6 +206,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'return;',
   ),
   onKeyspace(
+    'revocation-not-awaited',
+    'a revocation whose answer was lost succeeds before the tables have it',
+    'if (found === undefined) throw notFound(id);',
+    'if (found === undefined) throw notFound(id); if (found.revokedAt !== null) return found;',
+    { profile: 'unknown', seeds: 1_000 },
+  ),
+  onKeyspace(
     'revoked-key-works',
     'a server reads API keys only from the owner of shard 0, so a cut hides revocations',
     'return found ?? fromTables()',
