@@ -1,7 +1,15 @@
 /** Q9: the limits of a topic hold over all servers, also across a failover. */
 import type { TopicSettings } from '../../../src/core/settings.ts';
 import type { AnyCall } from '../history.ts';
-import { type Delivery, earliestExpiry, type Facts, mayBeRecalled, name, type Settlement } from './facts.ts';
+import {
+  type Delivery,
+  earliestExpiry,
+  type Facts,
+  mayBeRecalled,
+  mayHaveEnded,
+  name,
+  type Settlement,
+} from './facts.ts';
 
 /** Returns all values that a setting may have had between two simulation times. */
 function valuesOf<K extends keyof TopicSettings>(
@@ -104,6 +112,7 @@ export function certainlyLeasedAt(facts: Facts, held: Delivery, at: Delivery): b
   const ended = held.settlements.some(
     ({ ending, ok, call }) => ending && ok !== false && call.began.at < at.call.ended!.at,
   );
+  if (mayHaveEnded(facts, held, 'nack', at) || mayHaveEnded(facts, held, 'release', at)) return false;
   // A purge cancels leased tasks too.
   const purges = facts
     .calls('purge')
