@@ -33,7 +33,7 @@ function masked(reason: string): string {
 }
 
 /**
- * Returns the kind of a dead letter's last failure. With a stack, that is the class, the code or status, and the place:
+ * Returns the kind of a dead letter's last failure. With a stack, that is the class, the code, the status and the place:
  * `HttpError 503 at /app/hooks.js:12`. Otherwise it is the masked reason.
  */
 export function failureKind(task: { readonly reason: string | null; readonly history: string | null }): string {
@@ -41,8 +41,9 @@ export function failureKind(task: { readonly reason: string | null; readonly his
   const reason = masked(task.reason ?? '');
   const place = placeIn(error?.stack ?? '');
   if (!error || place === null) return reason;
-  const code = error.code ?? /\b[45]\d\d\b/.exec(reason)?.[0];
-  return `${error.name}${code === undefined ? '' : ` ${code}`} at ${place}`;
+  // One code of a library, such as `EENVELOPE`, covers both passing and lasting failures. The status tells them apart.
+  const parts = new Set([error.name, error.code, /\b[45]\d\d\b/.exec(reason)?.[0]]);
+  return `${[...parts].filter((part) => part !== undefined).join(' ')} at ${place}`;
 }
 
 const JAVASCRIPT_FRAME = /^ +at (?:[^(]* \(|async )?(.+):(\d+):(\d+)\)?(?: \{)?$/;
@@ -56,14 +57,15 @@ const PATH_LENGTH = 200;
 
 /**
  * The innermost frame of a stack that is not in a library, as `PATH:LINE`, and in minified code as `PATH:LINE:COLUMN`.
- * The whole path counts, because many files are named `index.js`. Null: the stack has no such frame.
+ * The whole path counts, because many files are named `index.js`. An error from a callback often has only frames of
+ * libraries. Then the innermost of those counts. Null: the stack has no frames.
  */
 function placeIn(stack: string): string | null {
   const framesOf = (pattern: RegExp) =>
     stack.split('\n').flatMap((line) => [pattern.exec(line)].filter((one) => one !== null));
   // Python lists the innermost frame last.
   const frames = [...framesOf(JAVASCRIPT_FRAME), ...framesOf(PYTHON_FRAME).reverse()];
-  const frame = frames.find(([, file]) => !LIBRARY.test(file!));
+  const frame = frames.find(([, file]) => !LIBRARY.test(file!)) ?? frames[0];
   if (frame === undefined) return null;
   const [, file, line, column] = frame;
   const path = [...file!.replace('file://', '').replace(RELEASE, '…')].slice(-PATH_LENGTH).join('');

@@ -109,6 +109,13 @@ test.each([
   ['invoice 450: upstream 502 Bad Gateway', undefined, 'invoice …: upstream 502 Bad Gateway'],
   ['order 404 failed with status code 503', thrownAt('h (/app/a.js:1:1)'), 'Error 503 at /app/a.js:1'],
   ["Client error '429 Too Many Requests' for 'acme'", undefined, "Client error '429 Too Many Requests' for …"],
+  [
+    '550 mailbox of ada is unknown',
+    { ...thrownAt('f (/node_modules/smtp/index.js:7:1)'), code: 'EENVELOPE' },
+    'Error EENVELOPE 550 at /node_modules/smtp/index.js:7',
+  ],
+  ['ls /ada failed', thrownAt('exit (node:child_process:422:12)'), 'Error at node:child_process:422'],
+  ['status 503', { ...thrownAt('h (/app/a.js:1:1)'), code: '503' }, 'Error 503 at /app/a.js:1'],
   ['in a folder', thrownAt('h (/app/(shop)/index.js:12:3)'), 'Error at /app/(shop)/index.js:12'],
   ['without a function', thrownAt('async file:///app/mail/index.js:12:3'), 'Error at /app/mail/index.js:12'],
   ['in a bundle', thrownAt('a (/app/main.js:1:77000)'), 'Error at /app/main.js:1:77000'],

@@ -91,6 +91,20 @@ def test_a_snooze_uses_no_attempt(client: Client, topic: str) -> None:
         assert client.publisher().publish(topic, 0, max_attempts=1).result() == 1
 
 
+def test_a_long_traceback_keeps_the_frame_of_the_handler(client: Client, topic: str) -> None:
+    library: dict[str, Callable[[], None]] = {}
+    calls = "".join(f"def f{depth}(): f{depth + 1}()\n" for depth in range(50))
+    exec(compile(calls + "def f50(): raise ValueError('x' * 3000)", "/venv/site-packages/deep.py", "exec"), library)
+
+    def deliver(task: Task) -> None:
+        library["f0"]()
+
+    with in_background(client, client.subscriber(topic).run, deliver), pytest.raises(TaskFailedError) as caught:
+        client.publisher().publish(topic, 1, max_attempts=1).result()
+    stack = caught.value.error and caught.value.error.stack
+    assert stack and "in deliver" in stack and stack.endswith("in f50\n")
+
+
 def test_a_failure_keeps_its_class_code_causes_and_traceback(client: Client, topic: str) -> None:
     def connect(task: Task) -> None:
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import re
 import traceback
 from collections import deque
 from collections.abc import Iterator, Sequence
@@ -13,7 +14,10 @@ from ._json import encode_fields, milliseconds
 
 _REASON_LENGTH = 1024
 _STACK_LENGTH = 2000
-"""The server keeps the start of a longer stack, but the end of a traceback tells most."""
+"""The server keeps only the start of a longer stack."""
+_FRAME_LENGTH = 500
+_OWN_FRAME = re.compile(r'  File "(?![^"]*(?:(?:site|dist)-packages|[\\/]lib[\\/]python\d))')
+"""Matches a frame outside of libraries. The server groups dead letters by the innermost one."""
 _CAUSES = 4
 
 
@@ -25,13 +29,24 @@ def failure_fields(reason: object) -> bytes:
     while len(members := _members(reason)) == 1:
         reason = members[0]
     causes = [{**_identity(cause), "message": _message(cause)} for cause in islice(_causes(reason), _CAUSES)]
-    stack = "".join(traceback.format_exception(reason, chain=False))[-_STACK_LENGTH:]
     return encode_fields(
         reason=_message(reason) or (causes and causes[0]["message"]) or type(reason).__name__,
-        error={**_identity(reason), "stack": _utf8(stack), **({"causes": causes} if causes else {})},
+        error={**_identity(reason), "stack": _utf8(_stack(reason)), **({"causes": causes} if causes else {})},
         delayMs=milliseconds(reason.seconds, "seconds") if isinstance(reason, RetryAfterError) else None,
         dead=isinstance(reason, UnrecoverableError) or None,
     )
+
+
+def _stack(error: BaseException) -> str:
+    """The frames of a traceback. If they are too long, it keeps the innermost own frame, and the innermost others."""
+    frames = [frame[:_FRAME_LENGTH].rstrip() + "\n" for frame in traceback.format_tb(error.__traceback__)]
+    own = max((index for index, frame in enumerate(frames) if _OWN_FRAME.match(frame)), default=None)
+    excess = sum(map(len, frames)) - _STACK_LENGTH
+    for index, frame in enumerate(frames):
+        if excess > 0 and index != own:
+            frames[index] = ""
+            excess -= len(frame)
+    return "".join(frames)
 
 
 def _identity(error: BaseException) -> dict[str, str]:
