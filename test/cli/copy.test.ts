@@ -57,6 +57,20 @@ it.skipIf(spawnSync('prlimit').error)('says that a failed copy leaves its source
   expect((await run(args)).out).toMatch(/^Copied 100 task rows/);
 });
 
+it('refuses to write into the side file of a store, as backup and restore do', async () => {
+  const [path, backup] = [join(tempDir(), 'old.db'), join(tempDir(), 'backup.db')];
+  await (await openQueue({ store: `sqlite:${path}` })).stop();
+  await run(['backup', backup, '--store', `sqlite:${path}`]);
+  for (const args of [
+    ['copy', `sqlite:${path}`, `sqlite:${path}-wal`],
+    ['backup', `${path}-journal`, '--force', '--store', `sqlite:${path}`],
+    ['restore', backup, '--store', `sqlite:${path}-shm`],
+  ]) {
+    expect(await run(args)).toMatchObject({ code: 1, err: expect.stringContaining('Choose another name') });
+  }
+  await (await openQueue({ store: `sqlite:${path}` })).stop();
+});
+
 it('says that a restored store is sealed', async () => {
   const [old, restored] = [join(tempDir(), 'old.db'), `sqlite:${join(tempDir(), 'restored.db')}`];
   await (await openQueue({ store: `sqlite:${old}` })).stop();

@@ -12,7 +12,7 @@ import { FileUnavailableError, StoreUnavailableError } from '../store.ts';
 import type { CopyOptions, SavedCopy } from './backup-types.ts';
 import { storeError } from './driver-errors.ts';
 import { checkContents, checkHeader, damaged } from './inspect.ts';
-import { checkDirectory } from './open-file.ts';
+import { checkDirectory, checkFileName } from './open-file.ts';
 
 /** A temporary name for a file that will become `path`. */
 export const partialOf = (path: string): string =>
@@ -91,6 +91,7 @@ async function withFileErrors<T>(path: string, act: () => Promise<T>): Promise<T
 
 function assertWritable(path: string, overwrite = false): void {
   checkDirectory(dirname(path));
+  checkFileName(path);
   const stat = statSync(path, { throwIfNoEntry: false });
   if (stat !== undefined && !stat.isFile()) throw new StoreUnavailableError(`${path} is not a file`);
   if (existsSync(`${path}-wal`))

@@ -66,6 +66,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
     };
   }
   const file = locate(path);
+  checkFileName(file);
   if (!mayCreate && identityOf(file) === null) throw noStore(file);
   const before = inspectFile(file);
   const { db, migration } = openExclusively(file, before.contentsChecked, mayCreate);
@@ -214,6 +215,21 @@ function identityOf(file: string): string | null {
     throw new StoreUnavailableError(`${file} cannot be opened: ${(error as Error).message}`, { cause: error });
   }
   throw new StoreUnavailableError(`${file} is not a file; a store is one file, for example ./ebbmark.db`);
+}
+
+/** The endings of the files beside a store: those of SQLite, and the record of a running server. */
+const SIDE_FILE = /-(?:wal|shm|journal|server)$/i;
+
+/**
+ * Refuses the name of a side file for a store or a backup. The store next to it would overwrite or delete it.
+ * @throws StoreUnavailableError
+ */
+export function checkFileName(path: string): void {
+  const [ending] = SIDE_FILE.exec(path) ?? [];
+  if (ending === undefined) return;
+  throw new StoreUnavailableError(
+    `${path} ends with ${ending}, like a file that belongs to another store. Choose another name, such as ./copy.db`,
+  );
 }
 
 /** Checks that a directory exists. @throws StoreUnavailableError */

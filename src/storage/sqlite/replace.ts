@@ -14,7 +14,7 @@ import { StoreDamagedError, StoreOutdatedError, StoreUnavailableError } from '..
 import { checkCopy, copyFile, partialOf, rename, sync } from './atomic-file.ts';
 import type { Compaction, CopyOptions, StagedStore } from './backup-types.ts';
 import { inUse, isBusy, storeError } from './driver-errors.ts';
-import { BUSY_MS, hasWal, openFile } from './open-file.ts';
+import { BUSY_MS, checkFileName, hasWal, openFile } from './open-file.ts';
 
 /**
  * Copies a backup next to the store that it will replace, and checks it.
@@ -25,6 +25,7 @@ import { BUSY_MS, hasWal, openFile } from './open-file.ts';
 export async function stageSqliteStore(from: string, to: string, options: CopyOptions = {}): Promise<StagedStore> {
   const source = resolve(from);
   const target = existsSync(to) ? realpathSync(to) : resolve(to);
+  checkFileName(target);
   if (!existsSync(source)) throw new StoreUnavailableError(`${source} does not exist`);
   if (existsSync(target) && realpathSync(source) === target)
     throw new StoreUnavailableError(`${source} is the store itself, not a backup of it`);
