@@ -12,6 +12,7 @@ import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, SETTLE_ITEMS } from '../../core/bou
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import { checkFields, hasOnly } from '../../core/fields.ts';
 import { groupBy } from '../../core/group-by.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
 import { isTopic } from '../../core/names.ts';
 import { integer, optionalInteger } from '../../core/numbers.ts';
@@ -147,16 +148,20 @@ const nullIfTooLarge =
     throw error;
   };
 
-/** The bytes that a nack or a release adds to a task's attempt history, unless its texts need many escapes. */
-const HISTORY_BYTES = 10 * 1024;
+/**
+ * The share of a step's bytes that a nack or a release takes. That is 10 KiB, which it adds to a task's attempt history
+ * at most, unless its texts need many escapes.
+ */
+const HISTORY_SHARE = 1 / 400;
 
 /** Applies as many items as one decision may load. That is all of them, unless their tasks are large. */
 function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   const { state, env } = engine;
   const sorted = inTopicOrder(state, items);
+  const historyBytes = HISTORY_SHARE * KNOBS.stepBytes;
   const step = withinBytes(
     sorted.slice(0, maxItems),
-    (item) => bytesToLoad(state, item) + (item.kind === 'nack' || item.kind === 'release' ? HISTORY_BYTES : 0),
+    (item) => bytesToLoad(state, item) + (item.kind === 'nack' || item.kind === 'release' ? historyBytes : 0),
   );
   state.need(
     'task',
