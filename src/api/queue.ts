@@ -35,9 +35,14 @@ export interface EnqueueOptions {
    * for each task that has none.
    */
   readonly idempotencyKey?: string;
+  /**
+   * Set by a server that has passed on this call before, and got no answer. The call then fails with `outcome-unknown`
+   * if a topic's `dedupWindowMs` is too short to tell whether it has had the task.
+   */
+  readonly isRetry?: boolean;
 }
 
-export interface EnqueueManyOptions {
+export interface EnqueueManyOptions extends Pick<EnqueueOptions, 'isRetry'> {
   /**
    * The prefixes of the caller's API key, set by the HTTP server. They are the namespace of producer ids, so keys with
    * different prefixes can use the same id.

@@ -1,17 +1,30 @@
-/** Splits an `enqueueMany` call by the owners of its topics, and sends each owner its part. */
+/** Sends an enqueue to the owners of its topics, and tells them if it is a retry. */
 import { enqueueInParts } from '../api/enqueue-parts.ts';
-import type { EnqueueManyOptions, EnqueueResult, TopicTask } from '../api/queue.ts';
+import type { EnqueueManyOptions, EnqueueOptions, EnqueueResult, TaskInput, TopicTask } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { Router } from './router.ts';
 
-/** @throws QueueError `outcome-unknown` if one of several parts fails, because the others may be stored */
+export const enqueueAtOwner = (router: Router, topic: string, task: TaskInput, options: EnqueueOptions) =>
+  router.untilOwned('enqueue', [topic, task, options], ({ store }, isRetry) =>
+    router.once(shardOf(String(topic), store.shards), 'enqueue', [
+      topic,
+      task,
+      isRetry ? { ...options, isRetry } : options,
+    ]),
+  );
+
+/**
+ * Splits the tasks by the owners of their topics, and sends each owner its part.
+ * @throws QueueError `outcome-unknown` if one of several parts fails, because the others may be stored
+ */
 export function enqueueAtOwners(
   router: Router,
   tasks: readonly TopicTask[],
-  options: EnqueueManyOptions,
+  given: EnqueueManyOptions,
 ): Promise<readonly EnqueueResult[]> {
-  return router.untilOwned('enqueueMany', [tasks, options], ({ members, store }) => {
+  return router.untilOwned('enqueueMany', [tasks, given], ({ members, store }, isRetry) => {
+    const options = isRetry ? { ...given, isRetry } : given;
     const ownerOf = (topic: string): string => members.ownerOf(shardOf(topic, store.shards))?.name ?? 'nobody';
     const owners = new Set(Array.isArray(tasks) ? tasks.map((task) => ownerOf(String(task?.topic))) : []);
     const [owner = members.name] = owners;

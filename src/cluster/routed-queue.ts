@@ -27,7 +27,7 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
 import { MERGES } from '../engine/bindings.ts';
 import { checkShape } from '../engine/commands/settle.ts';
-import { enqueueAtOwners } from './enqueue-at-owners.ts';
+import { enqueueAtOwner, enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
 import { PEER_METHODS } from './peer-methods.ts';
@@ -105,7 +105,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
   enqueue(topic: string, task: TaskInput, options?: EnqueueOptions): Promise<EnqueueResult>;
   enqueue(topic: string, input: never, options: EnqueueOptions = {}): Promise<never> {
-    return this.#router.of(topic, 'enqueue', [topic, input, options]) as Promise<never>;
+    return enqueueAtOwner(this.#router, topic, input, options) as Promise<never>;
   }
 
   enqueueMany: Queue['enqueueMany'] = (tasks, options = {}) => enqueueAtOwners(this.#router, tasks, options);

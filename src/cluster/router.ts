@@ -139,20 +139,20 @@ export class Router {
 
   /**
    * Retries a call while shards move.
-   * @param attempt returns null if a topic of the call has no owner
+   * @param attempt returns null if a topic of the call has no owner. `mayHaveWritten`: an earlier attempt got no answer
    * @throws QueueError `outcome-unknown` if the retries fail after a write got no answer
    */
   async untilOwned<T>(
     method: Method,
     args: readonly unknown[],
-    attempt: (session: Session) => Promise<T> | null,
+    attempt: (session: Session, mayHaveWritten: boolean) => Promise<T> | null,
   ): Promise<T> {
     const { env } = this.#self;
     let mayHaveWritten = false;
     const fail = (error: unknown) => (mayHaveWritten ? failAfterChange(error) : Promise.reject(error));
     for (let deadline: number | null = null; ; ) {
       try {
-        const answer = attempt(this.#self.joined);
+        const answer = attempt(this.#self.joined, mayHaveWritten);
         if (answer !== null) return await answer;
       } catch (error) {
         if (!isRetryable(error)) return fail(error);

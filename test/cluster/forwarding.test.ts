@@ -116,3 +116,22 @@ test('a write without an answer has an unknown outcome, also if its retry is ref
   const enqueued = entry.queue.enqueue(topic, { payload: 1, messageId: 'm' });
   await expect(enqueued).rejects.toMatchObject({ code: 'outcome-unknown' });
 });
+
+test.each(['enqueue', 'enqueueMany'] as const)(
+  '%s is retried only while the topic would know its task (Q2)',
+  async (method) => {
+    const { servers, topicAt } = await startServers(2);
+    const [{ queue, transport }, topic] = [servers[0]!, await topicAt(servers[1]!, 't/')];
+    const retried = (messageId: string, options = {}) => {
+      const task = { payload: 1, messageId };
+      void transport.holdNext(method);
+      return method === 'enqueue' ? queue.enqueue(topic, [task]) : queue.enqueueMany([{ topic, ...task }], options);
+    };
+    expect(await retried('a')).toMatchObject([{ deduplicated: false }]);
+    await queue.configure(topic, { dedupWindowMs: 0 });
+    expect(await retried('a')).toMatchObject([{ deduplicated: true }]);
+    await expect(retried('b')).rejects.toMatchObject({ code: 'outcome-unknown' });
+    if (method === 'enqueue') return;
+    expect(await retried('b', { producer: { id: 'p', sequence: 0 } })).toMatchObject([{ deduplicated: false }]);
+  },
+);

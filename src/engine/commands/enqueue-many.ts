@@ -37,7 +37,7 @@ type Answer = ReturnType<Receipt['once']>;
 export async function enqueueMany(
   engine: Engine,
   tasks: readonly TopicTask[],
-  { producer, tenant, positions }: EnqueueManyOptions,
+  { producer, tenant, positions, isRetry = false }: EnqueueManyOptions,
 ): Promise<readonly EnqueueResult[]> {
   checkTaskList(tasks);
   const { state, store, env } = engine;
@@ -58,7 +58,8 @@ export async function enqueueMany(
     if (task instanceof QueueError) return refusal(task);
     if (topic.damage !== null) return refusal(damageError(topic));
     isStoreFull ??= store.isFull();
-    return enqueueOne(engine, { topic, now, uids, isStoreFull, isTopicFull }, task, position);
+    const call = { topic, now, uids, isStoreFull, isTopicFull, isRetry: isRetry && producer === undefined };
+    return enqueueOne(engine, call, task, position);
   };
   const answers = await engine.executeInSteps<Item, Answer>(items, (step, earlier) => {
     // The items of this step and of all earlier ones. Each step replaces the receipts, so it must record the earlier

@@ -14,6 +14,7 @@ import { checkTopic } from '../../core/names.ts';
 import { refusalOf } from '../../core/quota.ts';
 import { isFiringId } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
+import { duration } from '../../core/text.ts';
 import type { KeyOf, MessageRow } from '../../storage/tables.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
@@ -50,7 +51,12 @@ export interface Call {
    * order.
    */
   readonly isTopicFull?: boolean;
+  /** Whether an earlier try may have stored the tasks, and only their message ids can tell. */
+  readonly isRetry: boolean;
 }
+
+/** A server retries a call for less than this: it waits for an answer, for an owner, and for that owner's answer. */
+const RETRY_SPAN_MS = 120_000;
 
 export async function enqueue(
   engine: Engine,
@@ -78,7 +84,14 @@ export async function enqueue(
     // Checks for a full store only in the first run. The task's own large payload is written between two runs, and may
     // fill the store. The second run must not refuse the task for that.
     isStoreFull ??= engine.store.isFull();
-    const call = { topic, now, uids, isStoreFull, isTopicFull: earlier.some(hasNoRoom) };
+    const call = {
+      topic,
+      now,
+      uids,
+      isStoreFull,
+      isTopicFull: earlier.some(hasNoRoom),
+      isRetry: options.isRetry === true,
+    };
     return forAll(checked, (task, index) => {
       const result = task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, offset + index);
       call.isTopicFull ||= hasNoRoom(result);
@@ -113,6 +126,7 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
     if (!isDebounced) return { ...known, replaced: false };
     heldBy = earlier?.status === 'leased' ? earlier.uid : null;
   }
+  if (call.isRetry && messageId !== null) assertWouldRemember(topic, messageId);
   const noRoom = call.isStoreFull ? new QueueError('store-full') : quotaRefusal(topic, task);
   if (noRoom !== null) return refusal(noRoom);
   if (call.isTopicFull && topic.settings.ordered) {
@@ -279,6 +293,14 @@ function isDuplicate(
   if (settledAt === null) return true;
   const windowMs = dedupWindowOf(messageId, topic.settings);
   return onDuplicate !== 'again' && onDuplicate !== 'debounce' && (windowMs === null || now < settledAt + windowMs);
+}
+
+/** With a short window, the task of an earlier try may have run, and left no trace. A retry would then run it again. */
+function assertWouldRemember(topic: Topic, messageId: string): void {
+  const windowMs = dedupWindowOf(messageId, topic.settings);
+  if (windowMs === null || windowMs >= RETRY_SPAN_MS) return;
+  const detail = `A server has not confirmed the tasks. They may have run already: ${topic.name} forgets a message id after ${duration(windowMs)}.`;
+  throw new QueueError('outcome-unknown', detail);
 }
 
 function quotaRefusal(topic: Topic, { payload, metadata, messageId }: CheckedTask): QueueError | null {
