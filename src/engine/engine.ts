@@ -41,6 +41,7 @@ import { TimerQueue } from './scheduling/timer-queue.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import { ContentWriteAhead } from './state/content-write-ahead.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
+import { PendingReports } from './state/pending-reports.ts';
 import { DecisionTooLargeError, reserve } from './state/read-budget.ts';
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
@@ -49,8 +50,8 @@ import { timedStore } from './timed-store.ts';
 import type { TopicsUnavailableError } from './unavailable-topics.ts';
 
 /**
- * The maximum bytes of large rows that one decision may load. If a bug reaches this limit, one call fails instead of
- * the whole process.
+ * The maximum bytes of large rows that one decision may load. That is far more than a step (`KNOBS.stepBytes`) or the
+ * largest row. If a bug reaches this limit, one call fails instead of the whole process.
  */
 const MAX_DECISION_BYTES = 128 * 1024 * 1024;
 /**
@@ -108,6 +109,7 @@ export class Engine {
   readonly writeAhead: ContentWriteAhead;
   readonly memory: MemoryBudget;
   readonly leases = new LeaseIndex();
+  readonly pendingReports = new PendingReports();
   readonly shards: Shards = new Shards(this);
   readonly indexEntries: IndexEntries = new IndexEntries(this);
   readonly timerReader: TimerReader;

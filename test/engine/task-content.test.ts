@@ -8,7 +8,7 @@ import { MemoryStore } from '../../src/storage/memory.ts';
 import type { Change } from '../../src/storage/store.ts';
 import { serverForTest } from '../http/support/server.ts';
 import { opened } from '../storage/sqlite/support.ts';
-import { ackAll, testQueue } from '../support/queue.ts';
+import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
 import { Server } from './support/server.ts';
 
@@ -138,4 +138,28 @@ test('a lease does not run out while its large result is being written, but othe
   expect(queue.status()).toMatchObject({ leased: 1, ready: 1 });
   finish();
   expect((await settled).ack).toMatchObject([{ ok: true }]);
+});
+
+test('a lease does not run out while its report waits for a later step of the call', async () => {
+  const server = new Server();
+  const { environment } = server.clock;
+  class SlowStore extends MemoryStore {
+    #last = Promise.resolve();
+    override commit(...args: Parameters<MemoryStore['commit']>) {
+      const isSlow = args[0].some(({ table, before }) => table === 'task' && before?.status === 'leased');
+      this.#last = this.#last.then(async () => {
+        if (isSlow) await new Promise<void>((resolve) => environment.timer(1_200, resolve));
+        await super.commit(...args);
+      });
+      return this.#last;
+    }
+  }
+  const store = new SlowStore(server.tables, environment.now);
+  const queue = await EngineQueue.start(store, { ...environment, soon: queueMicrotask }, silentLogger);
+  await queue.enqueue('t', tasksOf(1_000, { payload: 1 }));
+  const tasks = await queue.lease({ max: 1_000, maxPerTopic: 1_000, leaseMs: 1_000 });
+  const settled = queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
+  await server.pass(10_000);
+  expect((await settled).release.filter(({ ok }) => ok)).toHaveLength(1_000);
+  expect((await queue.tasks('t', { order: 'newest', limit: 1 })).tasks).toMatchObject([{ state: 'ready', attempt: 0 }]);
 });

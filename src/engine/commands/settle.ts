@@ -92,7 +92,9 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       else items.push({ kind, index, input: withCopiedBytes(input), token, receivedAt, jitter });
     });
   }
-  await settleInSteps(engine, items, results).catch((error: unknown) => settleApart(engine, items, results, error));
+  await engine.pendingReports.during({ reports: items, receivedAt }, () =>
+    settleInSteps(engine, items, results).catch((error: unknown) => settleApart(engine, items, results, error)),
+  );
   return results;
 }
 

@@ -13,10 +13,7 @@ import { changed, dueTime } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/**
- * How long the reaper postpones an overdue lease if the worker has settled it, and that call is still writing a large
- * payload or result.
- */
+/** How long the reaper postpones an overdue lease if the worker has reported in time, and that call is still running. */
 const PENDING_REPORT_MS = 500;
 
 /** Handles the overdue open tasks of a topic. It goes by their ids, so that an ordered topic keeps its order. */
@@ -47,7 +44,7 @@ export function handleDeadline(engine: Engine, log: Log, row: TaskRow, now: numb
   let at = dueTime(row);
   if (at === null) return;
   if (row.status === 'leased') at = Math.max(at, engine.leaseGraceUntil);
-  if (row.status === 'leased' && engine.writeAhead.hasPendingReport(row)) at = Math.max(at, now + PENDING_REPORT_MS);
+  if (at <= now && engine.pendingReports.has(row)) at = now + PENDING_REPORT_MS;
   if (at > now) {
     log.open?.set(row.id, at, state.undo);
     return;

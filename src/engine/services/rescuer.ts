@@ -151,7 +151,7 @@ export class Rescuer {
   /** Finds open tasks whose deadline the lease reaper has missed. The repair re-enqueues them, or ends expired ones. */
   async #taskSymptoms(log: Log, ids: readonly number[]): Promise<readonly Symptom[]> {
     const { engine } = this.#context;
-    const { state, env, writeAhead } = engine;
+    const { state, env, pendingReports } = engine;
     const { leaseReaper } = this.#jobs;
     const { topic, tier } = log;
     const rowsOf = (some: readonly number[]): readonly TaskRow[] =>
@@ -164,7 +164,7 @@ export class Rescuer {
             .filter(isOpen)
         : [];
     const isStalled = (row: TaskRow): boolean =>
-      isOverdue(dueTime(row), env.now()) && !writeAhead.hasPendingReport(row) && !leaseReaper.has(topic.name);
+      isOverdue(dueTime(row), env.now()) && !pendingReports.has(row) && !leaseReaper.has(topic.name);
     const symptoms: Symptom[] = [];
     for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
       if (leaseReaper.has(topic.name) || !isOverdue(engine.leaseGraceUntil, env.now())) break;

@@ -3,11 +3,8 @@
  * in order, so a commit of many megabytes would delay all later ones.
  *
  * The engine passes each decision's changes to `Store.writeAhead`. If that starts a write, the engine rolls the
- * decision back, and runs it again when the write has finished. While a call waits for its write, two rules hold:
- *
- * - Later calls that append to the same log wait too. So the tasks keep their order, and the second run gives the large
- *   task the same id.
- * - If the waiting call settles a lease, that lease does not run out, because the worker has reported in time.
+ * decision back, and runs it again when the write has finished. Meanwhile, later calls that append to the same log wait
+ * too. So the tasks keep their order, and the second run gives the large task the same id.
  *
  * If the second run decides differently, or the write fails, the commit writes the content itself.
  */
@@ -21,8 +18,6 @@ import type { State } from './state.ts';
 interface Pending {
   /** The logs to which the call appends tasks. */
   readonly logs: ReadonlySet<string>;
-  /** The uids of the leased tasks that the call changes. */
-  readonly leased: ReadonlySet<string>;
   readonly ended: Deferred<void>;
   /** Whether the call has started its write. Each call writes ahead at most once, so it cannot loop. */
   hasWritten: boolean;
@@ -33,8 +28,6 @@ export class ContentWriteAhead {
   readonly #pending = new Map<object, Pending>();
   /** The last waiting call of each log. */
   readonly #last = new Map<string, Pending>();
-  /** The call whose decision is running. */
-  #deciding: object | null = null;
 
   constructor(store: Pick<Store, 'writeAhead'>) {
     this.#store = store;
@@ -46,15 +39,10 @@ export class ContentWriteAhead {
    * @throws CacheMiss
    */
   guard<A>(decide: () => A, state: State): A {
-    this.#deciding = decide;
-    try {
-      const answer = decide();
-      const written = this.#check(decide, state.changedRows);
-      if (written !== null) throw new CacheMiss([{ written }]);
-      return answer;
-    } finally {
-      this.#deciding = null;
-    }
+    const answer = decide();
+    const written = this.#check(decide, state.changedRows);
+    if (written !== null) throw new CacheMiss([{ written }]);
+    return answer;
   }
 
   /**
@@ -86,25 +74,8 @@ export class ContentWriteAhead {
     pending.ended.resolve();
   }
 
-  /**
-   * Whether another call is waiting for a write of large content, and will then change this leased task. The running
-   * call does not count. Otherwise the lease reaper would block itself when it dead-letters a large task.
-   */
-  hasPendingReport({ uid }: TaskRow): boolean {
-    for (const [call, { leased }] of this.#pending) if (call !== this.#deciding && leased.has(uid)) return true;
-    return false;
-  }
-
   #register(call: object, changes: readonly Change[]): Pending {
-    const leased = changes.flatMap(({ table, before }) =>
-      table === 'task' && before?.status === 'leased' ? before.uid : [],
-    );
-    const pending: Pending = {
-      logs: logsWithNewTasks(changes),
-      leased: new Set(leased),
-      ended: deferred(),
-      hasWritten: false,
-    };
+    const pending: Pending = { logs: logsWithNewTasks(changes), ended: deferred(), hasWritten: false };
     this.#pending.set(call, pending);
     for (const log of pending.logs) this.#last.set(log, pending);
     return pending;

@@ -232,10 +232,4 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'stored?.incarnation === row.incarnation && stored.version === row.version',
     'stored === row',
   ),
-  onKeyspace(
-    'large-task-never-dead',
-    'the lease reaper waits for its own write-ahead, so a large task stays leased after its last attempt',
-    'call !== this.#deciding &&',
-    '',
-  ),
 ];

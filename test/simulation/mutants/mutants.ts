@@ -392,8 +392,8 @@ export const MUTANTS: readonly Mutant[] = [
   ),
   one(
     'reported-lease-runs-out',
-    'a lease expires while its large result is being written',
-    "if (row.status === 'leased' && engine.writeAhead.hasPendingReport(row)) at = Math.max(at, now + PENDING_REPORT_MS);",
+    'a lease expires although its worker has reported in time',
+    'if (at <= now && engine.pendingReports.has(row)) at = now + PENDING_REPORT_MS;',
     '',
     { test: 'test/engine/task-content.test.ts' },
   ),

@@ -1,0 +1,40 @@
+/**
+ * The reports of the settle calls that are running. A call can wait long: for a read, for the write of a large result,
+ * or for its own earlier steps. A lease does not run out meanwhile if its worker has reported in time.
+ */
+import { formatLeaseToken } from '../../core/lease-token.ts';
+import type { TaskRow } from '../../storage/tables.ts';
+import { dueTime } from './task-row.ts';
+
+interface Call {
+  readonly reports: readonly { readonly input: { readonly leaseId: string } }[];
+  readonly receivedAt: number;
+  /** The lease tokens of the reports. They are collected on demand, because a lease is rarely overdue. */
+  tokens?: ReadonlySet<string>;
+}
+
+export class PendingReports {
+  readonly #calls = new Set<Call>();
+
+  /** Counts the reports of a call as pending until `apply` has ended. */
+  async during(call: Call, apply: () => Promise<void>): Promise<void> {
+    this.#calls.add(call);
+    try {
+      await apply();
+    } finally {
+      this.#calls.delete(call);
+    }
+  }
+
+  /** Whether a running call has a report on the lease of this task, and has arrived before that lease ended. */
+  has(row: TaskRow): boolean {
+    if (row.status !== 'leased') return false;
+    const token = formatLeaseToken(row.leaseId!, row);
+    for (const call of this.#calls) {
+      if (call.receivedAt > dueTime(row)!) continue;
+      call.tokens ??= new Set(call.reports.map(({ input }) => input.leaseId));
+      if (call.tokens.has(token)) return true;
+    }
+    return false;
+  }
+}
