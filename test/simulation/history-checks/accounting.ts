@@ -95,7 +95,7 @@ export function attemptsCount(facts: Facts): readonly string[] {
       const released = before?.settlements.some(({ kind, ok }) => kind === 'release' && ok !== false) ?? false;
       const uncounted =
         released ||
-        (before !== undefined && (mayHaveEnded(facts, before, 'release', delivery) || mayBeRecalled(facts, before)));
+        (before !== undefined && (mayHaveEnded(facts, before, delivery, ['release']) || mayBeRecalled(facts, before)));
       const least = before === undefined ? 1 : before.task.attempt + (uncounted ? 0 : 1);
       if (attempt < least) report(`after attempt ${before?.task.attempt ?? 0}`);
       const nacked = before?.settlements.some(({ kind, ok }) => kind === 'nack' && ok !== false) ?? false;

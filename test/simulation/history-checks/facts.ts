@@ -263,12 +263,17 @@ export const mayBeRepeated = ({ history }: Facts, { began, ended }: Call<'enqueu
  * Whether a refused settlement may have ended a lease before the next delivery. A server repeats a call if the owner's
  * answer is lost. The repetition is refused if the task was leased again in between.
  */
-export const mayHaveEnded = (facts: Facts, lease: Delivery, by: SettleKind, next: Delivery): boolean =>
+export const mayHaveEnded = (
+  facts: Facts,
+  lease: Delivery,
+  next: Delivery,
+  by: readonly SettleKind[] = ['nack', 'release'],
+): boolean =>
   !facts.history.calm &&
   facts.history.servers > 1 &&
   lease.settlements.some(
     ({ kind, call }) =>
-      kind === by &&
+      by.includes(kind) &&
       call.began.at < next.call.ended!.at &&
       ((call.ended?.at ?? 0) > next.call.began.at || wasLeasedUnseen(facts, lease.task.id, call)),
   );

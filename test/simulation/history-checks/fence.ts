@@ -37,7 +37,7 @@ function mayBeOver(facts: Facts, earlier: Delivery, later: Delivery): boolean {
   if (!isOneClock && facts.history.clockErrorMs > 0) {
     if (earliestExpiry(earlier) - facts.history.clockErrorMs <= later.claimedAt) return true;
   }
-  if (mayHaveEnded(facts, earlier, 'nack', later) || mayHaveEnded(facts, earlier, 'release', later)) return true;
+  if (mayHaveEnded(facts, earlier, later)) return true;
   return earlier.settlements.some(
     ({ kind, ok, call }) =>
       (kind === 'nack' || kind === 'release') && ok !== false && call.began.at < later.call.ended!.at,

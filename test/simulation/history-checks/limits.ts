@@ -112,7 +112,7 @@ export function certainlyLeasedAt(facts: Facts, held: Delivery, at: Delivery): b
   const ended = held.settlements.some(
     ({ ending, ok, call }) => ending && ok !== false && call.began.at < at.call.ended!.at,
   );
-  if (mayHaveEnded(facts, held, 'nack', at) || mayHaveEnded(facts, held, 'release', at)) return false;
+  if (mayHaveEnded(facts, held, at)) return false;
   // A purge cancels leased tasks too.
   const purges = facts
     .calls('purge')
