@@ -99,6 +99,10 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
     routePrefix: '/docs',
     indexPrefix: basePath,
     staticCSP: DOCS_CSP,
+    uiHooks: {
+      // The page appends `/json` to its own address, so it would not find the document behind a query.
+      onRequest: ({ url }, reply, next) => (/^\/docs\/?\?/.test(url) ? reply.redirect(`${basePath}/docs`) : next()),
+    },
     logo: { type: 'image/svg+xml', content: Buffer.from(LOGO) },
     theme: {
       title: 'HTTP API · Ebbmark',

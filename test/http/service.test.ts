@@ -101,6 +101,10 @@ describe('/docs', () => {
     }
   });
 
+  it('drops a query, with which the page would not find its document', async () => {
+    expect(await server.get('/docs/?from=mail')).toMatchObject({ status: 302, headers: { location: '/docs' } });
+  });
+
   it('explains each error code at the URL in the type of a problem', async () => {
     const { text } = await server.get('/docs/errors');
     for (const [code, title] of Object.entries(ERROR_CODES)) {
