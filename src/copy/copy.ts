@@ -6,8 +6,8 @@
  *     2. copy the rows                              source                target
  *     3. compare each row with the source           source                target
  *     4. recompute the counts of prefixes; audit    source                target
- *     5. mark the source                            moved                 target
- *     6. unseal the target                          moved                 –
+ *     5. without `keep`: mark the source            moved                 target
+ *     6. unseal the target                          (as before)           –
  *     7. with `keep`: unseal the source             –                     –
  *
  * A seal is a row that keeps servers from opening a store (`storage/seal.ts`). Each commit to the target also stores
@@ -63,7 +63,7 @@ export async function copyStore(
   await fill(source, to, options);
   // Audits the target while it is still sealed. Waiting servers would open it as soon as the seal is gone.
   const report = await auditStore(target, { progress: (rows) => options.progress?.('audited', rows) });
-  await from.markMoved();
+  if (!options.keep) await from.markMoved();
   await to.remove();
   if (options.keep) await from.remove();
   return report;
