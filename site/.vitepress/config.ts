@@ -27,9 +27,18 @@ export default defineConfig({
     outline: [2, 3],
     search: {
       provider: 'local',
-      // The TypeScript reference has many short sections, which would outrank the guides. The site evaluates this
-      // function from its text, so it can use nothing else of this file.
-      options: { miniSearch: { searchOptions: { boostDocument: (id) => (id.startsWith('/api/') ? 0.3 : 1) } } },
+      // The site evaluates these functions from their text, so they can use nothing else of this file.
+      options: {
+        miniSearch: {
+          // Names such as `topic-full` and `EBBMARK_STORE` count as words too, beside their parts.
+          options: { tokenize: (text) => [...text.split(/[\s\p{P}]+/u), ...(text.match(/\w+[-_][\w-]+/g) ?? [])] },
+          searchOptions: {
+            combineWith: 'AND',
+            // The TypeScript reference has many short sections, which would outrank the guides.
+            boostDocument: (id) => (id.startsWith('/api/') ? 0.3 : 1),
+          },
+        },
+      },
     },
   },
 });
