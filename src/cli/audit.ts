@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import type { AuditReport, Finding } from '../audit/report.ts';
 import { auditAt } from '../audit/run.ts';
-import { columns, count, safeText } from '../core/text.ts';
+import { columns, count, counted, safeText } from '../core/text.ts';
 import { StoreInUseError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
 import { readStoreSettings } from './config/read.ts';
@@ -41,7 +41,7 @@ function refuse(error: unknown, address: StoreAddress): never {
 
 function reportText(report: AuditReport, repair: boolean): string {
   const { store, entries, messages, rules, found, repaired } = report;
-  const read = `${count(entries)} task rows and ${count(messages)} message ids`;
+  const read = `${counted(entries, 'task row')} and ${counted(messages, 'message id')}`;
   if (found === 0) return `${store}: no problems in ${read}.`;
   const heads = ['problem', 'kind', 'found', ...(repair ? ['repaired'] : []), 'meaning'];
   const rows = rules.map((rule) => [rule.rule, rule.group, rule.found, ...(repair ? [rule.repaired] : []), rule.about]);

@@ -1,7 +1,7 @@
 import type { AuditReport } from '../audit/report.ts';
 import { auditAt } from '../audit/run.ts';
 import type { HttpQueue } from '../client/http-queue.ts';
-import { count, safeText, size } from '../core/text.ts';
+import { count, counted, safeText, size } from '../core/text.ts';
 import {
   backupStore,
   type CopyOptions,
@@ -71,11 +71,11 @@ export async function restore(file: string, options: FileFlags, env: Environment
       const { entries, messages, found, repaired } = report;
       print(options, { store: address.text, replaced, entries, messages, found, repaired, sealed: seal !== null }, () =>
         [
-          `${address.text} is restored: ${count(entries)} task rows, ${count(messages)} message ids.`,
+          `${address.text} is restored: ${counted(entries, 'task row')}, ${counted(messages, 'message id')}.`,
           ...(found === 0
             ? []
             : [
-                `An audit found ${count(found)} problems and repaired ${count(repaired)}. See what is left: ebbmark audit`,
+                `An audit found ${counted(found, 'problem')} and repaired ${count(repaired)}. See what is left: ebbmark audit`,
               ]),
           ...(replaced === null ? [] : [`The earlier store is now ${safeText(replaced, 500)}`]),
           ...(seal === null

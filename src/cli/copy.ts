@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { copyStore, unsealStore } from '../copy/copy.ts';
-import { count } from '../core/text.ts';
+import { count, counted } from '../core/text.ts';
 import { openTables, readSeal, StoreSealedError } from '../open.ts';
 import { FencedError, StoreInUseError, StoreOutdatedError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
@@ -43,12 +43,12 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
     await withTables({ ...flags, store: to }, env, ifMissing, async (target) => {
       const copying = copyStore(source, target, { keep, progress: progressLines() });
       const { entries, messages, found } = await copying.catch((error) => explainUnfinished(error, source, from));
-      const summary = `Copied ${count(entries)} task rows and ${count(messages)} message ids to ${target.description}.`;
+      const summary = `Copied ${counted(entries, 'task row')} and ${counted(messages, 'message id')} to ${target.description}.`;
       const fate = keep ? 'Both stores now have the same tasks: serve only one.' : `${source.description} is sealed.`;
       print({}, null, () => `${summary} ${fate}`);
       if (found === 0) return;
       throw new CommandError(
-        `An audit of the copy has found ${count(found)} problems.\nSee them:  ebbmark audit --store ${word(to)}`,
+        `An audit of the copy has found ${counted(found, 'problem')}.\nSee them:  ebbmark audit --store ${word(to)}`,
       );
     });
   });

@@ -37,6 +37,9 @@ export function safeText(text: string, max = SHOWN_NAME): string {
 
 export const count = (value: number): string => value.toLocaleString('en-US');
 
+/** `1 task`, `1,200 tasks`. */
+export const counted = (number: number, noun: string): string => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
+
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'];
 
 /** Formats a size: `512 B`, `1.5 KiB`, `3.0 GiB`. */

@@ -3,12 +3,9 @@ import type { TopTopics } from '../api/queue.ts';
 import { isFromKey } from '../core/message-keys.ts';
 import { isFiringId } from '../core/schedule.ts';
 import { shortIdOf } from '../core/short-id.ts';
-import { count, duration } from '../core/text.ts';
+import { count, counted, duration } from '../core/text.ts';
 
-export { count, size } from '../core/text.ts';
-
-/** `1 task`, `1,200 tasks`. */
-export const counted = (number: number, noun: string): string => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
+export { count, counted, size } from '../core/text.ts';
 
 /** The text to put before a count that is only a lower bound. */
 export const atLeast = (isLowerBound: boolean): string => (isLowerBound ? 'at least ' : '');

@@ -29,7 +29,7 @@ describe('ebbmark audit', () => {
     expect(await run(['audit', '--store', store])).toEqual({
       code: 0,
       signal: null,
-      out: `${store}: no problems in 2 task rows and 1 message ids.\n`,
+      out: `${store}: no problems in 2 task rows and 1 message id.\n`,
       err: '',
     });
   });
@@ -38,7 +38,7 @@ describe('ebbmark audit', () => {
     const store = await damagedStore('UPDATE checkpoint SET ready = 7');
     const found = await run(['audit', '--store', store]);
     expect(found).toMatchObject({ code: 1, err: '' });
-    expect(found.out).toMatch(/^sqlite:.*: 1 found in 2 task rows and 1 message ids\.\n.*--repair/);
+    expect(found.out).toMatch(/^sqlite:.*: 1 found in 2 task rows and 1 message id\.\n.*--repair/);
     expect(found.out).toMatch(/^problem +kind +found +meaning$/m);
     expect(found.out).toMatch(/^wrong-count +disorder +1 +the counts of a checkpoint differ/m);
     expect(found.out).toMatch(/^ {2}mail:5: ready is 1, but the checkpoint says 7/m);

@@ -46,6 +46,7 @@ it('tells interim counts from the total, protects the new file, and creates none
   expect(existsSync(second)).toBe(false);
 });
 
+// A limit on the size of files stands in for a full disk. Only Linux has `prlimit`.
 it.skipIf(spawnSync('prlimit').error)('says that a failed copy leaves its source sealed, and can go on', async () => {
   const store = `sqlite:${join(tempDir(), 'old.db')}`;
   const queue = await openQueue({ store });

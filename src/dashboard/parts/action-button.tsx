@@ -36,12 +36,19 @@ interface Asked extends Props {
   readonly confirm: (fields: FormData) => void;
 }
 
+/** After this long, a toast says that an action still runs. A purge of very many topics can take minutes. */
+const SLOW_MS = 3_000;
+
+const titleOf = (label: string): string => label.replace(/…$/, '');
+
 export function Action(props: Props) {
   const { children, icon, roles = ['admin'], run, ask, check, isValid, kind } = props;
   const [isBusy, setBusy] = useState(false);
   const confirm = async (fields: FormData): Promise<void> => {
     setBusy(true);
+    const timer = setTimeout(() => say(`${titleOf(children)}: the server is still working on it.`), SLOW_MS);
     say(await outcomeOf(() => run(fields)));
+    clearTimeout(timer);
     setBusy(false);
     refresh();
   };
@@ -86,7 +93,7 @@ function Question(props: Asked & { readonly onClose: () => void }) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [text, setText] = useState('');
   useLayoutEffect(() => dialog.current!.showModal(), []);
-  const title = children.replace(/…$/, '');
+  const title = titleOf(children);
   return (
     <dialog ref={dialog} onClose={onClose} aria-label={title}>
       <form

@@ -53,7 +53,9 @@ export async function redrive(bounds: readonly Bound[], reason?: string): Promis
       const { redriven, refused } = await call<RedriveResult>('POST', admin(topic, 'redrive'), { reason, limit });
       total += redriven;
       const number = atLeast(refused.length === REFUSALS_SHOWN) + count(refused.length);
-      if (refused.length > 0) failure = `The server refused ${number} in ${topic}: ${refused[0]!.detail}`;
+      const oneOfEachKind = new Map(refused.map(({ code, detail }) => [code, detail]));
+      if (refused.length > 0)
+        failure = `The server refused ${number} in ${topic}: ${[...oneOfEachKind.values()].join('; ')}`;
     } catch (error) {
       if (total === 0) throw error;
       failure = `Stopped at ${topic}. ${failureText(error as CallError)}`;
