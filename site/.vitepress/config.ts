@@ -32,11 +32,8 @@ export default defineConfig({
         miniSearch: {
           // Names such as `topic-full` and `EBBMARK_STORE` count as words too, beside their parts.
           options: { tokenize: (text) => [...text.split(/[\s\p{P}]+/u), ...(text.match(/\w+[-_][\w-]+/g) ?? [])] },
-          searchOptions: {
-            combineWith: 'AND',
-            // The TypeScript reference has many short sections, which would outrank the guides.
-            boostDocument: (id) => (id.startsWith('/api/') ? 0.3 : 1),
-          },
+          // These references have many short sections, which would outrank the guides.
+          searchOptions: { boostDocument: (id) => (/^\/(api\/|docs\/reference\/(http|cli))/.test(id) ? 0.3 : 1) },
         },
       },
     },
