@@ -29,7 +29,7 @@ interface Suite {
  * sockets. The simulator covers the protocols above them.
  */
 const SLOW_IN_CI = [
-  ...['storage', 'differential', 'servers', 'mixed-load', 'replication'].map(
+  ...['storage', 'differential', 'servers', 'mixed-load', 'replication', 'reconnection'].map(
     (name) => `test/slow/cassandra/${name}.test.ts`,
   ),
   'test/slow/faults/sqlite.test.ts',

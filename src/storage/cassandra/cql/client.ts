@@ -11,7 +11,7 @@ import { Semaphore } from '../../../core/semaphore.ts';
 import { throttledWarnings, type Warn } from '../../../core/throttled-warnings.ts';
 import { StoreUnavailableError } from '../../store.ts';
 import { type Access, type CassandraAddress, describeAddress } from './address.ts';
-import { onKeyspaceAltered, serializeRefreshes } from './control-connection.ts';
+import { keepHosts, onKeyspaceAltered, serializeRefreshes } from './control-connection.ts';
 import { datacentersOf, RingOrderPolicy } from './coordinator-policy.ts';
 import { coordinatorOf, isWorthAnotherTry, storeError, wasSilent } from './driver-errors.ts';
 import { systemRuntime } from './system-runtime.ts';
@@ -94,6 +94,7 @@ export class CqlClient {
       // The store copies payloads right after reading, so the driver need not.
       encoding: { copyBuffer: false },
     });
+    keepHosts(this.#client);
     serializeRefreshes(this.#client, (err) => this.warn({ err }, 'failed to reconnect to Cassandra; will retry'));
   }
 

@@ -5,10 +5,26 @@
  * If the control connection reconnects through the contact points, the driver registers its health listeners twice: in
  * `_initializeConnection`, and again in `_refresh`. The next failure then starts two refreshes. Each sets `connection` and
  * `host` to null while the other uses them. The TypeError is an unhandled rejection, because a timer started the refresh.
+ *
+ * `keepHosts` works around a leak on the same path. The driver replaces the contact point's `Host` with a new one, and
+ * never closes the pool of the old one. That pool keeps the process alive after `shutdown`.
  */
 import type { Client } from 'cassandra-driver';
 
+interface DriverHost {
+  setUp(): void;
+  shutdown(): Promise<void>;
+}
+
 interface ControlConnection {
+  readonly hosts: { get(endpoint: string): DriverHost | undefined };
+  /** The node that it is connected to. Null: there is none. */
+  readonly host: DriverHost | null;
+  readonly _isShuttingDown: boolean;
+  /** Stores what a node says about itself. @param isNew creates its `Host` */
+  _setLocalInfo(isNew: boolean, isCurrent: boolean, connection: { readonly endpoint: string }, result: unknown): void;
+  /** Connects through the contact points, and adds that connection to the pool of its node. */
+  _initializeConnection(): Promise<void>;
   /** Reconnects the control connection. @param hosts set when a running refresh calls itself to try the next host */
   _refresh(hosts?: unknown): Promise<void>;
   /** Takes each schema event of the node, and schedules a refresh of the driver's metadata. */
@@ -44,6 +60,21 @@ export function serializeRefreshes(client: Client, onError: (error: unknown) => 
       });
     }
     isRunning = false;
+  };
+}
+
+/** Makes a reconnection through the contact points reuse the `Host` that the driver has for the node. */
+export function keepHosts(client: Client): void {
+  const control = controlOf(client);
+  const [setLocalInfo, connect] = [control._setLocalInfo.bind(control), control._initializeConnection.bind(control)];
+  control._setLocalInfo = (isNew, isCurrent, connection, result) =>
+    setLocalInfo(isNew && control.hosts.get(connection.endpoint) === undefined, isCurrent, connection, result);
+  control._initializeConnection = async () => {
+    await connect();
+    // The new connection has filled the pool, so the pool makes no attempt of its own that would mark the node as up.
+    control.host?.setUp();
+    // A shutdown in the meantime has missed this connection.
+    if (control._isShuttingDown) await control.host?.shutdown();
   };
 }
 
