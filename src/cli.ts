@@ -8,4 +8,11 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
 });
 
 const exitCode = await main(process.argv.slice(2), process.env);
-if (exitCode !== null) process.exitCode = exitCode;
+if (exitCode !== null) {
+  process.exitCode = exitCode;
+  // A command that has failed halfway may have left a socket open. That must not keep the process alive.
+  setInterval(
+    () => process.stdout.writableLength + process.stderr.writableLength === 0 && process.exit(),
+    1_000,
+  ).unref();
+}

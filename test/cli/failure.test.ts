@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { storeFailure } from '../../src/cli/failure.ts';
@@ -39,3 +40,9 @@ it("names the disk of a backup that does not fit, not the store's", () => {
   const { message } = storeFailure(error, { kind: 'sqlite', path, text: `sqlite:${path}` }, 'calls') as Error;
   expect(message).toMatch(/df -h \/backups$/);
 });
+
+it('a failed command ends its process, although something has stayed open', () => {
+  const leak = 'data:text/javascript,setInterval(() => {}, 1000)';
+  const args = ['--import', leak, 'dist/cli.js', 'audit', '--store', `sqlite:${join(folder, 'none.db')}`];
+  expect(spawnSync(process.execPath, args, { timeout: 30_000 }).status).toBe(1);
+}, 40_000);

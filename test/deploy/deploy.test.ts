@@ -119,6 +119,10 @@ test('systemd accepts the units', async ({ skip }) => {
   }
 });
 
+test("the server's unit lets Node.js list the machine's addresses", async () => {
+  expect(await read('deploy/systemd/ebbmark.service')).toMatch(/^RestrictAddressFamilies=.*\bAF_NETLINK\b/m);
+});
+
 /** Runs the steps of the pod in processes: the container that makes the first key, then the server, then the probes. */
 test('the server of the StatefulSet starts with its first key, and answers its probes', async () => {
   const [set] = await manifests('server.yaml');

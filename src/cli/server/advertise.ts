@@ -8,9 +8,9 @@ type Interfaces = NodeJS.Dict<readonly Pick<NetworkInterfaceInfo, 'address' | 'f
  * @param host the address in the setting `listen`
  * @param url the URL that Fastify reports. It can show `127.0.0.1` although the server listens on `0.0.0.0`
  */
-export function advertisedUrl(host: string, url: string, interfaces: Interfaces = networkInterfaces()): string {
+export function advertisedUrl(host: string, url: string, interfaces?: Interfaces): string {
   if (host !== '0.0.0.0' && host !== '::') return url;
-  const outer = Object.values(interfaces)
+  const outer = Object.values(interfaces ?? networkInterfaces())
     .flatMap((some) => some ?? [])
     .filter(({ internal, address }) => !internal && !address.startsWith('fe80:'));
   const v4 = outer.find(({ family }) => family === 'IPv4');
