@@ -55,3 +55,12 @@ export function isRepeatable(method: Method, args: readonly unknown[]): boolean 
   const { repeatable = true } = PEER_METHODS[method];
   return typeof repeatable === 'boolean' ? repeatable : repeatable(...(args as never[]));
 }
+
+/** The arguments for the retry of a call. A call that waits goes on with the rest of its time. */
+export function afterWaiting<M extends Method>(method: M, args: ArgsOf<M>, waitedMs: number): ArgsOf<M> {
+  const { waits = '' } = PEER_METHODS[method];
+  const options = args.at(-1) as Readonly<Record<string, unknown>> | undefined;
+  const waitMs = options?.[waits];
+  if (typeof waitMs !== 'number' || waitMs <= 0) return args;
+  return [...args.slice(0, -1), { ...options, [waits]: Math.max(0, Math.ceil(waitMs - waitedMs)) }] as never;
+}

@@ -20,6 +20,7 @@ import { PEER_TIMEOUT_MS, type Peer, PeerUnreachableError } from './peer-client.
 import {
   type AnswerOf,
   type ArgsOf,
+  afterWaiting,
   isRepeatable,
   isWrite,
   KEY_STORE_METHODS,
@@ -55,7 +56,13 @@ export class Router {
   /** Calls the owner of a topic. @param topic null: the owner of shard 0, which stores schedules, keys and prefixes */
   async of<M extends Method>(topic: string | null, method: M, args: ArgsOf<M>): Promise<AnswerOf<M>> {
     const shard = topic === null ? 0 : shardOf(String(topic), this.#self.joined.keyspace.shards);
-    return this.untilOwned(method, args, () => this.once(shard, method, args));
+    const { monotonic } = this.#self.env;
+    let startedAt: number | null = null;
+    return this.untilOwned(method, args, () => {
+      const left = startedAt === null ? args : afterWaiting(method, args, monotonic() - startedAt);
+      startedAt ??= monotonic();
+      return this.once(shard, method, left);
+    });
   }
 
   /** Calls the owner of a shard without retries. @returns null if the shard has no owner now */

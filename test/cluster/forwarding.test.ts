@@ -1,5 +1,6 @@
 /** Calls over HTTP that a server forwards to a peer. */
 import { expect, test } from 'vitest';
+import { afterWaiting } from '../../src/cluster/peer-methods.ts';
 import { PEER_KEY_HEADER, PEER_PATH } from '../../src/core/wire.ts';
 import { tasksPath } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
@@ -135,3 +136,9 @@ test.each(['enqueue', 'enqueueMany'] as const)(
     expect(await retried('b', { producer: { id: 'p', sequence: 0 } })).toMatchObject([{ deduplicated: false }]);
   },
 );
+
+test('the retry of a call that waits takes only the rest of its time', () => {
+  const left = (waitMs: number) => afterWaiting('task', ['t', 'id', { waitMs }], 15_000)[2];
+  expect([20_000, 10_000].map(left)).toEqual([{ waitMs: 5_000 }, { waitMs: 0 }]);
+  expect(afterWaiting('topic', ['t'], 15_000)).toEqual(['t']);
+});
