@@ -108,6 +108,10 @@ test.each([
   ['order 404 not found in /orders/512', undefined, 'order … not found in /orders/…'],
   ['invoice 450: upstream 502 Bad Gateway', undefined, 'invoice …: upstream 502 Bad Gateway'],
   ['order 404 failed with status code 503', thrownAt('h (/app/a.js:1:1)'), 'Error 503 at /app/a.js:1'],
+  ['Customer not found: 404', thrownAt('h (/app/a.js:1:1)'), 'Error at /app/a.js:1'],
+  ['404', { name: 'KeyError', stack: PYTHON }, 'KeyError at /app/hooks.py:12'],
+  ['Key (id)=(404) exists, id=512', undefined, 'Key (id)=(…) exists, id=…'],
+  ['all recipients were rejected: 550 5.1.1 unknown', undefined, 'all recipients were rejected: 550 … unknown'],
   ["Client error '429 Too Many Requests' for 'acme'", undefined, "Client error '429 Too Many Requests' for …"],
   [
     '550 mailbox of ada is unknown',
