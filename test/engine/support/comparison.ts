@@ -1,7 +1,9 @@
 /** A comparison makes the same random calls on a queue and on the reference queue. It throws if their answers differ. */
+
 import { deepStrictEqual as equal, ok } from 'node:assert';
 import { LIST_ORDERS, type Queue, TASK_STATES, type TaskInfo, type TaskInput } from '../../../src/api/queue.ts';
 import type { QueueError } from '../../../src/core/errors.ts';
+import { KNOBS } from '../../../src/core/knobs.ts';
 import type { Random } from '../../simulation/random.ts';
 import { allPages } from '../../support/pages.ts';
 import { Reference, SETTINGS, type Task } from './reference.ts';
@@ -175,9 +177,9 @@ export class Comparison {
     return this.reference.tasks.length === 0 ? [] : [this.#random.pick(this.reference.tasks.slice(-8))];
   }
 
-  /** Returns a unique payload. Some payloads are large enough for the content table. */
+  /** Returns a unique payload. Some payloads are large enough for the content table, and take a few of its chunks. */
   #payload(): string {
-    return `${'字'.repeat(this.#random.pick([0, 0, 5_000]))}no. ${this.#payloads++}`;
+    return `${'字'.repeat(this.#random.pick([0, 0, Math.min(5_000, 5 * KNOBS.chunkCharacters)]))}no. ${this.#payloads++}`;
   }
 
   #maybe<K extends string, V>(chance: number, name: K, values: readonly V[]): Partial<Record<K, V>> {

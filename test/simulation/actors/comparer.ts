@@ -1,15 +1,10 @@
 import { AssertionError } from 'node:assert';
-import { KNOBS, type Knobs } from '../../../src/core/knobs.ts';
 import { CHANGES, COMPARED_TOPIC, Comparison } from '../../engine/support/comparison.ts';
 import { Client, type World } from './client.ts';
 
 const CALLS = 60;
-/**
- * Each duration in the comparison is a multiple of this, including the settings of its topic. With small chunks and
- * pages, reading one large payload takes seconds.
- */
-const unitOf = ({ chunkCharacters, pageRows }: Knobs): number =>
-  chunkCharacters * pageRows < 2_000 ? 120_000 : 20_000;
+/** Each duration in the comparison is a multiple of this, including the settings of its topic. */
+const UNIT_MS = 20_000;
 /** The time that servers get to act on a deadline. */
 const LATE_MS = 1_000;
 /** Keeps the deadlines of two calls apart. */
@@ -28,23 +23,22 @@ export class Comparer extends Client<World> {
   async run(): Promise<void> {
     const { servers } = this.world;
     const { random } = this;
-    const unitMs = unitOf(KNOBS);
     const ordered = random.chance(0.4);
     let unitStartsAt = servers.clock;
     const comparison = new Comparison(random, {
       ask: (invoke) => servers.direct(invoke),
       startsAt: unitStartsAt - LATE_MS,
-      unitMs,
+      unitMs: UNIT_MS,
       order: { ordered, stopAtDead: ordered && random.chance(0.5) },
     });
     await comparison.configure();
     try {
-      for (let count = 0; count < CALLS && servers.clock - unitStartsAt < unitMs / 3; count++) {
+      for (let count = 0; count < CALLS && servers.clock - unitStartsAt < UNIT_MS / 3; count++) {
         const call = random.weighted({ ...CHANGES, wait: 4 });
         if (call === 'wait') {
           // A failover extends leases, which the reference does not model.
-          await this.#wait(unitMs, comparison.reference.in('leased').length === 0);
-          unitStartsAt += unitMs;
+          await this.#wait(comparison.reference.in('leased').length === 0);
+          unitStartsAt += UNIT_MS;
         }
         await this.sleep(GAP_MS);
         comparison.reference.goTo(servers.clock);
@@ -60,10 +54,10 @@ export class Comparer extends Client<World> {
     await servers.direct((queue) => queue.purge(COMPARED_TOPIC));
   }
 
-  async #wait(unitMs: number, mayKill: boolean): Promise<void> {
+  async #wait(mayKill: boolean): Promise<void> {
     const { servers } = this.world;
     const isCrash = mayKill && this.random.chance(0.5);
-    await Promise.all([isCrash && servers.crash(this.random), this.sleep(unitMs + LATE_MS)]);
+    await Promise.all([isCrash && servers.crash(this.random), this.sleep(UNIT_MS + LATE_MS)]);
     await servers.untilHealthy();
   }
 }
