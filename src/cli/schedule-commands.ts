@@ -185,7 +185,7 @@ function scheduleText(info: ScheduleInfo): string {
     ...info.next.map((at, index) => [index === 0 ? 'next runs' : '', time(at)] as const),
     ['paused', info.paused ? 'yes' : null],
     ['last run', info.lastFiredFor === null ? null : time(info.lastFiredFor)],
-    ['its task', info.lastTask === null ? null : shortId(info.lastTask)],
+    ['its task', info.lastTasks.length === 0 ? null : shortId(info.lastTasks.at(-1)!)],
     ['runs', info.fired],
     ['missed', info.missed],
     ['refused', info.refusal === null ? null : safeText(info.refusal, 500)],

@@ -60,6 +60,8 @@ export const CATCH_UP_MS = { min: 0, max: 86_400_000, default: 60_000 } as const
 export const FIRINGS_AT_ONCE = 20;
 /** The maximum number of missed runs that a schedule counts at once. Each costs one evaluation of the cron pattern. */
 export const MISSED_COUNTED = 100;
+/** The number of runs whose task ids a schedule remembers. */
+export const RUNS_KEPT = 6;
 /** The minimum deduplication window for the task of a schedule's run. It prevents a duplicate if a server repeats the run. */
 export const FIRING_WINDOW_MS = 86_400_000;
 

@@ -59,9 +59,10 @@ export interface ScheduleState {
   readonly firedUpTo: number;
   /** The next firing after `firedUpTo`, computed when the row was stored. Null: the schedule is paused, or never fires again. */
   readonly nextAt: number | null;
-  /** The scheduled time of the last enqueued firing. `lastTask` is the id of its task. */
+  /** The scheduled time of the last enqueued firing. */
   readonly lastFiredFor: number | null;
-  readonly lastTask: string | null;
+  /** The task ids of the last firings, the oldest first, with spaces between them. */
+  readonly lastTasks: string;
   /** The number of enqueued firings. `missed` counts the skipped firings. */
   readonly fired: number;
   readonly missed: number;
@@ -82,7 +83,7 @@ export const stateOf = (row: ScheduleState): ScheduleState => ({
   firedUpTo: row.firedUpTo,
   nextAt: row.nextAt,
   lastFiredFor: row.lastFiredFor,
-  lastTask: row.lastTask,
+  lastTasks: row.lastTasks,
   fired: row.fired,
   missed: row.missed,
   refusal: row.refusal,

@@ -1,6 +1,6 @@
 /** The dashboard says what it does not know, and warns before it breaks something. */
 import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
 import { cutAt } from '../../src/dashboard/parts/chart-axes.ts';
@@ -28,6 +28,20 @@ beforeAll(async () => {
   const fill: Parameters<typeof startFilled>[0] = async (filled, skip) => {
     queue = filled;
     await queue.configure('billing', { deadRetentionMs: HOUR });
+    // Seven good runs, and two in a lower priority that nobody takes. A list of the topic has those two last.
+    await queue.configure('sync', { retentionMs: 24 * HOUR });
+    const sync = { topic: 'sync', pattern: '0 * * * *', payload: 1, priority: 5 };
+    await queue.setSchedule('sync', sync);
+    for (let run = 0; run < 7; run++) {
+      await skip(HOUR);
+      await queue.settle({ ack: [{ leaseId: (await leaseOne('sync')).leaseId }] });
+    }
+    await queue.setSchedule('sync', { ...sync, priority: 3, ttlMs: 1_000 });
+    for (const fired of [8, 9]) {
+      await skip(HOUR);
+      await vi.waitUntil(async () => (await queue.schedule('sync')).fired === fired, 30_000);
+    }
+    await queue.setSchedule('sync', { ...sync, paused: true });
     for (const [name, topic, outcomes] of [
       ['nightly', 'reports', ['ack']],
       ['billing', 'billing', ['ack']],
@@ -49,7 +63,7 @@ beforeAll(async () => {
     await skip(2 * HOUR);
     await addCrawl(queue, 300);
   };
-  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 2 * HOUR + 4 * 60_000 }), startBrowser()]);
+  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 11 * HOUR + 4 * 60_000 }), startBrowser()]);
 });
 afterAll(async () => {
   await browser.close();
@@ -422,6 +436,13 @@ it('tells what it still knows of the runs of a schedule after their retention', 
     ['crm', 'Completed runs are shown only for 1 h.'],
   ] as const)
     await page.getByRole('row', { name }).getByText(text).waitFor();
+});
+
+it('shows the last runs of a schedule, in whichever log they lie', async () => {
+  const runs = (await open('#/schedules')).getByRole('row', { name: 'sync' }).locator('.runs a');
+  await expect
+    .poll(() => runs.evaluateAll((links) => links.map(({ className }) => className)))
+    .toEqual(['done', 'done', 'done', 'done', 'expired', 'expired']);
 });
 
 it('draws a log to scale, also with more open tasks than the server lists', async () => {

@@ -288,7 +288,7 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
         firedUpTo: 10,
         nextAt: 11,
       },
-      ...{ lastFiredFor: 12, lastTask: 'a task', fired: 13, missed: 14, refusal: 'full', metadata: '{}' },
+      ...{ lastFiredFor: 12, lastTasks: 'a b', fired: 13, missed: 14, refusal: 'full', metadata: '{}' },
       payload: new Uint8Array([9]),
     },
     prefix: { prefix: 'crawl/*', version: 3, settings: '{"maxInFlight":1}', generation: 2, revision: 1 },

@@ -1,5 +1,5 @@
 /** The schemas of schedules. A schedule enqueues one task at each time of a cron pattern; each such time is a run. */
-import { CATCH_UP_MS, SCHEDULE_PAGE, SCHEDULE_PATTERN_CHARACTERS, TOPIC_BYTES } from '../../core/bounds.ts';
+import { CATCH_UP_MS, RUNS_KEPT, SCHEDULE_PAGE, SCHEDULE_PATTERN_CHARACTERS, TOPIC_BYTES } from '../../core/bounds.ts';
 import { NextPage, pageRequest } from './common.ts';
 import {
   Component,
@@ -73,7 +73,10 @@ const summary = {
   firedUpTo: Time('All runs up to this time have enqueued their task, or count as missed.'),
   nextAt: Nullable(Time('The time of the next run. Null: there is none.')),
   lastFiredFor: Nullable(Time('The time of the last run. Null: there was none yet.')),
-  lastTask: Nullable(Text('The id of the task of the last run. Null: there was none, or the topic has changed since.')),
+  lastTasks: List(
+    Text(),
+    `The task ids of the last ${RUNS_KEPT} runs, the oldest first. A change of the topic empties the list.`,
+  ),
   fired: Count('The number of runs that enqueued a task.'),
   missed: Count('The number of runs that were skipped after downtime. At most 100 are counted for each outage.'),
   refusal: Nullable(Text('Why the task of the last run was refused. Null: it was accepted.')),

@@ -84,7 +84,9 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
                   <a class="link" href={to(['dead'], { prefix, group: 1, reason: group.reason })}>
                     {titleOf(group.reason)}
                   </a>
-                  {group.last.reason !== group.reason && <code>{group.last.reason}</code>}
+                  {group.last.reason !== group.reason && (
+                    <code title="The message of the newest one">{group.last.reason}</code>
+                  )}
                 </th>
                 <NumberCell label="Tasks" of={group.count} />
                 <td class="share">

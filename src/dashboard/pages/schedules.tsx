@@ -1,18 +1,18 @@
 /** Schedules, with their next runs, and how their last runs ended. */
 import { CalendarClock, Check, Ellipsis, Minus, Pause as PauseIcon, Play, Trash2, X, Zap } from 'lucide-preact';
 import { useState } from 'preact/hooks';
-import type { ScheduleInfo, SchedulePage, ScheduleSummary, TaskPage, TopicInfo } from '../../api/queue.ts';
-import { SCHEDULE_METADATA, scheduleInputOf } from '../../core/schedule.ts';
+import type { ScheduleInfo, SchedulePage, ScheduleSummary, TopicInfo } from '../../api/queue.ts';
+import { RUNS_KEPT } from '../../core/bounds.ts';
+import { scheduleInputOf } from '../../core/schedule.ts';
 import { call, commandOf, path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, counted } from '../format.ts';
-import { useLive } from '../live.ts';
+import { type Live, useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
 import { to, toTask } from '../route.ts';
 
-/** A page is short, because the runs of each schedule cost four calls. */
+/** A page is short, because the runs of each schedule cost seven calls. */
 const LIMIT = 20;
-const RUNS_SHOWN = 6;
 const FIRST_SCHEDULE = commandOf("schedule set nightly reports '0 3 * * *' '{}'");
 
 export function Schedules({ query }: { readonly query: URLSearchParams }) {
@@ -47,7 +47,7 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
                   )}
                 </td>
                 <td>
-                  {one.lastFiredFor === null ? <span class="quiet">Not yet</span> : <Runs key={one.fired} of={one} />}
+                  {one.lastFiredFor === null ? <span class="quiet">Not yet</span> : <Runs of={one} />}
                   {one.refusal !== null && <p class="error">{one.refusal}</p>}
                 </td>
                 <td class="actions">
@@ -74,52 +74,58 @@ const RUN_ICONS = {
   leased: Ellipsis,
 };
 
-/** The runs whose tasks the topic still keeps, the oldest first. */
-function Runs({ of: { name, topic, fired, missed, lastFiredFor, lastTask } }: { readonly of: ScheduleSummary }) {
-  const filters = { contains: `schedule:${name}:`, order: 'newest', limit: RUNS_SHOWN, preview: 'true' };
-  const useRuns = (state: 'dead' | null) =>
-    useLive<TaskPage>(withQuery(path('topics', topic, 'tasks'), { ...filters, state }), 30_000).data?.tasks ?? [];
-  // Reads the last run by its id, because in a busy topic the search of the lists may stop before finding it.
-  const last = useLive<WireTask>(lastTask === null ? null : path('topics', topic, 'tasks', lastTask));
-  const isGone = last.error?.code.endsWith('-found') === true;
-  // Dead letters need their own query. The list of all states has them last, and may be cut off before them.
-  const runs = [
-    ...new Map(
-      [...useRuns(null), ...useRuns('dead'), ...(last.data ? [last.data] : [])].map((task) => [task.id, task]),
-    ).values(),
-  ]
-    .filter(({ metadata }) => metadata[SCHEDULE_METADATA.name] === name)
-    .sort((a, b) => a.enqueuedAt - b.enqueuedAt)
-    .slice(-RUNS_SHOWN);
+const isGone = ({ error }: Live<WireTask>): boolean => error?.code.endsWith('-found') === true;
+
+/** The last runs, the oldest first. */
+function Runs({ of: { topic, fired, missed, lastFiredFor, lastTasks } }: { readonly of: ScheduleSummary }) {
+  // A run keeps its slot while newer ones arrive, so a firing costs one new call.
+  const slotOf = (index: number): number => (fired - lastTasks.length + index) % RUNS_KEPT;
+  const slots = Array.from({ length: RUNS_KEPT }, (_, slot) => {
+    const id = lastTasks.find((_id, index) => slotOf(index) === slot);
+    return useLive<WireTask>(
+      id === undefined ? null : path('topics', topic, 'tasks', id),
+      id === lastTasks.at(-1) ? 0 : 10_000,
+    );
+  });
+  const runs = lastTasks.map((id, index) => ({ id, live: slots[slotOf(index)]! }));
+  const last = runs.at(-1)?.live;
+  const isLastGone = last !== undefined && isGone(last);
   const settings = useLive<TopicInfo>(path('topics', topic), 60_000).data?.settings;
-  const isOlder = (at: number, keptMs: number): boolean => serverNow() - at > keptMs;
   // The absence of a dead letter says nothing about a run that is older than the retention of dead letters.
-  const isNotDead = settings !== undefined && !isOlder(lastFiredFor!, settings.deadRetentionMs);
-  const hasGaps =
-    settings !== undefined && fired > runs.length && runs.some((run) => isOlder(run.enqueuedAt, settings.retentionMs));
+  const isNotDead = settings !== undefined && serverNow() - lastFiredFor! <= settings.deadRetentionMs;
   return (
     <>
       <div class="runs">
-        {runs.map(({ id, state, enqueuedAt }) => {
-          const label = `${state}, ${new Date(enqueuedAt).toLocaleString()}`;
-          return (
-            <a key={id} class={state} href={toTask(topic, id)} title={label} aria-label={label}>
-              <Icon of={RUN_ICONS[state]} />
-            </a>
-          );
-        })}
-        {isGone && (
+        {runs.map(({ id, live }) => (
+          <Run key={id} topic={topic} live={live} />
+        ))}
+        {isLastGone && (
           <Badge tone="neutral">Last run: {isNotDead ? 'not among the dead letters' : 'outcome unknown'}</Badge>
         )}
       </div>
       <small>
         {counted(fired, 'run')}, the last <Ago at={lastFiredFor!} />
         {missed > 0 && <span class="error">, {count(missed)} missed</span>}
-        {isGone && '. Its task is no longer kept.'}
-        {lastTask === null && '. It went to another topic.'}
+        {last === undefined && '. It went to another topic.'}
       </small>
-      {hasGaps && <small class="below">Completed runs are shown only for {brief(settings.retentionMs)}.</small>}
+      {settings !== undefined && runs.some(({ live }) => isGone(live)) && (
+        <small class="below">Completed runs are shown only for {brief(settings.retentionMs)}.</small>
+      )}
     </>
+  );
+}
+
+function Run({ topic, live }: { readonly topic: string; readonly live: Live<WireTask> }) {
+  if (live.data === null) {
+    const label = isGone(live) ? 'no longer kept' : 'not read yet';
+    return <span class="unknown" role="img" title={label} aria-label={label} />;
+  }
+  const { id, state, enqueuedAt } = live.data;
+  const label = `${state}, ${new Date(enqueuedAt).toLocaleString()}`;
+  return (
+    <a class={state} href={toTask(topic, id)} title={label} aria-label={label}>
+      <Icon of={RUN_ICONS[state]} />
+    </a>
   );
 }
 

@@ -5,6 +5,7 @@
  * the next owner repeats the enqueue, and the message id deduplicates it. That id consists of the schedule's name, the
  * time of the firing, and the schedule's incarnation: a unique id that it gets when it is created.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import { timetableOf } from '../../api/cron.ts';
 import { refusal } from '../../api/enqueue-parts.ts';
@@ -18,7 +19,7 @@ import type {
   TaskInput,
 } from '../../api/queue.ts';
 import { checkSchedule, checkScheduleName, scheduleNotFound } from '../../api/validate.ts';
-import { PAYLOAD_BYTES, SCHEDULE_PAGE } from '../../core/bounds.ts';
+import { PAYLOAD_BYTES, RUNS_KEPT, SCHEDULE_PAGE } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
@@ -179,7 +180,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
         firedUpTo: due.times.at(-1)!,
         nextAt: due.nextAt,
         lastFiredFor: enqueued.at(-1)?.at ?? row.lastFiredFor,
-        lastTask: enqueued.at(-1)?.id ?? row.lastTask,
+        lastTasks: [...lastTasksOf(row), ...enqueued.map(({ id }) => id)].slice(-RUNS_KEPT).join(' '),
         fired: row.fired + enqueued.length,
         missed: row.missed + due.missed,
         refusal: refused?.detail ?? null,
@@ -225,7 +226,7 @@ function stateAfterChange(
   if (row === null) {
     return {
       ...{ incarnation: env.ulid(now), version: 1, createdAt: now, updatedAt: now },
-      ...{ firedUpTo: now, nextAt: paused ? null : timetable.next(now), lastFiredFor: null, lastTask: null },
+      ...{ firedUpTo: now, nextAt: paused ? null : timetable.next(now), lastFiredFor: null, lastTasks: '' },
       ...{ fired: 0, missed: 0, refusal: null },
     };
   }
@@ -235,8 +236,8 @@ function stateAfterChange(
   const firedUpTo = keepsTimes ? last : Math.max(last, now);
   const nextAt = paused ? null : timetable.next(firedUpTo);
   // A task id is valid only in its topic.
-  const lastTask = row.topic === topic ? row.lastTask : null;
-  return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, lastTask, refusal: null };
+  const lastTasks = row.topic === topic ? row.lastTasks : '';
+  return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, lastTasks, refusal: null };
 }
 
 /** The task of a firing. Its metadata has the name of the schedule and the time of the firing. */
@@ -269,8 +270,10 @@ function summaryOf(row: ScheduleRow): ScheduleSummary {
     paused,
     ...summary
   } = row;
-  return { ...summary, paused: paused === 1 };
+  return { ...summary, paused: paused === 1, lastTasks: lastTasksOf(row) };
 }
+
+const lastTasksOf = ({ lastTasks }: ScheduleRow): string[] => (lastTasks === '' ? [] : lastTasks.split(' '));
 
 const isSame = (row: ScheduleRow, definition: ScheduleDefinition): boolean =>
   isDeepStrictEqual({ ...row, ...definition }, { ...row });

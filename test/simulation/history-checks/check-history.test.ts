@@ -595,7 +595,7 @@ describe('a schedule that fires', () => {
     firedUpTo: MADE_AT,
     nextAt: null,
     lastFiredFor: null,
-    lastTask: null,
+    lastTasks: [],
     fired: 0,
     missed: 0,
     refusal: null,

@@ -550,8 +550,8 @@ class ScheduleSummary(Model):
     """The time of the next run. None: there is none."""
     last_fired_for: datetime | None
     """The time of the last run. None: there was none yet."""
-    last_task: str | None
-    """The id of the task of the last run. None: there was none, or the topic has changed since."""
+    last_tasks: list[str]
+    """The task ids of the last 6 runs, the oldest first. A change of the topic empties the list."""
     fired: int
     """The number of runs that enqueued a task."""
     missed: int
@@ -592,8 +592,8 @@ class ScheduleInfo(Model):
     """The time of the next run. None: there is none."""
     last_fired_for: datetime | None
     """The time of the last run. None: there was none yet."""
-    last_task: str | None
-    """The id of the task of the last run. None: there was none, or the topic has changed since."""
+    last_tasks: list[str]
+    """The task ids of the last 6 runs, the oldest first. A change of the topic empties the list."""
     fired: int
     """The number of runs that enqueued a task."""
     missed: int
