@@ -24,7 +24,7 @@ import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/
 import { checkLease } from '../api/validate.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
 import { formatLeaseToken } from '../core/lease-token.ts';
-import { FencedError, NO_FILE, type Store } from '../storage/store.ts';
+import { FencedError, NO_FILE, type Store, StoreDamagedError } from '../storage/store.ts';
 import type { PrefixRow } from '../storage/tables.ts';
 import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
@@ -308,7 +308,9 @@ export class EngineQueue extends QueueBase implements Queue {
     try {
       return await call();
     } catch (error) {
-      throw toQueueError(error);
+      // Lists and services read outside of `execute`, so nothing has confirmed yet that the damage is real.
+      const fence = error instanceof StoreDamagedError ? await this.#fenceError() : null;
+      throw toQueueError(fence ?? error);
     } finally {
       // SQLite answers synchronously. Without this yield, a loop of calls would starve timers and signals.
       const turn = this.#engine.env.yieldToEventLoop?.();
@@ -320,9 +322,17 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /**
-   * Logs a quarantine, unless this server turns out to be fenced. A fenced server can see false damage, because the new
-   * owner changes the rows while it reads them.
+   * Checks by a commit whether this server is fenced. Such a server can see false damage, because the new owner changes
+   * the rows while it reads them.
+   * @returns null if it is not, or if the store does not answer
    */
+  async #fenceError(): Promise<FencedError | null> {
+    const { commits } = this.#engine;
+    const error = commits.isRemote ? await commits.join().catch((error: unknown) => error) : null;
+    return error instanceof FencedError ? error : null;
+  }
+
+  /** Logs a quarantine, unless this server turns out to be fenced. It waits out an outage to learn that. */
   async #reportDamage({ name, damage }: Topic, log: QueueLogger): Promise<void> {
     const { commits } = this.#engine;
     while (commits.isRemote) {
