@@ -44,7 +44,7 @@ export function handleDeadline(engine: Engine, log: Log, row: TaskRow, now: numb
   let at = dueTime(row);
   if (at === null) return;
   if (row.status === 'leased') at = Math.max(at, engine.leaseGraceUntil);
-  if (at <= now && engine.pendingReports.has(row)) at = now + PENDING_REPORT_MS;
+  if (at <= now && engine.pendingReports.has(row, engine.leaseGraceUntil)) at = now + PENDING_REPORT_MS;
   if (at > now) {
     log.open?.set(row.id, at, state.undo);
     return;

@@ -164,7 +164,9 @@ export class Rescuer {
             .filter(isOpen)
         : [];
     const isStalled = (row: TaskRow): boolean =>
-      isOverdue(dueTime(row), env.now()) && !pendingReports.has(row) && !leaseReaper.has(topic.name);
+      isOverdue(dueTime(row), env.now()) &&
+      !pendingReports.has(row, engine.leaseGraceUntil) &&
+      !leaseReaper.has(topic.name);
     const symptoms: Symptom[] = [];
     for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
       if (leaseReaper.has(topic.name) || !isOverdue(engine.leaseGraceUntil, env.now())) break;

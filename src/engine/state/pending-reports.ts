@@ -26,12 +26,15 @@ export class PendingReports {
     }
   }
 
-  /** Whether a running call has a report on the lease of this task, and has arrived before that lease ended. */
-  has(row: TaskRow): boolean {
+  /**
+   * Whether a running call has a report on the lease of this task, and has arrived before that lease ended.
+   * @param graceUntil no lease has ended before this time (`Engine.leaseGraceUntil`)
+   */
+  has(row: TaskRow, graceUntil: number): boolean {
     if (row.status !== 'leased') return false;
     const token = formatLeaseToken(row.leaseId!, row);
     for (const call of this.#calls) {
-      if (call.receivedAt > dueTime(row)!) continue;
+      if (call.receivedAt > Math.max(dueTime(row)!, graceUntil)) continue;
       call.tokens ??= new Set(call.reports.map(({ input }) => input.leaseId));
       if (call.tokens.has(token)) return true;
     }
