@@ -39,7 +39,7 @@ export const ERROR_CODES = {
     'The store, or the memory for topics, is full. There is room again once old tasks are completed and deleted.',
   'store-unavailable': 'The store cannot be reached, or refuses to write. Nothing was written.',
   'outcome-unknown':
-    'The store did not confirm the change in time. If it was an enqueue, a retry with the same message ids is safe.',
+    'The store did not confirm the change in time. An enqueue is safe to retry while the topic remembers its message ids.',
   'shutting-down': 'This server is shutting down.',
   'not-owner': 'No server could take over this topic in time. Repeat the call.',
   unsupported: 'The store of this queue does not support this.',
