@@ -1,6 +1,6 @@
 /** A journal record stays within Cassandra's limit while writes to the tables fail. */
 import { isDeepStrictEqual } from 'node:util';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
@@ -39,7 +39,7 @@ async function withFailingTables() {
     await store.scan('apiKey', null, 1);
     return isDeepStrictEqual(await store.read('delayed', rows), rows);
   };
-  return { clock, recover, failWith, insert, areStored };
+  return { store, keyspace, clock, recover, failWith, insert, areStored };
 }
 
 const withPayload = (topic: string, bytes: number): DelayedRow => ({
@@ -82,4 +82,24 @@ test('a record waits for the tables if it cannot carry the rows of the record th
   recover();
   await overwriting;
   expect(await areStored(rows)).toBe(true);
+});
+
+test('a scan waits for slow tables for as long as they take writes, but not for failing ones', async () => {
+  const { store, keyspace, clock, insert, recover } = await withFailingTables();
+  await insert([delayed('a')]);
+  const scan = store.scan('apiKey', null, 1);
+  const ticks = setInterval(() => (clock.aheadMs += 4_000), 5);
+  onTestFinished(() => clearInterval(ticks));
+  await expect(scan).rejects.toThrow('failed to write to the tables');
+  recover();
+  await expect.poll(() => store.scan('apiKey', null, 1)).toEqual([]);
+
+  const { write } = keyspace.database;
+  keyspace.database.write = async (mutations) => {
+    const until = clock.aheadMs + 8_000;
+    await vi.waitUntil(() => clock.aheadMs >= until, { interval: 1, timeout: 30_000 });
+    return write(mutations);
+  };
+  await insert(Array.from({ length: 5 * KNOBS.batchRows }, (_, index) => ({ ...delayed('b'), uid: `${index}` })));
+  expect(await store.scan('apiKey', null, 1)).toEqual([]);
 });

@@ -202,7 +202,7 @@ export class CassandraStore implements AuditableStore {
 
   /** Reads a page of a whole table. It flushes the row buffer first, because a scan reads only the tables. */
   async scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
-    await this.#writeBehind.flush();
+    await this.#writeBehind.drain();
     return (await this.#keyspace.reader.scan(table, after, limit)) as unknown as readonly Rows[T][];
   }
 

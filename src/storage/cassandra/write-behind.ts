@@ -27,6 +27,8 @@ export class WriteBehind {
   readonly #buffer: RowBuffer;
   #cancelTimer: (() => void) | null = null;
   #isStopped = false;
+  /** The writes under way that have not failed so far. */
+  #healthyWrites = 0;
 
   constructor(keyspace: Keyspace, journal: Journal, buffer: RowBuffer) {
     this.#keyspace = keyspace;
@@ -72,6 +74,21 @@ export class WriteBehind {
     }
   }
 
+  /**
+   * Like `flush`, but waits for a slow database for as long as it makes progress. Use it only while no commits arrive.
+   * @throws StoreUnavailableError if only failing writes are left
+   */
+  async drain(): Promise<void> {
+    for (;;) {
+      const { bytes } = this.#buffer;
+      try {
+        return await this.flush();
+      } catch (error) {
+        if (this.#healthyWrites === 0 && this.#buffer.bytes >= bytes) throw error;
+      }
+    }
+  }
+
   #writeDue(changedBefore: number, only?: Partition): void {
     for (const partition of this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2)) {
       if (only !== undefined && partition !== only) continue;
@@ -83,8 +100,10 @@ export class WriteBehind {
   async #writeWithRetries(writes: readonly Write[]): Promise<void> {
     const { database, runtime, writer } = this.#keyspace;
     for (let attempt = 1; ; attempt++) {
+      const healthy = Number(attempt === 1);
+      this.#healthyWrites += healthy;
       try {
-        return await writer.write(writes);
+        return await writer.write(writes).finally(() => (this.#healthyWrites -= healthy));
       } catch (error) {
         if (this.#isStopped || database.isClosed) throw error;
         const fields = { err: error, attempt, unwrittenBytes: this.#buffer.bytes };
