@@ -10,18 +10,26 @@ const NAMES =
   /\b[a-z][a-z0-9+]{0,15}:\/\/\S+|(?<![\w.+-])[\w.+-]{1,64}@[\w.-]+|(?<![\w.-])(?:[a-z0-9-]{1,63}\.){1,8}[a-z]{2,24}(?::\d+)?(?![\w(])|"[^"]{1,200}"|(?<!\w)'(?![45]\d\d [A-Z])[^']{1,200}'(?!\w)/g;
 /** Matches numbers, addresses and ids. Group 1 captures an HTTP or SMTP status code, but no duration such as `451 ms`. */
 const NUMBERS = /(\b[45]\d\d\b(?!\.\d| ?m?s\b))|\b[0-9a-f]{8}[0-9a-f-]*\b|\d+(?:[.:]\d+)*/gi;
+/** Matches the codes of HTTP and SMTP that failures usually have. */
+const COMMON_STATUS = /^(?:40[0-589]|41[035]|42[129]|45[0-2]|50[0-4]|55[0-4])/;
+/** Matches the text before an id, as in `order 404`, `#404`, `id=404` or `/orders/404`. */
+const BEFORE_ID = /(?:[a-z] |[#/-]|id\W{1,4})$/i;
 /** Matches the words that announce a status code, as in `HTTP 404`, `status=503` or `responded with a 404`. */
 const BEFORE_STATUS =
-  /(?:http(?:\/\S+)?|smtp|status|code|error|response|answered|returned|replied|responded|received|\bgot|failed|ed with)(?: is| was| of| an?)?[ :=(]+$/i;
+  /(?:http(?:\/\S+)?|smtp|status|code|error|response|\bgot|\bwith|ed)(?: is| was| of| an?)?[ :=(]+$/i;
 /** Matches what follows a status code: its phrase, as in `502 Bad Gateway`, or the details of SMTP, as in `550 5.1.1`. */
 const AFTER_STATUS = /^(?: [A-Z][a-z]|[ -][45]\.\d)/;
 /** The number of characters around a number that decide whether it is a status code. */
 const CONTEXT = 24;
 
-/** A number from 400 to 599 is more often an id. It counts as a status only if the words around it say so. */
+/**
+ * Whether a number from 400 to 599 is a status code, and not an id. In doubt, a common code counts as a status: a split
+ * group does no harm, but the discard of a merged one would take tasks that could still succeed.
+ */
 function isStatus(text: string, at: number): boolean {
   const [before, after] = [text.slice(Math.max(0, at - CONTEXT), at), text.slice(at + 3, at + CONTEXT)];
-  return at === 0 ? /^:? /.test(after) : BEFORE_STATUS.test(before) || AFTER_STATUS.test(after);
+  const isAnnounced = at === 0 ? /^:? /.test(after) : BEFORE_STATUS.test(before) || AFTER_STATUS.test(after);
+  return isAnnounced || (COMMON_STATUS.test(text.slice(at, at + 3)) && !BEFORE_ID.test(before));
 }
 
 /** Masks the parts of a failure reason that differ between tasks: `550 mailbox 7 is full` becomes `550 mailbox … is full`. */
