@@ -3,7 +3,7 @@
  * So the server refuses the change if the task has moved on, however old the page is.
  */
 import type { RedriveResult, TaskInfo } from '../api/queue.ts';
-import { call, path, withQuery } from './api.ts';
+import { CallError, call, path, withQuery } from './api.ts';
 
 export interface ShownTask extends Pick<TaskInfo, 'topic' | 'id' | 'messageId' | 'state'> {
   readonly attempts: readonly { readonly leasedAt: number }[];
@@ -29,5 +29,5 @@ export async function retry(task: ShownTask): Promise<void> {
   if (task.state !== 'dead') return call('PATCH', pathIfUnchanged(task), { delayMs: 0 });
   const redrive = path('admin', 'topics', task.topic, 'redrive');
   const { refused } = await call<RedriveResult>('POST', redrive, { ids: [task.id] });
-  if (refused[0] !== undefined) throw new Error(refused[0].detail);
+  if (refused[0] !== undefined) throw new CallError(refused[0].code, refused[0].detail);
 }

@@ -27,7 +27,6 @@ async function leaseOne(topic: string) {
 beforeAll(async () => {
   const fill: Parameters<typeof startFilled>[0] = async (filled, skip) => {
     queue = filled;
-    await queue.configure('billing', { deadRetentionMs: HOUR });
     // Seven good runs, and two in a lower priority that nobody takes. A list of the topic has those two last.
     await queue.configure('sync', { retentionMs: 24 * HOUR });
     const sync = { topic: 'sync', pattern: '0 * * * *', payload: 1, priority: 5 };
@@ -44,7 +43,6 @@ beforeAll(async () => {
     await queue.setSchedule('sync', { ...sync, paused: true });
     for (const [name, topic, outcomes] of [
       ['nightly', 'reports', ['ack']],
-      ['billing', 'billing', ['ack']],
       ['crm', 'crm', ['dead', 'ack']],
     ] as const) {
       const schedule = { topic, pattern: '* * * * *', payload: 1 };
@@ -63,7 +61,7 @@ beforeAll(async () => {
     await skip(2 * HOUR);
     await addCrawl(queue, 300);
   };
-  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 11 * HOUR + 4 * 60_000 }), startBrowser()]);
+  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 11 * HOUR + 3 * 60_000 }), startBrowser()]);
 });
 afterAll(async () => {
   await browser.close();
@@ -428,14 +426,32 @@ it('does not say that workers get the tasks of a topic that another topic starve
   await page.getByText('Workers may serve other topics first.').waitFor();
 });
 
-it('tells what it still knows of the runs of a schedule after their retention', async () => {
+it('does not take a run that is no longer kept for a success, and offers to keep runs longer', async () => {
   const page = await open('#/schedules');
-  for (const [name, text] of [
-    ['nightly', 'Last run: not among the dead letters'],
-    ['billing', 'Last run: outcome unknown'],
-    ['crm', 'Completed runs are shown only for 1 h.'],
-  ] as const)
-    await page.getByRole('row', { name }).getByText(text).waitFor();
+  const [nightly, crm] = [page.getByRole('row', { name: 'nightly' }), page.getByRole('row', { name: 'crm' })];
+  await nightly.getByText('Last run: outcome unknown').waitFor();
+  await crm.getByRole('link', { name: /^dead, / }).waitFor();
+  await crm.getByText('completed, expired and cancelled runs are kept for 1 h.').waitFor();
+  await nightly.getByRole('button', { name: 'Keep runs for a week…' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Keep runs for a week' }).click();
+  await nightly.getByText('are kept for 7 d.').waitFor();
+});
+
+it('leaves the later tasks of a topic alone after a refused retry, so that they keep their order', async () => {
+  await queue.enqueue('refused', tasksOf(3));
+  const leased = await queue.lease({ topics: ['refused'], max: 3 });
+  await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true })) });
+  const page = await open('#/topics/refused?state=dead');
+  await page.getByLabel('Select all tasks').check();
+  let calls = 0;
+  await page.route(/redrive$/, (route) =>
+    ++calls === 2
+      ? route.fulfill({ status: 429, json: { code: 'rate-limited', title: 'Too many.' } })
+      : route.continue(),
+  );
+  await page.getByRole('button', { name: 'Retry 3 now' }).click();
+  await page.getByText(/^Retried 1 of 3 tasks.*left as they are/).waitFor();
+  expect((await queue.topic('refused')).counts).toMatchObject({ ready: 1, dead: 2 });
 });
 
 it('shows the last runs of a schedule, in whichever log they lie', async () => {

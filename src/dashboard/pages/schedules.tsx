@@ -4,15 +4,17 @@ import { useState } from 'preact/hooks';
 import type { ScheduleInfo, SchedulePage, ScheduleSummary, TopicInfo } from '../../api/queue.ts';
 import { RUNS_KEPT } from '../../core/bounds.ts';
 import { scheduleInputOf } from '../../core/schedule.ts';
-import { call, commandOf, path, serverNow, type WireTask, withQuery } from '../api.ts';
+import { call, commandOf, path, type WireTask, withQuery } from '../api.ts';
 import { brief, count, counted } from '../format.ts';
 import { type Live, useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
+import { changeSettings } from '../parts/setting-changes.tsx';
 import { to, toTask } from '../route.ts';
 
 /** A page is short, because the runs of each schedule cost seven calls. */
 const LIMIT = 20;
+const WEEK_MS = 7 * 86_400_000;
 const FIRST_SCHEDULE = commandOf("schedule set nightly reports '0 3 * * *' '{}'");
 
 export function Schedules({ query }: { readonly query: URLSearchParams }) {
@@ -89,27 +91,43 @@ function Runs({ of: { topic, fired, missed, lastFiredFor, lastTasks } }: { reado
   });
   const runs = lastTasks.map((id, index) => ({ id, live: slots[slotOf(index)]! }));
   const last = runs.at(-1)?.live;
-  const isLastGone = last !== undefined && isGone(last);
-  const settings = useLive<TopicInfo>(path('topics', topic), 60_000).data?.settings;
-  // The absence of a dead letter says nothing about a run that is older than the retention of dead letters.
-  const isNotDead = settings !== undefined && serverNow() - lastFiredFor! <= settings.deadRetentionMs;
+  const info = useLive<TopicInfo>(path('topics', topic), 60_000).data;
   return (
     <>
       <div class="runs">
         {runs.map(({ id, live }) => (
           <Run key={id} topic={topic} live={live} />
         ))}
-        {isLastGone && (
-          <Badge tone="neutral">Last run: {isNotDead ? 'not among the dead letters' : 'outcome unknown'}</Badge>
-        )}
+        {last !== undefined && isGone(last) && <Badge tone="neutral">Last run: outcome unknown</Badge>}
       </div>
       <small>
         {counted(fired, 'run')}, the last <Ago at={lastFiredFor!} />
         {missed > 0 && <span class="error">, {count(missed)} missed</span>}
         {last === undefined && '. It went to another topic.'}
       </small>
-      {settings !== undefined && runs.some(({ live }) => isGone(live)) && (
-        <small class="below">Completed runs are shown only for {brief(settings.retentionMs)}.</small>
+      {info !== null && runs.some(({ live }) => isGone(live)) && <Retention info={info} />}
+    </>
+  );
+}
+
+/** Explains the empty boxes, and offers to keep later runs longer. */
+function Retention({ info }: { readonly info: TopicInfo }) {
+  const { retentionMs } = info.settings;
+  const ask = (
+    <p>
+      Keep all tasks of <b>{info.topic}</b> for a week after they have ended? They take room in the store meanwhile.
+      Runs that are gone do not come back.
+    </p>
+  );
+  return (
+    <>
+      <small class="below">
+        An empty box may have succeeded or not: completed, expired and cancelled runs are kept for {brief(retentionMs)}.
+      </small>
+      {retentionMs < WEEK_MS && (
+        <Action run={() => changeSettings(info, { retentionMs: WEEK_MS })} ask={ask}>
+          Keep runs for a week…
+        </Action>
       )}
     </>
   );

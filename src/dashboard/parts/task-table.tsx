@@ -213,20 +213,24 @@ function Bulk({ tasks, isDisabled, lockDuring, onStart, onDone }: BulkProps) {
       onStart();
       let failure = '';
       let changed = 0;
+      const stopped = new Set<string>();
       // One call at a time, the oldest task first, so that retried tasks keep their order.
       for (const task of some.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
+        if (stopped.has(task.topic)) continue;
         try {
           await change(task, fields);
           changed++;
         } catch (error) {
           failure = `${taskName(task)}: ${failureText(error as CallError)}`;
           if (isUnknown(error as CallError)) break;
+          // After a refusal for another reason, such as a rate limit, the later tasks of the topic would overtake this one.
+          if (!(error as CallError).code.startsWith('task-')) stopped.add(task.topic);
         }
       }
       onDone();
       if (failure === '') return `${verb} ${counted(changed, 'task')}.`;
       return {
-        text: `${verb} ${changed} of ${counted(some.length, 'task')}. ${failure}`,
+        text: `${verb} ${changed} of ${counted(some.length, 'task')}. ${failure}${stopped.size > 0 ? ' The later tasks of its topic were left as they are.' : ''}`,
         isFailure: true,
       };
     };
