@@ -16,7 +16,7 @@ const COMMON_STATUS = /^(?:40[0-589]|41[035]|42[129]|45[0-2]|50[0-4]|55[0-4])/;
 const BEFORE_ID = /(?:[a-z] |[#/-]|id\W{1,4})$/i;
 /** Matches the words that announce a status code, as in `HTTP 404`, `status=503` or `responded with a 404`. */
 const BEFORE_STATUS =
-  /(?:http(?:\/\S+)?|smtp|status|code|error|response|\bgot|\bwith|ed)(?: is| was| of| an?)?[ :=(]+$/i;
+  /(?:http(?:\/\S+)?|smtp|api|status|code|error|response|\bgot|\bwith|ed)(?: is| was| of| an?)?[ :=(]+$/i;
 /** Matches what follows a status code: its phrase, as in `502 Bad Gateway`, or the details of SMTP, as in `550 5.1.1`. */
 const AFTER_STATUS = /^(?: [A-Z][a-z]|[ -][45]\.\d)/;
 /** The number of characters around a number that decide whether it is a status code. */

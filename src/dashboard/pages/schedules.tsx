@@ -86,7 +86,7 @@ function Runs({ of: { topic, fired, missed, lastFiredFor, lastTasks } }: { reado
     const id = lastTasks.find((_id, index) => slotOf(index) === slot);
     return useLive<WireTask>(
       id === undefined ? null : path('topics', topic, 'tasks', id),
-      id === lastTasks.at(-1) ? 0 : 10_000,
+      id === lastTasks.at(-1) ? 0 : 30_000,
     );
   });
   const runs = lastTasks.map((id, index) => ({ id, live: slots[slotOf(index)]! }));
@@ -135,8 +135,12 @@ function Retention({ info }: { readonly info: TopicInfo }) {
 
 function Run({ topic, live }: { readonly topic: string; readonly live: Live<WireTask> }) {
   if (live.data === null) {
-    const label = isGone(live) ? 'no longer kept' : 'not read yet';
-    return <span class="unknown" role="img" title={label} aria-label={label} />;
+    const [label, mark] = isGone(live) ? ['no longer kept', ''] : [live.error?.message ?? 'not read yet', '?'];
+    return (
+      <span class="unknown" role="img" title={label} aria-label={label}>
+        {mark}
+      </span>
+    );
   }
   const { id, state, enqueuedAt } = live.data;
   const label = `${state}, ${new Date(enqueuedAt).toLocaleString()}`;
