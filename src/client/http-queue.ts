@@ -229,7 +229,8 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     const code = refusals[status];
     if (code !== undefined)
       return new QueueError(code, `A proxy in front of ${url} answered ${status} ${STATUS_CODES[status]}`);
-    return new ConnectionError(url, `answered ${status}, but not like an Ebbmark server; check the address`);
+    const advice = status >= 502 && status <= 504 ? 'a proxy may have no server behind it' : 'check the address';
+    return new ConnectionError(url, `answered ${status}, but not like an Ebbmark server; ${advice}`);
   }
 }
 
