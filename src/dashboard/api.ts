@@ -95,7 +95,9 @@ export async function request<T>(method: string, path: string, body?: object, si
     return { answer: answer as T, length: text.length };
   if (response.status === 401 && key !== null) storeKey(null, true);
   const fallback = `A proxy has answered in place of the server, with the status ${response.status}.`;
-  throw new CallError(answer?.code ?? 'unreachable', answer?.detail ?? fallback);
+  // A gateway's own error may be JSON with a `code` too, and says nothing about what the server has done.
+  const isOwn = response.headers.get('content-type')?.includes('problem+json') && typeof answer?.code === 'string';
+  throw isOwn ? new CallError(answer.code!, answer.detail ?? fallback) : new CallError('unreachable', fallback);
 }
 
 /** Undefined: the text is not JSON. */

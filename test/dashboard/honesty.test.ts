@@ -446,12 +446,23 @@ it('leaves the later tasks of a topic alone after a refused retry, so that they 
   let calls = 0;
   await page.route(/redrive$/, (route) =>
     ++calls === 2
-      ? route.fulfill({ status: 429, json: { code: 'rate-limited', title: 'Too many.' } })
+      ? route.fulfill({
+          status: 429,
+          contentType: 'application/problem+json',
+          json: { code: 'rate-limited', title: 'Too many.' },
+        })
       : route.continue(),
   );
   await page.getByRole('button', { name: 'Retry 3 now' }).click();
   await page.getByText(/^Retried 1 of 3 tasks.*left as they are/).waitFor();
   expect((await queue.topic('refused')).counts).toMatchObject({ ready: 1, dead: 2 });
+});
+
+it("does not take a gateway's JSON error for a refusal of the server", async () => {
+  const page = await open('#/topics/small');
+  await page.route('**/pause', (route) => route.fulfill({ status: 504, json: { code: 504, message: 'time-out' } }));
+  await page.getByRole('button', { name: 'Pause' }).click();
+  await page.getByText('The change may have happened.').waitFor();
 });
 
 it('shows the last runs of a schedule, in whichever log they lie', async () => {

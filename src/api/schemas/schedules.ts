@@ -78,7 +78,9 @@ const summary = {
     `The task ids of the last ${RUNS_KEPT} runs, the oldest first. A change of the topic empties the list.`,
   ),
   fired: Count('The number of runs that enqueued a task.'),
-  missed: Count('The number of runs that were skipped after downtime. At most 100 are counted for each outage.'),
+  missed: Count(
+    'The number of runs that the topic refused, or that were skipped after downtime: at most 100 for each outage.',
+  ),
   refusal: Nullable(Text('Why the task of the last run was refused. Null: it was accepted.')),
 };
 export const ScheduleSummary = Component('ScheduleSummary', Strict(summary));

@@ -185,7 +185,7 @@ function Buttons(props: { readonly prefix: string; readonly group: DeadLetterGro
         icon={Trash2}
         kind="danger"
         typed={typed}
-        ask={ask(`Discard ${letters}? They do not come back.`)}
+        ask={ask(`Discard ${letters}? They do not come back. Their messages may differ from the one shown.`)}
       >
         Discard…
       </Action>

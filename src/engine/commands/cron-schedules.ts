@@ -169,6 +169,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
     }
     // A topic's quota is meant to skip firings, but a full store is an outage: the firings stay due, and catch up.
     if (refused?.code === 'store-full') return postpone(engine, row, refused.detail);
+    const missed = due.missed + refusals.length;
     const fired = await engine.execute(() => {
       // If the schedule has changed meanwhile, the loop runs again. Message ids deduplicate the repeated firings.
       const same = unchanged(engine, row);
@@ -182,14 +183,14 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
         lastFiredFor: enqueued.at(-1)?.at ?? row.lastFiredFor,
         lastTasks: [...lastTasksOf(row), ...enqueued.map(({ id }) => id)].slice(-RUNS_KEPT).join(' '),
         fired: row.fired + enqueued.length,
-        missed: row.missed + due.missed,
+        missed: row.missed + missed,
         refusal: refused?.detail ?? null,
       });
       return enqueued.length;
     });
     if (fired === null) continue;
     counters.firings += fired;
-    counters.firingsMissed += due.missed;
+    counters.firingsMissed += missed;
   }
 }
 

@@ -555,7 +555,7 @@ class ScheduleSummary(Model):
     fired: int
     """The number of runs that enqueued a task."""
     missed: int
-    """The number of runs that were skipped after downtime. At most 100 are counted for each outage."""
+    """The number of runs that the topic refused, or that were skipped after downtime: at most 100 for each outage."""
     refusal: str | None
     """Why the task of the last run was refused. None: it was accepted."""
 
@@ -597,7 +597,7 @@ class ScheduleInfo(Model):
     fired: int
     """The number of runs that enqueued a task."""
     missed: int
-    """The number of runs that were skipped after downtime. At most 100 are counted for each outage."""
+    """The number of runs that the topic refused, or that were skipped after downtime: at most 100 for each outage."""
     refusal: str | None
     """Why the task of the last run was refused. None: it was accepted."""
     payload: Any
