@@ -53,7 +53,7 @@ describe('a backup of a running server', () => {
     await server.queue.enqueue('t', [{ payload: 'after' }]);
 
     const restored = await restore('backup.db', 'restored.db');
-    expect(restored).toMatchObject({ code: 0, out: expect.stringContaining('2 task rows, 1 message id') });
+    expect(restored).toMatchObject({ code: 0, out: expect.stringContaining('2 task rows, 1 message id.') });
     const again = await serve(storeAt('restored.db'));
     const tasks = await again.queue.lease({ topics: ['t'], max: 10 });
     expect(tasks.map(({ payload }) => payload)).toEqual(['before', 'before']);
