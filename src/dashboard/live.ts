@@ -21,6 +21,9 @@ export interface Live<T> {
 
 const NOTHING: Live<never> = { data: null, error: null, at: 0 };
 
+/** Whether a read has failed because its task or topic does not exist. */
+export const isGone = ({ error }: Pick<Live<unknown>, 'error'>): boolean => error?.code.endsWith('-found') === true;
+
 /**
  * Fetches a path at once, and then polls it (see `rounds.ts`). When the path changes, it drops the old data, so that a
  * page never shows them under the name of another topic or task.
@@ -44,9 +47,9 @@ export function useLive<T>(path: string | null, everyMs = 0): Live<T> {
       } catch (thrown) {
         const error = thrown as CallError;
         // The page stops showing a task or topic that no longer exists.
-        const isGone = error.code.endsWith('-found');
-        if (!isGone) poll.everyMs = Math.min(everyMs, RETRY_MS);
-        return () => setLast((old) => ({ ...(isGone || old.path !== path ? NOTHING : old), error, path }));
+        const hasGone = isGone({ error });
+        if (!hasGone) poll.everyMs = Math.min(everyMs, RETRY_MS);
+        return () => setLast((old) => ({ ...(hasGone || old.path !== path ? NOTHING : old), error, path }));
       }
     };
     const load = async (isUrgent: boolean): Promise<Show> => {

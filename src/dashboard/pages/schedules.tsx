@@ -6,7 +6,7 @@ import { RUNS_KEPT } from '../../core/bounds.ts';
 import { scheduleInputOf } from '../../core/schedule.ts';
 import { call, commandOf, path, type WireTask, withQuery } from '../api.ts';
 import { brief, count, counted } from '../format.ts';
-import { type Live, useLive } from '../live.ts';
+import { isGone, type Live, useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
 import { changeSettings } from '../parts/setting-changes.tsx';
@@ -75,8 +75,6 @@ const RUN_ICONS = {
   delayed: Ellipsis,
   leased: Ellipsis,
 };
-
-const isGone = ({ error }: Live<WireTask>): boolean => error?.code.endsWith('-found') === true;
 
 /** The last runs, the oldest first. */
 function Runs({ of: { topic, fired, missed, lastFiredFor, lastTasks } }: { readonly of: ScheduleSummary }) {

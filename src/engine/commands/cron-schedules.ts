@@ -5,7 +5,6 @@
  * the next owner repeats the enqueue, and the message id deduplicates it. That id consists of the schedule's name, the
  * time of the firing, and the schedule's incarnation: a unique id that it gets when it is created.
  */
-
 import { isDeepStrictEqual } from 'node:util';
 import { timetableOf } from '../../api/cron.ts';
 import { refusal } from '../../api/enqueue-parts.ts';

@@ -1,5 +1,4 @@
 /** A comparison makes the same random calls on a queue and on the reference queue. It throws if their answers differ. */
-
 import { deepStrictEqual as equal, ok } from 'node:assert';
 import { LIST_ORDERS, type Queue, TASK_STATES, type TaskInfo, type TaskInput } from '../../../src/api/queue.ts';
 import type { QueueError } from '../../../src/core/errors.ts';
