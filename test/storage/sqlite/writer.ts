@@ -8,7 +8,8 @@ for (let id = 0; ; id++) {
   await Promise.all(
     [0, 1, 2, 3, 4].map(async (tier) => {
       await fill(store, id, 1, 100, tier);
-      process.stdout.write(`${tier} ${id}\n`);
+      // A commit does not yield to the event loop. Without this wait, the output would stall once the pipe is full.
+      await new Promise((resolve) => process.stdout.write(`${tier} ${id}\n`, resolve));
     }),
   );
 }
