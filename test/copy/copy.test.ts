@@ -10,11 +10,13 @@ import { copy as copyCommand } from '../../src/cli/copy.ts';
 import { copyStore, unsealStore } from '../../src/copy/copy.ts';
 import { COPIED } from '../../src/copy/tables.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
+import { shardOf } from '../../src/core/message-keys.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { openQueue } from '../../src/index.ts';
 import { openKeys } from '../../src/open.ts';
 import type { AuditableStore } from '../../src/storage/auditable-store.ts';
 import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
+import { takeKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { TABLES } from '../../src/storage/tables.ts';
 import { memoryKeyspace } from '../cassandra/memory-keyspace.ts';
@@ -155,6 +157,35 @@ test('the receipts of a large call fit into the commits of a keyspace with many 
   const { store } = await memoryKeyspace(systemRuntime, 256);
   await copyInPieces(fileStore(path), store);
   expect(await store.scan('producer', null, 1_000)).toHaveLength(256);
+});
+
+test.each([1, 3])('a call that only one shard had stored can be repeated after a copy to %i shards', async (shards) => {
+  const start = async (store: AuditableStore) => {
+    const queue = await EngineQueue.start(store, { ...systemEnvironment(), soon: setImmediate }, silentLogger);
+    onTestFinished(() => queue.stop());
+    return queue;
+  };
+  const [lost, stored] = [0, 1].map((shard) => [...'abcdefgh'].find((topic) => shardOf(topic, 2) === shard)!);
+  const tasks = tasksOf(1_000).map((task, index) => ({ ...task, topic: index < 700 ? lost! : stored! }));
+  const send = (queue: Queue, from: number, to: number) =>
+    queue.enqueueMany(tasks.slice(from, to), { producer: { id: 'shop', sequence: 5_000 + from } });
+  const source = await memoryKeyspace();
+  const before = await start(source.store);
+  const answered = await send(before, 700, 1_000);
+  await before.stop();
+
+  const target = await memoryKeyspace(systemRuntime, shards);
+  await copyStore(await takeKeyspace(source.keyspace), target.store);
+  const queue = await start(target.store);
+  await send(queue, 0, 10);
+  const results = await send(queue, 0, 1_000);
+  expect(results.slice(700)).toEqual(answered);
+  expect(await send(queue, 0, 1_000)).toEqual(results);
+  expect([(await queue.topic(lost!)).counts.ready, (await queue.topic(stored!)).counts.ready]).toEqual([700, 300]);
+  await expect(
+    queue.enqueueMany(tasks.slice(0, 1), { producer: { id: 'shop', sequence: 4_999 } }),
+    'a number of an older call',
+  ).rejects.toMatchObject({ code: 'sequence-reused' });
 });
 
 test('neither the copy nor its audit reads many large tasks at once', async () => {

@@ -9,6 +9,7 @@
  *     number of a task                    what the owner does
  *     above the receipt's highest one     enqueues the task
  *     in the receipt, same checksum       repeats the result
+ *     a gap of a merged receipt           enqueues the task (see `mergeReceipts`)
  *     any other                           refuses the call: a late copy of an older call, or a bug in the producer
  */
 import { createHash } from 'node:crypto';
@@ -36,6 +37,14 @@ export interface Numbered {
  */
 type Outcome = string | { readonly code: string } | Extract<EnqueueResult, { id: string }>;
 type Entry = readonly [sequence: number, checksum: number, outcome: Outcome];
+/** The JSON value of a receipt's row. */
+type Value = readonly Entry[] | { readonly merged: readonly Entry[] };
+
+/** The entries of a receipt, by sequence number. */
+interface Stored {
+  readonly entries: ReadonlyMap<number, Entry>;
+  readonly isMerged: boolean;
+}
 
 const ID = new RegExp(`^[\\x21-\\x7e]{1,${PRODUCER_ID_CHARACTERS}}$`);
 
@@ -61,6 +70,35 @@ export function receiptName(producer: Producer, tenant: readonly string[] | unde
 export const checksumOf = (topic: string, messageId: unknown, payload: Payload): number =>
   crc32(payload, crc32(`${topic}\n${String(messageId)}`));
 
+/**
+ * Merges a producer's receipts from several shards into one that any shard can use. The servers may have stopped when
+ * only some shards had stored their part of the last call. So a *gap*, a number without an entry, may be a task that
+ * the producer still has to enqueue.
+ * @param rows at least one
+ */
+export function mergeReceipts(rows: readonly ProducerRow[]): Pick<ProducerRow, 'sequence' | 'keepUntil' | 'value'> {
+  const sequence = Math.max(...rows.map((row) => row.sequence));
+  const entries = rows.flatMap((row) => [...parse(row).entries.values()]);
+  const keepUntil = Math.max(...rows.map((row) => row.keepUntil));
+  return { sequence, keepUntil, value: mergedValue(entries, sequence) };
+}
+
+function parse(row: ProducerRow): Stored {
+  const value = JSON.parse(row.value) as Value;
+  return {
+    entries: byNumber('merged' in value ? value.merged : value),
+    isMerged: 'merged' in value,
+  };
+}
+
+const byNumber = (entries: readonly Entry[]): Map<number, Entry> => new Map(entries.map((entry) => [entry[0], entry]));
+
+/** Whether one call can have both numbers. */
+const isNear = (sequence: number, highest: number): boolean => sequence > highest - ENQUEUE_TASKS;
+
+const mergedValue = (entries: readonly Entry[], highest: number): string =>
+  JSON.stringify({ merged: [...byNumber(entries).values()].filter(([sequence]) => isNear(sequence, highest)) });
+
 /** The receipt of one producer and shard, during one run of a decision. */
 export class Receipt {
   readonly #state: State;
@@ -69,8 +107,9 @@ export class Receipt {
   readonly #row: ProducerRow | null;
   /** The highest sequence number that the producer has used. -1: none. */
   readonly #highest: number;
-  #stored: ReadonlyMap<number, Entry> | null = null;
+  #stored: Stored | null = null;
   readonly #entries: Entry[] = [];
+  #hasNewEntries = false;
   #hasChangedTasks = false;
 
   /** @throws CacheMiss */
@@ -89,30 +128,40 @@ export class Receipt {
    */
   once(task: Numbered, enqueue: () => EnqueueResult): { readonly result: EnqueueResult; readonly isRepeat: boolean } {
     const { sequence, checksum } = task;
-    if (sequence > this.#highest) {
+    if (this.#isNew(sequence)) {
       const result = enqueue();
+      this.#hasNewEntries = true;
       this.#hasChangedTasks ||= result.id !== null && (!result.deduplicated || result.replaced === true);
       this.#entries.push([sequence, checksum, outcomeOf(result)]);
       return { result, isRepeat: false };
     }
-    this.#stored ??= new Map((JSON.parse(this.#row!.value) as Entry[]).map((entry) => [entry[0], entry]));
-    const entry = this.#stored.get(sequence);
+    const entry = this.#stored!.entries.get(sequence);
     if (entry?.[1] !== checksum) throw reused(sequence, this.#highest);
     this.#entries.push(entry);
     return { result: resultOf(entry[2], task), isRepeat: true };
   }
 
+  #isNew(sequence: number): boolean {
+    if (sequence > this.#highest) return true;
+    this.#stored ??= parse(this.#row!);
+    return this.#stored.isMerged && isNear(sequence, this.#highest) && !this.#stored.entries.has(sequence);
+  }
+
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(): void {
-    const sequence = this.#entries.at(-1)?.[0] ?? -1;
     // A call that has changed no task does not create a receipt. Otherwise refused calls could fill the store (Q10).
-    if (sequence <= this.#highest || (this.#row === null && !this.#hasChangedTasks)) return;
+    if (!this.#hasNewEntries || (this.#row === null && !this.#hasChangedTasks)) return;
+    const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {
       ...this.#key,
       version: (this.#row?.version ?? 0) + 1,
-      sequence,
+      sequence: Math.max(last, this.#highest),
       keepUntil: this.#now + RECEIPT_MS,
-      value: JSON.stringify(this.#entries),
+      // A call that has only filled gaps keeps the merged entries. Its next step, or its other half, needs them.
+      value:
+        last > this.#highest
+          ? JSON.stringify(this.#entries)
+          : mergedValue([...this.#stored!.entries.values(), ...this.#entries], this.#highest),
     });
   }
 }
