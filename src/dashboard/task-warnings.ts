@@ -48,6 +48,13 @@ const RISKS = {
     kind: 'ordered topic',
     warning: (topics) => `This breaks the order of ${topics}: later tasks may have run already.`,
   },
+  // The queue does not record when a topic got its settings.
+  mayRunLate: {
+    applies: ({ settings }) => settings.ordered && settings.stopAtDead,
+    kind: null,
+    warning: (topics) =>
+      `If a task failed before “Stop at a dead letter” took effect, this breaks the order of ${topics}: later tasks may have run already.`,
+  },
   overtakesDead: {
     applies: ({ settings, counts }, tasks) => settings.ordered && settings.stopAtDead && tasks < counts.dead,
     kind: null,
@@ -85,7 +92,7 @@ const ACTIONS = {
   cancelRunning: ['skipsTask', 'overlaps'],
   endAttempt: ['skipsAfterLastAttempt', 'overlaps'],
   setTimeout: ['overlaps'],
-  redrive: ['runsLate', 'overtakesDead', 'exceedsQuota'],
+  redrive: ['runsLate', 'mayRunLate', 'overtakesDead', 'exceedsQuota'],
   prioritize: ['ignoresPriority', 'staysInBand'],
 } as const satisfies Record<string, readonly (keyof typeof RISKS)[]>;
 

@@ -71,8 +71,12 @@ it('warns before each kind of redrive that breaks an order or exceeds a quota', 
 
 it('counts the dead letters that a redrive takes', async () => {
   const pages = await fill('counted', { ordered: true, stopAtDead: true, maxWaiting: 3 }, 3);
-  expect(await warningsAt(pages.list('dead'), 'Retry')).toMatch(/^This can fill or exceed the quota/);
-  expect(await warningsAt(pages.dead, 'Redrive')).toMatch(/^[^.]*the other dead letters will run later.$/);
+  expect(await warningsAt(pages.list('dead'), 'Retry')).toMatch(
+    /^If a task failed before[^.]*. This can fill or exceed the quota[^.]*.[^.]*.$/,
+  );
+  expect(await warningsAt(pages.dead, 'Redrive')).toMatch(
+    /^If a task failed before[^.]*.[^.]*the other dead letters will run later.$/,
+  );
 });
 
 it('warns before each action that lets a task start beside a running handler', async () => {
