@@ -1,14 +1,17 @@
 /** An attempt error is what the queue keeps of the error that failed an attempt. Its message is the attempt's `reason`. */
 
-import { ATTEMPT_ERROR, REASON_BYTES } from './bounds.ts';
+import { ATTEMPT_ERROR, ERROR_STATUS, REASON_BYTES } from './bounds.ts';
 import { invalid, textOfError } from './errors.ts';
 import { checkFields } from './fields.ts';
+import { integer } from './numbers.ts';
 import { detached } from './text.ts';
 
-interface ErrorKind {
+export interface ErrorKind {
   /** The class of the error. */
   readonly name: string;
   readonly code?: string;
+  /** The status of HTTP or SMTP that the error reports. */
+  readonly status?: number;
 }
 
 export interface AttemptError extends ErrorKind {
@@ -17,8 +20,14 @@ export interface AttemptError extends ErrorKind {
   readonly causes?: readonly (ErrorKind & { readonly message: string })[];
 }
 
-const ERROR_FIELDS: ReadonlySet<string> = new Set<keyof AttemptError>(['name', 'code', 'stack', 'causes']);
-const CAUSE_FIELDS: ReadonlySet<string> = new Set(['name', 'code', 'message']);
+const ERROR_FIELDS: ReadonlySet<string> = new Set<keyof AttemptError>(['name', 'code', 'status', 'stack', 'causes']);
+const CAUSE_FIELDS: ReadonlySet<string> = new Set(['name', 'code', 'status', 'message']);
+/** Where errors keep a status: in most libraries, in nodemailer, and in the AWS SDK. */
+const STATUS_PATHS = [
+  ...[['status'], ['statusCode'], ['response', 'status'], ['response', 'statusCode']],
+  ['responseCode'],
+  ['$metadata', 'httpStatusCode'],
+];
 const EXAMPLE = '{"name": "TypeError"}';
 
 /** Cuts a text to a length, without leaving half of a surrogate pair. Other lone surrogates become U+FFFD, as in the store. */
@@ -52,9 +61,10 @@ function fieldsOf(value: unknown, path: string, known: ReadonlySet<string>): Rea
   return value as Record<string, unknown>;
 }
 
-const checkKind = ({ name, code }: Readonly<Record<string, unknown>>, path: string): ErrorKind => ({
+const checkKind = ({ name, code, status }: Readonly<Record<string, unknown>>, path: string): ErrorKind => ({
   name: checkText(name, `${path}/name`, ATTEMPT_ERROR.name),
   ...(code !== undefined && { code: checkText(code, `${path}/code`, ATTEMPT_ERROR.name) }),
+  ...(status !== undefined && { status: integer(status, `${path}/status`, ERROR_STATUS.min, ERROR_STATUS.max) }),
 });
 
 function checkText(value: unknown, path: string, length: number): string {
@@ -93,13 +103,18 @@ function causesOf(error: unknown): readonly unknown[] {
 
 function kindOf(error: unknown): ErrorKind {
   const [name, code] = [read(error, 'name'), read(error, 'code')];
+  const status = STATUS_PATHS.map((path) => path.reduce(read, error)).find(isErrorStatus);
   // A subclass that sets no name inherits "Error".
   const className = typeof name === 'string' && name !== 'Error' ? name : read(read(error, 'constructor'), 'name');
   return {
     name: typeof className === 'string' && className !== '' ? className : 'Error',
     ...((typeof code === 'string' || typeof code === 'number') && { code: String(code) }),
+    ...(status !== undefined && { status }),
   };
 }
+
+const isErrorStatus = (value: unknown): value is number =>
+  Number.isInteger(value) && Number(value) >= ERROR_STATUS.min && Number(value) <= ERROR_STATUS.max;
 
 function messageOf(error: unknown): string {
   const message = read(error, 'message');

@@ -48,11 +48,17 @@ export function failureKind(task: { readonly reason: string | null; readonly his
   const error = parseHistory(task.history).at(-1)?.error;
   const reason = masked(task.reason ?? '');
   const place = placeIn(error?.stack ?? '');
-  if (!error || place === null) return reason;
+  // A wrapper, such as `fetch failed`, has its code in a cause.
+  const chain = error ? [error, ...(error.causes ?? [])] : [];
+  const code = chain.find((one) => one.code !== undefined)?.code;
   // One code of a library, such as `EENVELOPE`, covers both passing and lasting failures. The status tells them apart.
-  const parts = new Set([error.name, error.code, /\b[45]\d\d\b/.exec(reason)?.[0]]);
-  return `${[...parts].filter((part) => part !== undefined).join(' ')} at ${place}`;
+  const status = chain.find((one) => one.status !== undefined)?.status?.toString();
+  if (!error || place === null) return status === undefined || reason.includes(status) ? reason : `${status} ${reason}`;
+  return `${wordsOf([error.name, code, status ?? /\b[45]\d\d\b/.exec(reason)?.[0]])} at ${place}`;
 }
+
+const wordsOf = (parts: readonly (string | undefined)[]): string =>
+  [...new Set(parts)].filter((part) => part !== undefined).join(' ');
 
 const JAVASCRIPT_FRAME = /^ +at (?:[^(]* \(|async )?(.+):(\d+):(\d+)\)?(?: \{)?$/;
 const PYTHON_FRAME = /^ +File "([^"]+)", line (\d+)/;

@@ -12,6 +12,17 @@ test('an error without a message takes that of its first cause', () => {
   });
 });
 
+test.each([
+  [{ status: 404 }, 404],
+  [{ status: 'failed', statusCode: 429 }, 429],
+  [{ response: { status: 503 } }, 503],
+  [{ response: '451 later', responseCode: 451 }, 451],
+  [{ $metadata: { httpStatusCode: 500 } }, 500],
+  [{ status: 137 }, undefined],
+])('an error with %j has the status %s', (fields, status) => {
+  expect(describeFailure(Object.assign(new Error('failed'), fields)).error!.status).toBe(status);
+});
+
 test('causes end at a cycle and at their bound', () => {
   const cyclic = new Error('a');
   cyclic.cause = new Error('b', { cause: cyclic });

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import contextvars
+import smtplib
 import socket
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from http import HTTPStatus
+from types import SimpleNamespace
 
 import pytest
 from support import PATIENCE, Proxy, Server, eventually, in_background
@@ -119,6 +122,24 @@ def test_a_failure_keeps_its_class_code_causes_and_traceback(client: Client, top
     assert "in connect" in (error.stack or "")
     assert [(cause.name, cause.code) for cause in error.causes or []] == [("ConnectionRefusedError", "ECONNREFUSED")]
     assert "Connection refused" in (caught.value.reason or ""), "an error without a message has that of its cause"
+
+
+@pytest.mark.parametrize(
+    ("error", "status"),
+    [
+        (smtplib.SMTPDataError(451, b"later"), 451),
+        (type("HTTPError", (Exception,), {"response": SimpleNamespace(status_code=HTTPStatus.GONE)})(), 410),
+        (type("ClientError", (Exception,), {"response": {"ResponseMetadata": {"HTTPStatusCode": 503}}})(), 503),
+        (type("Odd", (Exception,), {"status": 7, "code": property(lambda _: 1 / 0)})(), None),
+    ],
+)
+def test_a_failure_keeps_its_status(client: Client, topic: str, error: Exception, status: int | None) -> None:
+    def fail(task: Task) -> None:
+        raise error
+
+    with in_background(client, client.subscriber(topic).run, fail), pytest.raises(TaskFailedError) as caught:
+        client.publisher().publish(topic, 1, max_attempts=1).result()
+    assert caught.value.error is not None and caught.value.error.status == status
 
 
 def test_odd_errors_and_results_fail_only_their_tasks(client: Client, topic: str) -> None:

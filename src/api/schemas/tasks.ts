@@ -3,6 +3,7 @@ import { ATTEMPT_OUTCOMES } from '../../core/attempt-history.ts';
 import {
   DELAY_MS,
   ENQUEUE_TASKS,
+  ERROR_STATUS,
   MAX_ATTEMPTS,
   MESSAGE_ID_BYTES,
   PAGE_TASKS,
@@ -194,6 +195,7 @@ export const EnqueueAnswer = Strict(
 const errorKind = {
   name: Text('The class of the error.', { examples: ['TypeError'] }),
   code: Optional(Text(undefined, { examples: ['ECONNREFUSED'] })),
+  status: Optional(Within(ERROR_STATUS, 'The status of HTTP or SMTP that the error reports.', 503)),
 };
 export const AttemptError = Strict(
   {

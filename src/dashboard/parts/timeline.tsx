@@ -1,4 +1,5 @@
 /** The life of a task: its enqueue, each attempt with its error, causes and stack, and its state now. */
+
 import {
   Ban,
   Check,
@@ -15,6 +16,7 @@ import {
 } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import type { AttemptInfo, TaskInfo } from '../../api/queue.ts';
+import type { ErrorKind } from '../../core/attempt-error.ts';
 import { HISTORY } from '../../core/bounds.ts';
 import { duration } from '../../core/text.ts';
 import { serverNow } from '../api.ts';
@@ -161,8 +163,10 @@ function Strip({ task, end }: { readonly task: TaskInfo; readonly end: number | 
   );
 }
 
-const classOf = ({ name, code }: { readonly name: string; readonly code?: string }): string =>
-  code === undefined ? name : `${name} (${code})`;
+function classOf({ name, code, status }: ErrorKind): string {
+  const details = [...new Set([code, status?.toString()])].filter((detail) => detail !== undefined);
+  return details.length === 0 ? name : `${name} (${details.join(', ')})`;
+}
 
 const Failure = ({ of: { reason, error }, isOpen }: { readonly of: AttemptInfo; readonly isOpen: boolean }) => (
   <>

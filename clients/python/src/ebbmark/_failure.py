@@ -1,4 +1,4 @@
-"""Describes a handler's error for the server: its class, code, causes and traceback, all bounded."""
+"""Describes a handler's error for the server: its class, code, status, causes and traceback, all bounded."""
 
 from __future__ import annotations
 
@@ -19,6 +19,13 @@ _FRAME_LENGTH = 500
 _OWN_FRAME = re.compile(r'  File "(?![^"]*(?:(?:site|dist)-packages|[\\/]lib[\\/]python\d))')
 """Matches a frame outside of libraries. The server groups dead letters by the innermost one."""
 _CAUSES = 4
+_STATUS_PATHS = (
+    *("status", "status_code", "response.status", "response.status_code"),
+    "smtp_code",
+    "response.ResponseMetadata.HTTPStatusCode",
+)
+"""Where errors keep a status of HTTP or SMTP: in most libraries, in smtplib, and in botocore."""
+_STATUSES = range(300, 600)
 
 
 def failure_fields(reason: object) -> bytes:
@@ -49,10 +56,26 @@ def _stack(error: BaseException) -> str:
     return "".join(frames)
 
 
-def _identity(error: BaseException) -> dict[str, str]:
-    code = errno.errorcode.get(error.errno or 0) if isinstance(error, OSError) else None
-    code = code or getattr(error, "code", None)
-    return {"name": type(error).__name__, **({"code": _message(code)} if isinstance(code, (str, int)) else {})}
+def _identity(error: BaseException) -> dict[str, str | int]:
+    identity: dict[str, str | int] = {"name": type(error).__name__}
+    number = _read(error, "errno") if isinstance(error, OSError) else None
+    code = (errno.errorcode.get(number) if isinstance(number, int) else None) or _read(error, "code")
+    if isinstance(code, (str, int)):
+        identity["code"] = _message(code)
+    for path in _STATUS_PATHS:
+        if isinstance(status := _read(error, *path.split(".")), int) and status in _STATUSES:
+            return {**identity, "status": int(status)}
+    return identity
+
+
+def _read(value: object, *path: str) -> object:
+    """Follows attributes and keys. Returns None if one is missing, or if a property raises an error."""
+    try:
+        for name in path:
+            value = value[name] if isinstance(value, dict) else getattr(value, name)
+    except Exception:
+        return None
+    return value
 
 
 def _members(error: BaseException) -> Sequence[BaseException]:

@@ -17,6 +17,8 @@ class AttemptErrorCause(Model):
     name: str
     """The class of the error."""
     code: str | None = None
+    status: int | None = None
+    """The status of HTTP or SMTP that the error reports."""
     message: str
 
 
@@ -25,6 +27,8 @@ class AttemptError(Model):
     name: str
     """The class of the error."""
     code: str | None = None
+    status: int | None = None
+    """The status of HTTP or SMTP that the error reports."""
     stack: str | None = None
     """The stack trace. The queue keeps the first 2,048 characters."""
     causes: list[AttemptErrorCause] | None = None
