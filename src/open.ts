@@ -17,7 +17,7 @@ import { EngineQueue } from './engine/queue.ts';
 import { memoryLimitsOf } from './engine/state/memory-budget.ts';
 import type { AuditableStore } from './storage/auditable-store.ts';
 import type { CassandraCredentials } from './storage/cassandra/cql/address.ts';
-import { assertUnsealed, type SealReader } from './storage/seal.ts';
+import { assertNotCopying, assertUnsealed, readSeal, type SealReader } from './storage/seal.ts';
 import { saveSnapshot } from './storage/sqlite/atomic-file.ts';
 import type { Compaction, CopyOptions, SavedCopy, StagedStore } from './storage/sqlite/backup-types.ts';
 import { openFile } from './storage/sqlite/open-file.ts';
@@ -25,9 +25,10 @@ import { compactSqliteStore, stageSqliteStore } from './storage/sqlite/replace.t
 import { snapshotOfFile } from './storage/sqlite/snapshot.ts';
 import { SqliteStore } from './storage/sqlite/store.ts';
 import { type Migration, NO_FILE } from './storage/store.ts';
+import type { SealRow } from './storage/tables.ts';
 
 export type { QueueLogger } from './api/logger.ts';
-export { readSeal, StoreSealedError } from './storage/seal.ts';
+export { assertNotCopying, readSeal, StoreSealedError } from './storage/seal.ts';
 export type { CopyOptions, SavedCopy } from './storage/sqlite/backup-types.ts';
 
 /** The store of a queue, and its surroundings. */
@@ -233,9 +234,18 @@ export async function saveBackup(
 /**
  * Backs up a SQLite store that no queue has open.
  * @throws QueueError `unsupported` if the store is not a file; StoreInUseError; the errors of `saveBackup`
+ * @throws StoreSealedError if the store is part of an unfinished copy. No restore would accept its backup
  */
 export async function backupStore(store: string, path: string, options: CopyOptions = {}): Promise<SavedCopy> {
-  return saveSnapshot(snapshotOfFile(filePathOf(store)), path, options);
+  const file = filePathOf(store);
+  assertNotCopying(store, await sealOfFile(file));
+  return saveSnapshot(snapshotOfFile(file), path, options);
+}
+
+/** Reads the seal of a SQLite store that no queue has open. Null: it has none. @throws the errors of `openTables` */
+export async function sealOfFile(path: string): Promise<SealRow | null> {
+  const store = await openTables({ store: `sqlite:${path}`, migrate: false });
+  return readSeal(store).finally(() => store.close());
 }
 
 /**

@@ -17,7 +17,7 @@ import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { dueTime, isPurged, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
 import { type AuditableStore, scanPages, scanRows } from '../storage/auditable-store.ts';
-import { readSeal, StoreSealedError } from '../storage/seal.ts';
+import { assertNotCopying, readSeal } from '../storage/seal.ts';
 import { type Change, delayedAfter, pagesOf } from '../storage/store.ts';
 import {
   type CheckpointRow,
@@ -95,10 +95,8 @@ class StoreAudit {
   }
 
   async run(): Promise<AuditReport> {
-    const seal = this.#options.repair ? await readSeal(this.#store) : null;
-    // Refuses to repair the source or the target of an unfinished `ebbmark copy`. The copy can resume only if both are
-    // unchanged.
-    if (seal !== null && seal.state !== 'moved') throw new StoreSealedError(this.#store.description, seal);
+    // An unfinished `ebbmark copy` can resume only if both of its stores are unchanged.
+    if (this.#options.repair) assertNotCopying(this.#store.description, await readSeal(this.#store));
     for await (const page of scanPages(this.#store, 'checkpoint')) {
       await this.#checkIndex(page);
       await this.#checkEach(page, (log) => (log.tier === DELAYED_TIER ? this.#checkDelayed(log) : this.#checkLog(log)));

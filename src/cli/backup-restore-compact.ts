@@ -3,14 +3,14 @@ import { auditAt } from '../audit/run.ts';
 import type { HttpQueue } from '../client/http-queue.ts';
 import { count, counted, safeText, size } from '../core/text.ts';
 import {
+  assertNotCopying,
   backupStore,
   type CopyOptions,
   compactStore,
-  openTables,
-  readSeal,
   type SavedCopy,
   StoreSealedError,
   saveBackup,
+  sealOfFile,
   stageRestore,
 } from '../open.ts';
 import { readStoreSettings } from './config/read.ts';
@@ -60,9 +60,9 @@ export async function restore(file: string, options: FileFlags, env: Environment
     });
     progress.end();
     try {
-      const seal = await sealOf(staged.path);
+      const seal = await sealOfFile(staged.path);
       // The audit refuses a part of an unfinished copy too, but its error would name the temporary file.
-      if (seal !== null && seal.state !== 'moved') throw new StoreSealedError(`sqlite:${file}`, seal);
+      assertNotCopying(`sqlite:${file}`, seal);
       // Audits and repairs the copy before installing it. This also upgrades its schema.
       const report = await auditAt({ store: `sqlite:${staged.path}` }, { repair: true });
       const left = report.rules.filter(({ group, found, repaired }) => group !== 'left over' && repaired < found);
@@ -93,11 +93,6 @@ export async function restore(file: string, options: FileFlags, env: Environment
   } finally {
     progress.end();
   }
-}
-
-async function sealOf(path: string) {
-  const store = await openTables({ store: `sqlite:${path}` });
-  return readSeal(store).finally(() => store.close());
 }
 
 const refusal = (file: string, left: AuditReport['rules']): string =>

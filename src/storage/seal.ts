@@ -37,3 +37,12 @@ export async function assertUnsealed(store: string, tables: SealReader): Promise
   const seal = await readSeal(tables);
   if (seal !== null) throw new StoreSealedError(store, seal);
 }
+
+/**
+ * Refuses the source or the target of an unfinished copy. Neither is a whole queue that can be used by itself.
+ * @param store the store's description
+ * @throws StoreSealedError
+ */
+export function assertNotCopying(store: string, seal: SealRow | null): void {
+  if (seal !== null && seal.state !== 'moved') throw new StoreSealedError(store, seal);
+}

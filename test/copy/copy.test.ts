@@ -13,7 +13,7 @@ import { KNOBS } from '../../src/core/knobs.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { openQueue } from '../../src/index.ts';
-import { openKeys } from '../../src/open.ts';
+import { backupStore, openKeys } from '../../src/open.ts';
 import type { AuditableStore } from '../../src/storage/auditable-store.ts';
 import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
 import { takeKeyspace } from '../../src/storage/cassandra/open-store.ts';
@@ -107,6 +107,8 @@ test('no server starts on an incomplete copy or its source, and afterwards only 
   await expect(ready(to)).rejects.toThrow('is an incomplete copy');
   await expect(auditAt({ store: `sqlite:${to}` }, {})).rejects.toThrow('is an incomplete copy');
   await expect(auditAt({ store: `sqlite:${from}` }, { repair: true })).rejects.toThrow('is being copied');
+  for (const path of [from, to])
+    await expect(backupStore(`sqlite:${path}`, newPath())).rejects.toThrow('Repeat that ebbmark copy');
   await expect(copy(interruptAt('audited'))).rejects.toThrow('interrupted');
   await expect(ready(to), 'no server disturbs the audit').rejects.toThrow('is an incomplete copy');
   await copy();

@@ -210,6 +210,15 @@ describe('a store with a size limit', () => {
     expect(codes(await queue.enqueue('t', [{ payload }]))).toEqual(['in']);
   });
 
+  test('a schedule counts the runs that a full topic has refused as missed', async () => {
+    const { queue, env } = await testQueue();
+    await queue.configure('ticks', { maxWaiting: 2 });
+    await queue.setSchedule('s', { topic: 'ticks', pattern: '* * * * *', payload: 'tick' });
+    await env.advance(300_000);
+    expect(await queue.schedule('s')).toMatchObject({ fired: 2, missed: 3, refusal: expect.any(String) });
+    expect(queue.status()).toMatchObject({ firings: 2, firingsMissed: 3 });
+  });
+
   test('a schedule catches up on the times at which the store was full', async () => {
     const { queue, env } = await testQueue({ maxBytes: 2 ** 20 });
     await queue.configure('t', { retentionMs: 300_000 });
