@@ -6,6 +6,8 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (error.code === 'EPIPE') process.exit(0);
   throw error;
 });
+// A command goes on without the reader of its progress.
+process.stderr.on('error', () => {});
 
 const exitCode = await main(process.argv.slice(2), process.env);
 if (exitCode !== null) {

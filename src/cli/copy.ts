@@ -1,5 +1,5 @@
 /** `ebbmark copy` and `ebbmark unseal`. */
-import { existsSync } from 'node:fs';
+import { chmodSync, existsSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { copyStore, unsealStore } from '../copy/copy.ts';
@@ -35,6 +35,7 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
   if (address.kind === 'cassandra') checkDurabilityNamed(from, to);
   // A new file has every payload, so only its owner may read it, as with a backup.
   process.umask(0o077);
+  if (address.kind === 'sqlite' && isEmptyFile(address.path)) chmodSync(address.path, 0o600);
   await withTables({ ...flags, store: from }, env, noSource, async (source) => {
     const seal = await readSeal(source);
     // Such a source cannot begin a copy, so the target is not created. A moved source can still finish its copy.
@@ -60,6 +61,8 @@ export async function unseal(flags: Flags, env: Environment): Promise<void> {
     print({}, null, () => `${store.description} ${outcome}.`);
   });
 }
+
+const isEmptyFile = (path: string): boolean => existsSync(path) && statSync(path).isFile() && statSync(path).size === 0;
 
 /** Rethrows the error of a copy. If the copy has left its source sealed, the error says how to go on. */
 async function explainUnfinished(error: unknown, source: Tables, from: string): Promise<never> {
@@ -139,6 +142,7 @@ function progressLines(): (step: string, rows: number, total?: number) => void {
   let last = { step: '', at: 0 };
   return (step, rows, total) => {
     if (step === last.step && performance.now() - last.at < PROGRESS_MS) return;
+    if (last.step === '') note('Both stores are sealed now. If this command is interrupted, repeat it to go on.');
     last = { step, at: performance.now() };
     note(`rows ${step} so far: ${count(rows)}${total === undefined ? '' : ` of ${count(total)}`}`);
   };
