@@ -38,6 +38,11 @@ const RISKS = {
     kind: 'ordered topic',
     warning: (topics) => `This breaks the order of ${topics}: ${SKIPS_A_TASK}`,
   },
+  startsEarly: {
+    applies: ({ settings }) => settings.ordered,
+    kind: 'ordered topic',
+    warning: (topics) => `This can change the order of ${topics}: delayed tasks take their place when they start.`,
+  },
   skipsAfterLastAttempt: {
     applies: goesOnAfterDead,
     kind: 'ordered topic',
@@ -93,6 +98,7 @@ const ACTIONS = {
   endAttempt: ['skipsAfterLastAttempt', 'overlaps'],
   setTimeout: ['overlaps'],
   redrive: ['runsLate', 'mayRunLate', 'overtakesDead', 'exceedsQuota'],
+  startEarly: ['startsEarly'],
   prioritize: ['ignoresPriority', 'staysInBand'],
 } as const satisfies Record<string, readonly (keyof typeof RISKS)[]>;
 
@@ -137,9 +143,11 @@ export async function checkCancel(tasks: readonly ShownTask[]): Promise<readonly
 export async function checkRetry(tasks: readonly TaskInfo[]): Promise<readonly string[]> {
   const dead = tasks.filter(({ state }) => state === 'dead').map(({ topic }) => ({ topic, count: 1 }));
   const unstarted = tasks.filter(({ state, attempts }) => state === 'delayed' && attempts.length === 0);
-  return [
+  const warnings = [
     ...(await checkAction('redrive', dead)),
     unstarted.length > 0 && `This starts ${counted(unstarted.length, 'delayed task')} early that did not run before.`,
+    ...(await checkAction('startEarly', unstarted)),
     unstarted.some(({ dueAt }) => dueAt === null) && 'A debounced task may then run beside the one that it waits for.',
-  ].filter((warning) => warning !== false);
+  ];
+  return [...new Set(warnings)].filter((warning) => warning !== false);
 }

@@ -69,6 +69,12 @@ it('warns before each kind of redrive that breaks an order or exceeds a quota', 
   expect((await queue.topic('orders/a')).counts.dead).toBe(1);
 });
 
+it('warns that an early start changes the order of delayed tasks', async () => {
+  const pages = await fill('early', { ordered: true });
+  await queue.enqueue('early/a', { payload: null, delayMs: 3_600_000 });
+  expect(await warningsAt(pages.list('delayed'), 'Retry')).toContain('can change the order of early/a');
+});
+
 it('counts the dead letters that a redrive takes', async () => {
   const pages = await fill('counted', { ordered: true, stopAtDead: true, maxWaiting: 3 }, 3);
   expect(await warningsAt(pages.list('dead'), 'Retry')).toMatch(
@@ -165,6 +171,8 @@ it('saves no mistyped or missing value, and points to its field', async () => {
     ['Tasks at a time', '1,5', '2'],
     ['Priority bands', '1.5 high', '1, 5'],
     ['Attempts', '', '4'],
+    ['Rate', '1.5', '5'],
+    ['Weight', '0', '2'],
   ] as const) {
     const field = page.getByLabel(label, { exact: true });
     await field.clear();
@@ -174,6 +182,13 @@ it('saves no mistyped or missing value, and points to its field', async () => {
     await field.fill(right);
   }
   expect(await warningsOf('Save')).toContain('refuses new tasks with a priority below 1.');
+});
+
+it('names the bounds of a setting in its units', async () => {
+  await visit(`${(await fill('bounded', {})).topic}?tab=settings`);
+  await page.getByLabel('Keep ended tasks', { exact: true }).fill('0.01');
+  await page.getByRole('button', { name: 'Save' }).click();
+  expect(await page.evaluate('document.activeElement.validationMessage')).toMatch(/^Enter 5 min to /);
 });
 
 /** Holds back the page's calls with this method. @returns a function that lets them pass */

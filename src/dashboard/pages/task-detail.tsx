@@ -156,7 +156,7 @@ const Details = ({ task }: { readonly task: WireTask }) => (
       <Facts
         facts={{
           'Short id': copyable(shortIdOf(task.id), 'the short id'),
-          'Message id': task.messageId === null ? null : copyable(task.messageId, 'the message id'),
+          'Message id': taskName(task) !== task.messageId ? null : copyable(task.messageId, 'the message id'),
           'Full id': copyable(task.id, 'the full id'),
           Priority: task.priority,
           Attempts: `${task.attempt} of ${task.maxAttempts}`,

@@ -3,6 +3,7 @@ import type { ComponentType } from 'preact';
 import { useState } from 'preact/hooks';
 import {
   isNullable,
+  RATE_BOUNDS,
   type RateSettings,
   type SettingName,
   TOPIC_SETTINGS,
@@ -14,10 +15,17 @@ import { NUMBER_FIELD } from './basics.tsx';
 
 export type Value = TopicSettings[SettingName];
 
+interface Bounds {
+  readonly min: number;
+  readonly max: number;
+}
+
 interface Props<T> {
   readonly label: string;
   readonly value: T | null;
   readonly required?: boolean;
+  /** Only for a number. */
+  readonly bounds?: Bounds;
   readonly onChange: (value: T | null) => void;
 }
 
@@ -35,7 +43,8 @@ export function Control({ name, ...props }: Props<Value> & { readonly name: Sett
     bands: Bands,
   };
   const Input = inputs[typeOf(name)] as ComponentType<Props<Value>>;
-  return <Input {...props} required={!isNullable(TOPIC_SETTINGS[name])} />;
+  const setting = TOPIC_SETTINGS[name];
+  return <Input {...props} required={!isNullable(setting)} {...('min' in setting && { bounds: setting })} />;
 }
 
 const Switch = ({ label, value, onChange }: Props<boolean>) => (
@@ -49,15 +58,26 @@ const Switch = ({ label, value, onChange }: Props<boolean>) => (
   />
 );
 
-const Whole = ({ label, value, required = false, onChange }: Props<number>) => (
+/** Says in the user's units what is wrong with a number. Empty: nothing. */
+function faultOf({ value, bounds }: Props<number>, format: (value: number) => string): string {
+  const { min, max } = bounds!;
+  const isValid = value === null || (Number.isInteger(value) && value >= min && value <= max);
+  if (isValid) return '';
+  return value < min || value > max ? `Enter ${format(min)} to ${format(max)}.` : 'Enter a whole number.';
+}
+
+const Whole = (props: Props<number>) => <Amount {...props} fault={faultOf(props, count)} />;
+
+const Amount = ({ label, value, required = false, fault, onChange }: Props<number> & { readonly fault: string }) => (
   <input
     {...NUMBER_FIELD}
+    ref={(input) => input?.setCustomValidity(fault)}
     required={required}
     placeholder={required ? '' : 'none'}
     aria-label={label}
     defaultValue={value ?? ''}
     onInput={({ currentTarget: { value, validity } }) =>
-      onChange(value !== '' && validity.valid ? Number(value) : null)
+      onChange(value === '' || validity.patternMismatch ? null : Number(value))
     }
   />
 );
@@ -65,11 +85,20 @@ const Whole = ({ label, value, required = false, onChange }: Props<number>) => (
 const TIME_UNITS = { ms: 1, s: 1_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
 const SIZE_UNITS = { B: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 };
 
-const Duration = (props: Props<number>) => <Quantity {...props} units={TIME_UNITS} usual={TIME_UNITS.s} />;
-const Bytes = (props: Props<number>) => <Quantity {...props} units={SIZE_UNITS} usual={SIZE_UNITS.MiB} />;
+const Duration = (props: Props<number>) => (
+  <Quantity {...props} units={TIME_UNITS} usual={TIME_UNITS.s} format={duration} />
+);
+const Bytes = (props: Props<number>) => <Quantity {...props} units={SIZE_UNITS} usual={SIZE_UNITS.MiB} format={size} />;
 
-/** A number with a choice of units. @param props.usual the unit of an empty field */
-function Quantity(props: Props<number> & { readonly units: Readonly<Record<string, number>>; readonly usual: number }) {
+interface Units {
+  readonly units: Readonly<Record<string, number>>;
+  /** The unit of an empty field. */
+  readonly usual: number;
+  readonly format: (value: number) => string;
+}
+
+/** A number with a choice of units. */
+function Quantity(props: Props<number> & Units) {
   const { label, value, required = false, onChange, units, usual } = props;
   const [typed, setTyped] = useState(() => {
     const unit = value ? Object.values(units).findLast((unit) => value % unit === 0)! : usual;
@@ -81,9 +110,10 @@ function Quantity(props: Props<number> & { readonly units: Readonly<Record<strin
   };
   return (
     <span class="joined">
-      <Whole
+      <Amount
         label={label}
         required={required}
+        fault={faultOf(props, props.format)}
         value={typed.amount}
         onChange={(amount) => change({ ...typed, amount })}
       />
@@ -113,11 +143,12 @@ function Rate({ label, value, onChange }: Props<RateSettings>) {
   };
   return (
     <>
-      <Whole label={label} value={typed.tasks} onChange={change('tasks')} /> per
+      <Whole label={label} value={typed.tasks} bounds={RATE_BOUNDS.tasks} onChange={change('tasks')} /> per
       <Duration
         label={`Period of ${label}`}
         required={typed.tasks !== null}
         value={typed.perMs}
+        bounds={RATE_BOUNDS.perMs}
         onChange={change('perMs')}
       />{' '}
       burst
@@ -125,6 +156,7 @@ function Rate({ label, value, onChange }: Props<RateSettings>) {
         label={`Burst of ${label}`}
         required={typed.tasks !== null}
         value={typed.burst}
+        bounds={RATE_BOUNDS.burst}
         onChange={change('burst')}
       />
     </>
