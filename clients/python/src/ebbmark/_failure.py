@@ -8,6 +8,7 @@ import traceback
 from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from typing import cast
 
 from ._errors import RetryAfterError, UnrecoverableError
 from ._json import encode_fields, milliseconds
@@ -72,7 +73,7 @@ def _read(value: object, *path: str) -> object:
     """Follows attributes and keys. Returns None if one is missing, or if a property raises an error."""
     try:
         for name in path:
-            value = value[name] if isinstance(value, dict) else getattr(value, name)
+            value = cast("dict[str, object]", value)[name] if isinstance(value, dict) else getattr(value, name)
     except Exception:
         return None
     return value
