@@ -236,8 +236,10 @@ function cursorsText({ topic, priorities, scanner }: TopicCursors, settings: Top
   return [rows, ...(unsettled.length === 0 ? [] : ['', ...unsettled]), '', scannerText(scanner, time)].join('\n');
 }
 
-export function whyText({ topic, task, servable, blockers, hasWorkers }: Explanation): string {
+export function whyText({ topic, task, servable, blockers, hasWorkers, running }: Explanation): string {
   const what = task === null ? safeText(topic) : `Task ${shortId(task.id)} of ${safeText(topic)} (${task.state})`;
+  if (servable && hasWorkers === false && running !== undefined)
+    return `${what} is ready, but no worker has asked for it within the last minute. Its workers are busy, hang or have gone: task ${shortId(running.oldest)} has been running since ${time(running.oldestAt)}.`;
   if (servable && hasWorkers === false)
     return `${what} is ready, but no worker has asked for this topic within the last minute, or only for other priorities: start one that subscribes to it.`;
   if (servable)

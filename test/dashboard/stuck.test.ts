@@ -161,6 +161,62 @@ describe('a topic is stuck', () => {
   });
 });
 
+describe('a handler hangs', () => {
+  const failOne = async (queue: Queue) =>
+    queue.settle({ nack: [{ leaseId: (await leaseOne(queue, 'mail')).leaseId, delayMs: HOUR }] });
+  const leaseUrgent = async (queue: Queue) => {
+    await queue.enqueue('mail', { payload: null, priority: 9 });
+    await leaseOne(queue, 'mail');
+  };
+  const limit = (patch: SettingsPatch) => (queue: Queue) => queue.configure('mail', patch);
+
+  /** `before` happens before the hanging attempt begins, and `now` just before the page opens. */
+  const BESIDE: Readonly<Record<string, { before?: (queue: Queue) => Promise<unknown>; now?: typeof leaseUrgent }>> = {
+    'nothing else': {},
+    'an earlier task that waits for its retry': { before: failOne },
+    'a new attempt of a higher priority': { now: leaseUrgent },
+    'a rate that is used up': { before: limit({ rate: { tasks: 1, perMs: HOUR, burst: 1 } }) },
+    'a limit of tasks in flight that others still pass': { before: limit({ maxInFlight: 2 }), now: leaseUrgent },
+    'a pause': { now: async (queue) => void (await queue.pause('mail')) },
+  };
+
+  async function hang({ before, now }: (typeof BESIDE)[string]) {
+    let hanging = '';
+    const server = await startFilled(
+      async (queue) => {
+        await queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
+        await before?.(queue);
+        hanging = (await leaseOne(queue, 'mail')).id;
+      },
+      { agoMs: 400_000 },
+    );
+    onTestFinished(server.close);
+    await now?.(server.queue);
+    return { ...server, hanging };
+  }
+
+  it.each(Object.entries(BESIDE))('beside %s', async (name, beside) => {
+    const { url, queue, hanging } = await hang(beside);
+    const page = await open(`${url}/ui/#/topics/mail`);
+    const callout = page.locator('.callout', { hasText: 'The handler may be hanging.' });
+    await callout.getByRole('button', { name: 'Set a time-out' }).waitFor();
+    const headings = (await page.locator('.callout').getByRole('heading').allTextContents()).join();
+    expect(headings).not.toMatch(/No worker asks|Tasks are ready/);
+    expect(headings.includes('Workers get no tasks')).toBe(/rate|pause/.test(name));
+    await callout.getByRole('button', { name: 'End this attempt' }).click();
+    await page.getByRole('dialog').getByRole('button', { name: 'End this attempt' }).click();
+    await page.getByText('Ended the attempt.').waitFor();
+    expect((await queue.task('mail', hanging)).state).not.toBe('leased');
+  });
+
+  it('before a task that waits, whose page names it', async () => {
+    const { url, queue } = await hang({});
+    const [waiting] = (await queue.tasks('mail', { state: 'ready' })).tasks;
+    const page = await open(`${url}/ui/#/topics/mail/${encodeURIComponent(waiting!.id)}`);
+    await page.getByText('The handler may be hanging.').waitFor();
+  });
+});
+
 it('a paused topic is not stuck, and stands in a list of its own', async () => {
   const server = await serverForTest();
   await server.queue.enqueue('mail/a', { payload: 1 });

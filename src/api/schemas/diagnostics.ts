@@ -35,7 +35,7 @@ export const Blocker = Strict(
     remedy: Text('What you can do about it.'),
     leases: List(
       Strict({ id: Text(), worker: Nullable(Text()), until: Time() }),
-      'The leases that cause it, at most ten.',
+      'The leases that cause it: the ten oldest, the oldest first.',
     ),
   },
   'One reason why workers cannot lease from a topic, or cannot lease a task.',
@@ -53,6 +53,16 @@ export const Explanation = Strict({
   servable: Flag('Whether the next lease call can get a task. If so, there are no blockers.'),
   blockers: List(Blocker),
   hasWorkers: Optional(HasWorkers),
+  running: Optional(
+    Strict(
+      {
+        oldest: Text('The id of the task that has been running for longest.'),
+        oldestAt: Time('When its attempt began.'),
+        newestAt: Time('When the newest of the running attempts began.'),
+      },
+      "The topic's running tasks, across all priorities. Absent: no task is running.",
+    ),
+  ),
 });
 
 export const TOPIC_SORTS = ['stuck', 'oldest', 'ready', 'delayed', 'leased', 'dead', 'bytes', 'paused'] as const;

@@ -8,7 +8,7 @@ import { useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { admin, Cancel, EndAttempt, SetTimeout } from '../parts/actions.tsx';
 import { Ago, Callout, Card, CopyButton, Facts, Missing, PageTitle, State, TopicLink } from '../parts/basics.tsx';
-import { Blockers, SLOW_MS } from '../parts/blockers.tsx';
+import { Blockers, isLongAgo, SlowTask } from '../parts/blockers.tsx';
 import { Json } from '../parts/marked-text.tsx';
 import { PriorityField } from '../parts/task-table.tsx';
 import { endOf, Timeline } from '../parts/timeline.tsx';
@@ -94,12 +94,11 @@ function Diagnosis({ task, info }: Props) {
   }
   if (state === 'leased') {
     const { worker, leasedAt } = attempts.at(-1)!;
-    const runMs = serverNow() - leasedAt;
     return (
       <Callout
-        tone={runMs > SLOW_MS ? 'leased' : 'neutral'}
+        tone={isLongAgo(leasedAt) ? 'leased' : 'neutral'}
         icon={Hourglass}
-        title={`${worker ?? 'A worker'} has been running this task for ${brief(runMs)}`}
+        title={`${worker ?? 'A worker'} has been running this task for ${brief(serverNow() - leasedAt)}`}
       >
         {task.maxRunMs === null && (
           <p>It has no time-out. Unless its subscriber has one, a handler that hangs keeps it for ever.</p>
@@ -128,17 +127,20 @@ function Waiting({ task, info }: Props) {
   if (data === null || data.task?.state !== task.state) return null;
   const isNext = data.servable && data.hasWorkers !== false;
   return (
-    <Callout
-      tone={isNext ? 'done' : 'neutral'}
-      icon={isNext ? CircleCheck : Clock}
-      title={isNext ? 'This task is next in its topic' : 'Why this task waits'}
-    >
-      {data.hasWorkers === false && (
-        <p class="error">No worker has asked for this topic and priority within the last minute.</p>
-      )}
-      {isNext && <p>Workers may serve other topics first.</p>}
-      <Blockers info={info} blockers={data.blockers} />
-    </Callout>
+    <>
+      <Callout
+        tone={isNext ? 'done' : 'neutral'}
+        icon={isNext ? CircleCheck : Clock}
+        title={isNext ? 'This task is next in its topic' : 'Why this task waits'}
+      >
+        {data.hasWorkers === false && (
+          <p class="error">No worker has asked for this topic and priority within the last minute.</p>
+        )}
+        {isNext && <p>Workers may serve other topics first.</p>}
+        <Blockers info={info} blockers={data.blockers} />
+      </Callout>
+      {task.state === 'ready' && data.hasWorkers === false && <SlowTask info={info} why={data} />}
+    </>
   );
 }
 

@@ -4,9 +4,9 @@ import type { TopicInfo, TopicSnapshot } from '../../api/queue.ts';
 import { path, serverNow } from '../api.ts';
 import { brief, capitalized, count, roughly } from '../format.ts';
 import { useLive } from '../live.ts';
-import { EndAttempt, Pause, Purge, Redrive, Resume, SetTimeout } from '../parts/actions.tsx';
+import { Pause, Purge, Redrive, Resume } from '../parts/actions.tsx';
 import { Breadcrumbs, Callout, Missing, PageTitle, Tabs, Tiles } from '../parts/basics.tsx';
-import { Blockers, BlockingTask, isSlow, isSoon, useOpenTask } from '../parts/blockers.tsx';
+import { Blockers, isLongAgo, isSoon, SlowTask } from '../parts/blockers.tsx';
 import { Cursors } from '../parts/cursors.tsx';
 import { EndedKeys } from '../parts/ended-keys.tsx';
 import { Charts } from '../parts/history.tsx';
@@ -52,7 +52,10 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
       </PageTitle>
       <AboveTasks>
         {snapshot !== null && (
-          <Diagnosis {...snapshot} attempts={attempts} isTroubled={refusal !== null || isFailing(attempts)} />
+          <>
+            <Diagnosis {...snapshot} attempts={attempts} isTroubled={refusal !== null || isFailing(attempts)} />
+            <SlowTask info={info} why={snapshot.why} />
+          </>
         )}
         {refusal !== null && <Refusal {...refusal} />}
         {isFailing(attempts) && <Failures info={info} attempts={attempts} />}
@@ -77,13 +80,12 @@ function Diagnosis({ info, why, cursors, attempts, isTroubled }: Findings) {
   const { topic, counts } = info;
   // The headline already reports `no-ready-task`, so the list omits it.
   const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
-  // In a topic that is ordered or has a limit, it is normal that running tasks hold others back. So the page reads the
-  // running task, and shows the topic as blocked only if that task is slow (`SLOW_MS`).
-  const oldest = cursors.priorities.find(({ oldestUnsettled }) => oldestUnsettled?.leaseUntil)?.oldestUnsettled?.task;
-  const running = blockers.flatMap(({ leases }) => leases)[0]?.id ?? oldest;
-  const task = useOpenTask(topic, running);
   if (blockers.length > 0) {
-    const isBlocked = counts.ready > 0 && blockers.some((one) => (one.leases.length > 0 ? isSlow(task) : !isSoon(one)));
+    // In a topic that is ordered or has a limit, it is normal that running tasks hold others back. They block the topic
+    // only if all of them are slow.
+    const isBlocked =
+      counts.ready > 0 &&
+      blockers.some((one) => (one.leases.length > 0 ? isLongAgo(why.running?.newestAt) : !isSoon(one)));
     const title = isBlocked
       ? 'Workers get no tasks'
       : counts.ready === 0
@@ -95,26 +97,15 @@ function Diagnosis({ info, why, cursors, attempts, isTroubled }: Findings) {
       </Callout>
     );
   }
-  const hasNoWorker = why.servable && why.hasWorkers === false;
-  if (isSlow(task)) {
-    return (
-      <Callout tone="leased" icon={Hourglass} title="A task takes long">
-        <BlockingTask task={task} />
-        {hasNoWorker && <p>No worker has asked for more tasks within the last minute: all are busy or gone.</p>}
-        <div class="buttons">
-          <EndAttempt task={task!} />
-          <SetTimeout info={info} />
-        </div>
-      </Callout>
-    );
-  }
-  if (hasNoWorker) {
+  // `SlowTask` explains the topic then.
+  if (isLongAgo(why.running?.oldestAt)) return null;
+  if (why.servable && why.hasWorkers === false) {
     return (
       <Callout tone="dead" icon={Unplug} title="No worker asks for these tasks">
         <p>
           {count(counts.ready)} {counts.ready === 1 ? 'task is' : 'tasks are'} ready, but no worker has asked for{' '}
           {counts.ready === 1 ? 'it' : 'them'} within the last minute. Start a worker, or check which topics and
-          priorities your workers ask for.
+          priorities your workers ask for. A worker that serves other topics too may be busy or hang there.
         </p>
         <EndedKeys topic={topic} />
       </Callout>

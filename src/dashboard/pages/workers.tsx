@@ -7,7 +7,7 @@ import { brief, count, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
 import { EndAttempt } from '../parts/actions.tsx';
 import { Badge, Card, Empty, Missing, NumberCell, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
-import { SLOW_MS } from '../parts/blockers.tsx';
+import { isLongAgo } from '../parts/blockers.tsx';
 import { toScope, toTask } from '../route.ts';
 
 const LEASES_SHOWN = 20;
@@ -81,7 +81,6 @@ const Longest = ({ leases }: { readonly leases: readonly LeaseInfo[] }) => (
     <Table heads={['Task', 'Topic', 'Worker', 'Attempt#', 'Running for#', '']}>
       {leases.map((lease) => {
         const { topic, id, worker, attempt, leasedAt } = lease;
-        const runMs = serverNow() - leasedAt;
         return (
           <tr key={id}>
             <th scope="row" class="task">
@@ -96,9 +95,9 @@ const Longest = ({ leases }: { readonly leases: readonly LeaseInfo[] }) => (
               <span title={worker ?? undefined}>{worker ?? '–'}</span>
             </td>
             <NumberCell label="Attempt" of={attempt} />
-            <NumberCell label="Running for" of={brief(runMs)} />
+            <NumberCell label="Running for" of={brief(serverNow() - leasedAt)} />
             <td class="actions">
-              {runMs > SLOW_MS && <EndAttempt task={{ ...lease, state: 'leased', attempts: [lease] }} />}
+              {isLongAgo(leasedAt) && <EndAttempt task={{ ...lease, state: 'leased', attempts: [lease] }} />}
             </td>
           </tr>
         );

@@ -1,5 +1,6 @@
 /** Lists the blockers of a topic or a task, each with its remedy. */
-import type { Blocker, SettingsPatch, TaskPage, TopicCursors, TopicInfo } from '../../api/queue.ts';
+import { Hourglass } from 'lucide-preact';
+import type { Blocker, Explanation, SettingsPatch, TaskPage, TopicCursors, TopicInfo } from '../../api/queue.ts';
 import { path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
@@ -7,7 +8,7 @@ import { toTask } from '../route.ts';
 import { retry } from '../task-changes.ts';
 import { Action } from './action-button.tsx';
 import { admin, Cancel, EndAttempt, Redrive, Resume, SetTimeout } from './actions.tsx';
-import { Ago } from './basics.tsx';
+import { Ago, Callout } from './basics.tsx';
 import { Consequences, changeSettings } from './setting-changes.tsx';
 
 /** A blocker that ends within this time needs no remedy. */
@@ -17,7 +18,10 @@ export const isSoon = ({ until }: Pick<Blocker, 'until'>): boolean => until !== 
 /** Only a few leases are listed, because each one costs an API call. */
 const LEASES_SHOWN = 3;
 /** An attempt that has run this long may hang. */
-export const SLOW_MS = 60_000;
+const SLOW_MS = 60_000;
+/** Whether an attempt that began at this time may hang. */
+export const isLongAgo = (leasedAt: number | undefined): boolean =>
+  leasedAt !== undefined && serverNow() - leasedAt > SLOW_MS;
 
 interface Props {
   readonly info: TopicInfo;
@@ -37,6 +41,26 @@ export function Blockers({ info, blockers }: { readonly info: TopicInfo; readonl
   );
 }
 
+/** Shows the topic's longest running task with its remedies, if its handler may hang and no blocker shows it already. */
+export function SlowTask({ info, why }: { readonly info: TopicInfo; readonly why: Explanation }) {
+  const { running, blockers, servable, hasWorkers } = why;
+  const isShown = isLongAgo(running?.oldestAt) && blockers.every(({ leases }) => leases.length === 0);
+  const task = useOpenTask(info.topic, isShown ? running!.oldest : undefined);
+  if (!isSlow(task)) return null;
+  return (
+    <Callout tone="leased" icon={Hourglass} title="A task takes long">
+      <BlockingTask task={task} />
+      {servable && hasWorkers === false && (
+        <p>No worker has asked for more tasks within the last minute: all are busy or gone.</p>
+      )}
+      <div class="buttons">
+        <EndAttempt task={task!} />
+        <SetTimeout info={info} />
+      </div>
+    </Callout>
+  );
+}
+
 /** Shows one blocker. Its text and its buttons use the same read of the blocking task, so they mean the same task. */
 function Cause({ info, blocker }: Props) {
   const { detail, until, leases } = blocker;
@@ -45,7 +69,7 @@ function Cause({ info, blocker }: Props) {
     <div class="stack">
       <p>
         {detail}{' '}
-        {until !== null && (
+        {until !== null && until > serverNow() + 1_000 && (
           <>
             This ends <Ago at={until} />.
           </>
@@ -83,17 +107,17 @@ function useBlockingId(topic: string, { code, until, leases }: Blocker): string 
 }
 
 /** Reads a blocking task. Null: the answer has not arrived yet, or the task has ended and is no dead letter. */
-export function useOpenTask(topic: string, id: string | undefined): WireTask | null {
+function useOpenTask(topic: string, id: string | undefined): WireTask | null {
   const task = useLive<WireTask>(id === undefined ? null : path('topics', topic, 'tasks', id)).data;
   return task?.settledAt === null || task?.state === 'dead' ? task : null;
 }
 
 /** Whether a worker has been running a task for so long that its handler may hang. */
-export const isSlow = (task: WireTask | null): boolean =>
-  task?.state === 'leased' && serverNow() - task.attempts.at(-1)!.leasedAt > SLOW_MS;
+const isSlow = (task: WireTask | null): boolean =>
+  task?.state === 'leased' && isLongAgo(task.attempts.at(-1)!.leasedAt);
 
 /** A task that keeps other tasks waiting: how long its worker has had it, or how its last attempt ended. */
-export function BlockingTask({ task }: { readonly task: WireTask | null }) {
+function BlockingTask({ task }: { readonly task: WireTask | null }) {
   const last = task?.attempts.at(-1);
   if (task === null || last === undefined) return null;
   const link = <a href={toTask(task.topic, task.id)}>{taskName(task)}</a>;

@@ -9,13 +9,14 @@ import { duration } from '../../core/text.ts';
 import { DELAYED_TIER, type KeyOf, type TaskRow } from '../../storage/tables.ts';
 import { refusalToRedrive } from '../commands/redrive.ts';
 import type { Engine } from '../engine.ts';
-import { first } from '../scheduling/lease-index.ts';
+import { first, type Lease } from '../scheduling/lease-index.ts';
 import { byOrder, ORDERED_TIER, waitsFor } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
 import { largeBytesOf, withinBytes } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { find, isDelayed } from '../state/transitions.ts';
+import { TopK } from '../util/top-k.ts';
 import { outlineOf } from './get-task.ts';
 import { areWorkersThere, existingTopic } from './topic-info.ts';
 
@@ -25,10 +26,11 @@ const LEASES_SHOWN = 10;
 export function why(engine: Engine, name: string, id: string | undefined): Explanation {
   const topic = existingTopic(engine, name);
   const ofTopic = blockersOf(engine, topic, true);
+  const running = runningIn(engine, topic);
   if (id === undefined) {
     const hasWorkers = areWorkersThere(engine, topic);
     const blockers = [...ofTopic, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
-    return { topic: name, task: null, servable: blockers.length === 0, blockers, hasWorkers };
+    return { topic: name, task: null, servable: blockers.length === 0, blockers, hasWorkers, ...running };
   }
   const now = engine.env.now();
   const task = find(engine.state, topic, id, now);
@@ -42,7 +44,15 @@ export function why(engine: Engine, name: string, id: string | undefined): Expla
   const isInTier = (tier: number): boolean =>
     info.state !== 'ready' || isDelayed(task) || tier === (topic.settings.ordered ? ORDERED_TIER : task.tier);
   const hasWorkers = areWorkersThere(engine, topic, isInTier);
-  return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers };
+  return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers, ...running };
+}
+
+function runningIn(engine: Engine, topic: Topic): Pick<Explanation, 'running'> {
+  const [oldest] = oldestLeases(engine, topic, 1);
+  if (oldest === undefined) return {};
+  let newestAt = oldest.leasedAt!;
+  for (const { leasedAt } of engine.leases.of(topic)) newestAt = Math.max(newestAt, leasedAt);
+  return { running: { oldest: taskIdOf(oldest), oldestAt: oldest.leasedAt!, newestAt } };
 }
 
 /**
@@ -104,8 +114,16 @@ const firstRows = (state: State, keys: readonly KeyOf<'task'>[]): readonly TaskR
     withinBytes(keys, (key) => largeBytesOf(state.topics, key)),
   );
 
-const leasesOf = ({ state, leases }: Engine, topic: Topic): Blocker['leases'] =>
-  firstRows(state, [...first(leases.of(topic), LEASES_SHOWN)]).map((row) => ({
+/** The rows of a topic's longest running tasks, the oldest first. */
+function oldestLeases({ state, leases }: Engine, topic: Topic, count: number): readonly TaskRow[] {
+  const oldest = new TopK<Lease>(count);
+  for (const lease of leases.of(topic)) oldest.add(lease, -lease.leasedAt);
+  const sorted = oldest.take().toSorted((a, b) => a.leasedAt - b.leasedAt || a.id - b.id);
+  return firstRows(state, sorted);
+}
+
+const leasesOf = (engine: Engine, topic: Topic): Blocker['leases'] =>
+  oldestLeases(engine, topic, LEASES_SHOWN).map((row) => ({
     id: taskIdOf(row),
     worker: row.worker,
     until: row.leaseUntil!,

@@ -315,7 +315,17 @@ class Blocker(Model):
     remedy: str
     """What you can do about it."""
     leases: list[BlockerLease]
-    """The leases that cause it, at most ten."""
+    """The leases that cause it: the ten oldest, the oldest first."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ExplanationRunning(Model):
+    oldest: str
+    """The id of the task that has been running for longest."""
+    oldest_at: datetime
+    """When its attempt began."""
+    newest_at: datetime
+    """When the newest of the running attempts began."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -330,6 +340,8 @@ class Explanation(Model):
     """Whether a worker has asked for the topic within the last minute, or waits for it. A worker does not count if its
     `priorities` exclude the ready tasks.
     """
+    running: ExplanationRunning | None = None
+    """The topic's running tasks, across all priorities. Absent: no task is running."""
 
 
 @dataclass(frozen=True, kw_only=True)
