@@ -94,7 +94,8 @@ async function sealBoth(from: Seal, to: Seal): Promise<void> {
   // Refuses a source that has already moved, even if it moved to this target's address. The store at that address may
   // have been deleted and recreated since.
   if (from.row?.state === 'moved') throw from.error();
-  if (!(await isEmpty(target))) throw unusable(target, 'is not empty');
+  if (!(await isEmpty(target)))
+    throw from.row?.peer === target.description ? mayBeComplete(to) : unusable(target, 'is not empty');
   const seal = { id: ulid(), version: 1, startedAt: target.now() };
   await from.replace({ ...seal, state: 'source', peer: target.description, progress: null });
   await to.replace({ ...seal, state: 'target', peer: source.description, progress: null });
@@ -102,6 +103,13 @@ async function sealBoth(from: Seal, to: Seal): Promise<void> {
 
 const unusable = ({ description }: AuditableStore, why: string): QueueError =>
   new QueueError('invalid-input', `${description} ${why}. Copy to a new file or keyspace; the command creates it.`);
+
+/** A crash between steps 6 and 7 leaves this state. So does a server that fills the target after a crash in step 1. */
+const mayBeComplete = ({ store }: Seal): QueueError =>
+  new QueueError(
+    'invalid-input',
+    `${store.description} is not empty, and not sealed. If nothing else has written to it, it is the complete copy of an earlier run, and only the source is left to unseal. Otherwise copy to a new file or keyspace.`,
+  );
 
 async function isEmpty(store: AuditableStore): Promise<boolean> {
   for (const table of COPIED) if ((await store.scan(table, null, 1)).length > 0) return false;

@@ -1,4 +1,5 @@
 /** Copies between SQLite and the Cassandra store on a database in memory. test/slow/cassandra/copy.test.ts kills real ones. */
+
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
@@ -8,6 +9,7 @@ import { auditStore } from '../../src/audit/audit.ts';
 import { auditAt } from '../../src/audit/run.ts';
 import { copy as copyCommand } from '../../src/cli/copy.ts';
 import { copyStore, unsealStore } from '../../src/copy/copy.ts';
+import { Seal } from '../../src/copy/seal.ts';
 import { COPIED } from '../../src/copy/tables.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
@@ -130,6 +132,13 @@ test('a backup goes on after a kill in its audit, and leaves both stores in use'
   expect(await copyStore(source, target, { keep: true })).toMatchObject({ entries: 3, found: 0 });
   await expect(copyStore(source, target)).rejects.toThrow('is not empty');
   for (const store of [source, target]) expect(await store.scan('seal', null, 1)).toEqual([]);
+});
+
+test('a backup that was killed between its last two steps says what is left to do', async () => {
+  const [source, target] = [fileStore(await smallStore()), fileStore(newPath())];
+  await expect(copyStore(source, target, { keep: true, ...interruptAt('audited') })).rejects.toThrow('interrupted');
+  await (await Seal.of(target)).remove();
+  await expect(copyStore(source, target, { keep: true })).rejects.toThrow('only the source is left to unseal');
 });
 
 test('the command refuses a target that cannot keep the queue', async () => {
