@@ -4,10 +4,13 @@ import { expect, test } from 'vitest';
 import { checkDriver } from '../../../src/storage/sqlite/driver.ts';
 
 /** CI runs this file with each version of the driver. */
-test('on Node 20, version 13 of the driver is refused before it crashes the process', () => {
-  const { version } = createRequire(import.meta.url)('better-sqlite3/package.json');
-  const onNode20 = expect(() => checkDriver(Database.prototype, '20.19.0'));
-  if (version.startsWith('12.')) onNode20.not.toThrow();
-  else onNode20.toThrow('add better-sqlite3@12');
-  expect(() => checkDriver(Database.prototype, '22.0.0')).not.toThrow();
-});
+test.each(['20.19.0', '22.13.1'])(
+  'on Node %s, version 13 of the driver is refused before it crashes the process',
+  (node) => {
+    const { version } = createRequire(import.meta.url)('better-sqlite3/package.json');
+    const onOldNode = expect(() => checkDriver(Database.prototype, { node, napi: '9' }));
+    if (version.startsWith('12.')) onOldNode.not.toThrow();
+    else onOldNode.toThrow('add better-sqlite3@12');
+    expect(() => checkDriver(Database.prototype, { node: '22.14.0', napi: '10' })).not.toThrow();
+  },
+);
