@@ -20,12 +20,18 @@ export function observe(histogram: number[], ms: number, by: number): void {
 export const addHistograms = (a: Histogram, b: Histogram): Histogram =>
   Array.from({ length: Math.max(a.length, b.length) }, (_, bucket) => (a[bucket] ?? 0) + (b[bucket] ?? 0));
 
+const middleOf = (bucket: number): number => (bucket === 0 ? 0 : 2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING));
+
+/** The sum of all durations, in milliseconds. */
+export const totalMs = (histogram: Histogram): number =>
+  histogram.reduce((sum, count, bucket) => sum + count * middleOf(bucket), 0);
+
 /** Returns a percentile in milliseconds: `share` 0.95 gives the 95th. Null: the histogram is empty. */
 export function percentile(histogram: Histogram, share: number): number | null {
   let left = share * histogram.reduce((sum, count) => sum + count, 0);
   for (const [bucket, count] of histogram.entries()) {
     left -= count;
-    if (count > 0 && left <= 0) return bucket === 0 ? 0 : Math.round(2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING));
+    if (count > 0 && left <= 0) return Math.round(middleOf(bucket));
   }
   return null;
 }

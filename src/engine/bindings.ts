@@ -83,7 +83,7 @@ export const bindOperations = (
   discardDeadLetters: (request, only) => discardDeadLetters(engine, request, only ?? null),
   history: (scope, { span }) => history(engine, scope, span),
   trends: () => trends(engine),
-  recentEvents: async () => engine.activity.recentEvents(engine.env.now()),
+  recentEvents: async ({ scopes }) => engine.activity.recentEvents(engine.env.now(), scopes),
   backlogs: async (request) => backlogs(engine, request),
   topTopics: (request, only) => topTopics(engine, request, only ?? null),
   deadLetterSummary: ({ prefix = '' }, only) => deadLetterSummary(engine, prefix, only ?? null),

@@ -129,7 +129,8 @@ test('adds up the events and the backlogs of several servers', async () => {
       enqueue: second.queue.enqueue,
       topic: second.queue.topic,
       rescue: async () => [],
-      recentEvents: async () => MERGES.recentEvents(await Promise.all(both().map((queue) => queue.recentEvents()))),
+      recentEvents: async (request) =>
+        MERGES.recentEvents(await Promise.all(both().map((queue) => queue.recentEvents(request))), request),
       backlogs: async (request) =>
         MERGES.backlogs(await Promise.all(both().map((queue) => queue.backlogs(request))), request),
     },
@@ -178,8 +179,8 @@ test('the history does not show the time as idle in which the recorder cannot re
       enqueue: peer.queue.enqueue,
       topic: peer.queue.topic,
       rescue: async () => [],
-      recentEvents: async () =>
-        isReachable && server.queue ? server.queue.recentEvents() : Promise.reject(new QueueError('not-owner')),
+      recentEvents: async (request) =>
+        isReachable && server.queue ? server.queue.recentEvents(request) : Promise.reject(new QueueError('not-owner')),
       backlogs: (request) => server.queue.backlogs(request),
     },
   });
@@ -277,4 +278,41 @@ test('gives charts to a topic and a prefix that become the busiest, but not to t
   }
   expect(sum(await enqueued('equal/a', '5m'))).toBe(0);
   await server.queue.stop();
+});
+
+test('a busy topic keeps its chart when it gets so slow that all others have more events', async () => {
+  const server = await recording();
+  await server.queue.enqueue('slow', tasksOf(100));
+  for (let interval = 0; interval < 30; interval++) {
+    await enqueueInEach(server, 25, (tenant) => `tenant-${tenant}`, 6);
+    const tasks = await server.queue.lease({ topics: ['slow'], max: 2 });
+    await server.pass(9_000);
+    await server.queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    await server.pass(1_000);
+  }
+  await server.pass(1_000);
+  expect((await server.queue.history('slow', { span: '5m' })).completed).toEqual(Array(30).fill(2));
+});
+
+test("yesterday's busiest topic keeps its chart and its trend, also when it is the quietest of thousands", async () => {
+  const server = await recording();
+  await work(server, 'mail', 10, 10);
+  await server.pass(20_000);
+  await server.queue.stop();
+  await server.pass(25 * HOUR);
+  await server.start(RECORDING);
+  const crowd = (name: string) => enqueueInEach(server, 600, (tenant) => `${name}-${tenant}`, 5);
+  await crowd('early');
+  await server.pass(30_000);
+  await crowd('before');
+  await server.queue.enqueue('mail', tasksOf(1));
+  await crowd('after');
+  const [task] = await server.queue.lease({ topics: ['mail'] });
+  await server.pass(500);
+  await server.queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+  await server.pass(20_000);
+  const { enqueued, completed } = await server.queue.history('mail', { span: '5m' });
+  expect([sum(enqueued), sum(completed)]).toEqual([1, 1]);
+  const trend = (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
+  expect(trend.recent.runMs! / trend.yesterday.runMs!).toBeGreaterThan(20);
 });

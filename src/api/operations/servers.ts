@@ -19,7 +19,7 @@ export const SERVER_OPERATIONS = {
   },
   history: {
     summary: 'Show the rates, the backlog, and the waiting and running times of a topic or a prefix, for up to a week',
-    description: 'The history covers `*`, the 20 busiest topics, and the 20 shortest and busiest prefixes. It survives a restart.',
+    description: 'The history covers `*`, the 20 busiest topics, the 20 shortest and busiest prefixes, and as many of yesterday. It survives a restart.',
     http: 'GET /v1/admin/topics/:topic/history', tag: 'admin', roles: OBSERVERS,
     params: [TOPIC_OR_PREFIX], query: S.HistoryQuery, output: S.History, errors: ['topic-invalid'],
     route: 'meta', scope: 'custom', writes: false,
@@ -31,15 +31,15 @@ export const SERVER_OPERATIONS = {
     route: 'meta', scope: 'custom', writes: false,
   },
   recentEvents: {
-    summary: 'Count the events of the last minute, for the history',
+    summary: 'Count the events of the last minute in the busiest scopes and in the named ones, for the history',
     http: null,
-    output: S.RecentEvents,
+    body: S.ScopesQuery, output: S.RecentEvents,
     route: 'all', scope: 'refuse', writes: false,
   },
   backlogs: {
     summary: 'Count the tasks of several topics and prefixes, for the history',
     http: null,
-    body: S.BacklogsQuery, output: S.Backlogs,
+    body: S.ScopesQuery, output: S.Backlogs,
     route: 'all', scope: 'refuse', writes: false,
   },
   me: {

@@ -60,5 +60,5 @@ export const ScopeEvents = Strict({
 });
 export const RecentEvents = Strict({ intervals: List(Strict({ at: Time(), scopes: List(ScopeEvents) })) });
 
-export const BacklogsQuery = Strict({ scopes: List(Text()) });
+export const ScopesQuery = Strict({ scopes: List(Text()) });
 export const Backlogs = Strict({ counts: List(TopicCounts, 'In the order of `scopes`.') });

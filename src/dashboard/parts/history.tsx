@@ -63,7 +63,7 @@ function Grid({ history, scope, figures }: Props & { readonly history: History }
         <Empty icon={ChartLine} title="Nothing was recorded in this time">
           {scope === '*'
             ? 'The first values appear within half a minute.'
-            : 'The server keeps charts for its 20 busiest topics and prefixes.'}
+            : 'The server keeps charts for the 20 busiest topics and prefixes of today and of yesterday.'}
         </Empty>
       </Card>
     );

@@ -4,7 +4,7 @@
  *
  * An interval tracks a limited number of scopes (Q10). It begins with the busiest scopes of the previous interval, and
  * adds each new scope at its first event. When it is full, it evicts the quietest of the new scopes. So a topic that
- * suddenly gets busy is tracked even among many small ones.
+ * suddenly gets busy is tracked even among many small ones. Scopes that have a chart are never evicted.
  */
 import type { RecentEvents, WorkerInfo } from '../../api/queue.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
@@ -13,7 +13,7 @@ import type { Task, TaskRow } from '../../storage/tables.ts';
 import type { Prefix } from '../state/prefixes.ts';
 import { isFailure } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
-import { busiest, countEvents, noEvents } from './scopes.ts';
+import { busiest, countEvents, loadOf, noEvents } from './scopes.ts';
 
 export const INTERVAL_MS = 10_000;
 export const KEPT_MS = 60_000;
@@ -42,6 +42,8 @@ interface Interval {
 export class Activity {
   /** The oldest interval first. */
   #intervals: readonly Interval[] = [];
+  /** The scopes that have a chart. */
+  #charted: ReadonlySet<string> = new Set();
 
   /** Counts the change of a task. @param before null: the row is new @param by -1 rolls the count back */
   count(topic: Topic, before: TaskRow | null, after: Task, by: 1 | -1): void {
@@ -49,9 +51,9 @@ export class Activity {
     if (change === null) return;
     const { topics, prefixes, workers } = this.#intervalAt(after.changedAt);
     const ms = before === null ? 0 : after.changedAt - (change === 'leased' ? before.changedAt : before.leasedAt!);
-    add(topics, topic.name, change, ms, by);
+    this.#add(topics, topic.name, change, ms, by);
     for (let prefix: Prefix | null = topic.prefix; prefix !== null; prefix = prefix.parent)
-      add(prefixes, prefix.key.prefix, change, ms, by);
+      this.#add(prefixes, prefix.key.prefix, change, ms, by);
     if (before === null || (change !== 'completed' && change !== 'failed')) return;
     if (!workers.has(before.worker) && workers.size < TRACKED)
       workers.set(before.worker, { completed: 0, failed: 0, topics: new Set() });
@@ -61,10 +63,14 @@ export class Activity {
     if (worker.topics.size < TOPICS_OF_WORKER) worker.topics.add(topic.name);
   }
 
-  /** The events of the intervals that have ended. */
-  recentEvents(now: number): RecentEvents {
+  /**
+   * The events of the intervals that have ended.
+   * @param charted scopes to report however quiet they are. They are tracked from now on, until the next call
+   */
+  recentEvents(now: number, charted: readonly string[]): RecentEvents {
+    this.#charted = new Set(charted);
     const ended = this.#recent(now).filter(({ at }) => at + INTERVAL_MS <= now);
-    return { intervals: ended.map((interval) => ({ at: interval.at, scopes: busiestOf(interval) })) };
+    return { intervals: ended.map((interval) => ({ at: interval.at, scopes: this.#reported(interval) })) };
   }
 
   /** The names of the topics with recent events, the latest interval first. */
@@ -84,6 +90,26 @@ export class Activity {
         recentTopics: [...topics],
       }));
     });
+  }
+
+  #add(scopes: Map<string, Events>, scope: string, change: Change, ms: number, by: number): void {
+    let events = scopes.get(scope);
+    if (events === undefined) {
+      if (by < 0) return;
+      if (scopes.size >= TRACKED) evictQuietest(scopes, this.#charted);
+      events = noEvents(scope);
+      scopes.set(scope, events);
+    }
+    if (change === 'leased') observe(events.wait, ms, by);
+    else events[change] = Math.max(0, events[change] + by);
+    if (change === 'completed' || change === 'failed') observe(events.run, ms, by);
+  }
+
+  #reported(interval: Interval): readonly Events[] {
+    const charted = [...this.#charted].flatMap(
+      (scope) => interval.topics.get(scope) ?? interval.prefixes.get(scope) ?? [],
+    );
+    return [...new Set([...busiestOf(interval), ...charted.filter(countEvents)])];
   }
 
   #recent(now: number, withinMs = KEPT_MS): readonly Interval[] {
@@ -109,7 +135,7 @@ export class Activity {
 }
 
 const busiestOf = ({ topics, prefixes }: Interval): readonly Events[] =>
-  busiest([...prefixes.values(), ...topics.values()].filter(countEvents), REPORTED, countEvents);
+  busiest([...prefixes.values(), ...topics.values()].filter(countEvents), REPORTED, loadOf);
 
 function changeOf(before: TaskRow | null, after: Task): Change | null {
   if (before === null) {
@@ -122,24 +148,14 @@ function changeOf(before: TaskRow | null, after: Task): Change | null {
   return after.status === 'done' ? 'completed' : isFailure(before, after as TaskRow) ? 'failed' : null;
 }
 
-function add(scopes: Map<string, Events>, scope: string, change: Change, ms: number, by: number): void {
-  let events = scopes.get(scope);
-  if (events === undefined) {
-    if (by < 0) return;
-    if (scopes.size >= TRACKED) evictQuietest(scopes);
-    events = noEvents(scope);
-    scopes.set(scope, events);
-  }
-  if (change === 'leased') observe(events.wait, ms, by);
-  else events[change] = Math.max(0, events[change] + by);
-  if (change === 'completed' || change === 'failed') observe(events.run, ms, by);
-}
-
 /**
- * Evicts the quieter half of the scopes. It spares the first `REPORTED`, which include the busiest of the previous
- * interval.
+ * Evicts the quieter half of the scopes. It spares the `charted`, and the first `REPORTED`, which include the busiest of
+ * the previous interval.
  */
-function evictQuietest(scopes: Map<string, Events>): void {
-  const others = [...scopes.values()].slice(REPORTED).sort((a, b) => countEvents(a) - countEvents(b));
+function evictQuietest(scopes: Map<string, Events>, charted: ReadonlySet<string>): void {
+  const others = [...scopes.values()]
+    .slice(REPORTED)
+    .filter(({ scope }) => !charted.has(scope))
+    .sort((a, b) => countEvents(a) - countEvents(b));
   for (const { scope } of others.slice(0, TRACKED / 2)) scopes.delete(scope);
 }

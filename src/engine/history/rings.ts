@@ -14,6 +14,9 @@ export const RINGS: Readonly<Record<HistorySpan, { readonly stepMs: number; read
   '7d': { stepMs: 3_600_000, steps: 168 },
 };
 
+/** The steps of the ring `7d` that count as yesterday, in hours before the current step. Both ends are included. */
+export const YESTERDAY = { from: 47, to: 24 } as const;
+
 /** An idle queue still records one interval this often. A longer gap means that no server was running. */
 export const HEARTBEAT_MS = 300_000;
 

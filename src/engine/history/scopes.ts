@@ -3,7 +3,7 @@
  * them.
  */
 import type { ScopeEvents } from '../../api/queue.ts';
-import { addHistograms } from '../../core/histogram.ts';
+import { addHistograms, totalMs } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';
 
 export const noEvents = (scope: string) => ({
@@ -18,6 +18,9 @@ export const noEvents = (scope: string) => ({
 
 export const countEvents = ({ enqueued, completed, failed, deadLettered, wait }: ScopeEvents): number =>
   enqueued + completed + failed + deadLettered + Number(wait.length > 0);
+
+/** How busy a scope is: its events, plus one for each second of running time. So a topic stays busy when it gets slow. */
+export const loadOf = (events: ScopeEvents): number => countEvents(events) + totalMs(events.run) / 1_000;
 
 /** Adds up the events of each scope. For other fields, the last value wins. */
 export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E[] {

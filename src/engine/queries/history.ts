@@ -14,7 +14,7 @@ import { percentile } from '../../core/histogram.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
-import { HEARTBEAT_MS, RINGS, type Sample, samplesOf, slotsOf, stepOf } from '../history/rings.ts';
+import { HEARTBEAT_MS, RINGS, type Sample, samplesOf, slotsOf, stepOf, YESTERDAY } from '../history/rings.ts';
 import { noEvents, sumByScope } from '../history/scopes.ts';
 import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
@@ -111,7 +111,7 @@ export async function trends(engine: Engine): Promise<Trends> {
   const today = samplesIn(23, 0);
   const lastRunAt = new Map(today.filter(hasRuns).map(({ scope, startsAt }) => [scope, startsAt]));
   const latest = today.filter(({ scope, startsAt }) => startsAt >= (lastRunAt.get(scope) ?? hour) - HOUR_MS);
-  const earlier = sumByScope(samplesIn(47, 24)).filter(hasRuns);
+  const earlier = sumByScope(samplesIn(YESTERDAY.from, YESTERDAY.to)).filter(hasRuns);
   return {
     trends: sumByScope(latest)
       .filter(hasRuns)

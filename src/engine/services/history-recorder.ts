@@ -8,12 +8,12 @@ import { QueueError } from '../../core/errors.ts';
 import type { HistoryRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { INTERVAL_MS, KEPT_MS } from '../history/activity.ts';
-import { HEARTBEAT_MS, keyOfStep, RINGS, type Sample, samplesOf, stepOf } from '../history/rings.ts';
-import { busiest, countEvents, noEvents, sumByScope } from '../history/scopes.ts';
+import { HEARTBEAT_MS, keyOfStep, RINGS, type Sample, samplesOf, stepOf, YESTERDAY } from '../history/rings.ts';
+import { busiest, loadOf, noEvents, sumByScope } from '../history/scopes.ts';
 import { backlogs } from '../queries/history.ts';
 import type { ServiceContext } from './service.ts';
 
-/** How many topics, and how many prefixes, one history row holds. */
+/** How many topics, and how many prefixes, one history row holds for today, and how many more for yesterday. */
 const RECORDED = 20;
 /** How many more topics, and prefixes, the recorder keeps in memory for each row. See `Draft.runnersUp`. */
 const RUNNERS_UP = 200;
@@ -48,11 +48,13 @@ export class HistoryRecorder {
   readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
   /**
-   * The weight of each tracked scope: its count of events, decaying over time. A scope is dropped only when a busier
+   * The weight of each tracked scope: its load (`loadOf`), decaying over time. A scope is dropped only when a busier
    * one needs its place. So a topic that gets stuck, and has no more events, keeps its chart. The runners-up have weights
    * too. Otherwise a new scope would have to match the whole weight of another within one interval.
    */
   #weights: ReadonlyMap<string, number> = new Map();
+  /** Yesterday's busiest scopes, as of one hour. They are recorded however quiet they are, so that the days can be compared. */
+  #yesterday = { hour: Number.NaN, scopes: [] as readonly string[] };
   /** The last draft of each ring that this server has stored. */
   readonly #drafts = new Map<HistorySpan, Draft>();
   /** The start and the counts of the last recorded interval. */
@@ -62,7 +64,7 @@ export class HistoryRecorder {
     this.#engine = engine;
     this.#run = run;
     this.#servers = engine.env.cluster ?? {
-      recentEvents: async () => engine.activity.recentEvents(engine.env.now()),
+      recentEvents: async ({ scopes }) => engine.activity.recentEvents(engine.env.now(), scopes),
       backlogs: async (request) => backlogs(engine, request),
     };
   }
@@ -80,7 +82,7 @@ export class HistoryRecorder {
     if (this.#weights.size === 0) await this.#restoreScopes(latest);
     // Rewinds if the clock was set back. Otherwise nothing would be recorded until the clock has caught up.
     if (this.#last.at > latest) this.#last = { at: latest - INTERVAL_MS, counts: '' };
-    const { intervals } = await this.#servers.recentEvents();
+    const { intervals } = await this.#servers.recentEvents({ scopes: scopesOf([...this.#drafts.values()]) });
     const due = intervals.filter(({ at }) => at > this.#last.at && at <= latest);
     for (const at of [...new Set([...due.map(({ at }) => at), latest])].sort((a, b) => a - b))
       await this.#recordInterval(at, sumByScope(due.flatMap((one) => (one.at === at ? one.scopes : []))));
@@ -89,6 +91,7 @@ export class HistoryRecorder {
   async #recordInterval(at: number, events: readonly ScopeEvents[]): Promise<void> {
     const engine = this.#engine;
     this.#weigh(events);
+    if (events.length > 0) await this.#readYesterday(stepOf('7d', at));
     const rows = await this.#run(() =>
       engine.execute(
         () => currentRows(engine, at),
@@ -97,7 +100,7 @@ export class HistoryRecorder {
     );
     const drafts = rows.flatMap((stored, index) => this.#draft(HISTORY_SPANS[index]!, stored, at, events) ?? []);
     if (drafts.length === 0) return;
-    const scopes = [...new Set(drafts.flatMap(({ recorded }) => recorded.map(({ scope }) => scope)))].sort();
+    const scopes = scopesOf(drafts);
     const { counts } = await this.#servers.backlogs({ scopes });
     const isIdle = events.length === 0 && JSON.stringify(counts) === this.#last.counts;
     if (isIdle && at - this.#last.at < HEARTBEAT_MS) {
@@ -119,7 +122,7 @@ export class HistoryRecorder {
     if (current !== null && current.endsAt >= endsAt) return null;
     const last = this.#drafts.get(span);
     const sums = sumByScope<ScopeEvents>([
-      ...[...this.#weights.keys()].map(noEvents),
+      ...[...this.#weights.keys(), ...this.#yesterday.scopes].map(noEvents),
       ...(current === null ? [] : samplesOf(current)),
       // Adds the counts kept in memory (`runnersUp`) only if this server was the last to write the row. If another
       // server has written it since, the row may already include them.
@@ -129,7 +132,8 @@ export class HistoryRecorder {
     const incumbents = new Set(last?.recorded.map(({ scope }) => scope));
     const weightOf = (scope: string): number =>
       (this.#weights.get(scope) ?? 0) * (incumbents.has(scope) ? INCUMBENT : 1);
-    const recorded = busiest(sums, RECORDED, (one) => countEvents(one) + weightOf(one.scope));
+    const today = busiest(sums, RECORDED, (one) => loadOf(one) + weightOf(one.scope));
+    const recorded = [...new Set([...today, ...sums.filter(({ scope }) => this.#yesterday.scopes.includes(scope))])];
     const others = sums.filter((one) => !recorded.includes(one));
     const row = { ...keyOfStep(span, at), version: (stored?.version ?? 0) + 1, startsAt, endsAt };
     // Servers keep their events for `KEPT_MS`, so a shorter delay of the recorder loses none.
@@ -137,25 +141,47 @@ export class HistoryRecorder {
       current === null
         ? at - Math.max(this.#last.at, this.#engine.idleUntil) > KEPT_MS
         : samplesOf(current).some((sample) => sample.followsOutage);
-    return { row, recorded, runnersUp: busiest(others, RUNNERS_UP, countEvents), followsOutage };
+    return { row, recorded, runnersUp: busiest(others, RUNNERS_UP, loadOf), followsOutage };
   }
 
   /** Restores the scopes that an earlier server has recorded within the last two hours. */
   async #restoreScopes(now: number): Promise<void> {
-    const keys = [now, now - RINGS['7d'].stepMs].map((at) => keyOfStep('7d', at));
-    const rows = await this.#run(() => this.#engine.store.read('history', keys));
-    const names = rows.flatMap((row) => (row === null ? [] : samplesOf(row))).map(({ scope }) => scope);
+    const names = (await this.#readHours(now, 1, 0)).map(({ scope }) => scope);
     this.#weights = new Map(['*', ...names].map((scope) => [scope, 0]));
+  }
+
+  async #readYesterday(hour: number): Promise<void> {
+    if (hour === this.#yesterday.hour) return;
+    const sums = sumByScope(await this.#readHours(hour, YESTERDAY.from, YESTERDAY.to)).filter(loadOf);
+    this.#yesterday = { hour, scopes: busiest(sums, RECORDED, loadOf).map(({ scope }) => scope) };
+  }
+
+  /** Reads the samples of the ring `7d`, from and to so many hours before `now`. */
+  async #readHours(now: number, from: number, to: number): Promise<readonly Sample[]> {
+    const hours = Array.from(
+      { length: from - to + 1 },
+      (_, index) => stepOf('7d', now) - (to + index) * RINGS['7d'].stepMs,
+    );
+    const rows = await this.#run(() =>
+      this.#engine.store.read(
+        'history',
+        hours.map((at) => keyOfStep('7d', at)),
+      ),
+    );
+    return rows.flatMap((row, index) => (row?.startsAt === hours[index] ? samplesOf(row!) : []));
   }
 
   #weigh(events: readonly ScopeEvents[]): void {
     const weights = new Map([...this.#weights].map(([scope, weight]) => [scope, weight * DECAY]));
-    for (const one of events) weights.set(one.scope, (weights.get(one.scope) ?? 0) + countEvents(one));
+    for (const one of events) weights.set(one.scope, (weights.get(one.scope) ?? 0) + loadOf(one));
     const weighted = [...weights].map(([scope, weight]) => ({ scope, weight }));
     const kept = busiest(weighted, RECORDED + RUNNERS_UP, ({ weight }) => weight);
     this.#weights = new Map(kept.map(({ scope, weight }) => [scope, weight]));
   }
 }
+
+const scopesOf = (drafts: readonly Draft[]): readonly string[] =>
+  [...new Set(drafts.flatMap(({ recorded }) => recorded.map(({ scope }) => scope)))].sort();
 
 /**
  * Ignores the error `not-owner`, which occurs during a failover. The servers keep their activity for a minute, so the
