@@ -24,6 +24,7 @@ import {
   DELAYED_TIER,
   isActive,
   isContentRef,
+  type KeyOf,
   type MessageRow,
   type Rows,
 } from '../storage/tables.ts';
@@ -61,6 +62,8 @@ export interface AuditOptions {
 const PAGE_ROWS = 1_000;
 /** The number of logs or message ids that the audit checks at once. Each check holds at most one page. */
 const CONCURRENCY = 16;
+/** A check that may read more bytes of large tasks than this runs alone. */
+const SHARED_BYTES = 1024 * 1024;
 
 /** How many tasks to fetch in a read that starts at `id`. Bytes limit it too, because Cassandra rows hold payloads. */
 const pageRowsAt = (log: CheckpointRow, id: number): number => Math.min(PAGE_ROWS, rowsWithinBytes(log, id));
@@ -99,12 +102,16 @@ class StoreAudit {
     if (this.#options.repair) assertNotCopying(this.#store.description, await readSeal(this.#store));
     for await (const page of scanPages(this.#store, 'checkpoint')) {
       await this.#checkIndex(page);
-      await this.#checkEach(page, (log) => (log.tier === DELAYED_TIER ? this.#checkDelayed(log) : this.#checkLog(log)));
+      await this.#checkBySize(
+        page,
+        (log) => log.largeBytes * (log.tier === DELAYED_TIER ? log.delayed : log.nextId - log.trimmed),
+        (log) => (log.tier === DELAYED_TIER ? this.#checkDelayed(log) : this.#checkLog(log)),
+      );
     }
     await this.#checkEach(this.#store.logsOfTasks(), ({ topic, tier }) => this.#checkCheckpointExists(topic, tier));
     await this.#checkSums();
     for await (const page of scanPages(this.#store, 'message')) {
-      await this.#checkEach(page, (row) => this.#checkMessage(row));
+      await this.#checkMessages(page.filter(({ settledAt }) => settledAt === null));
       this.#messages += page.length;
       this.#options.progress?.(this.#entries + this.#messages);
     }
@@ -117,10 +124,25 @@ class StoreAudit {
 
   /**
    * Runs checks concurrently, which hides the latency of a remote store. With `repair`, they run one by one, because
-   * two repairs may change the same row.
+   * two repairs may change the same row. So they do on a file, which has no latency to hide, and whose checkpoints do
+   * not tell the size of large content.
    */
   async #checkEach<T>(items: Iterable<T> | AsyncIterable<T>, check: (item: T) => Promise<void>): Promise<void> {
-    for await (const _ of pMapIterable(items, check, { concurrency: this.#options.repair ? 1 : CONCURRENCY }));
+    const concurrency = this.#options.repair || this.#store.file ? 1 : CONCURRENCY;
+    for await (const _ of pMapIterable(items, check, { concurrency }));
+  }
+
+  /** Like `#checkEach`, but runs the checks that read many bytes one by one. */
+  async #checkBySize<T>(
+    items: readonly T[],
+    bytesOf: (item: T) => number,
+    check: (item: T) => Promise<void>,
+  ): Promise<void> {
+    await this.#checkEach(
+      items.filter((item) => bytesOf(item) <= SHARED_BYTES),
+      check,
+    );
+    for (const item of items) if (bytesOf(item) > SHARED_BYTES) await check(item);
   }
 
   #checkSchedule({ name, topic, pattern, timeZone }: Rows['schedule']): void {
@@ -347,9 +369,25 @@ class StoreAudit {
     }
   }
 
+  /** Checks unsettled `message` rows. Each check reads a task, whose size the checkpoint of its log tells beforehand. */
+  async #checkMessages(rows: readonly MessageRow[]): Promise<void> {
+    const logOf = ({ topic, place }: MessageRow): KeyOf<'checkpoint'> => {
+      const parsed = parsePlace(place);
+      return { topic, tier: parsed !== null && 'tier' in parsed ? parsed.tier : DELAYED_TIER };
+    };
+    const nameOf = ({ topic, tier }: KeyOf<'checkpoint'>): string => `${tier}/${topic}`;
+    const keys = new Map(rows.map(logOf).map((key) => [nameOf(key), key]));
+    const logs = (await this.#store.read('checkpoint', [...keys.values()])).filter((log) => log !== null);
+    const sizes = new Map(logs.map((log) => [nameOf(log), log.largeBytes]));
+    await this.#checkBySize(
+      rows,
+      (row) => sizes.get(nameOf(logOf(row))) ?? 0,
+      (row) => this.#checkMessage(row),
+    );
+  }
+
   /** Checks that an unsettled `message` row points to a task that exists and has not ended. */
   async #checkMessage(row: MessageRow): Promise<void> {
-    if (row.settledAt !== null) return;
     const { topic, key, uid } = row;
     const place = parsePlace(row.place);
     let task: AnyTask | null = null;

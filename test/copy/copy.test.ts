@@ -34,8 +34,8 @@ function fileStore(path: string): SqliteStore {
   return store;
 }
 
-async function withQueue<T>(path: string, work: (queue: Queue) => Promise<T>): Promise<T> {
-  const queue = await openQueue({ store: `sqlite:${path}` });
+async function withQueue<T>(path: string, work: (queue: Queue) => Promise<T>, options = {}): Promise<T> {
+  const queue = await openQueue({ store: `sqlite:${path}`, ...options });
   return work(queue).finally(() => queue.stop());
 }
 
@@ -215,6 +215,32 @@ test('neither the copy nor its audit reads many large tasks at once', async () =
   expect(await copyStore(fileStore(path), store)).toMatchObject({ entries: 24, found: 0 });
   expect(await copyStore(store, fileStore(newPath()))).toMatchObject({ entries: 24, found: 0 });
   expect(mostRows).toBe(Math.floor(KNOBS.stepBytes / payload.length));
+});
+
+test('the audit of a copy reads the large tasks of many topics one after the other', async () => {
+  const path = newPath();
+  const payload = 'x'.repeat(1_100_000);
+  await withQueue(
+    path,
+    async (queue) => {
+      for (const topic of ['a', 'b', 'c'])
+        for (const delayMs of [0, 3_600_000])
+          await queue.enqueue(topic, { payload, delayMs, messageId: `m-${delayMs}` });
+    },
+    { maxPayloadBytes: 2 ** 21 },
+  );
+  const { store } = await memoryKeyspace();
+  let [reading, most] = [0, 0];
+  for (const method of ['read', 'readRange'] as const) {
+    const read = store[method].bind(store) as (table: string, ...rest: unknown[]) => Promise<never>;
+    store[method] = (table: string, ...rest: unknown[]) => {
+      if (table !== 'task' && table !== 'delayed') return read(table, ...rest);
+      most = Math.max(most, ++reading);
+      return read(table, ...rest).finally(() => reading--);
+    };
+  }
+  expect(await copyStore(fileStore(path), store)).toMatchObject({ entries: 6, messages: 6, found: 0 });
+  expect(most).toBe(1);
 });
 
 test('a copy does not go on after its source was unsealed, and a moved queue does not move twice', async () => {
