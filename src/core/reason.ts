@@ -33,10 +33,24 @@ function isStatus(text: string, at: number): boolean {
 }
 
 /** Masks the parts of a failure reason that differ between tasks: `550 mailbox 7 is full` becomes `550 mailbox … is full`. */
-function masked(reason: string): string {
+function maskedText(reason: string): string {
   const text = reason.replace(NAMES, '…');
   return text.replace(NUMBERS, (_, status: string | undefined, at: number) =>
     status !== undefined && isStatus(text, at) ? status : '…',
+  );
+}
+
+/** Matches a field of JSON with its text or number. The text may be cut off. */
+const JSON_FIELD = /"(\w{1,64})": ?(?:"((?:[^"\\]|\\.)*)"?|(-?[\d.]+))/g;
+const CODE_FIELD = /^(?:code|errno|status|status_?code)$/i;
+
+/** Masks a reason. In JSON, such as a thrown plain object, it masks within each value, and keeps the codes. */
+function masked(reason: string): string {
+  if (!reason.startsWith('{"')) return maskedText(reason);
+  return reason.replace(JSON_FIELD, (field, name: string, text: string | undefined) =>
+    CODE_FIELD.test(name)
+      ? field
+      : `"${name}":${text === undefined ? '…' : `"${maskedText(text.replaceAll('\\"', '"'))}"`}`,
   );
 }
 
@@ -53,7 +67,8 @@ export function failureKind(task: { readonly reason: string | null; readonly his
   const code = chain.find((one) => one.code !== undefined)?.code;
   // One code of a library, such as `EENVELOPE`, covers both passing and lasting failures. The status tells them apart.
   const status = chain.find((one) => one.status !== undefined)?.status?.toString();
-  if (!error || place === null) return status === undefined || reason.includes(status) ? reason : `${status} ${reason}`;
+  if (!error || place === null)
+    return wordsOf([...[code, status].filter((one) => !reason.includes(one ?? '')), reason]);
   return `${wordsOf([error.name, code, status ?? /\b[45]\d\d\b/.exec(reason)?.[0]])} at ${place}`;
 }
 
