@@ -5,7 +5,7 @@
  *   npm run release -- 0.2.0
  */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 const root = dirname(import.meta.dirname);
@@ -53,6 +53,8 @@ function run(command: string, ...args: readonly string[]): string {
 function buildPackages(folder: string): void {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder);
+  for (const client of ['node', 'crawlee', 'python'])
+    copyFileSync(join(root, 'LICENSE'), join(root, 'clients', client, 'LICENSE'));
   for (const path of PACKAGES) run('npm', 'pack', '--silent', '--pack-destination', folder, join(root, path));
   run('python3', '-m', 'pip', 'wheel', '--quiet', '--no-deps', '--wheel-dir', folder, './clients/python');
 }
