@@ -294,6 +294,20 @@ test('a busy topic keeps its chart when it gets so slow that all others have mor
   expect((await server.queue.history('slow', { span: '5m' })).completed).toEqual(Array(30).fill(2));
 });
 
+test('a topic with the most new tasks keeps its chart when its workers stop', async () => {
+  const server = await recording();
+  for (let interval = 0; interval < 12; interval++) {
+    await enqueueInEach(server, 25, (tenant) => `tenant/${tenant}`, 4);
+    await server.queue.enqueue('stopped', tasksOf(6));
+    const tasks = await server.queue.lease({ topics: ['tenant/*'], max: 100 });
+    await server.queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    await server.pass(10_000);
+  }
+  await server.pass(1_000);
+  for (const span of ['5m', '1h', '1d', '7d'] as const)
+    expect(sum((await server.queue.history('stopped', { span })).enqueued), span).toBe(72);
+});
+
 test("yesterday's busiest topic keeps its chart and its trend, also when it is the quietest of thousands", async () => {
   const server = await recording();
   await work(server, 'mail', 10, 10);

@@ -19,8 +19,12 @@ export const noEvents = (scope: string) => ({
 export const countEvents = ({ enqueued, completed, failed, deadLettered, wait }: ScopeEvents): number =>
   enqueued + completed + failed + deadLettered + Number(wait.length > 0);
 
-/** How busy a scope is: its events, plus one for each second of running time. So a topic stays busy when it gets slow. */
-export const loadOf = (events: ScopeEvents): number => countEvents(events) + totalMs(events.run) / 1_000;
+/**
+ * How busy a scope is: the tasks that arrive or the attempts that end, whichever are more, plus the seconds that they
+ * ran. So a topic is no less busy when it gets slow.
+ */
+export const loadOf = ({ enqueued, completed, failed, run }: ScopeEvents): number =>
+  Math.max(enqueued, completed + failed) + totalMs(run) / 1_000;
 
 /** Adds up the events of each scope. For other fields, the last value wins. */
 export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E[] {

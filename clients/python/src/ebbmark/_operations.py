@@ -840,7 +840,8 @@ class Operations(ABC):
     ) -> models.History:
         """Show the rates, the backlog, and the waiting and running times of a topic or a prefix, for up to a week.
 
-        The history covers `*`, the 20 busiest topics, and the 20 shortest and busiest prefixes. It survives a restart.
+        The history covers `*`, the 20 busiest topics, the 20 shortest and busiest prefixes, and as many of yesterday.
+        It survives a restart.
 
         Raises QueueError: `topic-invalid`.
 
