@@ -74,6 +74,7 @@ function stepForFile(code: string, folder: string): string | null {
 
 function stepFor(code: string, path: string): string | null {
   const folder = dirname(path);
+  if (folder.split('/').includes('~')) return 'A shell does not expand ~ within an address. Write:  sqlite:$HOME/…';
   if (!existsSync(folder)) return `Make the folder:       mkdir -p ${word(folder)}`;
   if (/^(?:SQLITE_FULL|ENOSPC)/.test(code)) {
     return `The disk is full. See how much is free:  df -h ${word(folder)}\nOr use another disk:                     --store sqlite:OTHER-PATH`;
