@@ -23,7 +23,7 @@ import { jsonText, type Payload } from '../core/json.ts';
 import { checkSelector, isWellFormed, topicNameFault, utf8Bytes } from '../core/names.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
 import { defaultPriority, priorityFault } from '../core/priority.ts';
-import { SCHEDULE_METADATA, type ScheduleDefinition } from '../core/schedule.ts';
+import { firingMetadata, type ScheduleDefinition } from '../core/schedule.ts';
 import type { TopicSettings } from '../core/settings.ts';
 import { checkBoolean } from './check-settings.ts';
 import { timetableOf } from './cron.ts';
@@ -217,7 +217,7 @@ export function checkSchedule(
       throw invalid(`/metadata/${own}`, own, `a name that does not begin with ${OWN_METADATA}`, '"traceparent"');
     }
   }
-  const given = { [SCHEDULE_METADATA.name]: name, [SCHEDULE_METADATA.firedFor]: new Date(now).toISOString() };
+  const given = firingMetadata(name, now);
   encodeMetadata({ ...input.metadata, ...given }, '/metadata');
   return {
     topic,

@@ -171,7 +171,7 @@ export class ActiveLease {
       this.#maxRunMs = answer.maxRunMs ?? NEVER;
       this.#arm(this.#endsAt - leadMs);
     } else if (answer !== null && isLeaseLost(answer.code)) this.end(answer.cause ?? 'lease-lost', answer.detail);
-    else if (answer?.code === 'run-limit') this.#timeOut('timed out: the topic has a new maxRunMs');
+    else if (answer?.code === 'run-limit') this.#timeOut('timed out: the topic has a new time-out');
     else this.#arm(performance.now() + leadMs / 4);
   }
 }

@@ -143,7 +143,10 @@ export const isAhead = ({ firedUpTo }: Pick<ScheduleState, 'firedUpTo'>, now: nu
 /**
  * Metadata that the queue adds to each task of a schedule: the schedule's name, and the time of the firing (ISO 8601).
  */
-export const SCHEDULE_METADATA = { name: 'ebbmark-schedule', firedFor: 'ebbmark-fired-for' } as const;
+export const firingMetadata = (name: string, at: number): Readonly<Record<string, string>> => ({
+  'ebbmark-schedule': name,
+  'ebbmark-fired-for': new Date(at).toISOString(),
+});
 
 /** The message id of a firing. It is the same on every server and for every retry, so each firing creates one task. */
 export const firingId = ({ name, incarnation }: Pick<ScheduleRow, 'name' | 'incarnation'>, at: number): string =>

@@ -215,7 +215,8 @@ describe('an operator', () => {
     expect(await scene.queue.schedule('reports/weekly')).toMatchObject({ paused: true, payload: { kind: 'weekly' } });
     await row.getByRole('button', { name: 'Resume' }).click();
     await page.getByText('Resumed the schedule reports/weekly.').waitFor();
-    expect(await scene.queue.topic('reports/weekly')).toMatchObject({ counts: { ready: 1 } });
+    const { tasks } = await scene.queue.tasks('reports/weekly', { state: 'ready' });
+    expect(tasks).toMatchObject([{ metadata: { 'ebbmark-schedule': 'reports/weekly' } }]);
   });
 
   it('changes the priority of a task, is told of dead letters before a purge, and cancels one', async () => {

@@ -3,8 +3,8 @@ import { CalendarClock, Check, Ellipsis, Minus, Pause as PauseIcon, Play, Trash2
 import { useState } from 'preact/hooks';
 import type { ScheduleInfo, SchedulePage, ScheduleSummary, TopicInfo } from '../../api/queue.ts';
 import { RUNS_KEPT } from '../../core/bounds.ts';
-import { scheduleInputOf } from '../../core/schedule.ts';
-import { call, commandOf, path, type WireTask, withQuery } from '../api.ts';
+import { firingMetadata, scheduleInputOf } from '../../core/schedule.ts';
+import { call, commandOf, path, serverNow, type WireTask, withQuery } from '../api.ts';
 import { brief, count, counted } from '../format.ts';
 import { isGone, type Live, useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
@@ -49,7 +49,14 @@ export function Schedules({ query }: { readonly query: URLSearchParams }) {
                   )}
                 </td>
                 <td>
-                  {one.lastFiredFor === null ? <span class="quiet">Not yet</span> : <Runs of={one} />}
+                  {one.lastFiredFor === null ? (
+                    <span class="quiet">
+                      Not yet
+                      <Missed of={one} />
+                    </span>
+                  ) : (
+                    <Runs of={one} />
+                  )}
                   {one.refusal !== null && <p class="error">{one.refusal}</p>}
                 </td>
                 <td class="actions">
@@ -76,8 +83,12 @@ const RUN_ICONS = {
   leased: Ellipsis,
 };
 
+const Missed = ({ of: { missed } }: { readonly of: ScheduleSummary }) =>
+  missed > 0 ? <span class="error">, {count(missed)} missed</span> : null;
+
 /** The last runs, the oldest first. */
-function Runs({ of: { topic, fired, missed, lastFiredFor, lastTasks } }: { readonly of: ScheduleSummary }) {
+function Runs({ of }: { readonly of: ScheduleSummary }) {
+  const { topic, fired, lastFiredFor, lastTasks } = of;
   // A run keeps its slot while newer ones arrive, so a firing costs one new call.
   const slotOf = (index: number): number => (fired - lastTasks.length + index) % RUNS_KEPT;
   const slots = Array.from({ length: RUNS_KEPT }, (_, slot) => {
@@ -100,7 +111,7 @@ function Runs({ of: { topic, fired, missed, lastFiredFor, lastTasks } }: { reado
       </div>
       <small>
         {counted(fired, 'run')}, the last <Ago at={lastFiredFor!} />
-        {missed > 0 && <span class="error">, {count(missed)} missed</span>}
+        <Missed of={of} />
         {last === undefined && '. It went to another topic.'}
       </small>
       {info !== null && runs.some(({ live }) => isGone(live)) && <Retention info={info} />}
@@ -188,7 +199,8 @@ function Pause({ name, isPaused }: { readonly name: string; readonly isPaused: b
 function RunNow({ name }: { readonly name: string }) {
   const run = async (): Promise<string> => {
     const { topic, pattern: _p, timeZone: _z, catchUpMs: _c, ifUpdatedAt: _u, ...task } = await inputOf(name);
-    await call('POST', path('topics', topic, 'tasks'), { tasks: [task] });
+    const metadata = { ...task.metadata, ...firingMetadata(name, serverNow()) };
+    await call('POST', path('topics', topic, 'tasks'), { tasks: [{ ...task, metadata }] });
     return `Put a task of ${name} into ${topic}.`;
   };
   return (

@@ -139,6 +139,6 @@ function Diagnosis({ info, why, cursors, attempts, isTroubled }: Findings) {
 function idle({ counts: { leased, delayed } }: TopicInfo, until: number | null): string {
   if (leased > 0) return 'Tasks are running, and no other task is ready';
   return delayed > 0
-    ? `The next task is due${until === null ? ' later' : ` in ${brief(until - serverNow())}`}`
+    ? `The next task is due${until === null ? ' later' : until <= serverNow() ? ' now' : ` in ${brief(until - serverNow())}`}`
     : 'No task is waiting';
 }

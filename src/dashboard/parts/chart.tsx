@@ -62,7 +62,7 @@ export function Chart(props: Props) {
         <h3>
           {title}{' '}
           {props.axis === 'rate' && cutAt(lines.map(({ values }) => values)) !== null && (
-            <small>peak cut off: {show(Math.max(...all))}</small>
+            <small>▲ peak cut off: {show(Math.max(...all))}</small>
           )}
           {props.axis === 'duration' && <small>log scale</small>}
         </h3>
@@ -114,6 +114,28 @@ function withWholeBars({ data: [times] }: uPlot, min: number, max: number): uPlo
   return [min - half, max + half];
 }
 
+/** Draws an arrowhead above each value that the y axis cuts off. */
+function markBreaks(chart: uPlot): void {
+  const {
+    ctx,
+    bbox,
+    data: [times, ...series],
+  } = chart;
+  const size = 3.5 * uPlot.pxRatio;
+  ctx.save();
+  ctx.fillStyle = colour('quiet')();
+  ctx.beginPath();
+  for (const [index, at] of [...times].entries()) {
+    if (series.every((values) => (values[index] ?? 0) <= chart.scales.y!.max!)) continue;
+    const x = chart.valToPos(at, 'x', true);
+    ctx.moveTo(x - size, bbox.top - size / 2);
+    ctx.lineTo(x, bbox.top - 2 * size);
+    ctx.lineTo(x + size, bbox.top - size / 2);
+  }
+  ctx.fill();
+  ctx.restore();
+}
+
 function optionsOf(
   { lines, show, axis: kind, hasBars }: Props,
   width: number,
@@ -138,7 +160,7 @@ function optionsOf(
       // Without a mouse, the value of a tap stays until the next tap.
       ...(matchMedia('(hover: none)').matches && { bind: { mouseleave: () => null } }),
     },
-    hooks: { setCursor: [({ cursor }) => onPointer(cursor.idx ?? null)] },
+    hooks: { setCursor: [({ cursor }) => onPointer(cursor.idx ?? null)], draw: kind === 'rate' ? [markBreaks] : [] },
     scales: { y: Y_AXES[kind].scale, ...(hasBars && { x: { range: withWholeBars } }) },
     axes: [
       {

@@ -25,8 +25,8 @@ import { optionalInteger } from '../../core/numbers.ts';
 import {
   dueFirings,
   firingId,
+  firingMetadata,
   isAhead,
-  SCHEDULE_METADATA,
   type ScheduleDefinition,
   type ScheduleRow,
   type ScheduleState,
@@ -242,7 +242,7 @@ function stateAfterChange(
 
 /** The task of a firing. Its metadata has the name of the schedule and the time of the firing. */
 function taskOf(row: ScheduleRow, at: number): TaskInput {
-  const own = { [SCHEDULE_METADATA.name]: row.name, [SCHEDULE_METADATA.firedFor]: new Date(at).toISOString() };
+  const own = firingMetadata(row.name, at);
   return {
     payload: decode(row.payload),
     messageId: firingId(row, at),
