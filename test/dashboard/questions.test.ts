@@ -80,6 +80,33 @@ it('what got slower since yesterday? The overview names it, and its chart has a 
   await expectAccessible(page);
 });
 
+it('what got slower, if many topics wait for one? The overview names that one first, and all on request', async () => {
+  const others = Array.from({ length: 7 }, (_, index) => `other-${index}`);
+  const fill: Parameters<typeof startFilled>[0] = async (queue, skip) => {
+    const work = async (topics: readonly string[], runMs: number) => {
+      const leased = await queue.lease({ topics, max: 100 });
+      await skip(runMs);
+      await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+    };
+    for (const runMs of [500, 10_000]) {
+      for (const topic of ['pdf', ...others]) await queue.enqueue(topic, tasksOf(10));
+      await work(['pdf'], runMs);
+      await work(others, 0);
+      await skip(20_000);
+      const isRecorded = async () => (await queue.history('other-0')).completed.includes(10);
+      await vi.waitUntil(isRecorded, { timeout: 30_000 });
+      if (runMs === 500) await skip(25 * HOUR);
+    }
+  };
+  const shared = await startFilled(fill, { agoMs: 25 * HOUR + 60_000 });
+  const { page } = await openPage(browser, `${shared.url}/ui/`);
+  onTestFinished(() => page.context().close().then(shared.close));
+  const card = page.locator('.card', { hasText: 'Slower than yesterday' });
+  await card.getByRole('button', { name: 'Show all' }).click();
+  await card.getByRole('row', { name: 'Waiting time' }).nth(6).waitFor();
+  expect(await card.getByRole('row').nth(1).innerText()).toMatch(/^pdf\s+Running time/);
+});
+
 it('what is a new queue doing? Its charts show five minutes, not an empty hour', async () => {
   const young = await startFilled(
     async (queue, skip) => {

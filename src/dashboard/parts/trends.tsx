@@ -1,4 +1,5 @@
 /** Lists the topics and prefixes whose tasks wait or run longer than yesterday. */
+import { useState } from 'preact/hooks';
 import type { Trends } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
 import { path } from '../api.ts';
@@ -18,6 +19,7 @@ const SHOWN = 6;
 
 export function Slower() {
   const trends = useLive<Trends>(path('admin', 'trends'), 60_000).data?.trends;
+  const [showsAll, setShowsAll] = useState(false);
   if (trends === undefined) return null;
   const slower = trends
     .flatMap(({ scope, recent, yesterday }) =>
@@ -28,7 +30,8 @@ export function Slower() {
       }),
     )
     .filter(({ now, before, factor, least }) => factor >= least.factor && now - before >= least.ms)
-    .sort((a, b) => b.factor - a.factor);
+    // Running times come first. One slow handler makes the tasks of all topics wait that share its workers.
+    .sort((a, b) => Number(a.measure === 'waitMs') - Number(b.measure === 'waitMs') || b.factor - a.factor);
   // Omits a prefix if a topic or prefix below it is slower too, because that is the likely cause.
   const causes = slower.filter(
     ({ scope, measure }) =>
@@ -39,7 +42,14 @@ export function Slower() {
     <Card
       title="Slower than yesterday"
       aside={<small>95th percentile: the latest 1–2 hours of work against 24–48 hours ago</small>}
-      note={causes.length > SHOWN && `These are the ${SHOWN} largest of ${causes.length} changes.`}
+      note={
+        !showsAll &&
+        causes.length > SHOWN && (
+          <button type="button" onClick={() => setShowsAll(true)}>
+            Show all {causes.length} changes
+          </button>
+        )
+      }
     >
       {slower.length === 0 ? (
         <p class="padded quiet">
@@ -49,7 +59,7 @@ export function Slower() {
         </p>
       ) : (
         <Table heads={['Topic', 'Measure', 'Yesterday#', 'Today#', 'Change#']}>
-          {causes.slice(0, SHOWN).map(({ scope, measure, now, before, factor }) => (
+          {causes.slice(0, showsAll ? undefined : SHOWN).map(({ scope, measure, now, before, factor }) => (
             <tr key={scope + measure}>
               <th scope="row">
                 <a class="name" href={toScope(scope, { tab: 'charts', span: '7d' })}>
