@@ -43,14 +43,15 @@ function maskedText(reason: string): string {
 /** Matches a field of JSON with its text or number. The text may be cut off. */
 const JSON_FIELD = /"(\w{1,64})": ?(?:"((?:[^"\\]|\\.)*)"?|(-?[\d.]+))/g;
 const CODE_FIELD = /^(?:code|errno|status|status_?code)$/i;
+const MESSAGE_FIELD = /error|message|reason|^(?:detail|msg|name|title|type)$/i;
 
-/** Masks a reason. In JSON, such as a thrown plain object, it masks within each value, and keeps the codes. */
+/** Masks a reason. Of JSON, such as a thrown plain object, it keeps the codes and the masked messages. */
 function masked(reason: string): string {
   if (!reason.startsWith('{"')) return maskedText(reason);
   return reason.replace(JSON_FIELD, (field, name: string, text: string | undefined) =>
     CODE_FIELD.test(name)
       ? field
-      : `"${name}":${text === undefined ? '…' : `"${maskedText(text.replaceAll('\\"', '"'))}"`}`,
+      : `"${name}":${text === undefined || !MESSAGE_FIELD.test(name) ? '…' : `"${maskedText(text.replaceAll('\\"', '"'))}"`}`,
   );
 }
 

@@ -21,6 +21,8 @@ const READ_OF_TOPIC = 1_000;
  * failure cannot hide a new one.
  */
 const READ_OF_RECENT = 20;
+/** A summary passes over this many discarded or redriven dead letters for the cost of reading one. */
+const GONE_PER_READ = 20;
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;
 
@@ -37,9 +39,9 @@ export async function deadLetterSummary(
     let unspent = READ;
     for (const topic of new Set([...first.dead, ...lastFailed])) {
       if (unspent <= 0 && !lastFailed.includes(topic)) continue;
-      const sample = await lettersOf(engine, topic, unspent > 0 ? READ_OF_TOPIC : READ_OF_RECENT);
+      const { gone, ...sample } = await lettersOf(engine, topic, unspent > 0 ? READ_OF_TOPIC : READ_OF_RECENT);
       samples.push(sample);
-      unspent -= sample.read;
+      unspent -= sample.read + gone / GONE_PER_READ;
     }
     return { at, dead: sums.counts.dead, isLowerBound: sums.isLowerBound, ...mergeSamples(samples) };
   };
@@ -47,10 +49,15 @@ export async function deadLetterSummary(
 }
 
 /**
- * Groups up to `limit` dead letters of a topic by their reason. It reads the newest ids first. If some of those are no
- * longer dead letters, it fills up with the oldest.
+ * Groups about `limit` dead letters of a topic by their reason. It reads the newest ids first. If too many of those are
+ * no longer dead letters, it fills up with the oldest.
+ * @returns also the number of ids that it has passed over
  */
-async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: number): Promise<Sample> {
+async function lettersOf(
+  { loader, topicScan }: Engine,
+  topic: Topic,
+  limit: number,
+): Promise<Sample & { gone: number }> {
   const log = topic.log(DEAD_TIER).toRow();
   const { completionCursor, nextId } = log;
   const groups = new Map<string, DeadLetterGroup>();
@@ -80,10 +87,16 @@ async function lettersOf({ loader, topicScan }: Engine, topic: Topic, limit: num
       );
     }
   };
-  const newest = Math.max(completionCursor, nextId - limit);
-  await readRange(newest, nextId);
-  await readRange(completionCursor, Math.min(newest, completionCursor + limit - read));
-  return { read, groups: [...groups.values()] };
+  const lowest = Math.max(completionCursor, nextId - GONE_PER_READ * limit);
+  let newest = nextId;
+  while (newest > lowest && read < limit) {
+    const until = newest;
+    newest = Math.max(lowest, until - Math.max(limit - read, Math.min(limit, KNOBS.stepRows)));
+    await readRange(newest, until);
+  }
+  const gone = nextId - newest - read;
+  await readRange(completionCursor, Math.min(newest, completionCursor + Math.max(0, limit - read)));
+  return { gone, read, groups: [...groups.values()] };
 }
 
 /** Merges summaries that cover different topics. */
