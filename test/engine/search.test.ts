@@ -113,6 +113,7 @@ test.each([
   ['{"status":404,"order":503}', undefined, '{"status":404,"order":…}'],
   ['{"code":"57014","hint":null,"message":"time-out', undefined, '{"code":"57014","hint":null,"message":"time-out"'],
   ['{"message":"no tenant \\"acme\\" in 7"}', undefined, '{"message":"no tenant … in …"}'],
+  ['{"error":"declined","customer":"ada"}', undefined, '{"error":"declined","customer":…}'],
   ['no frames', { name: 'Error', code: '23505' }, '23505 no frames'],
   ['Customer not found: 477', thrownAt('h (/app/a.js:1:1)'), 'Error at /app/a.js:1'],
   ['477', { name: 'KeyError', stack: PYTHON }, 'KeyError at /app/hooks.py:12'],
@@ -145,6 +146,42 @@ test('finds a text as the user sees it, although the stored JSON escapes or spac
   await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'relation "users" does not exist' }] });
   for (const contains of ['relation "users"', 'C:\\data', '"to":"ada"', 'a.pdf", "to": "ada"'])
     expect((await queue.findTasks({ contains })).tasks, contains).toHaveLength(1);
+});
+
+test('a text matches the errors of a task, but not what the queue stores beside them', async () => {
+  const { queue } = await started();
+  const traceId = '0af7651916cd43dd8448eb211c80319c';
+  const metadata = { traceparent: `00-${traceId}-b7ad6b7169203331-01`, tenant: 'acme' };
+  await queue.enqueue('hooks', { payload: 'x', metadata }, { idempotencyKey: 'key' });
+  const [task] = await queue.lease({ worker: 'worker-429' });
+  const causes = [{ name: 'SocketError', code: 'EPIPE', message: 'broken pipe' }];
+  const error = { name: 'HttpError', status: 503, stack: '    at send (/app/hooks.js:404:9)', causes };
+  await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'upstream failed', error }] });
+  const { leasedAt } = (await queue.task('hooks', task!.id)).attempts[0]!;
+  const isFound = async (contains: string) => (await queue.tasks('hooks', { contains })).tasks.length === 1;
+  for (const text of ['upstream', 'httperror', '503', 'EPIPE', 'broken pipe', 'acme', traceId])
+    expect(await isFound(text), text).toBe(true);
+  for (const text of [String(leasedAt).slice(0, 5), 'lease', 'reason', 'nack', '429', '404', '8448', 'idempotency'])
+    expect(await isFound(text), text).toBe(false);
+});
+
+test('a summary finds the dead letters between two large groups that were discarded', async () => {
+  const { queue } = await started();
+  for (const [reason, count] of [
+    ['first', 1],
+    ['gone', 1_000],
+    ['middle', 30],
+    ['gone', 1_000],
+  ] as const) {
+    await queue.enqueue('mail', tasksOf(count));
+    const leased = await queue.lease({ max: count });
+    await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true, reason })) });
+  }
+  await queue.discardDeadLetters({ reason: 'gone' });
+  expect((await queue.deadLetterSummary()).groups).toMatchObject([
+    { reason: 'middle', count: 30 },
+    { reason: 'first' },
+  ]);
 });
 
 test('after a group of the newest dead letters has gone, the next summary shows the older ones', async () => {

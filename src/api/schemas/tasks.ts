@@ -264,7 +264,7 @@ export const taskFilters = {
   state: Optional(OneOf(TASK_STATES, 'Lists only tasks in this state. Default: all.')),
   contains: Optional(
     Text(
-      'Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.',
+      'Lists only tasks with this text in their payload, message id or metadata, in the message, class, code or status of an error, or with this short id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.',
       { maxLength: SEARCH_CHARACTERS },
     ),
   ),

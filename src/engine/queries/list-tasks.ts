@@ -7,13 +7,16 @@
 
 import { LIST_ORDERS, type ListRequest, TASK_STATES, type TaskInfo, type TaskPage } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
+import { parseHistory } from '../../core/attempt-history.ts';
 import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, PREVIEW_CHARACTERS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { type Payload, parsingBytes } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { isFromKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { failureKind } from '../../core/reason.ts';
+import { isFiringId } from '../../core/schedule.ts';
 import { parseShortId, shortIdOf } from '../../core/short-id.ts';
 import { includesText } from '../../core/text-search.ts';
 import { contentBytes, DELAYED_TIER, isContentRef, type TaskRow } from '../../storage/tables.ts';
@@ -219,17 +222,41 @@ function add(page: Page, task: AnyTask, now: number): boolean {
   return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
 }
 
-/** Whether a visible field of the task contains the page's text, or the text is one of the task's ids. */
+/** A shorter text would match generated values by chance, such as the id of a trace. */
+const LONG_TEXT = 16;
+const TRACE_FIELDS: readonly string[] = ['traceparent', 'tracestate'];
+
+/**
+ * Whether the task's content or one of its errors contains the page's text, or the text is one of the task's ids. The
+ * times and field names that the queue stores beside them do not count.
+ */
 function hasText({ uid, payload, metadata, messageId, reason, history }: AnyTask, page: Page): boolean {
   const { text, jsonTexts, shortId } = page;
+  const isIn = (part: string | null): boolean => part !== null && includesText(part.toLowerCase(), text);
+  const isInJson = (part: Payload | null): boolean =>
+    part !== null && includesAny(textOf(part).toLowerCase(), jsonTexts);
+  const isLong = text.length >= LONG_TEXT;
   return (
     text === '' ||
     (shortId !== null && shortIdOf(uid) === shortId) ||
     (text.length >= uid.length && text.startsWith(uid.toLowerCase())) ||
-    [messageId, reason].some((part) => part !== null && includesText(part.toLowerCase(), text)) ||
-    [payload, metadata, history].some((part) => part !== null && includesAny(textOf(part).toLowerCase(), jsonTexts))
+    (isIn(messageId) && (isLong || !(isFromKey(messageId!) || isFiringId(messageId!)))) ||
+    isIn(reason) ||
+    isInJson(payload) ||
+    // Parses only JSON that has the text somewhere.
+    (isInJson(metadata) && (isLong || isInJson(withoutTrace(metadata!)))) ||
+    (isInJson(history) && errorTextsOf(history).some(isIn))
   );
 }
+
+const withoutTrace = (metadata: string): string =>
+  JSON.stringify(JSON.parse(metadata), (name, value) => (TRACE_FIELDS.includes(name) ? undefined : value));
+
+/** The messages, classes, codes and statuses of all errors of a task, and of their causes. */
+const errorTextsOf = (history: string | null): readonly string[] =>
+  parseHistory(history)
+    .flatMap(({ reason, error }) => [{ ...error, message: reason }, ...(error?.causes ?? [])])
+    .flatMap(({ message, name, code, status }) => [message, name, code, status].map((part) => String(part ?? '')));
 
 const UTF8 = new TextDecoder();
 /** Payloads of bytes often hold text, such as JSON that the producer has encoded itself. */

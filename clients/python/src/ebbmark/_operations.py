@@ -39,8 +39,9 @@ class Operations(ABC):
         Raises QueueError: `topic-invalid`, `topic-not-found`.
 
         state: Lists only tasks in this state. Default: all.
-        contains: Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short
-            id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.
+        contains: Lists only tasks with this text in their payload, message id or metadata, in the message, class, code
+            or status of an error, or with this short id. Ignores case, and reads bytes as UTF-8. One call searches a
+            few thousand tasks.
         reason: Lists only tasks that failed for this reason, as `dead_letter_summary` reports it.
         order: The order within a priority. Delayed tasks come in the order of their due times. Default: `oldest`.
         preview: Omits progress, results and the errors of attempts, and gives only 200 characters of each payload, as
@@ -542,8 +543,9 @@ class Operations(ABC):
 
         prefix: Selects only topics whose names begin with this text.
         state: Lists only tasks in this state. Default: all.
-        contains: Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short
-            id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.
+        contains: Lists only tasks with this text in their payload, message id or metadata, in the message, class, code
+            or status of an error, or with this short id. Ignores case, and reads bytes as UTF-8. One call searches a
+            few thousand tasks.
         reason: Lists only tasks that failed for this reason, as `dead_letter_summary` reports it.
         limit: The maximum number of tasks. Default: 50.
         """
@@ -577,8 +579,9 @@ class Operations(ABC):
 
         prefix: Selects only topics whose names begin with this text.
         state: Lists only tasks in this state. Default: all.
-        contains: Lists only tasks with this text in their payload, message id, metadata or reasons, or with this short
-            id. Ignores case, and reads bytes as UTF-8. One call searches a few thousand tasks.
+        contains: Lists only tasks with this text in their payload, message id or metadata, in the message, class, code
+            or status of an error, or with this short id. Ignores case, and reads bytes as UTF-8. One call searches a
+            few thousand tasks.
         reason: Lists only tasks that failed for this reason, as `dead_letter_summary` reports it.
         limit: The maximum number of tasks from each server. Default: 50.
         after: The `after` of the page before.
