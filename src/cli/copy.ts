@@ -29,8 +29,14 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
   const address = readAddress('TO', { ...flags, store: to }, env);
   const isSameFile =
     address.kind === 'sqlite' && origin.kind === 'sqlite' && resolve(address.path) === resolve(origin.path);
-  if (to === from || isSameFile || (address.kind === 'sqlite' && address.path === ':memory:')) {
+  const isSameKeyspace = address.kind === 'cassandra' && to.split('?')[0] === from.split('?')[0];
+  if (isSameKeyspace || isSameFile || (address.kind === 'sqlite' && address.path === ':memory:')) {
     throw usage(`${word(to)} cannot take the copy. Name a new file or keyspace, such as sqlite:./copy.db`);
+  }
+  if (address.kind === 'sqlite' && !existsSync(address.path) && existsSync(`${address.path}-wal`)) {
+    throw new CommandError(
+      `${address.path}-wal is left from an earlier store. If you have deleted that store, delete this file too. Otherwise name another target.`,
+    );
   }
   if (address.kind === 'cassandra') checkDurabilityNamed(from, to);
   // A new file has every payload, so only its owner may read it, as with a backup.
@@ -44,7 +50,7 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
     await withTables({ ...flags, store: to }, env, ifMissing, async (target) => {
       const copying = copyStore(source, target, { keep, progress: progressLines() });
       const { entries, messages, found } = await copying.catch((error) => explainUnfinished(error, source, from));
-      const summary = `Copied ${counted(entries, 'task row')} and ${counted(messages, 'message id')} to ${target.description}.`;
+      const summary = `Copied ${counted(entries, 'task row')} and ${counted(messages, 'message id')} to ${target.description}, with all settings, schedules and keys.`;
       const fate = keep ? 'Both stores now have the same tasks: serve only one.' : `${source.description} is sealed.`;
       print({}, null, () => `${summary} ${fate}`);
       if (found === 0) return;

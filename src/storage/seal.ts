@@ -14,7 +14,7 @@ export class StoreSealedError extends Error {
     const unseal = `Or use it anyway:  ebbmark unseal --store ${shellWord(store)}`;
     const messages = {
       moved: `${store} was moved to ${peer}. Use that store.\n${unseal}`,
-      source: `${store} is being copied to ${peer}. Repeat that ebbmark copy to finish it.\n${unseal}`,
+      source: `${store} is being copied to ${peer}. Repeat that ebbmark copy to finish it; a backup needs --keep again.\n${unseal}`,
       target: `${store} is an incomplete copy of ${peer}. Repeat that ebbmark copy to finish it, or delete this store.`,
     };
     super(messages[state]);

@@ -29,6 +29,14 @@ it('names the argument that has a wrong address', async () => {
   expect((await run(['copy', 'sqlite:old.db', 'new.db'])).err).toMatch(/^TO: "new.db" is not the address of a store/);
 });
 
+it('names the log of a deleted target, and refuses a keyspace as its own target', async () => {
+  const target = join(tempDir(), 'deleted.db');
+  writeFileSync(`${target}-wal`, 'frames');
+  expect((await run(['copy', 'sqlite:any.db', `sqlite:${target}`])).err).toContain('deleted.db-wal is left from');
+  const keyspace = 'cassandra://127.0.0.1/queue';
+  expect((await run(['copy', keyspace, `${keyspace}?shards=128`])).err).toContain('Name a new file or keyspace');
+});
+
 it('tells interim counts from the total, protects the new file, and creates none when it refuses', async () => {
   const store = `sqlite:${join(tempDir(), 'old.db')}`;
   const queue = await openQueue({ store });
