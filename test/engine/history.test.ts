@@ -109,6 +109,21 @@ test('Q10: among thousands of topics it keeps the busy one, and the sums stay ex
     expect(JSON.parse(value).length).toBeLessThanOrEqual(40);
 });
 
+test('counts an enqueue that ends after the interval of its call was recorded', async () => {
+  const server = await recording();
+  await server.queue.enqueue('mail', { payload: 1 });
+  const read = server.store.read.bind(server.store);
+  server.store.read = async (table, keys) => {
+    if (table === 'message') await new Promise<void>((resolve) => server.clock.environment.timer(15_000, resolve));
+    return read(table, keys);
+  };
+  const slow = server.queue.enqueue('mail', { payload: 2, messageId: 'slow' });
+  await server.settle();
+  await server.pass(40_000);
+  await slow;
+  expect(sum((await server.queue.history('mail')).enqueued)).toBe(2);
+});
+
 test('does not count a refused commit', async () => {
   const server = await recording();
   await server.queue.enqueue('mail', { payload: 1 });

@@ -42,6 +42,8 @@ interface Interval {
 export class Activity {
   /** The oldest interval first. */
   #intervals: readonly Interval[] = [];
+  /** The end of the last interval that was reported. The recorder would miss an event that is added before it. */
+  #reportedUntil = Number.NEGATIVE_INFINITY;
   /** The scopes that have a chart. */
   #charted: ReadonlySet<string> = new Set();
 
@@ -69,6 +71,7 @@ export class Activity {
    */
   recentEvents(now: number, charted: readonly string[]): RecentEvents {
     this.#charted = new Set(charted);
+    this.#reportedUntil = now - (now % INTERVAL_MS);
     const ended = this.#recent(now).filter(({ at }) => at + INTERVAL_MS <= now);
     return { intervals: ended.map((interval) => ({ at: interval.at, scopes: this.#reported(interval) })) };
   }
@@ -116,10 +119,11 @@ export class Activity {
     return this.#intervals.filter(({ at }) => at + withinMs > now && at <= now);
   }
 
-  #intervalAt(now: number): Interval {
+  #intervalAt(time: number): Interval {
     const last = this.#intervals.at(-1);
     // A slow call may pass a time from an earlier interval, and is counted in the latest one. A much earlier time means
     // that the clock was set back, and starts a new interval.
+    const now = time > this.#reportedUntil - KEPT_MS ? Math.max(time, this.#reportedUntil) : time;
     if (last !== undefined && now < last.at + INTERVAL_MS && now > last.at - KEPT_MS) return last;
     const next: Interval = {
       at: now - (now % INTERVAL_MS),
