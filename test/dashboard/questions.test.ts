@@ -104,7 +104,7 @@ it('what got slower, if many topics wait for one? The overview names that one fi
   const card = page.locator('.card', { hasText: 'Slower than yesterday' });
   await card.getByRole('button', { name: 'Show all' }).click();
   await card.getByRole('row', { name: 'Waiting time' }).nth(6).waitFor();
-  expect(await card.getByRole('row').nth(1).innerText()).toMatch(/^pdf\s+Running time/);
+  expect(await card.getByRole('row').nth(1).textContent()).toMatch(/^pdfRunning time/);
 });
 
 it('what is a new queue doing? Its charts show five minutes, not an empty hour', async () => {

@@ -181,6 +181,7 @@ const Failure = ({ of: { reason, error }, isOpen }: { readonly of: AttemptInfo; 
         Caused by <b>{classOf(cause)}</b>: {cause.message}
       </p>
     ))}
+    {error !== null && error.stack === undefined && <small>No stack is kept for this attempt.</small>}
     {error?.stack !== undefined && (
       <details open={isOpen}>
         <summary>Stack</summary>
