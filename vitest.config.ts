@@ -10,12 +10,15 @@ const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra
 const AWS = ['test/ingest/{s3-*,sqs,conformance/queues}.test.ts'];
 /** These start the command line, each test in processes of its own. */
 const CLI = ['test/cli/**/*.test.ts'];
-/** These start processes or PostgreSQL, or try thousands of cases. They would make `npm test` twice as long. */
+/** These start processes or PostgreSQL, try thousands of cases, or move many megabytes. They would double the time of `npm test`. */
 const THOROUGH = [
   'test/{start,client/examples,examples/demo,deploy/deploy,docs/readme,docs/types}.test.ts',
   'test/{outbox,ingest,ingest/conformance}/postgres.test.ts',
   'test/{simulation/simulate,ingest/simulation/simulation,engine/reference}.test.ts',
-  'test/{storage/sqlite/journal,http/exhaustion}.test.ts',
+  'test/{storage/sqlite/journal,http/exhaustion,http/confinement}.test.ts',
+  'test/{cluster/forwarding,cluster/partial-outage,cassandra/commit-size,copy/copy}.test.ts',
+  'test/{engine/parking,engine/step-bytes,queue/selections,testing/test-queue}.test.ts',
+  'test/{crawler/links,ingest/formats}.test.ts',
 ];
 const NOT_FAST = ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS];
 
