@@ -62,7 +62,8 @@ export class Delivery implements Task, LeaseListener {
    */
   onRefused: ((error: QueueError) => void) | null = null;
   #payload: unknown;
-  #hasBegun = false;
+  /** When user code got the task, by `performance.now()`. Null: not yet. */
+  #begunAt: number | null = null;
   #isSettled = false;
   #hasEnded = false;
   /** The reason of the aborted signal. Null: not aborted. */
@@ -131,7 +132,7 @@ export class Delivery implements Task, LeaseListener {
 
   /** Marks the task as handed to user code, and starts the subscriber's time-out. */
   begin(onClosed: (() => void) | null): this {
-    this.#hasBegun = true;
+    this.#begunAt = performance.now();
     this.#onClosed = onClosed;
     if (this.#host.maxRunMs !== null) this.#lease.limit(this.#host.maxRunMs);
     return this;
@@ -148,12 +149,12 @@ export class Delivery implements Task, LeaseListener {
   }
 
   timedOut(reason: AttemptEndedError): void {
-    if (!this.#hasBegun || this.isAborted) {
+    if (this.#begunAt === null || this.isAborted) {
       void this.giveBack();
       return;
     }
     this.#host.report(reason, 'attempt', this);
-    const nack = { reason: reason.message, timedOut: true };
+    const nack = { reason: reason.message, timedOut: true, ranMs: this.#ranMs };
     void this.#inBackground(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack)));
     this.#abortSignal(reason);
   }
@@ -172,7 +173,7 @@ export class Delivery implements Task, LeaseListener {
       if (this.#onClosed !== null) this.#abortSignal(reason);
       return;
     }
-    if (this.#hasBegun) this.#graceTimer = setTimeout(() => this.giveBack(), ABORT_GRACE_MS);
+    if (this.#begunAt !== null) this.#graceTimer = setTimeout(() => this.giveBack(), ABORT_GRACE_MS);
     else void this.giveBack();
     this.#abortSignal(reason);
   }
@@ -190,13 +191,13 @@ export class Delivery implements Task, LeaseListener {
   }
 
   success(result?: unknown): Promise<void> {
-    return handled(this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result)));
+    return handled(this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result, this.#ranMs)));
   }
 
   fail(reason: unknown, change: TaskChange = {}): Promise<void> {
     // A drain has interrupted the handler, so its failure must not cost an attempt.
     if (this.#graceTimer !== undefined) return this.release(change);
-    const nack = nackOf(reason);
+    const nack = { ...nackOf(reason), ranMs: this.#ranMs };
     return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack, change)));
   }
 
@@ -211,6 +212,10 @@ export class Delivery implements Task, LeaseListener {
 
   saveProgress(position: unknown): Promise<void> {
     return handled(this.#save(position));
+  }
+
+  get #ranMs(): number {
+    return this.#begunAt === null ? 0 : Math.round(performance.now() - this.#begunAt);
   }
 
   #abortSignal(reason: unknown): void {

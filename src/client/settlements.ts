@@ -17,7 +17,7 @@ type Kind = keyof Items;
 type Entry = { readonly [K in Kind]: { readonly kind: K; readonly item: Items[K] } }[Kind];
 
 /** An upper bound for the size of an item in a call, without its content and its failure. */
-const bytesOf = (leaseId: string): number => Buffer.byteLength(leaseId) + 100;
+const bytesOf = (leaseId: string): number => Buffer.byteLength(leaseId) + 125;
 
 /** Sends the settlements of a subscriber in batches. Retries are safe, because settlements are idempotent. */
 export class Settlements {
@@ -44,10 +44,10 @@ export class Settlements {
   }
 
   /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
-  ack(leaseId: string, result: unknown): Promise<SettleItem> {
-    if (result === undefined) return this.#settlements.add({ kind: 'ack', item: { leaseId } }, bytesOf(leaseId));
+  ack(leaseId: string, result: unknown, ranMs: number): Promise<SettleItem> {
+    if (result === undefined) return this.#settlements.add({ kind: 'ack', item: { leaseId, ranMs } }, bytesOf(leaseId));
     const { value, length } = copyContent(result, '/result');
-    return this.#settlements.add({ kind: 'ack', item: { leaseId, result: value } }, bytesOf(leaseId) + length);
+    return this.#settlements.add({ kind: 'ack', item: { leaseId, result: value, ranMs } }, bytesOf(leaseId) + length);
   }
 
   /** Fails an attempt. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */

@@ -1,8 +1,10 @@
 /** The client keeps the order of publishes, and holds tasks exactly as long as it needs them. */
 import { setImmediate } from 'node:timers/promises';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { UnrecoverableError } from '../../src/client/errors.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually } from '../http/support/server.ts';
+import { tasksOf } from '../support/queue.ts';
 import { startTapped } from './support/queue.ts';
 
 it('publishes arrive in their order, also if a call is slow and each has its own publisher', async () => {
@@ -49,4 +51,26 @@ it('a worker that has become slow releases the tasks that it has leased ahead', 
     if (queue.status().delivered > 200) await eventually(() => performance.now() > until);
   });
   await released.promise;
+});
+
+it('a settlement tells how long the handler ran, without the wait of a prefetched task', async () => {
+  const ranMs: number[] = [];
+  const { queue, client } = await startTapped((queue) => ({
+    settle: (request) => {
+      for (const item of [...(request.ack ?? []), ...(request.nack ?? [])]) ranMs.push(item.ranMs!);
+      return queue.settle(request);
+    },
+  }));
+  await queue.enqueue('t', tasksOf(2));
+  const clock = performance.now.bind(performance);
+  let skippedMs = 0;
+  const spy = vi.spyOn(performance, 'now').mockImplementation(() => clock() + skippedMs);
+  onTestFinished(() => spy.mockRestore());
+  void client.subscriber('t', { prefetch: 1, leaseMs: '1h' }).run(() => {
+    if (skippedMs > 0) throw new UnrecoverableError('quick');
+    skippedMs = 60_000;
+  });
+  await eventually(() => ranMs.length === 2);
+  expect(queue.status().delivered).toBe(2);
+  expect(ranMs.map((ms) => ms >= 60_000)).toEqual([true, false]);
 });

@@ -131,6 +131,19 @@ it('offers nothing that the server refuses in a folder that is too deep for a pr
   expect(faults).toEqual([]);
 });
 
+it('names the refusals of each topic after the redrive of a group', async () => {
+  for (const topic of ['full/a', 'full/b']) {
+    await queue.enqueue(topic, tasksOf(1));
+    await queue.settle({ nack: [{ leaseId: (await leaseOne(topic)).leaseId, dead: true }] });
+  }
+  const page = await open('#/dead?prefix=full%2F');
+  const refused = [{ id: '1', code: 'topic-full', detail: 'The topic is full' }];
+  await page.route('**/redrive', (route) => route.fulfill({ json: { redriven: 0, refused } }));
+  await page.getByRole('button', { name: 'Redrive' }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Redrive' }).click();
+  await page.getByText(/refused 1 in full\/[ab].*refused 1 in full\/[ab]/).waitFor();
+});
+
 it('does not cancel a ticked dead letter that runs again by now', async () => {
   await queue.enqueue('ticked', [{ payload: 1, messageId: 'invoice-7' }]);
   await queue.settle({ nack: [{ leaseId: (await leaseOne('ticked')).leaseId, dead: true }] });

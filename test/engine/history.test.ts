@@ -60,6 +60,24 @@ test('records rates, backlog and durations for all topics, a prefix and a topic,
   }
 });
 
+test.each([
+  ['ack', 20, 20],
+  ['nack', 20, 20],
+  ['ack', 60_000, 3_000],
+] as const)(
+  'an %s with a ranMs of %i, three seconds after the lease, counts as a run of %i ms',
+  async (kind, ranMs, runMs) => {
+    const server = await recording();
+    await server.queue.enqueue('sms', { payload: 1 });
+    const [task] = await server.queue.lease({ topics: ['sms'], max: 1 });
+    await server.pass(3_000);
+    await server.queue.settle({ [kind]: [{ leaseId: task!.leaseId, ranMs }] });
+    await server.pass(20_000);
+    const history = await server.queue.history('sms', { span: '5m' });
+    expect(Math.abs(highest(history.runMs.p50) / runMs - 1)).toBeLessThan(0.13);
+  },
+);
+
 test('the counts of a worker cover a whole minute, also early in an interval', async () => {
   const server = await recording();
   for (let round = 0; round < 14; round++) await work(server, 'steady', 0, 5_000);

@@ -26,7 +26,9 @@ export const History = Strict(
     leased: series(),
     dead: series(),
     waitMs: percentiles('How long tasks were ready before their lease. Off by at most 13 %.'),
-    runMs: percentiles('How long attempts took. Off by at most 13 %.'),
+    runMs: percentiles(
+      'How long handlers ran: the `ranMs` of a settlement, or else the length of the lease. Off by at most 13 %.',
+    ),
   },
   'Each series has one value for each step, the oldest first. Null: nothing was recorded.',
 );

@@ -5,6 +5,7 @@ import {
   LEASE_MS,
   LEASE_TASKS,
   LEASE_TOPICS,
+  RUN_MS,
   SETTLE_ITEMS,
   TIERS,
   TOPIC_BYTES,
@@ -128,6 +129,14 @@ const taskChange = {
 };
 export const TaskChange = Strict(taskChange, "A worker's changes to a task that it fails or releases.");
 
+const ranMs = Optional(
+  Within(
+    { min: 0, max: RUN_MS.max },
+    'How long the handler ran, in milliseconds, for the charts. Default and maximum: the time since the lease began.',
+    25,
+  ),
+);
+
 const Settlements = <F extends Fields>(description: string, fields: F, keywords?: object) =>
   Optional(
     List(Strict({ leaseId, ...fields }, undefined, keywords), description, {
@@ -145,6 +154,7 @@ export const SettleRequest = Strict(
           inBase64('a `result`'),
         ),
       ),
+      ranMs,
     }),
     nack: Settlements('Fails attempts. The queue retries each task that has attempts left.', {
       delayMs: Optional(
@@ -162,6 +172,7 @@ export const SettleRequest = Strict(
       error: Optional(AttemptError),
       timedOut: Optional(Flag('Records the attempt as `timed-out`.', { examples: [true] })),
       dead: Optional(Flag('Makes the task a dead letter now, even if it has attempts left.', { examples: [true] })),
+      ranMs,
       ...taskChange,
     }),
     extend: Settlements('Extends leases.', {

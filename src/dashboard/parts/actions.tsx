@@ -10,7 +10,7 @@ import { type Bound, checkAction, checkCancel } from '../task-warnings.ts';
 import { Action } from './action-button.tsx';
 import { NUMBER_FIELD } from './basics.tsx';
 import { changeSettings } from './setting-changes.tsx';
-import { failureText, type Outcome } from './toast.tsx';
+import { abridged, failureText, type Outcome } from './toast.tsx';
 
 export const admin = (topic: string, verb: string): string => path('admin', 'topics', topic, verb);
 
@@ -47,7 +47,7 @@ const letters = (dead: number): string => counted(dead, 'dead letter');
 /** Redrives dead letters within the bounds, and says why the server has refused some. */
 export async function redrive(bounds: readonly Bound[], reason?: string): Promise<Outcome> {
   let total = 0;
-  let failure = '';
+  const failures: string[] = [];
   for (const { topic, count: limit } of bounds) {
     try {
       const { redriven, refused } = await call<RedriveResult>('POST', admin(topic, 'redrive'), { reason, limit });
@@ -55,15 +55,15 @@ export async function redrive(bounds: readonly Bound[], reason?: string): Promis
       const number = atLeast(refused.length === REFUSALS_SHOWN) + count(refused.length);
       const oneOfEachKind = new Map(refused.map(({ code, detail }) => [code, detail]));
       if (refused.length > 0)
-        failure = `The server refused ${number} in ${topic}: ${[...oneOfEachKind.values()].join('; ')}`;
+        failures.push(`The server refused ${number} in ${topic}: ${[...oneOfEachKind.values()].join('; ')}.`);
     } catch (error) {
-      if (total === 0) throw error;
-      failure = `Stopped at ${topic}. ${failureText(error as CallError)}`;
+      if (total === 0 && failures.length === 0) throw error;
+      failures.push(`Stopped at ${topic}. ${failureText(error as CallError)}`);
       break;
     }
   }
   const text = `Redrove ${letters(total)}${bounds.length > 1 || bounds[0]!.topic === '*' ? '' : ` of ${bounds[0]!.topic}`}.`;
-  return failure === '' ? text : { text: `${text} ${failure}`, isFailure: true };
+  return failures.length === 0 ? text : { text: [text, ...abridged(failures)].join(' '), isFailure: true };
 }
 
 interface OfTopics {

@@ -13,7 +13,7 @@ import { Action } from './action-button.tsx';
 import { Ago, State, Table } from './basics.tsx';
 import { Match } from './marked-text.tsx';
 import { endOf } from './timeline.tsx';
-import { failureText, isUnknown, type Outcome } from './toast.tsx';
+import { abridged, failureText, isUnknown, type Outcome } from './toast.tsx';
 
 /** Names the topic of some tasks, or counts their topics if there are several. */
 function topicsOf(tasks: readonly WireTask[]): string {
@@ -211,7 +211,7 @@ function Bulk({ tasks, isDisabled, lockDuring, onStart, onDone }: BulkProps) {
     (some: readonly WireTask[], verb: string, change: (task: WireTask, fields: FormData) => Promise<unknown>) =>
     async (fields: FormData): Promise<Outcome> => {
       onStart();
-      let failure = '';
+      const failures: string[] = [];
       let changed = 0;
       const stopped = new Set<string>();
       // One call at a time, the oldest task first, so that retried tasks keep their order.
@@ -221,18 +221,17 @@ function Bulk({ tasks, isDisabled, lockDuring, onStart, onDone }: BulkProps) {
           await change(task, fields);
           changed++;
         } catch (error) {
-          failure = `${taskName(task)}: ${failureText(error as CallError)}`;
+          failures.push(`${taskName(task)}: ${failureText(error as CallError)}`);
           if (isUnknown(error as CallError)) break;
           // After a refusal for another reason, such as a rate limit, the later tasks of the topic would overtake this one.
           if (!(error as CallError).code.startsWith('task-')) stopped.add(task.topic);
         }
       }
       onDone();
-      if (failure === '') return `${verb} ${counted(changed, 'task')}.`;
-      return {
-        text: `${verb} ${changed} of ${counted(some.length, 'task')}. ${failure}${stopped.size > 0 ? ' The later tasks of its topic were left as they are.' : ''}`,
-        isFailure: true,
-      };
+      if (failures.length === 0) return `${verb} ${counted(changed, 'task')}.`;
+      const sentences = [`${verb} ${changed} of ${counted(some.length, 'task')}.`, ...abridged(failures)];
+      if (stopped.size > 0) sentences.push(`The later tasks of ${[...stopped].join(', ')} were left as they are.`);
+      return { text: sentences.join(' '), isFailure: true };
     };
   return (
     <div class="dock">

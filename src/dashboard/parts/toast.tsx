@@ -70,3 +70,15 @@ function Toast({ isForUndo }: { readonly isForUndo: boolean }) {
     </div>
   );
 }
+
+const FAILURES_SHOWN = 4;
+
+/** Shortens the failures of an action to what a toast can hold. It keeps the last one, which may have ended the action. */
+export const abridged = (failures: readonly string[]): readonly string[] =>
+  failures.length <= FAILURES_SHOWN
+    ? failures
+    : failures.toSpliced(
+        FAILURES_SHOWN - 2,
+        failures.length - FAILURES_SHOWN + 1,
+        `(${failures.length - FAILURES_SHOWN + 1} more failures.)`,
+      );

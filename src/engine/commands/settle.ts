@@ -8,7 +8,7 @@ import type { SettleItem, SettleRequest, SettleResult, TaskChange } from '../../
 import { checkCount, checkReason, encodePayload } from '../../api/validate.ts';
 import { checkAttemptError } from '../../core/attempt-error.ts';
 import { backoffMs } from '../../core/backoff.ts';
-import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, SETTLE_ITEMS } from '../../core/bounds.ts';
+import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, RUN_MS, SETTLE_ITEMS } from '../../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import { checkFields, hasOnly } from '../../core/fields.ts';
 import { groupBy } from '../../core/group-by.ts';
@@ -255,6 +255,7 @@ function progress({ state }: Engine, _topic: Topic, row: LeasedRow, { input }: I
 }
 
 function ack(engine: Engine, _topic: Topic, row: LeasedRow, { input }: Item<'ack'>, now: number): undefined {
+  reportRun(engine, row, input);
   try {
     const value = input.result === undefined ? null : encodePayload(input.result, '/result', engine.maxPayloadBytes);
     const key = { topic: row.topic, uid: row.uid, name: 'result' } as const;
@@ -272,9 +273,15 @@ function nack(engine: Engine, topic: Topic, row: LeasedRow, item: Item<'nack'>, 
   const isDead = checkBoolean(input.dead ?? false, '/dead');
   const outcome = checkBoolean(input.timedOut ?? false, '/timedOut') ? 'timed-out' : 'nack';
   const error = input.error === undefined ? null : checkAttemptError(input.error, '/error');
+  reportRun(engine, row, input);
   const waitMs = receivedAt + (delayMs ?? backoffMs(row.attempt, topic.settings, jitter)) - now;
   const change = applyChange(engine, topic, row, input);
   fail(engine, topic, row, { outcome, reason, error, waitMs, byWorker: true, isDead, change }, now);
+}
+
+function reportRun({ activity }: Engine, row: LeasedRow, input: Input<'ack' | 'nack'>): void {
+  const ranMs = optionalInteger(input.ranMs, '/ranMs', 0, RUN_MS.max);
+  if (ranMs !== null) activity.reportRun(row, ranMs);
 }
 
 function releaseItem(engine: Engine, topic: Topic, row: LeasedRow, item: Item<'release'>, now: number): undefined {
@@ -313,8 +320,8 @@ const refused = (leaseId: string, code: ErrorCode, detail: string = ERROR_CODES[
 
 const ITEM = '{"leaseId": "pBLH0mH7xyzw2OeQ3yIcfA.5.17.mail/welcome"}';
 const FIELDS: Readonly<Record<Kind, ReadonlySet<string>>> = {
-  ack: new Set(['leaseId', 'result']),
-  nack: new Set(['leaseId', 'delayMs', 'reason', 'error', 'timedOut', 'dead', 'payload', 'priority']),
+  ack: new Set(['leaseId', 'result', 'ranMs']),
+  nack: new Set(['leaseId', 'delayMs', 'reason', 'error', 'timedOut', 'dead', 'ranMs', 'payload', 'priority']),
   extend: new Set(['leaseId', 'leaseMs']),
   progress: new Set(['leaseId', 'position']),
   release: new Set(['leaseId', 'delayMs', 'payload', 'priority']),

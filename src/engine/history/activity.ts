@@ -46,13 +46,23 @@ export class Activity {
   #reportedUntil = Number.NEGATIVE_INFINITY;
   /** The scopes that have a chart. */
   #charted: ReadonlySet<string> = new Set();
+  readonly #reportedRuns = new WeakMap<TaskRow, number>();
+
+  /**
+   * Takes a worker's word for how long its handler ran, before the lease ends. The lease can be much longer, because a
+   * prefetched task waits in the worker.
+   */
+  reportRun(leased: TaskRow, ms: number): void {
+    this.#reportedRuns.set(leased, ms);
+  }
 
   /** Counts the change of a task. @param before null: the row is new @param by -1 rolls the count back */
   count(topic: Topic, before: TaskRow | null, after: Task, by: 1 | -1): void {
     const change = changeOf(before, after);
     if (change === null) return;
     const { topics, prefixes, workers } = this.#intervalAt(after.changedAt);
-    const ms = before === null ? 0 : after.changedAt - (change === 'leased' ? before.changedAt : before.leasedAt!);
+    const ms =
+      before === null ? 0 : change === 'leased' ? after.changedAt - before.changedAt : this.#runMs(before, after);
     this.#add(topics, topic.name, change, ms, by);
     for (let prefix: Prefix | null = topic.prefix; prefix !== null; prefix = prefix.parent)
       this.#add(prefixes, prefix.key.prefix, change, ms, by);
@@ -93,6 +103,10 @@ export class Activity {
         recentTopics: [...topics],
       }));
     });
+  }
+
+  #runMs(leased: TaskRow, ended: Task): number {
+    return Math.min(ended.changedAt - leased.leasedAt!, this.#reportedRuns.get(leased) ?? Number.POSITIVE_INFINITY);
   }
 
   #add(scopes: Map<string, Events>, scope: string, change: Change, ms: number, by: number): void {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from concurrent.futures import Future
 from datetime import datetime
 from functools import cached_property
@@ -85,6 +86,7 @@ class BaseTask(Generic[Payload]):
         self._wire = task
         self._payload_type = payload_type
         self._settler = settler
+        self._begun_at = time.monotonic()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {safe_id(self._wire)} of {self.topic}, attempt {self.attempt}>"
@@ -110,10 +112,16 @@ class BaseTask(Generic[Payload]):
         return self._settler.is_settled
 
     def _success(self, result: object) -> Future[None]:
-        return self._settler.settle("ack", b"" if result is None else encode_content("result", result) + b",")
+        content = b"" if result is None else encode_content("result", result) + b","
+        return self._settler.settle("ack", content + self._running_time())
 
     def _fail(self, reason: object, payload: object = UNSET, priority: int | None = None) -> Future[None]:
-        return self._settler.settle("nack", failure_fields(reason) + self._change(payload, priority))
+        return self._settler.settle(
+            "nack", failure_fields(reason) + self._change(payload, priority) + self._running_time()
+        )
+
+    def _running_time(self) -> bytes:
+        return b'"ranMs":%d,' % round((time.monotonic() - self._begun_at) * 1000)
 
     def _release(self, delay: Duration | None, payload: object, priority: int | None) -> Future[None]:
         fields = encode_fields(delayMs=milliseconds(delay, "delay"))

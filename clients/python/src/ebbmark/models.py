@@ -789,7 +789,7 @@ class History(Model):
     wait_ms: HistoryWaitMs
     """How long tasks were ready before their lease. Off by at most 13 %."""
     run_ms: HistoryWaitMs
-    """How long attempts took. Off by at most 13 %."""
+    """How long handlers ran: the `ran` of a settlement, or else the length of the lease. Off by at most 13 %."""
 
 
 @dataclass(frozen=True, kw_only=True)
