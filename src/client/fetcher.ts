@@ -22,8 +22,11 @@ import { admitSuspect } from './suspects.ts';
 
 /** If a long poll returns no tasks within this time, the fetcher pauses before the next one. That prevents a busy loop. */
 const MIN_POLL_MS = 100;
-/** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
-const STALE_MS = 500;
+/**
+ * When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. A `prefetch` that the
+ * user has set has a limit too, because the queue cannot tell a long wait in the buffer from a handler that hangs.
+ */
+const STALE_MS = { adaptive: 500, fixed: 10_000 };
 
 /**
  * The fraction of its time-out that a task may spend waiting for a full batch. The time-out starts with the lease.
@@ -311,10 +314,10 @@ export class Fetcher {
     return hasRoom && maxRunMs === null && !isLastAttempt;
   }
 
-  /** When the oldest prefetched task has waited too long, and must be released. Infinity if the user has set `prefetch`. */
+  /** When the oldest prefetched task has waited too long, and must be released. Infinity: the buffer is empty. */
   get #staleAt(): number {
-    const [arrivedAt] = this.#settings.prefetch === null ? this.#buffer.values() : [];
-    return (arrivedAt ?? Number.POSITIVE_INFINITY) + STALE_MS;
+    const [arrivedAt] = this.#buffer.values();
+    return (arrivedAt ?? Number.POSITIVE_INFINITY) + STALE_MS[this.#settings.prefetch === null ? 'adaptive' : 'fixed'];
   }
 
   #releaseIfStale(): void {

@@ -19,9 +19,9 @@ export interface SubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic' | 'p
    */
   readonly maxRunMs?: number;
   /**
-   * How many tasks to lease ahead of free slots. A prefetched task waits for this worker, even if another one is idle.
-   * The queue holds back tasks with a time-out, last attempts, and tasks of topics with limits, because waiting would use those
-   * up. Default: as many as the handlers of `run` finish in 100 milliseconds.
+   * How many tasks to lease ahead of free slots. A prefetched task waits up to ten seconds for this worker, even if
+   * another one is idle. The queue holds back tasks with a time-out, last attempts, and tasks of topics with limits,
+   * because waiting would use those up. Default: as many as the handlers of `run` finish in 100 milliseconds.
    */
   readonly prefetch?: number;
   /**

@@ -61,6 +61,25 @@ it('keeps a topic stuck when a later task is cancelled', async () => {
   expect([stuck?.stuckMs, stuck?.oldestReadyMs, queue.status().oldestReadyMs].map(hours)).toEqual([5, 5, 5]);
 });
 
+it.each([
+  ['are replaced', { messageId: 'sync', onDuplicate: 'replace' }],
+  ['expire', { ttlMs: 1.5 * HOUR }],
+] as const)('keeps a topic stuck while its tasks %s, until a worker gets one', async (_, options) => {
+  const server = await started();
+  for (let hour = 0; hour < 5; hour++) {
+    await server.queue.enqueue('mail', [{ payload: hour, ...options }]);
+    await server.pass(HOUR);
+  }
+  await server.queue.enqueue('mail', [{ payload: 5, ...options }, { payload: 6 }]);
+  const waits = async () => {
+    const [one] = (await server.queue.topTopics({ sort: 'ready' })).topics;
+    return [one?.stuckMs, server.queue.status().oldestReadyMs].map(hours);
+  };
+  expect(await waits()).toEqual([5, 5]);
+  await server.queue.lease({ topics: ['mail'], max: 1 });
+  expect(await waits()).toEqual([0, 'ttlMs' in options ? 1 : 0]);
+});
+
 it('reads the first waiting task from the store if it is not cached', async () => {
   const server = await started();
   await add(server.queue, 'mail');

@@ -69,7 +69,7 @@ export const GAUGES: readonly Metric<Values | undefined>[] = [
   ['ebbmark_tasks_dead', 'Dead letters.', ({ status }) => status.dead],
   [
     'ebbmark_oldest_ready_seconds',
-    'How long the oldest ready task of the topics in memory has waited, at most; 0: they have none. It omits other topics, whose tasks may be older.',
+    'How long the oldest ready task of the topics in memory has waited, at most; 0: they have none. If tasks are replaced or expire, it goes on growing until a worker gets one. It omits other topics, whose tasks may be older.',
     ({ status }) => (status.oldestReadyMs ?? 0) / 1000,
   ],
   ['ebbmark_lease_calls_waiting', 'Lease calls that wait for a task.', ({ status }) => status.waiting],
