@@ -58,13 +58,13 @@ export const KNOBS = {
    * smaller rows takes less than 1 MB.
    */
   largeRowBytes: 4 * KIB,
-  /** The size of each pool of the read budget, except `decoding`. */
+  /** The size of each pool of the read budget, except those for decoding. */
   readPoolBytes: 32 * MIB,
-  /** The size of the pool `decoding`. It is small, because parsed JSON can be 20 times larger than its text. */
-  decodingBytes: MIB,
+  /** The size of each pool for decoding, in bytes of parsed content. */
+  decodingBytes: 16 * MIB,
   /** The smallest read that reserves memory from the read budget. So smaller reads never wait behind large ones. */
   leastReservedBytes: 256 * KIB,
-  /** Content up to this size is decoded without reserving memory. */
+  /** Content up to this parsed size is decoded without reserving memory. */
   smallContentBytes: 16 * KIB,
   /**
    * The number of loads that a usual decision needs: one each for the topic, message ids, tasks and content. After each

@@ -107,11 +107,15 @@ export interface DueFirings {
   readonly nextAt: number | null;
 }
 
-/** Selects the due firings that are at most `catchUpMs` late. If there are none, selects the most recent missed firing. */
+/**
+ * Selects the due firings that are at most `catchUpMs` late. If there are none, selects the most recent missed firing.
+ * @param limit selects no more than this many
+ */
 export function dueFirings(
   { firedUpTo, catchUpMs }: Pick<ScheduleRow, 'firedUpTo' | 'catchUpMs'>,
   timetable: Timetable,
   now: number,
+  limit = FIRINGS_AT_ONCE,
 ): DueFirings {
   const since = now - catchUpMs;
   let at = timetable.next(firedUpTo);
@@ -128,7 +132,8 @@ export function dueFirings(
     at = timetable.next(at);
   }
   const times: number[] = [];
-  for (; at !== null && at <= now && times.length < FIRINGS_AT_ONCE; at = timetable.next(at)) times.push(at);
+  const most = Math.min(limit, FIRINGS_AT_ONCE);
+  for (; at !== null && at <= now && times.length < most; at = timetable.next(at)) times.push(at);
   if (times.length > 0 || last === null) return { times, missed, nextAt: at };
   return { times: [last], missed: missed - 1, nextAt: at };
 }

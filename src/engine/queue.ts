@@ -41,7 +41,7 @@ import { EventWaits } from './scheduling/event-waits.ts';
 import { createServices, type Services } from './services/create-services.ts';
 import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
 import type { Prefix } from './state/prefixes.ts';
-import { readLarge } from './state/task-content.ts';
+import { decodeGrants } from './state/task-content.ts';
 import { placeIdOf } from './state/task-id.ts';
 import type { Topic } from './state/topic.ts';
 import { reasonOf, toQueueError } from './store-errors.ts';
@@ -201,11 +201,11 @@ export class EngineQueue extends QueueBase implements Queue {
         const [checked, signal] = [checkLease(request), request.signal];
         const tasks = await leaseOrWait(this.#engine, checked, signal);
         if (tasks.length > 0 && signal?.aborted) {
-          await settle(this.#engine, { release: tasks.map(({ leaseId }) => ({ leaseId })) });
+          await settle(this.#engine, { release: tasks.map(({ task }) => ({ leaseId: task.leaseId })) });
           return [];
         }
         if (tasks.length === 0 && this.#stopped !== null && !signal?.aborted) throw new QueueError('shutting-down');
-        return readLarge(this.#engine, tasks);
+        return decodeGrants(this.#engine, tasks);
       }),
     );
   }
@@ -217,7 +217,7 @@ export class EngineQueue extends QueueBase implements Queue {
       // A stopped or fenced engine returns at once instead of waiting for tasks. The call must fail, or the caller
       // would retry in a busy loop.
       if (tasks.length === 0 && this.#engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
-      return readLarge(this.#engine, tasks);
+      return decodeGrants(this.#engine, tasks);
     });
   }
 

@@ -141,7 +141,8 @@ test.each([
   const engine = new AbortingEngine(store, { ...clock.environment, soon: queueMicrotask });
   const pass = (ms: number) => clock.goTo(clock.now + ms, async () => {});
   const request = { ...checkLease({ max: 5, maxPerTopic: 5, worker: 'w', leaseMs: 1_000 }), key: KEY };
-  const take = async () => (await engine.execute(() => lease(engine, request)))!.map(({ leaseId }) => ({ leaseId }));
+  const take = async () =>
+    (await engine.execute(() => lease(engine, request)))!.map(({ task }) => ({ leaseId: task.leaseId }));
 
   await configure(engine, 'p/*', { retentionMs: 300_000 });
   await configure(engine, TOPIC, settings);

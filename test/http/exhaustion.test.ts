@@ -27,12 +27,12 @@ async function spawnServer() {
       });
     }
   });
-  const call = async (path: string, body?: object) => {
-    const headers = { accept: 'application/json', ...(body && { 'content-type': 'application/json' }) };
+  const call = async (path: string, body?: object, more: object = {}) => {
+    const headers = { ...more, accept: 'application/json', ...(body && { 'content-type': 'application/json' }) };
     const answer = await fetch(url + path, { headers, ...(body && { method: 'POST', body: JSON.stringify(body) }) });
     return { status: answer.status, ...JSON.parse(await answer.text()) };
   };
-  return { call, lines, pid: child.pid! };
+  return { call, url, lines, pid: child.pid! };
 }
 
 it('answers many waits for one large task without a copy for each', async () => {
@@ -47,6 +47,53 @@ it('answers many waits for one large task without a copy for each', async () => 
   await call('/v1/leases/settle', { ack: [{ leaseId, result: large }] });
   expect(await waits).toEqual(Array(50).fill(large.length));
 }, 60_000);
+
+const times = <T>(count: number, make: (index: number) => T): T[] => Array.from({ length: count }, (_, at) => make(at));
+/** 15 KB of text, which stay in a task's row, and 300 KB after parsing. */
+const GROWING = Array(5_000).fill({});
+const SERVED_OR_BUSY = expect.toSatisfy((status: number) => status < 300 || status === 503);
+
+it('wakes many leases in one commit without parsing all their payloads at once', async () => {
+  const { call } = await spawnServer();
+  await call('/v1/admin/topics/t%2F*/pause', {});
+  for (let at = 0; at < 60; at++)
+    await call(`/v1/topics/t%2F${at}/tasks`, { tasks: Array(10).fill({ payload: GROWING }) });
+  const lease = async (at: number) =>
+    (await call('/v1/leases', { topics: [`t/${at}`], max: 10, waitMs: 30_000 })).status;
+  const leases = Promise.all(times(60, lease));
+  await eventually(async () => (await call('/status')).queue?.waiting === 60);
+  await call('/v1/admin/topics/t%2F*/resume', {});
+  expect(await leases).toEqual(Array(60).fill(SERVED_OR_BUSY));
+}, 60_000);
+
+it('compares many repeated enqueues with large stored payloads', async () => {
+  const { call } = await spawnServer();
+  const enqueue = async (payload: unknown) => {
+    const tasks = times(20, (at) => ({ payload: at === 0 ? 1 : payload }));
+    return (await call('/v1/topics/t/tasks', { tasks }, { 'idempotency-key': 'k' })).code;
+  };
+  await enqueue(GROWING);
+  expect(await Promise.all(times(100, () => enqueue(1)))).toEqual(Array(100).fill('idempotency-key-reused'));
+}, 60_000);
+
+it('fires many schedules with large payloads in the same second', async () => {
+  const { call, url } = await spawnServer();
+  const body = JSON.stringify({ topic: 't', pattern: '*/5 * * * * *', payload: Array(60_000).fill({}) });
+  const request = { method: 'PUT', headers: { 'content-type': 'application/json' }, body };
+  for (let at = 0; at < 50; at++) expect((await fetch(`${url}/v1/schedules/s${at}`, request)).ok).toBe(true);
+  await eventually(async () =>
+    (await call('/v1/schedules')).schedules.every(({ fired }: { fired: number }) => fired > 0),
+  );
+}, 60_000);
+
+it('answers many searches at once that each match thousands of tasks', async () => {
+  const { call } = await spawnServer();
+  const metadata = Object.fromEntries(times(600, (at) => [`k${at.toString(36)}`, 'v']));
+  for (let at = 0; at < 10; at++)
+    await call(`/v1/topics/t${at}/tasks`, { tasks: Array(100).fill({ payload: 'x', metadata }) });
+  const search = async () => (await call('/v1/admin/tasks?contains=x&limit=100')).status;
+  expect(await Promise.all(times(20, search))).toEqual(Array(20).fill(SERVED_OR_BUSY));
+}, 120_000);
 
 it.each([
   ['without a key', 'GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n'],

@@ -20,6 +20,7 @@ import type {
 import { checkSchedule, checkScheduleName, scheduleNotFound } from '../../api/validate.ts';
 import { PAYLOAD_BYTES, RUNS_KEPT, SCHEDULE_PAGE } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { checkTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import {
@@ -37,7 +38,7 @@ import { pagesOf, SCHEDULES_PER_READ } from '../../storage/store.ts';
 import type { Engine } from '../engine.ts';
 import { withDecoding, withReserved } from '../state/read-budget.ts';
 import { isDamageError } from '../state/state.ts';
-import { decode, metadataOf } from '../state/task-content.ts';
+import { decode, decodedBytes, metadataOf } from '../state/task-content.ts';
 import { changed } from '../state/task-row.ts';
 import { enqueue } from './enqueue.ts';
 
@@ -94,7 +95,7 @@ async function settingsOf(engine: Engine, topic: string): Promise<TopicSettings>
 
 export async function schedule(engine: Engine, name: string): Promise<ScheduleInfo> {
   const row = await engine.execute(() => existingSchedule(engine, name));
-  return withDecoding(engine, row.topic, row.payload.length, () => infoOf(engine, row));
+  return withDecoding(engine, row.topic, decodedBytes(row), () => infoOf(engine, row));
 }
 
 export async function schedules(
@@ -149,17 +150,16 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
       });
       continue;
     }
-    const due = dueFirings(row, timetable, now);
+    const due = dueFirings(row, timetable, now, Math.ceil(KNOBS.stepBytes / decodedBytes(row)));
     if (due.times.length === 0) {
       setTimer(engine, { ...row, nextAt: due.nextAt });
       return;
     }
-    const tasks = due.times.map((at) => taskOf(row, at));
-    const enqueuing = env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {});
+    const enqueuing = enqueueFirings(engine, row, due.times);
     const results = await enqueuing.catch((error: unknown): readonly EnqueueResult[] => {
       // A quarantine counts as a refusal, so that the schedule reports it, and goes on afterwards.
       if (!isDamageError(error)) throw error;
-      return tasks.map(() => refusal(error as QueueError));
+      return due.times.map(() => refusal(error as QueueError));
     });
     const refusals = results.filter((result) => 'code' in result);
     const refused = refusals.find(({ code }) => code === 'store-full') ?? refusals[0];
@@ -191,6 +191,14 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
     counters.firings += fired;
     counters.firingsMissed += missed;
   }
+}
+
+/** Enqueues one task for each time. Large tasks first wait for memory, because many schedules fire at once (Q10). */
+function enqueueFirings(engine: Engine, row: ScheduleRow, times: readonly number[]): Promise<readonly EnqueueResult[]> {
+  return withReserved(engine.loader.budget.firings, row.topic, times.length * decodedBytes(row), () => {
+    const tasks = times.map((at) => taskOf(row, at));
+    return engine.env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {});
+  });
 }
 
 /** Sets a timer for the next firing of each schedule. */

@@ -7,7 +7,6 @@
  * only if that commit succeeds.
  */
 
-import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
 import { isSuspect } from '../../core/attempt-history.ts';
 import { ANSWER_BYTES, TIERS } from '../../core/bounds.ts';
@@ -22,7 +21,7 @@ import { CacheMiss, forAll, type LoadRequest } from '../state/cache-miss.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
 import { rowsWithinBytes } from '../state/steps.ts';
-import { contentOf, decode, metadataOf } from '../state/task-content.ts';
+import type { Grant } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { isRetry, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
@@ -43,7 +42,7 @@ interface Call {
   readonly request: CheckedLease;
   readonly leaseId: string;
   readonly now: number;
-  readonly tasks: LeasedTask[];
+  readonly tasks: Grant[];
   readonly shares: Map<Topic, Share>;
   /** The topic of each purged or expired task that the call has ended. */
   readonly ended: Topic[];
@@ -63,7 +62,7 @@ interface Call {
  * @returns null if the call has only cleaned up purged, expired or settled tasks, or waits for the feeder. The caller
  * must then decide again
  */
-export function lease(engine: Engine, asked: CheckedLease): readonly LeasedTask[] | null {
+export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | null {
   const request = withinKeyShare(engine, asked);
   const { env, state, scheduler, feeder } = engine;
   if (engine.commits.isLate) {
@@ -336,22 +335,20 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   leased.changedAt = now;
   state.put('task', row, leased);
   if (log.lastLeaseCall <= leaseCalls) state.edit(log).lastLeaseCall = leaseCalls + 1;
-  call.tasks.push({
+  const task = {
     topic: row.topic,
     id: taskIdOf(row),
     messageId: row.messageId,
-    payload: contentOf(row, 'payload'),
-    metadata: metadataOf(row),
     priority: row.priority,
     attempt,
     maxAttempts,
-    progress: decode(row.progress),
     enqueuedAt: row.enqueuedAt,
     leaseId: formatLeaseToken(leaseId, row),
     leaseUntil,
     ...(maxRunMs !== null && { maxRunMs }),
     ...(isSuspect(row.history, attempt >= maxAttempts) && { suspect: true }),
-  });
+  };
+  call.tasks.push({ row, task });
 }
 
 /**

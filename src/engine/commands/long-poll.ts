@@ -2,7 +2,6 @@
  * A long poll is a lease call that waits for its first task. The call may come from a worker, or from a peer server.
  */
 import { whenOver } from '../../api/environment.ts';
-import type { LeasedTask } from '../../api/queue.ts';
 import type { CheckedLease } from '../../api/validate.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -11,6 +10,7 @@ import { decisionBytes, roughDecisionBytes } from '../commit-size.ts';
 import type { Engine } from '../engine.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { CacheMiss } from '../state/cache-miss.ts';
+import type { Grant } from '../state/task-content.ts';
 import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { deferred } from '../util/deferred.ts';
 import { lease } from './lease.ts';
@@ -44,15 +44,15 @@ const CLEANUP_MS = 500;
 type PollState =
   | { readonly name: 'leasing' }
   | { readonly name: 'waiting'; readonly wait: Wait }
-  | { readonly name: 'committing'; readonly tasks: readonly LeasedTask[]; readonly durable: Promise<void> }
-  | { readonly name: 'answered'; readonly tasks: readonly LeasedTask[] };
+  | { readonly name: 'committing'; readonly tasks: readonly Grant[]; readonly durable: Promise<void> }
+  | { readonly name: 'answered'; readonly tasks: readonly Grant[] };
 
 /** Leases tasks. If none is ready, waits up to `request.waitMs` for the first one. */
 export const leaseOrWait = (
   engine: Engine,
   request: CheckedLease,
   signal: AbortSignal | undefined,
-): Promise<readonly LeasedTask[]> => new LongPoll(engine, request, signal).run();
+): Promise<readonly Grant[]> => new LongPoll(engine, request, signal).run();
 
 class LongPoll {
   readonly #engine: Engine;
@@ -71,7 +71,7 @@ class LongPoll {
     this.#activeSince = this.#startedAt;
   }
 
-  async run(): Promise<readonly LeasedTask[]> {
+  async run(): Promise<readonly Grant[]> {
     const { env, scheduler, measures } = this.#engine;
     scheduler.workers.noteRequest(this.#request, env.now());
     try {
@@ -150,7 +150,7 @@ class LongPoll {
    * Enters the next state after a lease attempt.
    * @param tasks the result of `lease`. Null: the call must decide again
    */
-  #onDecided(tasks: readonly LeasedTask[] | null): void {
+  #onDecided(tasks: readonly Grant[] | null): void {
     if (tasks === null || tasks.length > 0) {
       this.#enter({ name: 'committing', tasks: tasks ?? [], durable: this.#engine.commits.join() });
     } else if (this.#state.name === 'leasing' && !this.#keepsSearching()) {
@@ -193,7 +193,8 @@ class LongPoll {
    */
   #releaseTasks(): void {
     const tasks = this.#state.name === 'committing' ? this.#state.tasks : [];
-    if (tasks.length > 0) settle(this.#engine, { release: tasks.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
+    if (tasks.length > 0)
+      settle(this.#engine, { release: tasks.map(({ task }) => ({ leaseId: task.leaseId })) }).catch(() => {});
   }
 }
 

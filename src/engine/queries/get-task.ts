@@ -7,11 +7,10 @@ import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
-import { contentBytes } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { withDecoding } from '../state/read-budget.ts';
 import type { State } from '../state/state.ts';
-import { decode, metadataOf, valueIn } from '../state/task-content.ts';
+import { decode, decodedBytes, metadataOf, valueIn } from '../state/task-content.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
@@ -46,7 +45,7 @@ export async function describeTask(
   const decide = (maxBytes: number): TaskInfo | number => {
     const [topic, now] = [state.topic(checkTopic(name)), env.now()];
     const task = locate(topic, now);
-    const bytes = contentBytes(task.payload) + contentBytes(task.progress) + contentBytes(task.result);
+    const bytes = decodedBytes(task);
     return bytes > maxBytes ? bytes : describe(state, change(task, topic, now), now);
   };
   const isInfo = (answer: TaskInfo | number): answer is TaskInfo => typeof answer !== 'number';

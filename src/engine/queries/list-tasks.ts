@@ -10,7 +10,7 @@ import { invalidCursor } from '../../api/validate.ts';
 import { parseHistory } from '../../core/attempt-history.ts';
 import { ANSWER_BYTES, DEAD_TIER, PAGE_TASKS, PREVIEW_CHARACTERS, TIERS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
-import { type Payload, parsingBytes } from '../../core/json.ts';
+import type { Payload } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { isFromKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
@@ -18,12 +18,14 @@ import { optionalInteger } from '../../core/numbers.ts';
 import { failureKind } from '../../core/reason.ts';
 import { isFiringId } from '../../core/schedule.ts';
 import { parseShortId, shortIdOf } from '../../core/short-id.ts';
+import { detached } from '../../core/text.ts';
 import { includesText } from '../../core/text-search.ts';
 import { contentBytes, DELAYED_TIER, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { withReserved } from '../state/read-budget.ts';
 import { rowsWithinBytes } from '../state/steps.ts';
+import { decodedBytes } from '../state/task-content.ts';
 import type { AnyTask } from '../state/task-id.ts';
 import { taskBytes } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
@@ -168,9 +170,6 @@ const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
 
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
 
-const parsingBytesOf = ({ payload, progress, result }: AnyTask): number =>
-  parsingBytes(payload) + parsingBytes(progress) + parsingBytes(result);
-
 /**
  * Returns the leading rows, up to the row at which their large payloads and results reach `ANSWER_BYTES`. It also adds
  * the size of those rows to `page.readBytes`.
@@ -216,9 +215,9 @@ function add(page: Page, task: AnyTask, now: number): boolean {
   if (!matchesState(page, task, now) || found.has(task.uid) || !hasText(task, page)) return false;
   if (page.reason !== undefined && failureKind(task) !== page.reason) return false;
   found.set(task.uid, preview ? previewOf(topic, task, now, page.text) : infoOf(topic, task, now));
-  page.foundBytes += preview
-    ? PREVIEW_CHARACTERS + taskBytes({ ...task, payload: '' })
-    : sizeOf(task) + parsingBytesOf(task);
+  const shown = preview ? { ...task, payload: '', progress: null, result: null } : task;
+  const contentSize = decodedBytes(shown) + (preview ? PREVIEW_CHARACTERS : 0);
+  page.foundBytes += contentSize + taskBytes({ ...task, payload: '', metadata: null });
   return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
 }
 
@@ -275,7 +274,7 @@ const jsonFormsOf = (text: string): readonly string[] => [
 /** Describes a task with only an excerpt of its payload. @param text the search text, in lower case */
 export const previewOf = (topic: Topic, task: AnyTask, now: number, text = ''): TaskInfo => ({
   ...outlineOf(topic, task, now),
-  payload: excerptOf(task, text),
+  payload: detached(excerptOf(task, text)),
 });
 
 /** The beginning of a payload, or the part around the search text if the beginning lacks it. */

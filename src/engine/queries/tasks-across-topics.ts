@@ -6,11 +6,13 @@
 import type { FindTasksRequest, FoundTasks, ScannedTasks, ScanTasksRequest, TaskInfo } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
 import { mayUse } from '../../core/api-key.ts';
+import { ANSWER_BYTES } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
 import { rangesOf } from '../parking/active-names.ts';
 import { forAll } from '../state/cache-miss.ts';
+import { withReserved } from '../state/read-budget.ts';
 import type { Topic } from '../state/topic.ts';
 import { checkState, mayHave, readCursor, readPage } from './list-tasks.ts';
 import { changedAt, mergeFoundTasks, mergeTopicPages, splitScanCursor } from './merge-answers.ts';
@@ -55,11 +57,25 @@ class Collector {
     return page;
   }
 
-  /** The change time of the oldest task that fits into the answer. Null: the answer has room for more tasks. */
-  cutoff(): number | null {
-    return [...this.tasks.values()].map(changedAt).sort((a, b) => b - a)[this.limit - 1] ?? null;
+  /**
+   * Drops the tasks that are too old for the answer, except one, which shows that there are more.
+   * @returns the change time of the oldest task that fits into the answer. Null: the answer has room for more tasks
+   */
+  trim(): number | null {
+    const sorted = [...this.tasks.values()].sort((a, b) => changedAt(b) - changedAt(a));
+    for (const { id } of sorted.slice(this.limit + 1)) this.tasks.delete(id);
+    return sorted.length < this.limit ? null : changedAt(sorted[this.limit - 1]!);
   }
 }
+
+/** Makes a search wait for memory for the tasks that it collects, and for the page that it adds to them. */
+const withSearchBudget =
+  <R extends FindTasksRequest, A>(search: (engine: Engine, request: R, only: KeyPrefixes) => Promise<A>) =>
+  (engine: Engine, request: R, only: KeyPrefixes): Promise<A> =>
+    withReserved(engine.loader.budget.searches, only?.[0] ?? '', 2 * ANSWER_BYTES, () => search(engine, request, only));
+
+export const findTasks = withSearchBudget(find);
+export const scanTasks = withSearchBudget(scan);
 
 const isInScope = (name: string, prefix: string, only: KeyPrefixes): boolean =>
   name.startsWith(prefix) && (only === null || mayUse(only, name));
@@ -72,7 +88,7 @@ interface LogCursor {
   readonly reachedAt?: number;
 }
 
-export async function findTasks(engine: Engine, request: FindTasksRequest, only: KeyPrefixes): Promise<FoundTasks> {
+async function find(engine: Engine, request: FindTasksRequest, only: KeyPrefixes): Promise<FoundTasks> {
   const { prefix = '', state, contains = '', reason } = request;
   const collector = new Collector(engine, request);
   const isFiltered = contains !== '' || reason !== undefined;
@@ -101,18 +117,19 @@ export async function findTasks(engine: Engine, request: FindTasksRequest, only:
       Math.ceil(((isFiltered ? logsToRead.length : 4) * collector.limit) / logsToRead.length),
     );
     const logsWithMore: LogCursor[] = [];
+    let cutoff: number | null = null;
     for (const { topic, tier, after } of logsToRead) {
       if (collector.isOverBudget || topic.isHandedOver) {
         isComplete = false;
         continue;
       }
       const page = await collector.read(topic, { tier, limit }, maxRows, after);
+      cutoff = collector.trim();
       unreadTopics.delete(topic);
       const last = page.tasks.at(-1);
       if (page.after !== undefined)
         logsWithMore.push({ topic, tier, after: page.after, ...(last && { reachedAt: changedAt(last) }) });
     }
-    const cutoff = collector.cutoff();
     logsToRead = logsWithMore.filter(({ reachedAt = 0 }) => cutoff === null || reachedAt > cutoff);
     isComplete &&= logsToRead.length === logsWithMore.length;
   }
@@ -127,7 +144,7 @@ export async function findTasks(engine: Engine, request: FindTasksRequest, only:
   return mergeFoundTasks([{ tasks, ...coverage, isComplete }], collector);
 }
 
-export async function scanTasks(engine: Engine, request: ScanTasksRequest, only: KeyPrefixes): Promise<ScannedTasks> {
+async function scan(engine: Engine, request: ScanTasksRequest, only: KeyPrefixes): Promise<ScannedTasks> {
   const { prefix = '', state, after = '~' } = request;
   const collector = new Collector(engine, request);
   if (typeof after !== 'string' || !after.includes('~')) throw invalidCursor(after);

@@ -98,7 +98,12 @@ function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskR
   else if (draft.readySince === null) draft.readySince = after.changedAt;
   // The oldest waiting task is leaving. All other waiting tasks arrived after it, so its arrival time is a closer lower
   // bound for `readySince`. But a log whose tasks are only replaced or expire keeps its time, and so shows as stuck.
-  else if (before?.id === draft.scanCursor && isUntouched(before) && after.status !== 'moved' && after.status !== 'expired')
+  else if (
+    before?.id === draft.scanCursor &&
+    isUntouched(before) &&
+    after.status !== 'moved' &&
+    after.status !== 'expired'
+  )
     draft.readySince = Math.max(draft.readySince, before.changedAt);
   if (before?.status === after.status) return;
   if (after.status === 'leased') draft.leasedAt = after.leasedAt;

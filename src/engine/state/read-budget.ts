@@ -7,11 +7,17 @@ import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
 
 export class ReadBudget {
+  /** The pool for the tasks that schedules are enqueuing. */
+  readonly firings = new FairSemaphore(KNOBS.decodingBytes);
   /**
    * The pool for payloads and results that calls decode. Without it, a thousand calls that wait for the same result
    * would hold a thousand copies at once. Reserve it through `withDecoding`.
    */
   readonly decoding = new FairSemaphore(KNOBS.decodingBytes);
+  /** Like `decoding`, for leased tasks whose content is in memory. Its holders wait for no read, so they delay no worker. */
+  readonly leasing = new FairSemaphore(KNOBS.decodingBytes);
+  /** The pool for the tasks that a search collects from the pages of many topics. */
+  readonly searches = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the pages that list queries build up over several reads. */
   readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the rows that decisions, services and lists read. */
@@ -41,22 +47,24 @@ export async function withReserved<T>(
   }
 }
 
-interface Decoder {
+export interface Decoder {
   readonly loader: { readonly budget: ReadBudget };
   readonly env: { soon(call: () => void): void };
 }
 
 /**
- * Builds an answer while it holds this many bytes of the pool `decoding`. It releases them in the next turn of the event loop,
- * when the server has serialized the answer.
+ * Builds an answer while it holds this many bytes of a pool. It releases them in the next turn of the event loop, when the
+ * server has serialized the answer.
+ * @param bytes the `decodedBytes` of the answer's tasks
  */
 export async function withDecoding<T>(
   { loader, env }: Decoder,
   topic: string,
   bytes: number,
   build: () => T | Promise<T>,
+  pool = loader.budget.decoding,
 ): Promise<T> {
-  const release = bytes <= KNOBS.smallContentBytes ? null : await reserve(loader.budget.decoding, topic, bytes);
+  const release = bytes <= KNOBS.smallContentBytes ? null : await reserve(pool, topic, bytes);
   try {
     return await build();
   } finally {

@@ -5,8 +5,9 @@
  */
 
 import type { Environment } from '../../api/environment.ts';
-import type { TaskPayload } from '../../api/queue.ts';
+import type { LeasedTask, TaskPayload } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
+import { parsingBytes } from '../../core/json.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
 import { type Store, StoreDamagedError } from '../../storage/store.ts';
 import {
@@ -20,7 +21,7 @@ import {
 } from '../../storage/tables.ts';
 import type { LeaseIndex } from '../scheduling/lease-index.ts';
 import type { SizedContentKey } from './cache-miss.ts';
-import { type ReadBudget, withDecoding } from './read-budget.ts';
+import { type Decoder, withDecoding } from './read-budget.ts';
 import type { State } from './state.ts';
 import { isSettled } from './task-row.ts';
 
@@ -62,15 +63,6 @@ export function withCopiedBytes<I>(input: I): I {
   return input;
 }
 
-/** A placeholder for a large payload in an answer. `readLarge` replaces it. */
-class Unread {
-  readonly key: SizedContentKey;
-
-  constructor(task: Task, name: ContentRow['name']) {
-    this.key = sized({ topic: task.topic, uid: task.uid, name }, task[name]);
-  }
-}
-
 /**
  * Returns the payload or the result of a task. It reads large content within the decision, so the content matches the
  * row.
@@ -89,12 +81,6 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
 const missing = (name: string, topic: string): Error =>
   new StoreDamagedError(`the ${name} of a task in ${topic} is missing`);
 
-/**
- * Returns the payload of a task that is being leased, or a placeholder if it is large. Pass the answer to `readLarge`.
- */
-export const contentOf = (task: Task, name: ContentRow['name']): TaskPayload =>
-  isContentRef(task[name]) ? (new Unread(task, name) as unknown as TaskPayload) : decode(task[name]);
-
 /** Parses JSON text, and returns bytes unchanged. */
 export const decode = (content: Content | null): TaskPayload =>
   typeof content === 'string' ? JSON.parse(content) : content;
@@ -102,45 +88,67 @@ export const decode = (content: Content | null): TaskPayload =>
 export const metadataOf = ({ metadata }: Pick<Task, 'metadata'>): Record<string, string> =>
   metadata === null ? {} : JSON.parse(metadata);
 
-type Answer = { readonly topic: string; readonly payload: unknown; readonly leaseId: string };
+/** Parsed JSON can be this many times larger than its text. */
+const MAX_GROWTH = 20;
 
-interface Reader {
+const decodedBytesOf = (content: Content | null): number =>
+  isContentRef(content) ? MAX_GROWTH * contentBytes(content) : contentBytes(content) + parsingBytes(content);
+
+/** Estimates the memory of a task's content after parsing. It assumes the worst for content that is not read yet. */
+export const decodedBytes = (
+  task: Pick<Task, 'payload' | 'metadata'> & Partial<Pick<Task, 'progress' | 'result'>>,
+): number =>
+  decodedBytesOf(task.payload) +
+  decodedBytesOf(task.metadata) +
+  decodedBytesOf(task.progress ?? null) +
+  decodedBytesOf(task.result ?? null);
+
+/**
+ * A leased task whose content is not parsed yet. Many lease calls wait for one commit, and parsed content would fill the
+ * heap meanwhile (Q10).
+ */
+export interface Grant {
+  readonly row: Task;
+  readonly task: Omit<LeasedTask, 'payload' | 'metadata' | 'progress'>;
+}
+
+interface Reader extends Decoder {
   readonly state: State;
   readonly leases: Pick<LeaseIndex, 'has'>;
   readonly store: Pick<Store, 'read'>;
-  readonly loader: { readonly budget: ReadBudget };
-  readonly env: Pick<Environment, 'yieldToEventLoop'> & { soon(call: () => void): void };
+  readonly env: Decoder['env'] & Pick<Environment, 'yieldToEventLoop'>;
 }
 
-/**
- * Replaces the placeholders in leased tasks with their payloads. It reads one payload at a time, so that other calls
- * run in between. If a payload is gone and the task's lease has ended meanwhile, the task is left out.
- */
-export function readLarge<A extends Answer>(
-  engine: Reader,
-  answers: readonly A[],
-): readonly A[] | Promise<readonly A[]> {
-  let bytes = 0;
-  for (const { payload } of answers) if (payload instanceof Unread) bytes += payload.key.bytes;
-  return bytes === 0 ? answers : withDecoding(engine, answers[0]!.topic, bytes, () => fillIn(engine, answers));
+const withParsed = ({ row, task }: Grant, payload = row.payload): LeasedTask =>
+  Object.assign(task, { payload: decode(payload), metadata: metadataOf(row), progress: decode(row.progress) });
+
+/** Adds the content to leased tasks. If a payload is gone and the task's lease has ended meanwhile, the task is left out. */
+export function decodeGrants(engine: Reader, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {
+  const topic = grants[0]?.row.topic ?? '';
+  const bytes = grants.reduce((sum, { row }) => sum + decodedBytes(row), 0);
+  if (grants.some(({ row }) => isContentRef(row.payload)))
+    return withDecoding(engine, topic, bytes, () => withLargePayloads(engine, grants));
+  const parseAll = () => grants.map((grant) => withParsed(grant));
+  return withDecoding(engine, topic, bytes, parseAll, engine.loader.budget.leasing);
 }
 
-function isHeld({ state, leases }: Reader, answer: Answer): boolean {
-  const { leaseId, place } = parseLeaseToken(answer.leaseId)!;
+function isHeld({ state, leases }: Reader, { task }: Grant): boolean {
+  const { leaseId, place } = parseLeaseToken(task.leaseId)!;
   return leases.has(state.topics.get(place.topic)?.find(place.tier), place.id, leaseId);
 }
 
-async function fillIn<A extends Answer>(engine: Reader, answers: readonly A[]): Promise<readonly A[]> {
+/** Reads one payload at a time, so that other calls run in between. */
+async function withLargePayloads(engine: Reader, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {
   const { store, env } = engine;
-  const complete: A[] = [];
-  for (const answer of answers) {
-    const value = answer.payload;
-    if (value instanceof Unread) {
+  const tasks: LeasedTask[] = [];
+  for (const grant of grants) {
+    const { topic, uid, payload } = grant.row;
+    if (isContentRef(payload)) {
       await env.yieldToEventLoop?.();
-      const [row] = await store.read('content', [value.key]);
-      if (row != null) complete.push({ ...answer, payload: decode(row.value) });
-      else if (isHeld(engine, answer)) throw missing('payload', value.key.topic);
-    } else complete.push(answer);
+      const [content] = await store.read('content', [sized({ topic, uid, name: 'payload' }, payload)]);
+      if (content != null) tasks.push(withParsed(grant, content.value));
+      else if (isHeld(engine, grant)) throw missing('payload', topic);
+    } else tasks.push(withParsed(grant));
   }
-  return complete;
+  return tasks;
 }

@@ -57,7 +57,11 @@ export function taskBytes(task: Pick<Task, 'payload' | 'metadata' | 'messageId' 
 
 /** The memory of a task in the answer to a lease call. */
 export const leasedBytes = (task: Task): number =>
-  taskBytes(task) + contentBytes(task.progress) + parsingBytes(task.payload) + parsingBytes(task.progress);
+  taskBytes(task) +
+  contentBytes(task.progress) +
+  parsingBytes(task.payload) +
+  parsingBytes(task.metadata) +
+  parsingBytes(task.progress);
 
 const textBytes = (text: string | null): number => (text === null ? 0 : Buffer.byteLength(text));
 

@@ -5,8 +5,8 @@ import { QueueError, show } from '../../core/errors.ts';
 import { messageIdFromKey } from '../../core/message-keys.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 
-/** The number of concurrent look-ups. */
-const CONCURRENT_READS = 50;
+/** The number of concurrent look-ups. It is low, because each may parse 16 KiB that no budget counts. */
+const CONCURRENT_READS = 8;
 
 /**
  * Refuses a call whose Idempotency-Key was used before with other payloads. Otherwise the queue would deduplicate the
