@@ -1,9 +1,12 @@
 /** Large payloads, and binary results and progress. */
-import { expect, onTestFinished, test } from 'vitest';
+import { setImmediate } from 'node:timers/promises';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
+import type { LeasedTask } from '../../src/api/queue.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import { Client } from '../../src/client/index.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import type { Change } from '../../src/storage/store.ts';
 import { serverForTest } from '../http/support/server.ts';
@@ -163,3 +166,53 @@ test('a lease does not run out while its report waits for a later step of the ca
   expect((await settled).release.filter(({ ok }) => ok)).toHaveLength(1_000);
   expect((await queue.tasks('t', { order: 'newest', limit: 1 })).tasks).toMatchObject([{ state: 'ready', attempt: 0 }]);
 });
+
+test('Q10: leases that share a commit parse their payloads after it, a few in each turn', async () => {
+  const server = new Server();
+  const { environment } = server.clock;
+  let mayCommit = Promise.resolve();
+  class HeldStore extends MemoryStore {
+    override async commit(...args: Parameters<MemoryStore['commit']>) {
+      await mayCommit;
+      return super.commit(...args);
+    }
+  }
+  const soon = (call: () => void) => void setImmediate().then(call);
+  const queue = await EngineQueue.start(
+    new HeldStore(server.tables, environment.now),
+    { ...environment, soon },
+    silentLogger,
+  );
+  onTestFinished(() => queue.stop());
+  // Each payload stays in its row, and takes 450 KB after parsing.
+  await queue.enqueue('t', tasksOf(100, { payload: Array(5_000).fill({}) }));
+  const parse = vi.spyOn(JSON, 'parse');
+  onTestFinished(() => parse.mockRestore());
+  const parsed = () => parse.mock.calls.filter(([text]) => text.startsWith('[{},')).length;
+  const { promise, resolve } = deferred<void>();
+  mayCommit = promise;
+  const leases = Array.from({ length: 100 }, () => queue.lease({ max: 1 }));
+  while (queue.status().leased < 100) await setImmediate();
+  expect(parsed()).toBe(0);
+  resolve();
+  await Promise.race(leases);
+  // The pool holds 37 payloads, and a call may yield to the event loop once more before it returns.
+  expect(parsed()).toBeLessThanOrEqual(2 * 37);
+  expect((await Promise.all(leases)).flat()).toHaveLength(100);
+});
+
+test.each(['nack', 'release'] as const)(
+  'a full store refuses a %s only if it makes the payload larger',
+  async (kind) => {
+    const server = new Server();
+    const { environment } = server.clock;
+    const store = new MemoryStore(server.tables, environment.now);
+    const queue = await EngineQueue.start(store, { ...environment, soon: queueMicrotask }, silentLogger);
+    await queue.enqueue('t', { payload: 'abc' });
+    const [{ leaseId }] = (await queue.lease({ max: 1 })) as [LeasedTask];
+    vi.spyOn(store, 'isFull').mockReturnValue(true);
+    const report = async (payload: string) => (await queue.settle({ [kind]: [{ leaseId, payload }] }))[kind];
+    expect(await report('abcd')).toMatchObject([{ ok: false, code: 'store-full' }]);
+    expect(await report('xyz')).toMatchObject([{ ok: true }]);
+  },
+);

@@ -53,19 +53,6 @@ const times = <T>(count: number, make: (index: number) => T): T[] => Array.from(
 const GROWING = Array(5_000).fill({});
 const SERVED_OR_BUSY = expect.toSatisfy((status: number) => status < 300 || status === 503);
 
-it('wakes many leases in one commit without parsing all their payloads at once', async () => {
-  const { call } = await spawnServer();
-  await call('/v1/admin/topics/t%2F*/pause', {});
-  for (let at = 0; at < 60; at++)
-    await call(`/v1/topics/t%2F${at}/tasks`, { tasks: Array(10).fill({ payload: GROWING }) });
-  const lease = async (at: number) =>
-    (await call('/v1/leases', { topics: [`t/${at}`], max: 10, waitMs: 30_000 })).status;
-  const leases = Promise.all(times(60, lease));
-  await eventually(async () => (await call('/status')).queue?.waiting === 60);
-  await call('/v1/admin/topics/t%2F*/resume', {});
-  expect(await leases).toEqual(Array(60).fill(SERVED_OR_BUSY));
-}, 60_000);
-
 it('compares many repeated enqueues with large stored payloads', async () => {
   const { call } = await spawnServer();
   const enqueue = async (payload: unknown) => {

@@ -4,7 +4,7 @@
  */
 
 import { checkBoolean } from '../../api/check-settings.ts';
-import type { SettleItem, SettleRequest, SettleResult, TaskChange } from '../../api/queue.ts';
+import type { SettleItem, SettleRequest, SettleResult } from '../../api/queue.ts';
 import { checkCount, checkReason, encodePayload } from '../../api/validate.ts';
 import { checkAttemptError } from '../../core/attempt-error.ts';
 import { backoffMs } from '../../core/backoff.ts';
@@ -57,6 +57,8 @@ interface Item<K extends Kind = Kind> {
    */
   readonly receivedAt: number;
   readonly jitter: number;
+  /** Whether the report has a payload, and the store was full on its arrival. That payload itself may fill it later. */
+  readonly isStoreFull: boolean;
 }
 
 type Results = Record<Kind, SettleItem[]>;
@@ -85,11 +87,12 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       const token = typeof input.leaseId === 'string' ? parseLeaseToken(input.leaseId) : null;
       const isValid = token !== null && isTopic(token.place.topic);
       const jitter = kind === 'nack' ? env.random() : 0;
+      const isStoreFull = 'payload' in input && engine.store.isFull();
       if (!isValid) results[kind][index] = refused(String(input.leaseId), 'lease-invalid');
       // If the topic is known to have no tasks, refuses the report without a read. Otherwise forged lease ids could
       // make the engine load any number of topics (Q10).
       else if (engine.hasNoTasks(token.place.topic)) results[kind][index] = refused(input.leaseId, 'lease-lost');
-      else items.push({ kind, index, input: withCopiedBytes(input), token, receivedAt, jitter });
+      else items.push({ kind, index, input: withCopiedBytes(input), token, receivedAt, jitter, isStoreFull });
     });
   }
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>
@@ -275,7 +278,7 @@ function nack(engine: Engine, topic: Topic, row: LeasedRow, item: Item<'nack'>, 
   const error = input.error === undefined ? null : checkAttemptError(input.error, '/error');
   reportRun(engine, row, input);
   const waitMs = receivedAt + (delayMs ?? backoffMs(row.attempt, topic.settings, jitter)) - now;
-  const change = applyChange(engine, topic, row, input);
+  const change = applyChange(engine, topic, row, item);
   fail(engine, topic, row, { outcome, reason, error, waitMs, byWorker: true, isDead, change }, now);
 }
 
@@ -288,23 +291,24 @@ function releaseItem(engine: Engine, topic: Topic, row: LeasedRow, item: Item<'r
   const { input, receivedAt } = item;
   const delayMs = optionalInteger(input.delayMs, '/delayMs', 0, DELAY_MS.max);
   const waitMs = delayMs ? receivedAt + delayMs - now : 0;
-  release(engine, topic, row, { waitMs, change: applyChange(engine, topic, row, input) }, now);
+  release(engine, topic, row, { waitMs, change: applyChange(engine, topic, row, item) }, now);
 }
 
 /**
  * Checks the new priority and payload of a nack or a release, and stores a large payload.
  * @returns the changed columns
  */
-function applyChange(engine: Engine, topic: Topic, row: TaskRow, input: TaskChange): Partial<TaskRow> {
+function applyChange(engine: Engine, topic: Topic, row: TaskRow, item: Item<'nack' | 'release'>): Partial<TaskRow> {
   const { settings } = topic;
-  const { priority, payload } = input;
+  const { priority, payload } = item.input;
   const fault = priority === undefined ? null : priorityFault(priority, settings);
   if (fault !== null) throw invalid('/priority', priority, fault, '9');
   const change = priority === undefined ? {} : { priority };
   if (payload === undefined) return change;
   const value = encodePayload(payload, '/payload', engine.maxPayloadBytes);
-  // The topic's quota applies only if the payload grows. So a task of unchanged size can return even to a full topic.
+  // Quotas apply only if the payload grows. So a task of unchanged size can return even to a full topic or store.
   const bytes = taskBytes({ ...row, payload: value });
+  if (bytes > taskBytes(row) && item.isStoreFull) throw new QueueError('store-full');
   const noRoom = bytes > taskBytes(row) ? refusalOf(settings, { tasks: 0, bytes: topic.waitingBytes }, bytes) : null;
   if (noRoom !== null) throw noRoom;
   const key = { topic: row.topic, uid: row.uid, name: 'payload' } as const;
