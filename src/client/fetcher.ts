@@ -23,10 +23,10 @@ import { admitSuspect } from './suspects.ts';
 /** If a long poll returns no tasks within this time, the fetcher pauses before the next one. That prevents a busy loop. */
 const MIN_POLL_MS = 100;
 /**
- * When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. A `prefetch` that the
- * user has set has a limit too, because the queue cannot tell a long wait in the buffer from a handler that hangs.
+ * When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. That also holds if the
+ * user has set `prefetch`, because the queue cannot tell a long wait in the buffer from a handler that hangs.
  */
-const STALE_MS = { adaptive: 500, fixed: 10_000 };
+const STALE_MS = { estimated: 500, given: 1_000 };
 
 /**
  * The fraction of its time-out that a task may spend waiting for a full batch. The time-out starts with the lease.
@@ -73,6 +73,9 @@ export class Fetcher {
   #isLeasing = false;
   /** Whether the last lease call returned a full batch, so that more tasks may be ready. */
   #hasMore = false;
+  /** The part of the user's `prefetch` that the handlers start in time. Null: the estimator decides. */
+  #prefetch: number | null;
+  #takenAt = Number.NEGATIVE_INFINITY;
   #staleTimer: NodeJS.Timeout | null = null;
   #soon: NodeJS.Immediate | null = null;
 
@@ -80,6 +83,7 @@ export class Fetcher {
     this.#context = context;
     this.#settings = settings;
     this.#host = host;
+    this.#prefetch = settings.prefetch;
     setMaxListeners(0, this.#stopped.signal);
   }
 
@@ -91,6 +95,7 @@ export class Fetcher {
   takeBuffered(): Delivery | null {
     // CPU-bound handlers can starve the stale timer, so check here too.
     this.#releaseIfStale();
+    this.#adaptPrefetch();
     const [delivery] = this.#buffer.keys();
     if (delivery === undefined) return null;
     this.#buffer.delete(delivery);
@@ -209,6 +214,16 @@ export class Fetcher {
     return [...this.#buffer.keys(), ...this.#taken];
   }
 
+  /** Doubles a lowered prefetch again if the buffer is empty, and tasks start in quick succession. */
+  #adaptPrefetch(): void {
+    const limit = this.#settings.prefetch;
+    if (this.#prefetch === limit) return;
+    const now = performance.now();
+    if (this.#buffer.size === 0 && now - this.#takenAt < this.#staleMs)
+      this.#prefetch = Math.min(limit!, Math.max(1, 2 * this.#prefetch!));
+    this.#takenAt = now;
+  }
+
   #subscribesTo(topic: string): boolean {
     const matches = (name: string) => (name.endsWith('*') ? topic.startsWith(name.slice(0, -1)) : topic === name);
     return this.#settings.request.topics?.some(matches) ?? true;
@@ -237,9 +252,8 @@ export class Fetcher {
 
   /** Computes how many tasks the next lease call asks for. Returns null if no call is needed. */
   #demand(): Demand | null {
-    const { prefetch } = this.#settings;
     const takers = this.#takers.size;
-    const target = prefetch ?? Math.min(this.estimator.ahead, LEASE_TASKS);
+    const target = this.#prefetch ?? Math.min(this.estimator.ahead, LEASE_TASKS);
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
     if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
@@ -314,14 +328,20 @@ export class Fetcher {
     return hasRoom && maxRunMs === null && !isLastAttempt;
   }
 
+  get #staleMs(): number {
+    return this.#prefetch === null ? STALE_MS.estimated : STALE_MS.given;
+  }
+
   /** When the oldest prefetched task has waited too long, and must be released. Infinity: the buffer is empty. */
   get #staleAt(): number {
     const [arrivedAt] = this.#buffer.values();
-    return (arrivedAt ?? Number.POSITIVE_INFINITY) + STALE_MS[this.#settings.prefetch === null ? 'adaptive' : 'fixed'];
+    return (arrivedAt ?? Number.POSITIVE_INFINITY) + this.#staleMs;
   }
 
   #releaseIfStale(): void {
-    if (this.#staleAt <= performance.now()) this.releaseBuffer();
+    if (this.#staleAt > performance.now()) return;
+    if (this.#prefetch !== null) this.#prefetch = Math.max(0, this.#prefetch - this.#buffer.size);
+    this.releaseBuffer();
   }
 
   #armStaleTimer(): void {

@@ -66,11 +66,31 @@ it('a settlement tells how long the handler ran, without the wait of a prefetche
   let skippedMs = 0;
   const spy = vi.spyOn(performance, 'now').mockImplementation(() => clock() + skippedMs);
   onTestFinished(() => spy.mockRestore());
-  void client.subscriber('t', { prefetch: 1, leaseMs: '1h' }).run(() => {
+  void client.subscriber('t', { prefetch: 1 }).run(() => {
     if (skippedMs > 0) throw new UnrecoverableError('quick');
-    skippedMs = 60_000;
+    skippedMs = 700;
   });
   await eventually(() => ranMs.length === 2);
-  expect(queue.status().delivered).toBe(2);
-  expect(ranMs.map((ms) => ms >= 60_000)).toEqual([true, false]);
+  expect(ranMs.map((ms) => ms >= 700)).toEqual([true, false]);
+});
+
+it('a slow worker stops prefetching, also if the user has set `prefetch`', async () => {
+  const released = deferred<number>();
+  const asked: (number | undefined)[] = [];
+  const { queue, client } = await startTapped((queue) => ({
+    lease: (request) => {
+      asked.push(request?.max);
+      return queue.lease(request);
+    },
+    settle: (request) => {
+      if (request.release?.length) released.resolve(request.release.length);
+      return queue.settle(request);
+    },
+  }));
+  await queue.enqueue('t', tasksOf(50));
+  const handler = ({ payload }: { payload: unknown }) => (payload === 0 ? released.promise : undefined);
+  void client.subscriber('t', { prefetch: 20 }).run(handler);
+  expect(await released.promise).toBe(20);
+  await eventually(() => queue.status().succeeded === 50);
+  expect(asked.slice(0, 3)).toEqual([21, 1, 2]);
 });

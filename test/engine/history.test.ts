@@ -78,6 +78,14 @@ test.each([
   },
 );
 
+test('counts tasks that expire', async () => {
+  const server = await recording();
+  await server.queue.enqueue('codes', [...tasksOf(3, { ttlMs: 5_000 }), { payload: 1 }]);
+  await server.pass(40_000);
+  const { expired, failed } = await server.queue.history('codes', { span: '5m' });
+  expect([sum(expired), sum(failed)]).toEqual([3, 0]);
+});
+
 test('the counts of a worker cover a whole minute, also early in an interval', async () => {
   const server = await recording();
   for (let round = 0; round < 14; round++) await work(server, 'steady', 0, 5_000);
@@ -239,6 +247,21 @@ test('tells what got slower since yesterday, and shows a key only its own topics
   const { trends } = await new ScopedQueue(server.queue, ['mail/']).trends();
   expect(trends.map(({ scope }) => scope)).toEqual(['mail/*', 'mail/a']);
   expect(trends[1]!.recent.runMs! / trends[1]!.yesterday.runMs!).toBeGreaterThan(20);
+});
+
+test('shows a slowdown, although the fast attempts before it outnumber the slow ones by far', async () => {
+  const server = await recording();
+  await work(server, 'mail', 0, 100);
+  await server.pass(20_000);
+  await server.queue.stop();
+  await server.pass(25 * HOUR);
+  await server.start(RECORDING);
+  for (let round = 0; round < 300; round++) await work(server, 'mail', 0, 100);
+  await server.pass(600_000);
+  for (let round = 0; round < 10; round++) await work(server, 'mail', 0, 10_000);
+  await server.pass(20_000);
+  const { recent } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
+  expect(recent.runMs).toBeGreaterThan(8_000);
 });
 
 test('compares a nightly job hours after its run, and forgets a slow hour of a topic that has recovered', async () => {

@@ -21,6 +21,7 @@ export const History = Strict(
     completed: series(),
     failed: series('Failed attempts.'),
     deadLettered: series(),
+    expired: series('Tasks whose time to live ended while they waited.'),
     ready: series('This count and the next three are those at the end of the step.'),
     delayed: series(),
     leased: series(),
@@ -46,7 +47,9 @@ const period = (description: string) =>
 
 export const Trend = Strict({
   scope: Text('A topic, or a prefix such as `crawl/*`.'),
-  recent: period('The latest of the last 24 hours in which an attempt ended, and the hour before it.'),
+  recent: period(
+    'The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours.',
+  ),
   yesterday: period('From 48 to 24 hours ago.'),
 });
 export const Trends = Strict({ trends: List(Trend, 'The topics and prefixes that were busy in both periods.') });
@@ -57,6 +60,7 @@ export const ScopeEvents = Strict({
   completed: Count(),
   failed: Count(),
   deadLettered: Count(),
+  expired: Count(),
   wait: List(Count(), 'A histogram.'),
   run: List(Count(), 'A histogram.'),
 });

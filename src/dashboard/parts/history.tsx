@@ -89,6 +89,7 @@ function Grid({ history, scope, figures }: Props & { readonly history: History }
   const failures: readonly Line[] = [
     { name: 'Failed attempts', tone: 'leased', values: per(60_000, history.failed) },
     { name: 'Dead letters', tone: 'dead', values: per(60_000, history.deadLettered) },
+    { name: 'Expired', tone: 'delayed', values: per(60_000, history.expired) },
   ];
   // Leaves out the time before the first value. Otherwise a new queue's charts would be almost empty.
   const from = Math.min(firstRecorded(history), at.length - LEAST_STEPS);

@@ -41,7 +41,7 @@ export function Slower() {
   return (
     <Card
       title="Slower than yesterday"
-      aside={<small>95th percentile: the latest 1–2 hours of work against 24–48 hours ago</small>}
+      aside={<small>95th percentile: the latest work against 24–48 hours ago</small>}
       note={
         !showsAll &&
         causes.length > SHOWN && (

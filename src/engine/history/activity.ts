@@ -29,7 +29,7 @@ const REPORTED = 100;
 export const TOPICS_OF_WORKER = 5;
 
 type Events = ReturnType<typeof noEvents>;
-type Change = 'enqueued' | 'leased' | 'completed' | 'failed' | 'deadLettered';
+type Change = 'enqueued' | 'leased' | 'completed' | 'failed' | 'deadLettered' | 'expired';
 export type WorkerActivity = Pick<WorkerInfo, 'name' | 'completed' | 'failed' | 'recentTopics'>;
 
 interface Interval {
@@ -162,6 +162,7 @@ function changeOf(before: TaskRow | null, after: Task): Change | null {
     // history.
     return after.changedAt === after.enqueuedAt && after.history === null ? 'enqueued' : null;
   }
+  if (before.status === 'ready' && after.status === 'expired') return 'expired';
   if (before.status !== 'leased') return after.status === 'leased' ? 'leased' : null;
   return after.status === 'done' ? 'completed' : isFailure(before, after as TaskRow) ? 'failed' : null;
 }

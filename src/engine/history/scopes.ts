@@ -12,12 +12,13 @@ export const noEvents = (scope: string) => ({
   completed: 0,
   failed: 0,
   deadLettered: 0,
+  expired: 0,
   wait: [] as number[],
   run: [] as number[],
 });
 
-export const countEvents = ({ enqueued, completed, failed, deadLettered, wait }: ScopeEvents): number =>
-  enqueued + completed + failed + deadLettered + Number(wait.length > 0);
+export const countEvents = ({ enqueued, completed, failed, deadLettered, expired, wait }: ScopeEvents): number =>
+  enqueued + completed + failed + deadLettered + expired + Number(wait.length > 0);
 
 /**
  * How busy a scope is: the tasks that arrive or the attempts that end, whichever are more, plus the seconds that they
@@ -37,6 +38,7 @@ export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E
       completed: sum.completed + events.completed,
       failed: sum.failed + events.failed,
       deadLettered: sum.deadLettered + events.deadLettered,
+      expired: sum.expired + events.expired,
       wait: addHistograms(sum.wait, events.wait),
       run: addHistograms(sum.run, events.run),
     });

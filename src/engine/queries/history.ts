@@ -10,6 +10,7 @@ import {
   type Trends,
 } from '../../api/queue.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
+import { groupBy } from '../../core/group-by.ts';
 import { percentile } from '../../core/histogram.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
@@ -86,6 +87,7 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
     completed: series(({ completed }) => completed),
     failed: series(({ failed }) => failed),
     deadLettered: series(({ deadLettered }) => deadLettered),
+    expired: series(({ expired }) => expired),
     ready: series(({ counts }) => counts.ready),
     delayed: series(({ counts }) => counts.delayed),
     leased: series(({ counts }) => counts.leased),
@@ -96,33 +98,47 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
 }
 
 /**
- * Compares each scope's latest two hours of work with yesterday. For a nightly job, those hours can lie up to a day back.
+ * The latest work of a scope: as few steps of ten minutes as have this many attempts, within this time. A fixed time would
+ * hide a slowdown, because a slow handler ends far fewer attempts than the fast one before it.
  */
+const LATEST = { attempts: 100, withinMs: 2 * HOUR_MS };
+
+/** Compares each scope's latest work with yesterday. For a nightly job, that work can lie up to a day back. */
 export async function trends(engine: Engine): Promise<Trends> {
-  const { steps: ring } = await readRing(engine, '7d');
+  const [day, week] = await Promise.all([readRing(engine, '1d'), readRing(engine, '7d')]);
   const hour = stepOf('7d', engine.env.now());
-  const samplesIn = (fromHoursAgo: number, toHoursAgo: number) => {
-    const [from, to] = [hour - fromHoursAgo * HOUR_MS, hour - toHoursAgo * HOUR_MS];
-    return ring
-      .filter(({ startsAt }) => startsAt >= from && startsAt <= to)
+  const samplesIn = ({ steps }: typeof day, fromHoursAgo: number, untilHoursAgo: number) =>
+    steps
+      .filter(({ startsAt }) => startsAt >= hour - fromHoursAgo * HOUR_MS && startsAt < hour - untilHoursAgo * HOUR_MS)
       .flatMap(({ startsAt, samples }) => samples.map((sample) => ({ ...sample, startsAt })));
-  };
-  const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
-  const today = samplesIn(23, 0);
-  const lastRunAt = new Map(today.filter(hasRuns).map(({ scope, startsAt }) => [scope, startsAt]));
-  const latest = today.filter(({ scope, startsAt }) => startsAt >= (lastRunAt.get(scope) ?? hour) - HOUR_MS);
-  const earlier = sumByScope(samplesIn(YESTERDAY.from, YESTERDAY.to)).filter(hasRuns);
+  const earlier = sumByScope(samplesIn(week, YESTERDAY.from, YESTERDAY.to - 1)).filter(hasRuns);
+  const today = groupBy(samplesIn(day, YESTERDAY.to - 1, -1), ({ scope }) => scope);
   return {
-    trends: sumByScope(latest)
-      .filter(hasRuns)
-      .flatMap((recent) => {
-        const yesterday = earlier.find(({ scope }) => scope === recent.scope);
-        return yesterday ? [{ scope: recent.scope, recent: periodOf(recent), yesterday: periodOf(yesterday) }] : [];
-      }),
+    trends: earlier.flatMap(({ scope, ...yesterday }) => {
+      const recent = latestWork(today.get(scope) ?? []);
+      return recent ? [{ scope, recent: periodOf(recent), yesterday: periodOf(yesterday) }] : [];
+    }),
   };
 }
 
-const periodOf = ({ completed, failed, wait, run }: ScopeEvents): Trend['recent'] => ({
+const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
+
+/** Sums up the `LATEST` steps of one scope. Undefined: no attempt has ended in any step. */
+function latestWork(steps: readonly (ScopeEvents & { readonly startsAt: number })[]): ScopeEvents | undefined {
+  const newestFirst = steps.toSorted((a, b) => b.startsAt - a.startsAt);
+  const lastRunAt = newestFirst.find(hasRuns)?.startsAt;
+  if (lastRunAt === undefined) return undefined;
+  const latest: ScopeEvents[] = [];
+  let attempts = 0;
+  for (const step of newestFirst) {
+    if (attempts >= LATEST.attempts || step.startsAt <= lastRunAt - LATEST.withinMs) break;
+    latest.push(step);
+    attempts += step.completed + step.failed;
+  }
+  return sumByScope(latest)[0];
+}
+
+const periodOf = ({ completed, failed, wait, run }: Omit<ScopeEvents, 'scope'>): Trend['recent'] => ({
   completed,
   failed,
   waitMs: percentile(wait, 0.95),

@@ -781,6 +781,8 @@ class History(Model):
     failed: list[int | None]
     """Failed attempts."""
     dead_lettered: list[int | None]
+    expired: list[int | None]
+    """Tasks whose time to live ended while they waited."""
     ready: list[int | None]
     """This count and the next three are those at the end of the step."""
     delayed: list[int | None]
@@ -807,7 +809,8 @@ class Trend(Model):
     scope: str
     """A topic, or a prefix such as `crawl/*`."""
     recent: TrendRecent
-    """The latest of the last 24 hours in which an attempt ended, and the hour before it."""
+    """The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours.
+    """
     yesterday: TrendRecent
     """From 48 to 24 hours ago."""
 
