@@ -23,6 +23,7 @@ html body, #swagger-ui .swagger-ui { background: var(--page); }
   & .btn { border-width: 1px; border-radius: 7px; box-shadow: none; }
   & .btn:is(.authorize, .execute) { border-color: var(--accent); background: var(--accent); color: var(--on-accent); }
   & .btn.authorize svg { fill: var(--on-accent); }
+  & .json-schema-2020-12-expand-deep-button { background: none; color: var(--text); }
   & .opblock-tag { border: 0; color: var(--text); font-size: 18px; }
   & .opblock { margin-bottom: 8px; border: 1px solid var(--line); border-radius: 10px; background: var(--card); box-shadow: none; }
   & .opblock .opblock-summary { border-color: var(--line); }
@@ -33,4 +34,18 @@ html body, #swagger-ui .swagger-ui { background: var(--page); }
   & .opblock-post .opblock-summary-method { background: #0f6d47; }
   & .opblock-delete .opblock-summary-method { background: #b4232f; }
 }
+`;
+
+/** Adds what the page of @fastify/swagger-ui lacks for phones and screen readers. */
+export const DOCS_SCRIPT = `
+document.head.append(Object.assign(document.createElement('meta'), { name: 'viewport', content: 'width=device-width' }));
+const root = document.getElementById('swagger-ui');
+root.setAttribute('role', 'main');
+new MutationObserver(() => {
+  root.querySelector('.topbar img')?.setAttribute('alt', 'Ebbmark');
+  root.querySelector('.dark-mode-toggle button')?.setAttribute('aria-label', 'Switch between light and dark');
+  for (const heading of root.querySelectorAll('h3.opblock-tag')) heading.setAttribute('aria-level', '2');
+  root.querySelector('.models h4')?.setAttribute('aria-level', '2');
+  root.querySelector('#servers')?.setAttribute('aria-label', 'Server');
+}).observe(root, { childList: true, subtree: true });
 `;

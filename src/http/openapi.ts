@@ -6,7 +6,7 @@ import { ERROR_CODES, type ErrorCode } from '../core/errors.ts';
 import { LOGO } from '../core/logo.ts';
 import type { App } from './app.ts';
 import type { Access } from './auth/access.ts';
-import { DOCS_THEME } from './docs-theme.ts';
+import { DOCS_SCRIPT, DOCS_THEME } from './docs-theme.ts';
 import { PROBLEM_TYPE } from './errors/problem.ts';
 import { STATUS_OF } from './errors/status-codes.ts';
 import { VERSION } from './version.ts';
@@ -99,6 +99,8 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
     routePrefix: '/docs',
     indexPrefix: basePath,
     staticCSP: DOCS_CSP,
+    // Deep links would be links inside buttons, which screen readers cannot reach.
+    uiConfig: { deepLinking: false },
     uiHooks: {
       // The page appends `/json` to its own address, so it would not find the document behind a query.
       onRequest: ({ url }, reply, next) => (/^\/docs\/?\?/.test(url) ? reply.redirect(`${basePath}/docs`) : next()),
@@ -107,6 +109,7 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
     theme: {
       title: 'HTTP API · Ebbmark',
       css: [{ filename: 'theme.css', content: DOCS_THEME }],
+      js: [{ filename: 'theme.js', content: DOCS_SCRIPT }],
       favicon: [{ filename: 'mark.svg', rel: 'icon', sizes: 'any', type: 'image/svg+xml', content: LOGO }],
     },
   });

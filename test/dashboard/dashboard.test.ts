@@ -389,6 +389,8 @@ it('the page of the HTTP API wears the mark, keeps its policy, and stays below t
   page.on('request', (request) => /^data:|\/queue\//.test(request.url()) || faults.push(request.url()));
   await page.goto(`${server.url}/queue/docs`);
   await page.locator('.topbar img').waitFor();
+  await page.getByText('List active topics by name').waitFor();
+  await expectAccessible(page);
   await page.getByText('List active topics by name').click();
   await page.getByRole('button', { name: 'Try it out' }).click();
   await Promise.all([page.waitForResponse('**/v1/topics?*'), page.getByRole('button', { name: 'Execute' }).click()]);
