@@ -17,16 +17,14 @@ import type { Delivery } from './delivery.ts';
 import { isRefusal } from './errors.ts';
 import { topicsAwaitedByDrains } from './handler-scope.ts';
 import { PrefetchEstimator } from './prefetch-estimator.ts';
+import { PrefetchWindow } from './prefetch-window.ts';
 import type { SubscriberSettings } from './subscriber-options.ts';
 import { admitSuspect } from './suspects.ts';
 
 /** If a long poll returns no tasks within this time, the fetcher pauses before the next one. That prevents a busy loop. */
 const MIN_POLL_MS = 100;
-/**
- * When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. That also holds if the
- * user has set `prefetch`, because the queue cannot tell a long wait in the buffer from a handler that hangs.
- */
-const STALE_MS = { estimated: 500, given: 1_000 };
+/** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
+const STALE_MS = 500;
 
 /**
  * The fraction of its time-out that a task may spend waiting for a full batch. The time-out starts with the lease.
@@ -73,9 +71,8 @@ export class Fetcher {
   #isLeasing = false;
   /** Whether the last lease call returned a full batch, so that more tasks may be ready. */
   #hasMore = false;
-  /** The part of the user's `prefetch` that the handlers start in time. Null: the estimator decides. */
-  #prefetch: number | null;
-  #takenAt = Number.NEGATIVE_INFINITY;
+  /** Null: the user has not set `prefetch`, so the estimator decides. */
+  readonly #window: PrefetchWindow | null;
   #staleTimer: NodeJS.Timeout | null = null;
   #soon: NodeJS.Immediate | null = null;
 
@@ -83,7 +80,7 @@ export class Fetcher {
     this.#context = context;
     this.#settings = settings;
     this.#host = host;
-    this.#prefetch = settings.prefetch;
+    this.#window = settings.prefetch === null ? null : new PrefetchWindow(settings.prefetch);
     setMaxListeners(0, this.#stopped.signal);
   }
 
@@ -95,9 +92,12 @@ export class Fetcher {
   takeBuffered(): Delivery | null {
     // CPU-bound handlers can starve the stale timer, so check here too.
     this.#releaseIfStale();
-    this.#adaptPrefetch();
     const [delivery] = this.#buffer.keys();
-    if (delivery === undefined) return null;
+    if (delivery === undefined) {
+      this.#window?.ranEmpty();
+      return null;
+    }
+    this.#window?.started(this.#buffer.get(delivery));
     this.#buffer.delete(delivery);
     this.#taken.add(delivery);
     this.#leaseSoon();
@@ -214,16 +214,6 @@ export class Fetcher {
     return [...this.#buffer.keys(), ...this.#taken];
   }
 
-  /** Doubles a lowered prefetch again if the buffer is empty, and tasks start in quick succession. */
-  #adaptPrefetch(): void {
-    const limit = this.#settings.prefetch;
-    if (this.#prefetch === limit) return;
-    const now = performance.now();
-    if (this.#buffer.size === 0 && now - this.#takenAt < this.#staleMs)
-      this.#prefetch = Math.min(limit!, Math.max(1, 2 * this.#prefetch!));
-    this.#takenAt = now;
-  }
-
   #subscribesTo(topic: string): boolean {
     const matches = (name: string) => (name.endsWith('*') ? topic.startsWith(name.slice(0, -1)) : topic === name);
     return this.#settings.request.topics?.some(matches) ?? true;
@@ -253,7 +243,7 @@ export class Fetcher {
   /** Computes how many tasks the next lease call asks for. Returns null if no call is needed. */
   #demand(): Demand | null {
     const takers = this.#takers.size;
-    const target = this.#prefetch ?? Math.min(this.estimator.ahead, LEASE_TASKS);
+    const target = this.#window?.size ?? Math.min(this.estimator.ahead, LEASE_TASKS);
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
     if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
@@ -314,6 +304,7 @@ export class Fetcher {
     if (taker !== undefined) {
       this.#takers.delete(taker);
       this.#taken.add(delivery);
+      this.#window?.started();
       taker.resolve(delivery);
     } else if (this.#host.wantsTasks() && this.#mayBuffer(delivery)) this.#buffer.set(delivery, performance.now());
     else void delivery.giveBack();
@@ -328,20 +319,14 @@ export class Fetcher {
     return hasRoom && maxRunMs === null && !isLastAttempt;
   }
 
-  get #staleMs(): number {
-    return this.#prefetch === null ? STALE_MS.estimated : STALE_MS.given;
-  }
-
-  /** When the oldest prefetched task has waited too long, and must be released. Infinity: the buffer is empty. */
+  /** When the oldest prefetched task has waited too long, and must be released. Infinity if the user has set `prefetch`. */
   get #staleAt(): number {
-    const [arrivedAt] = this.#buffer.values();
-    return (arrivedAt ?? Number.POSITIVE_INFINITY) + this.#staleMs;
+    const [arrivedAt] = this.#window === null ? this.#buffer.values() : [];
+    return (arrivedAt ?? Number.POSITIVE_INFINITY) + STALE_MS;
   }
 
   #releaseIfStale(): void {
-    if (this.#staleAt > performance.now()) return;
-    if (this.#prefetch !== null) this.#prefetch = Math.max(0, this.#prefetch - this.#buffer.size);
-    this.releaseBuffer();
+    if (this.#staleAt <= performance.now()) this.releaseBuffer();
   }
 
   #armStaleTimer(): void {

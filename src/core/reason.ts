@@ -57,7 +57,7 @@ function masked(reason: string): string {
 
 /**
  * Returns the kind of a dead letter's last failure. With a stack, that is the class, the code, the status and the place:
- * `HttpError 503 at /app/hooks.js:12`. Otherwise it is the masked reason.
+ * `HttpError 503 at /app/hooks.js:12`. Otherwise the masked reason stands for the place.
  */
 export function failureKind(task: { readonly reason: string | null; readonly history: string | null }): string {
   const error = parseHistory(task.history).at(-1)?.error;
@@ -68,8 +68,9 @@ export function failureKind(task: { readonly reason: string | null; readonly his
   const code = chain.find((one) => one.code !== undefined)?.code;
   // One code of a library, such as `EENVELOPE`, covers both passing and lasting failures. The status tells them apart.
   const status = chain.find((one) => one.status !== undefined)?.status?.toString();
+  const name = error?.name === 'Error' ? undefined : error?.name;
   if (!error || place === null)
-    return wordsOf([...[code, status].filter((one) => !reason.includes(one ?? '')), reason]);
+    return wordsOf([...[name, code, status].filter((one) => !reason.includes(one ?? '')), reason]);
   return `${wordsOf([error.name, code, status ?? /\b[45]\d\d\b/.exec(reason)?.[0]])} at ${place}`;
 }
 
@@ -78,7 +79,11 @@ const wordsOf = (parts: readonly (string | undefined)[]): string =>
 
 const JAVASCRIPT_FRAME = /^ +at (?:[^(]* \(|async )?(.+):(\d+):(\d+)\)?(?: \{)?$/;
 const PYTHON_FRAME = /^ +File "([^"]+)", line (\d+)/;
-const LIBRARY = /^node:|node_modules|(?:site|dist)-packages|[\\/]lib[\\/]python\d/;
+/** A file and a line as other languages write them: `Mail.java:12`, `/app/mail.go:12`, `Mail.cs:line 12`, `mail.php(12)`. */
+const OTHER_FRAME =
+  /(?<![^\s(])([^\s(]{1,200}\.(?:java|kt|scala|groovy|clj|go|rb|cs|fs|php|rs|exs?|erl|swift|dart|c|cc|cpp))(?::line |:|\()(\d+)/;
+const LIBRARY =
+  /(?:\(|at (?:async )?)node:|node_modules|(?:site|dist)-packages|[\\/]lib[\\/](?:python\d|ruby)|\/(?:gems|vendor|pkg\/mod|go\/src)\/|at (?:javax?|jdk|sun|System)\./;
 /** A hash or a time in a path, such as that of a release. It would split a group at each deployment. */
 const RELEASE = /\b[0-9a-f]{8,}\b/g;
 /** A stack frame at this column or beyond comes from minified code, where the line alone does not identify a place. */
@@ -95,7 +100,8 @@ function placeIn(stack: string): string | null {
     stack.split('\n').flatMap((line) => [pattern.exec(line)].filter((one) => one !== null));
   // Python lists the innermost frame last.
   const frames = [...framesOf(JAVASCRIPT_FRAME), ...framesOf(PYTHON_FRAME).reverse()];
-  const frame = frames.find(([, file]) => !LIBRARY.test(file!)) ?? frames[0];
+  if (frames.length === 0) frames.push(...framesOf(OTHER_FRAME));
+  const frame = frames.find(({ input }) => !LIBRARY.test(input)) ?? frames[0];
   if (frame === undefined) return null;
   const [, file, line, column] = frame;
   const path = [...file!.replace('file://', '').replace(RELEASE, '…')].slice(-PATH_LENGTH).join('');

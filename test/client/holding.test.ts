@@ -53,6 +53,17 @@ it('a worker that has become slow releases the tasks that it has leased ahead', 
   await released.promise;
 });
 
+/** Returns a function that moves `performance.now()` ahead, until the end of the test. */
+function skippableClock(): (ms: number) => void {
+  const clock = performance.now.bind(performance);
+  let skippedMs = 0;
+  const spy = vi.spyOn(performance, 'now').mockImplementation(() => clock() + skippedMs);
+  onTestFinished(() => spy.mockRestore());
+  return (ms) => {
+    skippedMs += ms;
+  };
+}
+
 it('a settlement tells how long the handler ran, without the wait of a prefetched task', async () => {
   const ranMs: number[] = [];
   const { queue, client } = await startTapped((queue) => ({
@@ -62,35 +73,34 @@ it('a settlement tells how long the handler ran, without the wait of a prefetche
     },
   }));
   await queue.enqueue('t', tasksOf(2));
-  const clock = performance.now.bind(performance);
-  let skippedMs = 0;
-  const spy = vi.spyOn(performance, 'now').mockImplementation(() => clock() + skippedMs);
-  onTestFinished(() => spy.mockRestore());
-  void client.subscriber('t', { prefetch: 1 }).run(() => {
-    if (skippedMs > 0) throw new UnrecoverableError('quick');
-    skippedMs = 700;
+  const skip = skippableClock();
+  void client.subscriber('t', { prefetch: 1 }).run(({ payload }) => {
+    if (payload === 1) throw new UnrecoverableError('quick');
+    skip(10_000);
   });
   await eventually(() => ranMs.length === 2);
-  expect(ranMs.map((ms) => ms >= 700)).toEqual([true, false]);
+  expect(ranMs.map((ms) => ms >= 10_000)).toEqual([true, false]);
 });
 
-it('a slow worker stops prefetching, also if the user has set `prefetch`', async () => {
-  const released = deferred<number>();
-  const asked: (number | undefined)[] = [];
+it.each([
+  ['slow', 4_000, 0],
+  ['fast', 1, 20],
+])('a %s worker with a `prefetch` of 20 keeps the order, and ends up at its own pace', async (_, handlerMs, ahead) => {
+  const aheads: number[] = [];
   const { queue, client } = await startTapped((queue) => ({
     lease: (request) => {
-      asked.push(request?.max);
+      aheads.push(request?.ahead ?? 0);
       return queue.lease(request);
     },
-    settle: (request) => {
-      if (request.release?.length) released.resolve(request.release.length);
-      return queue.settle(request);
-    },
   }));
-  await queue.enqueue('t', tasksOf(50));
-  const handler = ({ payload }: { payload: unknown }) => (payload === 0 ? released.promise : undefined);
-  void client.subscriber('t', { prefetch: 20 }).run(handler);
-  expect(await released.promise).toBe(20);
-  await eventually(() => queue.status().succeeded === 50);
-  expect(asked.slice(0, 3)).toEqual([21, 1, 2]);
+  await queue.enqueue('t', tasksOf(100));
+  const skip = skippableClock();
+  const seen: unknown[] = [];
+  void client.subscriber('t', { prefetch: 20, leaseMs: '1h' }).run(({ payload }) => {
+    seen.push(payload);
+    skip(handlerMs);
+  });
+  await eventually(() => seen.length === 100);
+  expect(seen).toEqual([...Array(100).keys()]);
+  expect(Math.max(...aheads.slice(3))).toBe(ahead);
 });

@@ -144,6 +144,20 @@ it('names the refusals of each topic after the redrive of a group', async () => 
   await page.getByText(/refused 1 in full\/[ab].*refused 1 in full\/[ab]/).waitFor();
 });
 
+it('says that tasks expire, although no attempt fails', async () => {
+  const expiring = await startFilled(
+    async (queue, skip) => {
+      await queue.enqueue('codes', [...tasksOf(9, { ttlMs: 5_000 }), { payload: 1 }]);
+      for (let step = 0; step < 4; step++) await skip(10_000);
+    },
+    { agoMs: 60_000 },
+  );
+  onTestFinished(expiring.close);
+  const { page } = await openPage(browser, `${expiring.url}/ui/#/topics/codes`);
+  onTestFinished(() => page.context().close());
+  await page.getByRole('link', { name: '9 tasks expired' }).waitFor();
+});
+
 it('does not cancel a ticked dead letter that runs again by now', async () => {
   await queue.enqueue('ticked', [{ payload: 1, messageId: 'invoice-7' }]);
   await queue.settle({ nack: [{ leaseId: (await leaseOne('ticked')).leaseId, dead: true }] });

@@ -131,6 +131,21 @@ test.each([
   ['no frames', { name: 'Error', status: 404 }, '404 no frames'],
   ['wrapped', { ...thrownAt('h (/app/a.js:1:1)'), causes: [{ status: 429 }] }, 'Error 429 at /app/a.js:1'],
   ['fetch failed', { ...thrownAt('h (/app/a.js:1:1)'), causes: [{ code: 'EPIPE' }] }, 'Error EPIPE at /app/a.js:1'],
+  ['no frames', { name: 'TimeoutException' }, 'TimeoutException no frames'],
+  ...[
+    ['\tat java.base/java.util.Objects.check(Objects.java:9)\n\tat shop.Mail.send(Mail.java:12)', 'Mail.java:12'],
+    [
+      'runtime.panic()\n\t/usr/local/go/src/runtime/panic.go:9 +0x1\nmain.send()\n\t/app/mail.go:12 +0x2',
+      '/app/mail.go:12',
+    ],
+    ["/usr/lib/ruby/3.3.0/net/smtp.rb:9:in `check'\n/app/mail.rb:12:in `send'", '/app/mail.rb:12'],
+    ['   at Shop.Mail.Send() in /app/Mail.cs:line 12', '/app/Mail.cs:12'],
+    ['#0 /app/vendor/smtp.php(9): check()\n#1 /app/mail.php(12): send()', '/app/mail.php:12'],
+  ].map(([stack, place]): [string, object, string] => [
+    'no mail for Ada',
+    { name: 'Refused', stack },
+    `Refused at ${place}`,
+  ]),
   ['in a folder', thrownAt('h (/app/(shop)/index.js:12:3)'), 'Error at /app/(shop)/index.js:12'],
   ['without a function', thrownAt('async file:///app/mail/index.js:12:3'), 'Error at /app/mail/index.js:12'],
   ['in a bundle', thrownAt('a (/app/main.js:1:77000)'), 'Error at /app/main.js:1:77000'],

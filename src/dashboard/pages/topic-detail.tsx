@@ -14,8 +14,10 @@ import { Settings } from '../parts/settings.tsx';
 import { AboveTasks } from '../parts/task-table.tsx';
 import {
   type Attempts,
+  Expiries,
   Failures,
   failuresText,
+  isExpiring,
   isFailing,
   NewestDeadLetter,
   Refusal,
@@ -36,6 +38,7 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
   const { counts, settings, sources } = info;
   const waiting = counts.ready + counts.delayed;
   const refusal = refusalOf(info, snapshot);
+  const isTroubled = refusal !== null || isFailing(attempts) || isExpiring(attempts);
   const names = ['tasks', ...(mayObserve ? ['charts'] : []), 'settings'];
   const tab = names.find((name) => name === query.get('tab')) ?? 'tasks';
   const tabs = names.map((one) => ({
@@ -53,12 +56,13 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
       <AboveTasks>
         {snapshot !== null && (
           <>
-            <Diagnosis {...snapshot} attempts={attempts} isTroubled={refusal !== null || isFailing(attempts)} />
+            <Diagnosis {...snapshot} attempts={attempts} isTroubled={isTroubled} />
             <SlowTask info={info} why={snapshot.why} />
           </>
         )}
         {refusal !== null && <Refusal {...refusal} />}
         {isFailing(attempts) && <Failures info={info} attempts={attempts} />}
+        {isExpiring(attempts) && <Expiries topic={topic} attempts={attempts} />}
         <Tiles counts={counts} linkTo={(state) => toTopic(topic, { state })} />
         <Tabs label="Section" tabs={tabs} />
         {tab === 'tasks' && snapshot !== null && <Cursors cursors={snapshot.cursors} settings={settings} />}

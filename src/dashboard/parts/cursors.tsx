@@ -35,7 +35,9 @@ export function Cursors({ cursors, settings }: { readonly cursors: TopicCursors;
   const note = (
     <>
       <Icon of={ScanSearch} />
-      <span>Tasks before ▼ have ended, and tasks before ▲ were handed out. {scannerText(scanner, timeOfDay)}</span>
+      <span>
+        Tasks before ▼ have ended, and tasks before ▲ were handed out or have ended. {scannerText(scanner, timeOfDay)}
+      </span>
     </>
   );
   return (

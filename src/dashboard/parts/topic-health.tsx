@@ -1,10 +1,10 @@
-/** Two troubles that a topic can have although its tasks flow: it refuses new tasks, or its attempts fail. */
+/** Troubles that a topic can have although its tasks flow: it refuses new tasks, its attempts fail, or its tasks expire. */
 import { OctagonAlert, TriangleAlert } from 'lucide-preact';
 import type { History, TaskPage, TopicInfo, TopicSnapshot } from '../../api/queue.ts';
 import { path, withQuery } from '../api.ts';
 import { count, counted, size, taskName } from '../format.ts';
 import { useLive } from '../live.ts';
-import { toTask } from '../route.ts';
+import { toTask, toTopic } from '../route.ts';
 import { admin } from './actions.tsx';
 import { Ago, Callout } from './basics.tsx';
 
@@ -51,6 +51,8 @@ export const Refusal = ({ title, detail, isSevere }: Trouble) => (
 export interface Attempts {
   readonly ended: number;
   readonly failed: number;
+  /** The tasks that expired in the same time. */
+  readonly expired: number;
 }
 
 /** The number of attempts that suffices to judge a topic. Older ones would hide a trouble that has just begun. */
@@ -59,18 +61,22 @@ const FAILING_SHARE = 0.25;
 
 export const isFailing = ({ ended, failed }: Attempts): boolean => failed > 0 && failed >= FAILING_SHARE * ended;
 
+export const isExpiring = ({ ended, expired }: Attempts): boolean =>
+  expired > 0 && expired >= FAILING_SHARE * (ended + expired);
+
 /**
  * Counts a topic's latest attempts within five minutes. Only busy topics have a history, so zero means "unknown".
  * @param topic null: read nothing
  */
 export function useLatestAttempts(topic: string | null): Attempts {
   const history = useLive<History>(topic && withQuery(admin(topic, 'history'), { span: '5m' }), 10_000).data;
-  let [ended, failed] = [0, 0];
+  let [ended, failed, expired] = [0, 0, 0];
   for (let step = (history?.at.length ?? 0) - 1; step >= 0 && ended < ENOUGH_ATTEMPTS; step--) {
+    expired += history!.expired[step] ?? 0;
     failed += history!.failed[step] ?? 0;
     ended += (history!.failed[step] ?? 0) + (history!.completed[step] ?? 0);
   }
-  return { ended, failed };
+  return { ended, failed, expired };
 }
 
 export const failuresText = ({ ended, failed }: Attempts): string =>
@@ -87,6 +93,15 @@ export function Failures({ info, attempts }: { readonly info: TopicInfo; readonl
     </Callout>
   );
 }
+
+export const Expiries = ({ topic, attempts }: { readonly topic: string; readonly attempts: Attempts }) => (
+  <Callout tone="leased" icon={TriangleAlert} title="Tasks expire">
+    <p>
+      <a href={toTopic(topic, { state: 'expired' })}>{counted(attempts.expired, 'task')} expired</a> lately, while
+      workers ended {counted(attempts.ended, 'attempt')}. Add workers, or give tasks a longer time to live (ttlMs).
+    </p>
+  </Callout>
+);
 
 export function NewestDeadLetter({ info: { topic, counts } }: { readonly info: TopicInfo }) {
   const newest = withQuery(path('topics', topic, 'tasks'), {

@@ -55,6 +55,7 @@ class Leasing(LeaseKeeper):
         self._max_prefetch = options.prefetch
         self._prefetch = options.prefetch
         """Follows the number of tasks that the worker starts within `_PREFETCH_SECONDS`."""
+        self._handed_over_at = -math.inf
         self._takers: deque[Future[Lease]] = deque()
         self._ahead: deque[Lease] = deque()
         self._give_back_timer: asyncio.TimerHandle | None = None
@@ -78,8 +79,9 @@ class Leasing(LeaseKeeper):
         self._takers.append(taker)
         while self._ahead and self._takers:
             self._hand_over(self._ahead.popleft())
-            if not self._ahead:
-                self._prefetch = min(self._max_prefetch, self._prefetch * 2)
+        # A slow worker prefetches nothing, because each task that it gives back goes behind the topic's backlog.
+        if not self._ahead and self._loop.time() - self._handed_over_at < _PREFETCH_SECONDS / 2:
+            self._prefetch = min(self._max_prefetch, max(1, self._prefetch * 2))
         self._lease_soon()
         self._end_takers()
 
@@ -98,6 +100,7 @@ class Leasing(LeaseKeeper):
         while self._takers and not self.is_stopped:
             taker = self._takers.popleft()
             if taker.set_running_or_notify_cancel():
+                self._handed_over_at = self._loop.time()
                 taker.set_result(lease)
                 return
         # The server applies these rules too. But a taker can leave during the call, as those of a batch do.
@@ -152,7 +155,7 @@ class Leasing(LeaseKeeper):
     def _give_back_after(self, seconds: float) -> None:
         def expire() -> None:
             if self._ahead:
-                self._prefetch = min(self._max_prefetch, max(1, self._prefetch - len(self._ahead)))
+                self._prefetch = min(self._max_prefetch, max(0, self._prefetch - len(self._ahead)))
                 self.give_back()
 
         if self._give_back_timer is not None:
