@@ -45,6 +45,7 @@ import { PendingReports } from './state/pending-reports.ts';
 import { DecisionTooLargeError, reserve } from './state/read-budget.ts';
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
+import { maxBytesOfStep } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
 import type { TopicsUnavailableError } from './unavailable-topics.ts';
@@ -292,18 +293,41 @@ export class Engine {
    * Like `execute`, for one step of long work. It first yields to a busy event loop, so that client calls go first
    * (Q10).
    */
-  async step<A>(decide: () => A): Promise<A> {
+  async step<A>(decide: () => A, maxBytes?: number): Promise<A> {
     for (let turn = this.env.yieldToEventLoop?.(); turn; turn = this.env.yieldToEventLoop?.()) await turn;
-    return this.execute(decide);
+    return this.execute(decide, undefined, maxBytes);
   }
 
   /**
    * Like `step`, for work that the next owner resumes. So a stopping queue need not wait for the end of that work.
    * @throws QueueError `shutting-down`
    */
-  async resumableStep<A>(decide: () => A): Promise<A> {
+  async resumableStep<A>(decide: () => A, maxBytes?: number): Promise<A> {
     if (this.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
-    return this.step(decide);
+    return this.step(decide, maxBytes);
+  }
+
+  /**
+   * Like `resumableStep`, for a decision that ends up to `count` tasks. It tries fewer while the decision is too large. The
+   * size is not known before, because the end of a small task can release a large one that it holds (`debounce`).
+   */
+  async shrinkingStep<A>(count: number, decide: (count: number) => A): Promise<A> {
+    try {
+      return await this.resumableStep(() => decide(count), maxBytesOfStep(count));
+    } catch (error) {
+      if (!(error instanceof DecisionTooLargeError) || count <= 1) throw error;
+      return this.shrinkingStep(Math.ceil(count / 4), decide);
+    }
+  }
+
+  /** Decides on all items, with as many `shrinkingStep`s as that takes. */
+  async inShrinkingSteps<I>(items: readonly I[], decide: (some: readonly I[]) => unknown): Promise<void> {
+    for (let [from, size] = [0, items.length]; from < items.length; from += size) {
+      size = await this.shrinkingStep(size, (count) => {
+        decide(items.slice(from, from + count));
+        return count;
+      });
+    }
   }
 
   /** Whether the engine knows without a read that a topic has no tasks, not even settled ones. */

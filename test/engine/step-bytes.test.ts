@@ -70,6 +70,26 @@ test.each<[string, number, number, Partial<TaskInput>, number]>([
   expect(load.peakBytes).toBeLessThan(limitMb * MB);
 });
 
+test.each(['run out', 'are purged', 'are acknowledged'])(
+  'reads stay small when small tasks %s, and each holds a large successor',
+  async (how) => {
+    const server = new Server();
+    const first = await start(server);
+    const tasksWith = (more: Partial<TaskInput>) =>
+      Array.from({ length: 200 }, (_, at) => ({ payload: at, messageId: `m${at}`, maxAttempts: 1, ...more }));
+    await first.queue.enqueue('t', tasksWith({}));
+    const leased = await first.queue.lease({ max: 200, leaseMs: 60_000 });
+    await first.queue.enqueue('t', tasksWith({ payload, onDuplicate: 'debounce' }));
+    await first.queue.stop();
+    const { queue, load } = await start(server);
+    if (how === 'are purged') await queue.purge('t');
+    if (how === 'are acknowledged') await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+    const counts = { leased: 0, delayed: 0, ready: how === 'are purged' ? 0 : 200 };
+    await expect.poll(() => server.pass(30_000).then(() => queue.status()), { timeout: 20_000 }).toMatchObject(counts);
+    expect(load.peakUncommitted).toBeLessThan(40 * MB);
+  },
+);
+
 test('one call acknowledges many large tasks in several steps', async () => {
   const server = new Server();
   const first = await start(server);

@@ -27,7 +27,7 @@ import { assertLease, type LeasedRow } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { DecisionTooLargeError } from '../state/read-budget.ts';
 import { damageError, type State } from '../state/state.ts';
-import { largeBytesOf, withinBytes } from '../state/steps.ts';
+import { largeBytesOf, maxBytesOfStep, withinBytes } from '../state/steps.ts';
 import { replaceContent, storeContent, withCopiedBytes } from '../state/task-content.ts';
 import { changed, maxRunMsOf, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
@@ -105,7 +105,9 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
 async function settleInSteps(engine: Engine, items: readonly Item[], results: Results): Promise<void> {
   let [pending, maxItems]: [readonly Item[], number] = [items, items.length];
   do {
-    const step = await engine.execute(() => settleStep(engine, pending, maxItems)).catch(nullIfTooLarge(maxItems));
+    const step = await engine
+      .execute(() => settleStep(engine, pending, maxItems), undefined, maxBytesOfStep(maxItems))
+      .catch(nullIfTooLarge(maxItems));
     if (step === null) {
       maxItems = Math.ceil(maxItems / 4);
       continue;

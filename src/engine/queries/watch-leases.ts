@@ -26,6 +26,9 @@ interface Watched extends LeaseToken {
 type Why = { readonly cause: EndCause; readonly detail: string };
 const LOST: Why = { cause: 'lease-lost', detail: ERROR_CODES['lease-lost'] };
 
+/** The most characters in all details of an answer. Many watches end at once, and each detail can have 1,024. */
+const DETAIL_CHARACTERS = 64 * 1024;
+
 export async function watchLeases(
   engine: Engine,
   events: EventWaits,
@@ -35,7 +38,7 @@ export async function watchLeases(
   const waitMs = optionalInteger(request.waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
   const watched: Watched[] = [];
   const unknown: EndedLease[] = [];
-  for (const text of leaseIds) {
+  for (const text of new Set(leaseIds)) {
     const token = parseLeaseToken(text);
     // A forged lease id must not make the engine load a topic (Q10).
     if (token !== null && isTopic(token.place.topic) && !engine.hasNoTasks(token.place.topic))
@@ -63,7 +66,8 @@ function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]
     watched.filter((_, index) => !isHeld[index]),
     ({ place }) => largeBytesOf(state.topics, place),
   );
-  return forAll(ended, ({ text, place }) => ({ leaseId: text, ...whyEnded(state, state.get('task', place)) }));
+  const all = forAll(ended, ({ text, place }) => ({ leaseId: text, ...whyEnded(state, state.get('task', place)) }));
+  return withinBytes(all, ({ detail }) => detail.length, DETAIL_CHARACTERS);
 }
 
 /**

@@ -25,9 +25,9 @@ export async function reapLeases(engine: Engine, name: string): Promise<void> {
   for (const log of topic.logs.toSorted(byOrder)) {
     const ids = log.open?.due(now) ?? [];
     for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
-      await engine.resumableStep(() => {
+      await engine.inShrinkingSteps(step, (some) => {
         if (state.topics.get(name) !== topic) return;
-        const open = step.filter((id) => log.open?.has(id));
+        const open = some.filter((id) => log.open?.has(id));
         forAll(open, (id) => {
           const row = state.get('task', { topic: name, tier: log.tier, id });
           if (row !== null) handleDeadline(engine, log, row, env.now());

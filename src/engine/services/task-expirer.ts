@@ -27,8 +27,8 @@ export async function expireTasks(engine: Engine, name: string): Promise<void> {
       let progress: Progress | null = { from: block * KNOBS.stepRows, earliest: Number.POSITIVE_INFINITY };
       while (progress !== null) {
         const start: Progress = progress;
-        progress = await engine.resumableStep(() =>
-          isCurrent() ? expireStep(engine, log, expiries, block, start) : null,
+        progress = await engine.shrinkingStep(KNOBS.stepRows, (count) =>
+          isCurrent() ? expireStep(engine, log, expiries, block, start, count) : null,
         );
       }
     }
@@ -59,11 +59,18 @@ interface Progress {
 }
 
 /** Expires the due tasks in the next part of a block. @returns where to continue. Null: the block is finished */
-function expireStep(engine: Engine, log: Log, expiries: Deadlines, block: number, start: Progress): Progress | null {
+function expireStep(
+  engine: Engine,
+  log: Log,
+  expiries: Deadlines,
+  block: number,
+  start: Progress,
+  maxRows: number,
+): Progress | null {
   const now = engine.env.now();
   const from = Math.max(start.from, log.scanCursor);
   const blockEnd = Math.min((block + 1) * KNOBS.stepRows, log.nextId);
-  const to = Math.min(blockEnd, from + stepSize(log, from));
+  const to = Math.min(blockEnd, from + maxRows, from + stepSize(log, from));
   const due: TaskRow[] = [];
   let { earliest } = start;
   for (let id = from; id < to; id++) {

@@ -27,12 +27,19 @@ export const stepSize = (log: RowSizes, from: number): number => Math.min(KNOBS.
 export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, id }: KeyOf<'task'>): number =>
   topics.get(topic)?.find(tier)?.largeBytesAt(id) ?? 0;
 
-/** Returns the leading items whose total size fits into `KNOBS.stepBytes`, but at least one item. */
-export function withinBytes<T>(items: readonly T[], bytesOf: (item: T) => number): readonly T[] {
+/** A step that was planned for `KNOBS.stepBytes` is split if it turns out this large. Undefined: it cannot be split. */
+export const maxBytesOfStep = (items: number): number | undefined => (items > 1 ? 4 * KNOBS.stepBytes : undefined);
+
+/** Returns the leading items whose total size fits into a step, but at least one item. */
+export function withinBytes<T>(
+  items: readonly T[],
+  bytesOf: (item: T) => number,
+  maxBytes = KNOBS.stepBytes,
+): readonly T[] {
   let bytes = 0;
   const end = items.findIndex((item) => {
     bytes += bytesOf(item);
-    return bytes > KNOBS.stepBytes;
+    return bytes > maxBytes;
   });
   return end < 0 ? items : items.slice(0, Math.max(1, end));
 }
