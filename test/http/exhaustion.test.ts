@@ -95,6 +95,22 @@ it.each([
   expect(parsed).toBe(17);
 });
 
+it('drops the large answers to small writes once unread answers fill the memory', async () => {
+  const { server, port, queue } = await serverForTest({ budgets: { memoryBytes: 16_000_000 } });
+  const { id } = await queue.enqueue('t', { payload: 'x'.repeat(1_000_000), delayMs: 60_000 });
+  const head = `PATCH /v1/topics/t/tasks/${id} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json`;
+  const statuses: number[] = [];
+  server.app.server.on('request', (_request, response) => {
+    void eventually(() => response.writableEnded).then(() => statuses.push(response.statusCode));
+  });
+  const raw = await connectRaw(port);
+  raw.socket.pause();
+  raw.socket.write(`${head}\r\nContent-Length: 14\r\n\r\n{"priority":5}`.repeat(15));
+  await eventually(() => statuses.length === 15);
+  raw.socket.destroy();
+  expect(statuses.filter((status) => status === 200).length).toBeLessThan(10);
+});
+
 it('keeps only a few parameters of a huge query', () => {
   const query = Array.from({ length: 3_000 }, (_, index) => index).join('&');
   expect(Object.keys(parseQuery(query))).toHaveLength(32);

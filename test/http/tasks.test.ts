@@ -116,6 +116,21 @@ describe('POST /v1/topics/{topic}/tasks', () => {
     );
   });
 
+  it('refuses one of two concurrent calls with one Idempotency-Key and different payloads', async () => {
+    const send = (payload: string) =>
+      server.post(tasksPath('e12'), { tasks: [{ payload }] }, { 'idempotency-key': 'k' });
+    const answers = await Promise.all([send('a'), send('b')]);
+    expect(answers.map(({ status }) => status).sort()).toEqual([201, 422]);
+  });
+
+  it('accepts the repetition of a call after a worker has replaced the payload', async () => {
+    const send = () => server.post(tasksPath('e13'), { tasks: [{ payload: 'a' }] }, { 'idempotency-key': 'k' });
+    await send();
+    const [task] = await server.queue.lease({ topics: ['e13'] });
+    await server.queue.settle({ release: [{ leaseId: task!.leaseId, payload: 'b' }] });
+    expect((await send()).json.tasks).toMatchObject([{ deduplicated: true }]);
+  });
+
   it('refuses one task and takes the others', async () => {
     const answer = await server.post(tasksPath('e7'), {
       tasks: [{ payload: 'x'.repeat(1_100_000) }, { payload: 'small' }, { payload: 1, priority: 10 }],

@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
-import type { TaskInput, TaskPayload } from '../../api/queue.ts';
+import type { TaskInfo, TaskInput, TaskPayload } from '../../api/queue.ts';
 import { QueueError, show } from '../../core/errors.ts';
 import { messageIdFromKey } from '../../core/message-keys.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
@@ -12,27 +12,29 @@ const CONCURRENT_READS = 8;
  * Refuses a call whose Idempotency-Key was used before with other payloads. Otherwise the queue would deduplicate the
  * call, and the new payloads would be lost.
  *
- * A new key costs one look-up. The check skips tasks that were deleted after their retention.
+ * A new key costs one look-up. The check skips tasks that were deleted after their retention, and those whose payload a
+ * worker may have replaced.
  *
- * @throws QueueError `idempotency-key-reused`, before anything is enqueued
+ * @returns whether the key is known
+ * @throws QueueError `idempotency-key-reused`
  */
 export async function checkRepetition(
   queue: TopicQueue,
   topic: string,
   key: string,
   tasks: readonly TaskInput[],
-): Promise<void> {
+): Promise<boolean> {
   // Checks only tasks without a message id, because only those are deduplicated by the Idempotency-Key.
   const keyed = tasks.flatMap(({ messageId, payload }, index) => (messageId === undefined ? [{ index, payload }] : []));
   const differs = async ({ index, payload }: (typeof keyed)[number]): Promise<boolean | null> => {
-    const stored = await payloadOf(queue, topic, messageIdFromKey(key, index));
-    return stored === undefined ? null : !isSame(stored, payload);
+    const stored = await taskOf(queue, topic, messageIdFromKey(key, index));
+    return stored === undefined ? null : !mayBeReplaced(stored) && !isSame(stored.payload, payload);
   };
   const [first, ...others] = keyed;
-  if (first === undefined) return;
+  if (first === undefined) return false;
   const answer = await differs(first);
   // The first task is not stored, so this call is not a retry.
-  if (answer === null) return;
+  if (answer === null) return false;
   if (answer) throw reused(key, first.index);
   for (let at = 0; at < others.length; at += CONCURRENT_READS) {
     const some = others.slice(at, at + CONCURRENT_READS);
@@ -42,7 +44,12 @@ export async function checkRepetition(
     // Yields to the event loop, because SQLite answers without I/O.
     await setImmediate();
   }
+  return true;
 }
+
+/** A nack or a release can bring a new payload. */
+const mayBeReplaced = ({ attempts }: TaskInfo): boolean =>
+  attempts.some(({ outcome }) => outcome === 'nack' || outcome === 'dead' || outcome === 'released');
 
 const reused = (key: string, index: number): QueueError =>
   new QueueError(
@@ -50,10 +57,10 @@ const reused = (key: string, index: number): QueueError =>
     `The Idempotency-Key ${show(key)} belongs to an earlier call with other payloads (/tasks/${index} differs); for example: make a new UUID for each new call, and repeat it only to retry that call`,
   );
 
-/** Reads the stored payload of the task with this message id. Returns undefined if there is no such task. */
-async function payloadOf(queue: TopicQueue, topic: string, messageId: string): Promise<TaskPayload | undefined> {
+/** Reads the task with this message id. Returns undefined if there is no such task. */
+async function taskOf(queue: TopicQueue, topic: string, messageId: string): Promise<TaskInfo | undefined> {
   try {
-    return (await queue.taskByMessageId(topic, messageId)).payload;
+    return await queue.taskByMessageId(topic, messageId);
   } catch (error) {
     if (error instanceof QueueError && (error.code === 'task-not-found' || error.code === 'topic-not-found')) return;
     throw error;

@@ -27,6 +27,8 @@ interface AdmissionContext {
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
+/** The answer to a write is always sent if it has at most `bytes`, plus `factor` times the size of its request's body. */
+const FREE_ANSWER = { bytes: 128 * 1024, factor: 8 };
 /** The memory for each topic or lease that a long poll waits for. A call with at most `free` of them reserves none. */
 const WATCHED = { bytes: 400, free: 50 };
 /**
@@ -241,6 +243,11 @@ export class Admission {
     this.#answerBytes += bytes;
     this.#releaseIfOver();
     return null;
+  }
+
+  /** Whether an answer is so much larger than its request that the request's reservation does not stand for it. */
+  isOutOfProportion(answerBytes: number): boolean {
+    return answerBytes > FREE_ANSWER.bytes + FREE_ANSWER.factor * this.#bodyBytes;
   }
 
   get #ownRest(): number {

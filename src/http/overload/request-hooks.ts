@@ -102,13 +102,15 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
     // A request that failed early has no admission.
-    const error = admission?.answers(bytes, isRefusable(request, reply)) ?? null;
+    const isRepeatable = isRefusable(request, reply);
+    const mayRefuse = isRepeatable || (isWrite(request, reply) && admission?.isOutOfProportion(bytes));
+    const error = admission?.answers(bytes, mayRefuse) ?? null;
     if (error === null) {
       done();
       return;
     }
     waits.lose(reply.raw);
-    const problem = problemOf(error);
+    const problem = problemOf(isRepeatable ? error : answerDropped());
     const refusal = Buffer.from(JSON.stringify(problem));
     admission.answers(refusal.length, false);
     reply.code(problem.status).headers(problemHeaders(problem.code));
@@ -134,9 +136,20 @@ const peerMethodOf = ({ routeOptions, params }: FastifyRequest): string | null =
 /** Whether the server may replace an answer with `busy`. That is safe for reads, and for leases, whose tasks it releases. */
 const isRefusable = (request: FastifyRequest, { statusCode }: FastifyReply): boolean => {
   const budget = budgetOf(request);
-  const isRead = request.method === 'GET' || READS.has(peerMethodOf(request) ?? '');
+  const isRead =
+    request.method === 'GET' || READS.has(peerMethodOf(request) ?? request.routeOptions.schema?.operationId ?? '');
   return statusCode < 300 && (budget === 'lease' || (isRead && budget !== 'service'));
 };
+
+const isWrite = (request: FastifyRequest, { statusCode }: FastifyReply): boolean =>
+  statusCode < 300 && budgetOf(request) !== 'service';
+
+/** Replaces the large answer to a write. `busy` would say that the call has changed nothing. */
+const answerDropped = (): QueueError =>
+  new QueueError(
+    'outcome-unknown',
+    'The call was carried out, but unread answers leave no memory for this one (EBBMARK_MAX_MEMORY_BYTES); read the result again in a moment',
+  );
 
 /** Checks the header count, and makes the request's first reservations. @throws QueueError if the request is refused */
 function admit(

@@ -36,13 +36,16 @@ const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks' | 'cancelTask
     admission.enqueues(inputs.length);
     const idempotencyKey = headers['idempotency-key'] as string | undefined;
     const trace = contextOfHeaders(headers);
-    if (idempotencyKey !== undefined) await checkRepetition(queue, topic, idempotencyKey, inputs);
+    const isNewKey = idempotencyKey !== undefined && !(await checkRepetition(queue, topic, idempotencyKey, inputs));
     const tasks = await queue.enqueue(
       topic,
       trace === null ? inputs : carrying(inputs, trace),
       idempotencyKey === undefined ? undefined : { idempotencyKey },
     );
     throwIfAllRefused(tasks);
+    // A concurrent call may have used the key since the check.
+    if (isNewKey && tasks.some(({ deduplicated }, at) => deduplicated && inputs[at]!.messageId === undefined))
+      await checkRepetition(queue, topic, idempotencyKey, inputs);
     return { tasks };
   },
 
