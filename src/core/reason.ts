@@ -1,5 +1,6 @@
 /** A failure's kind is its description without the details that vary between tasks. It groups dead letters. */
 
+import { crc32 } from 'node:zlib';
 import { parseHistory } from './attempt-history.ts';
 
 /**
@@ -82,8 +83,10 @@ const PYTHON_FRAME = /^ +File "([^"]+)", line (\d+)/;
 /** A file and a line as other languages write them: `Mail.java:12`, `/app/mail.go:12`, `Mail.cs:line 12`, `mail.php(12)`. */
 const OTHER_FRAME =
   /(?<![^\s(])([^\s(]{1,200}\.(?:java|kt|scala|groovy|clj|go|rb|cs|fs|php|rs|exs?|erl|swift|dart|c|cc|cpp))(?::line |:|\()(\d+)/;
-const LIBRARY =
-  /(?:\(|at (?:async )?)node:|node_modules|(?:site|dist)-packages|[\\/]lib[\\/](?:python\d|ruby)|\/(?:gems|vendor|pkg\/mod|go\/src)\/|at (?:javax?|jdk|sun|System)\./;
+const LIBRARY = /^node:|^<(?:frozen |string>)|node_modules|(?:site|dist)-packages|[\\/]lib[\\/]python\d/;
+/** Matches the lines of some well-known libraries in stacks of other languages. */
+const OTHER_LIBRARY =
+  /\/(?:gems|vendor|lib\/ruby|pkg\/mod|src\/runtime|rustc|\.cargo)\/|at (?:javax?|jdk|sun|System)\./;
 /** A hash or a time in a path, such as that of a release. It would split a group at each deployment. */
 const RELEASE = /\b[0-9a-f]{8,}\b/g;
 /** A stack frame at this column or beyond comes from minified code, where the line alone does not identify a place. */
@@ -100,10 +103,16 @@ function placeIn(stack: string): string | null {
     stack.split('\n').flatMap((line) => [pattern.exec(line)].filter((one) => one !== null));
   // Python lists the innermost frame last.
   const frames = [...framesOf(JAVASCRIPT_FRAME), ...framesOf(PYTHON_FRAME).reverse()];
-  if (frames.length === 0) frames.push(...framesOf(OTHER_FRAME));
-  const frame = frames.find(({ input }) => !LIBRARY.test(input)) ?? frames[0];
-  if (frame === undefined) return null;
-  const [, file, line, column] = frame;
+  // Rust writes its frames as JavaScript does.
+  if (frames.length > 0 && !frames[0]![1]!.endsWith('.rs'))
+    return placeOf(frames.find(([, file]) => !LIBRARY.test(file!)) ?? frames[0]!);
+  // In other languages, a path does not tell a library from the user's code. So a hash of all frames keeps errors apart.
+  const others = framesOf(OTHER_FRAME);
+  const frame = others.find(({ input }) => !OTHER_LIBRARY.test(input)) ?? others[0];
+  return frame ? `${placeOf(frame)} #${crc32(others.map(placeOf).join()).toString(36)}` : null;
+}
+
+function placeOf([, file, line, column]: RegExpExecArray): string {
   const path = [...file!.replace('file://', '').replace(RELEASE, '…')].slice(-PATH_LENGTH).join('');
   return Number(column) >= MINIFIED_COLUMN ? `${path}:${line}:${column}` : `${path}:${line}`;
 }

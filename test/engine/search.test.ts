@@ -132,26 +132,39 @@ test.each([
   ['wrapped', { ...thrownAt('h (/app/a.js:1:1)'), causes: [{ status: 429 }] }, 'Error 429 at /app/a.js:1'],
   ['fetch failed', { ...thrownAt('h (/app/a.js:1:1)'), causes: [{ code: 'EPIPE' }] }, 'Error EPIPE at /app/a.js:1'],
   ['no frames', { name: 'TimeoutException' }, 'TimeoutException no frames'],
-  ...[
-    ['\tat java.base/java.util.Objects.check(Objects.java:9)\n\tat shop.Mail.send(Mail.java:12)', 'Mail.java:12'],
-    [
-      'runtime.panic()\n\t/usr/local/go/src/runtime/panic.go:9 +0x1\nmain.send()\n\t/app/mail.go:12 +0x2',
-      '/app/mail.go:12',
-    ],
-    ["/usr/lib/ruby/3.3.0/net/smtp.rb:9:in `check'\n/app/mail.rb:12:in `send'", '/app/mail.rb:12'],
-    ['   at Shop.Mail.Send() in /app/Mail.cs:line 12', '/app/Mail.cs:12'],
-    ['#0 /app/vendor/smtp.php(9): check()\n#1 /app/mail.php(12): send()', '/app/mail.php:12'],
-  ].map(([stack, place]): [string, object, string] => [
-    'no mail for Ada',
-    { name: 'Refused', stack },
-    `Refused at ${place}`,
-  ]),
+  [
+    "'KEY'",
+    { name: 'KeyError', stack: '  File "/app/w.py", line 14, in run\n  File "<frozen os>", line 679, in get' },
+    'KeyError at /app/w.py:14',
+  ],
   ['in a folder', thrownAt('h (/app/(shop)/index.js:12:3)'), 'Error at /app/(shop)/index.js:12'],
   ['without a function', thrownAt('async file:///app/mail/index.js:12:3'), 'Error at /app/mail/index.js:12'],
   ['in a bundle', thrownAt('a (/app/main.js:1:77000)'), 'Error at /app/main.js:1:77000'],
   ['in a release', thrownAt('h (/releases/20260101120000/a.js:5:7)'), 'Error at /releases/…/a.js:5'],
 ])('the kind of the failure %s', (reason, error, kind) => {
   expect(failureKind({ reason, history: JSON.stringify([{ error }]) })).toBe(kind);
+});
+
+test.each([
+  ['\tat java.base/java.util.Objects.check(Objects.java:9)\n\tat shop.Mail.send(Mail.java:12)', 'Mail.java:12'],
+  [
+    '\tat com.google.Preconditions.check(Preconditions.java:9)\n\tat shop.Mail.send(Mail.java:12)',
+    'Preconditions.java:9',
+  ],
+  [
+    'runtime.panic()\n\t/usr/lib/go/src/runtime/panic.go:9 +0x1\nmain.send()\n\t/app/mail.go:12 +0x2',
+    '/app/mail.go:12',
+  ],
+  ["/usr/lib/ruby/3.3.0/net/smtp.rb:9:in `check'\n/app/mail.rb:12:in `send'", '/app/mail.rb:12'],
+  ['   at Shop.Mail.Send() in /app/Mail.cs:line 12', '/app/Mail.cs:12'],
+  ['#0 /app/vendor/smtp.php(9): check()\n#1 /app/mail.php(12): send()', '/app/mail.php:12'],
+  ['   at /root/.cargo/anyhow/src/error.rs:9:1\n   at ./src/mail.rs:12:5', './src/mail.rs:12'],
+])('failures in another language have one kind only if all frames agree: %s', (stack, place) => {
+  const kindOf = (reason: string, stack: string) =>
+    failureKind({ reason, history: JSON.stringify([{ error: { name: 'Refused', stack } }]) });
+  expect(kindOf('no mail for Ada', stack)).toContain(`Refused at ${place} #`);
+  expect(kindOf('no mail for Ada', stack)).toBe(kindOf('no mail for Bob', stack));
+  expect(kindOf('no mail for Ada', stack)).not.toBe(kindOf('no mail for Ada', stack.replace('12', '13')));
 });
 
 test('finds a text as the user sees it, although the stored JSON escapes or spaces it differently', async () => {
