@@ -64,6 +64,7 @@ export class Delivery implements Task, LeaseListener {
   #payload: unknown;
   /** When user code got the task, by `performance.now()`. Null: not yet. */
   #begunAt: number | null = null;
+  #settledAt: number | null = null;
   #isSettled = false;
   #hasEnded = false;
   /** The reason of the aborted signal. Null: not aborted. */
@@ -121,6 +122,11 @@ export class Delivery implements Task, LeaseListener {
     return !this.#isSettled && this.#abort === null;
   }
 
+  /** How long user code has had the task, until it settled it. */
+  get ranMs(): number {
+    return this.#begunAt === null ? 0 : Math.round((this.#settledAt ?? performance.now()) - this.#begunAt);
+  }
+
   get hasEnded(): boolean {
     return this.#hasEnded;
   }
@@ -154,7 +160,7 @@ export class Delivery implements Task, LeaseListener {
       return;
     }
     this.#host.report(reason, 'attempt', this);
-    const nack = { reason: reason.message, timedOut: true, ranMs: this.#ranMs };
+    const nack = { reason: reason.message, timedOut: true, ranMs: this.ranMs };
     void this.#inBackground(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack)));
     this.#abortSignal(reason);
   }
@@ -191,13 +197,13 @@ export class Delivery implements Task, LeaseListener {
   }
 
   success(result?: unknown): Promise<void> {
-    return handled(this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result, this.#ranMs)));
+    return handled(this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result, this.ranMs)));
   }
 
   fail(reason: unknown, change: TaskChange = {}): Promise<void> {
     // A drain has interrupted the handler, so its failure must not cost an attempt.
     if (this.#graceTimer !== undefined) return this.release(change);
-    const nack = { ...nackOf(reason), ranMs: this.#ranMs };
+    const nack = { ...nackOf(reason), ranMs: this.ranMs };
     return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack, change)));
   }
 
@@ -212,10 +218,6 @@ export class Delivery implements Task, LeaseListener {
 
   saveProgress(position: unknown): Promise<void> {
     return handled(this.#save(position));
-  }
-
-  get #ranMs(): number {
-    return this.#begunAt === null ? 0 : Math.round(performance.now() - this.#begunAt);
   }
 
   #abortSignal(reason: unknown): void {
@@ -271,6 +273,7 @@ export class Delivery implements Task, LeaseListener {
       throw new QueueError('task-settled', 'This worker has already settled the task');
     }
     this.#isSettled = true;
+    this.#settledAt = performance.now();
     this.#lease.drop();
     this.#watchOverrun();
     let refusal: QueueError;

@@ -93,11 +93,7 @@ export class Fetcher {
     // CPU-bound handlers can starve the stale timer, so check here too.
     this.#releaseIfStale();
     const [delivery] = this.#buffer.keys();
-    if (delivery === undefined) {
-      this.#window?.ranEmpty();
-      return null;
-    }
-    this.#window?.started(this.#buffer.get(delivery));
+    if (delivery === undefined) return null;
     this.#buffer.delete(delivery);
     this.#taken.add(delivery);
     this.#leaseSoon();
@@ -191,7 +187,7 @@ export class Fetcher {
   /** Stops tracking a task that was settled or has lost its lease. */
   remove(delivery: Delivery): void {
     this.#buffer.delete(delivery);
-    this.#taken.delete(delivery);
+    if (this.#taken.delete(delivery)) this.#window?.finished(delivery.ranMs);
   }
 
   releaseBuffer(): void {
@@ -243,7 +239,7 @@ export class Fetcher {
   /** Computes how many tasks the next lease call asks for. Returns null if no call is needed. */
   #demand(): Demand | null {
     const takers = this.#takers.size;
-    const target = this.#window?.size ?? Math.min(this.estimator.ahead, LEASE_TASKS);
+    const target = this.#window?.size(this.#taken.size) ?? Math.min(this.estimator.ahead, LEASE_TASKS);
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
     if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
@@ -304,7 +300,6 @@ export class Fetcher {
     if (taker !== undefined) {
       this.#takers.delete(taker);
       this.#taken.add(delivery);
-      this.#window?.started();
       taker.resolve(delivery);
     } else if (this.#host.wantsTasks() && this.#mayBuffer(delivery)) this.#buffer.set(delivery, performance.now());
     else void delivery.giveBack();
@@ -319,14 +314,16 @@ export class Fetcher {
     return hasRoom && maxRunMs === null && !isLastAttempt;
   }
 
-  /** When the oldest prefetched task has waited too long, and must be released. Infinity if the user has set `prefetch`. */
+  /** When the oldest prefetched task has waited too long, and must be released. Infinity: the buffer is empty. */
   get #staleAt(): number {
-    const [arrivedAt] = this.#window === null ? this.#buffer.values() : [];
-    return (arrivedAt ?? Number.POSITIVE_INFINITY) + STALE_MS;
+    const [arrivedAt] = this.#buffer.values();
+    return (arrivedAt ?? Number.POSITIVE_INFINITY) + (this.#window?.staleMs ?? STALE_MS);
   }
 
   #releaseIfStale(): void {
-    if (this.#staleAt <= performance.now()) this.releaseBuffer();
+    if (this.#staleAt > performance.now()) return;
+    this.#window?.wentStale();
+    this.releaseBuffer();
   }
 
   #armStaleTimer(): void {

@@ -1,33 +1,39 @@
 /** The longest time that a prefetched task should wait for a handler. */
 const WAIT_MS = 1_000;
-const FIRST_SIZE = 8;
+/** The size until the first task has ended. */
+const FIRST_SIZE = 4;
+/** The weight of the latest task in the average running time. */
+const SMOOTHING = 0.1;
 
 /**
- * The part of the user's `prefetch` that the handlers can start in about a second. The queue sees no wait in a worker: it
+ * The part of the user's `prefetch` that the handlers can start within a second. The queue sees no wait in a worker: it
  * would take it for a handler that hangs, and idle workers could not help.
  */
 export class PrefetchWindow {
-  size: number;
+  /** When a prefetched task has waited this long, the fetcher releases the whole buffer. */
+  readonly staleMs = 3 * WAIT_MS;
   readonly #limit: number;
-  /** When the last task started, unless it had waited too long. */
-  #startedAt = Number.NEGATIVE_INFINITY;
+  /** Null: no task has ended yet. */
+  #averageMs: number | null = null;
 
   constructor(limit: number) {
     this.#limit = limit;
-    this.size = Math.min(limit, FIRST_SIZE);
   }
 
-  /** Halves the size if a task that starts has waited too long. @param arrivedAt by `performance.now()` */
-  started(arrivedAt = performance.now()): void {
-    const now = performance.now();
-    const isLate = now - arrivedAt > WAIT_MS;
-    if (isLate) this.size = Math.floor(this.size / 2);
-    this.#startedAt = isLate ? Number.NEGATIVE_INFINITY : now;
+  /** @param running the number of tasks that handlers have now */
+  size(running: number): number {
+    if (this.#averageMs === null) return Math.min(this.#limit, FIRST_SIZE);
+    return Math.min(this.#limit, Math.max(1, running) * Math.floor(WAIT_MS / Math.max(1, this.#averageMs)));
   }
 
-  /** Doubles the size if a handler finds the buffer empty soon after the last task has started. */
-  ranEmpty(): void {
-    if (performance.now() - this.#startedAt < WAIT_MS / 2)
-      this.size = Math.min(this.#limit, Math.max(1, 2 * this.size));
+  finished(ranMs: number): void {
+    // One very slow task must not stop the prefetch for hundreds of fast ones.
+    const ms = Math.min(ranMs, 10 * WAIT_MS);
+    this.#averageMs = this.#averageMs === null ? ms : this.#averageMs + SMOOTHING * (ms - this.#averageMs);
+  }
+
+  /** Stops the prefetch after a release of the buffer, until handlers are fast again. */
+  wentStale(): void {
+    this.#averageMs = this.staleMs;
   }
 }

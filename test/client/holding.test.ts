@@ -76,16 +76,16 @@ it('a settlement tells how long the handler ran, without the wait of a prefetche
   const skip = skippableClock();
   void client.subscriber('t', { prefetch: 1 }).run(({ payload }) => {
     if (payload === 1) throw new UnrecoverableError('quick');
-    skip(10_000);
+    skip(2_000);
   });
   await eventually(() => ranMs.length === 2);
-  expect(ranMs.map((ms) => ms >= 10_000)).toEqual([true, false]);
+  expect(ranMs.map((ms) => ms >= 2_000)).toEqual([true, false]);
 });
 
 it.each([
-  ['slow', 4_000, 0],
-  ['fast', 1, 20],
-])('a %s worker with a `prefetch` of 20 keeps the order, and ends up at its own pace', async (_, handlerMs, ahead) => {
+  ['slow', 4_000, false, 4],
+  ['fast', 1, true, 0],
+])('a %s worker with a `prefetch` of 20 finds its own pace', async (_, handlerMs, prefetches, givenBack) => {
   const aheads: number[] = [];
   const { queue, client } = await startTapped((queue) => ({
     lease: (request) => {
@@ -95,12 +95,8 @@ it.each([
   }));
   await queue.enqueue('t', tasksOf(100));
   const skip = skippableClock();
-  const seen: unknown[] = [];
-  void client.subscriber('t', { prefetch: 20, leaseMs: '1h' }).run(({ payload }) => {
-    seen.push(payload);
-    skip(handlerMs);
-  });
-  await eventually(() => seen.length === 100);
-  expect(seen).toEqual([...Array(100).keys()]);
-  expect(Math.max(...aheads.slice(3))).toBe(ahead);
+  void client.subscriber('t', { prefetch: 20, leaseMs: '1h' }).run(() => skip(handlerMs));
+  await eventually(() => queue.status().succeeded === 100);
+  expect(Math.max(...aheads.slice(1))).toSatisfy((most: number) => (prefetches ? most > 10 : most === 0));
+  expect(queue.status().delivered).toBe(100 + givenBack);
 });
