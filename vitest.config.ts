@@ -10,7 +10,7 @@ const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra
 const AWS = ['test/ingest/{s3-*,sqs,conformance/queues}.test.ts'];
 /** These start the command line, each test in processes of its own. */
 const CLI = ['test/cli/**/*.test.ts'];
-/** These start processes or PostgreSQL, try thousands of cases, or move many megabytes. They would double the time of `npm test`. */
+/** These start processes or PostgreSQL, wait in real time, or try very much. They would double the time of `npm test`. */
 const THOROUGH = [
   'test/{start,client/examples,examples/demo,deploy/deploy,docs/readme,docs/types}.test.ts',
   'test/{outbox,ingest,ingest/conformance}/postgres.test.ts',
@@ -18,7 +18,7 @@ const THOROUGH = [
   'test/{storage/sqlite/journal,http/exhaustion,http/confinement}.test.ts',
   'test/{cluster/forwarding,cluster/partial-outage,cassandra/commit-size,copy/copy}.test.ts',
   'test/{engine/parking,engine/step-bytes,queue/selections,testing/test-queue}.test.ts',
-  'test/{crawler/links,ingest/formats}.test.ts',
+  'test/{crawler/links,ingest/formats,engine/scanner/sqlite,client/connection}.test.ts',
 ];
 const NOT_FAST = ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS];
 

@@ -43,7 +43,8 @@ export function shardOf(topic: string, shards: number): number {
   return shards === 1 ? 0 : fnv1a(topic) % shards;
 }
 
-function fnv1a(text: string): number {
+/** The 32-bit FNV-1a hash of a text's UTF-16 units. */
+export function fnv1a(text: string): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < text.length; i++) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193);
   return hash >>> 0;

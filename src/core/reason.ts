@@ -1,7 +1,7 @@
 /** A failure's kind is its description without the details that vary between tasks. It groups dead letters. */
 
-import { crc32 } from 'node:zlib';
 import { parseHistory } from './attempt-history.ts';
+import { fnv1a } from './message-keys.ts';
 
 /**
  * Matches a URL, a mail address, a host name, or a quoted value other than a status such as `'404 Not Found'`. The
@@ -109,7 +109,7 @@ function placeIn(stack: string): string | null {
   // In other languages, a path does not tell a library from the user's code. So a hash of all frames keeps errors apart.
   const others = framesOf(OTHER_FRAME);
   const frame = others.find(({ input }) => !OTHER_LIBRARY.test(input)) ?? others[0];
-  return frame ? `${placeOf(frame)} #${crc32(others.map(placeOf).join()).toString(36)}` : null;
+  return frame ? `${placeOf(frame)} #${fnv1a(others.map(placeOf).join()).toString(36)}` : null;
 }
 
 function placeOf([, file, line, column]: RegExpExecArray): string {
