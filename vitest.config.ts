@@ -18,7 +18,8 @@ const THOROUGH = [
   'test/{storage/sqlite/journal,http/exhaustion,http/confinement}.test.ts',
   'test/{cluster/forwarding,cluster/partial-outage,cassandra/commit-size,copy/copy}.test.ts',
   'test/{engine/parking,engine/step-bytes,queue/selections,testing/test-queue}.test.ts',
-  'test/{crawler/links,ingest/formats,engine/scanner/sqlite,client/connection}.test.ts',
+  'test/{crawler/links,ingest/formats,ingest/failures,outbox/sqlite,engine/scanner/sqlite}.test.ts',
+  'test/client/{connection,drain,attempts}.test.ts',
 ];
 const NOT_FAST = ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS];
 
