@@ -20,8 +20,9 @@ export interface SubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic' | 'p
   readonly maxRunMs?: number;
   /**
    * The most tasks to lease ahead of free slots. The worker leases fewer if they would wait for more than a second. They
-   * go back after three seconds, behind the topic's other tasks. The queue holds back tasks with a time-out, last attempts, and tasks of topics with limits,
-   * because waiting would use those up. Default: as many as the handlers of `run` finish in 100 milliseconds.
+   * go back after three seconds, behind the topic's other tasks. The queue holds back tasks with a time-out, last
+   * attempts, and tasks of topics with limits, because waiting would use those up. Default: as many as the handlers of
+   * `run` finish in 100 milliseconds.
    */
   readonly prefetch?: number;
   /**
