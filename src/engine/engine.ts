@@ -45,7 +45,7 @@ import { PendingReports } from './state/pending-reports.ts';
 import { DecisionTooLargeError, reserve } from './state/read-budget.ts';
 import { Residents } from './state/residents.ts';
 import { State } from './state/state.ts';
-import { maxBytesOfStep } from './state/steps.ts';
+import { withShrinking } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
 import type { TopicsUnavailableError } from './unavailable-topics.ts';
@@ -311,13 +311,8 @@ export class Engine {
    * Like `resumableStep`, for a decision that ends up to `count` tasks. It tries fewer while the decision is too large. The
    * size is not known before, because the end of a small task can release a large one that it holds (`debounce`).
    */
-  async shrinkingStep<A>(count: number, decide: (count: number) => A): Promise<A> {
-    try {
-      return await this.resumableStep(() => decide(count), maxBytesOfStep(count));
-    } catch (error) {
-      if (!(error instanceof DecisionTooLargeError) || count <= 1) throw error;
-      return this.shrinkingStep(Math.ceil(count / 4), decide);
-    }
+  shrinkingStep<A>(count: number, decide: (count: number) => A): Promise<A> {
+    return withShrinking(count, (fewer, maxBytes) => this.resumableStep(() => decide(fewer), maxBytes));
   }
 
   /** Decides on all items, with as many `shrinkingStep`s as that takes. */

@@ -25,9 +25,8 @@ import { whyEnded } from '../queries/watch-leases.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { assertLease, type LeasedRow } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
-import { DecisionTooLargeError } from '../state/read-budget.ts';
 import { damageError, type State } from '../state/state.ts';
-import { largeBytesOf, maxBytesOfStep, withinBytes } from '../state/steps.ts';
+import { largeBytesOf, withinBytes, withShrinking } from '../state/steps.ts';
 import { replaceContent, storeContent, withCopiedBytes } from '../state/task-content.ts';
 import { changed, maxRunMsOf, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
@@ -105,13 +104,10 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
 async function settleInSteps(engine: Engine, items: readonly Item[], results: Results): Promise<void> {
   let [pending, maxItems]: [readonly Item[], number] = [items, items.length];
   do {
-    const step = await engine
-      .execute(() => settleStep(engine, pending, maxItems), undefined, maxBytesOfStep(maxItems))
-      .catch(nullIfTooLarge(maxItems));
-    if (step === null) {
-      maxItems = Math.ceil(maxItems / 4);
-      continue;
-    }
+    const step = await withShrinking(maxItems, (count, maxBytes) => {
+      maxItems = count;
+      return engine.execute(() => settleStep(engine, pending, count), undefined, maxBytes);
+    });
     step.answers.forEach((answer, position) => {
       const { kind, index } = step.sorted[position]!;
       results[kind][index] = answer;
@@ -146,14 +142,6 @@ async function settleApart(engine: Engine, items: readonly Item[], results: Resu
 
 const isUnreadable = (error: unknown): boolean =>
   error instanceof TopicsUnavailableError || error instanceof StoreDamagedError;
-
-/** Makes a `catch` callback that returns null if a smaller step may succeed, and otherwise rethrows. */
-const nullIfTooLarge =
-  (maxItems: number) =>
-  (error: unknown): null => {
-    if (error instanceof DecisionTooLargeError && maxItems > 1) return null;
-    throw error;
-  };
 
 /**
  * The share of a step's bytes that a nack or a release takes. That is 10 KiB, which it adds to a task's attempt history
@@ -310,9 +298,11 @@ function applyChange(engine: Engine, topic: Topic, row: TaskRow, item: Item<'nac
   const value = encodePayload(payload, '/payload', engine.maxPayloadBytes);
   // Quotas apply only if the payload grows. So a task of unchanged size can return even to a full topic or store.
   const bytes = taskBytes({ ...row, payload: value });
-  if (bytes > taskBytes(row) && item.isStoreFull) throw new QueueError('store-full');
-  const noRoom = bytes > taskBytes(row) ? refusalOf(settings, { tasks: 0, bytes: topic.waitingBytes }, bytes) : null;
-  if (noRoom !== null) throw noRoom;
+  if (bytes > taskBytes(row)) {
+    if (item.isStoreFull) throw new QueueError('store-full');
+    const noRoom = refusalOf(settings, { tasks: 0, bytes: topic.waitingBytes }, bytes);
+    if (noRoom !== null) throw noRoom;
+  }
   const key = { topic: row.topic, uid: row.uid, name: 'payload' } as const;
   return { ...change, payload: replaceContent(engine, key, row.payload, value) };
 }

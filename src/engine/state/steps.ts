@@ -7,6 +7,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { CheckpointRow, KeyOf } from '../../storage/tables.ts';
+import { DecisionTooLargeError } from './read-budget.ts';
 import type { Log, Topic } from './topic.ts';
 
 type RowSizes = Pick<CheckpointRow, 'largeBytes' | 'largeUntil'>;
@@ -27,8 +28,21 @@ export const stepSize = (log: RowSizes, from: number): number => Math.min(KNOBS.
 export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, id }: KeyOf<'task'>): number =>
   topics.get(topic)?.find(tier)?.largeBytesAt(id) ?? 0;
 
-/** A step that was planned for `KNOBS.stepBytes` is split if it turns out this large. Undefined: it cannot be split. */
-export const maxBytesOfStep = (items: number): number | undefined => (items > 1 ? 4 * KNOBS.stepBytes : undefined);
+/**
+ * Runs a step of up to `count` items, and tries a quarter of them while it turns out much larger than `KNOBS.stepBytes`.
+ * @param run gets the `maxBytes` for its decision. Undefined: a single item cannot be split
+ */
+export async function withShrinking<A>(
+  count: number,
+  run: (count: number, maxBytes: number | undefined) => Promise<A>,
+): Promise<A> {
+  try {
+    return await run(count, count > 1 ? 4 * KNOBS.stepBytes : undefined);
+  } catch (error) {
+    if (!(error instanceof DecisionTooLargeError) || count <= 1) throw error;
+    return withShrinking(Math.ceil(count / 4), run);
+  }
+}
 
 /** Returns the leading items whose total size fits into a step, but at least one item. */
 export function withinBytes<T>(
