@@ -11,12 +11,11 @@ import { ScopedQueue, type TopicQueue } from '../../src/http/auth/scoped-queue.t
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { ackAll, tasksOf } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 import { auditStore } from './support/audit.ts';
 import { started } from './support/server.ts';
 
 const MINUTE = 60_000;
-const times = <T>(count: number, make: (index: number) => T): T[] =>
-  Array.from({ length: count }, (_, index) => make(index));
 
 /** Returns a function that counts the task rows of all range reads from now on. */
 function countReads(): () => Promise<number> {

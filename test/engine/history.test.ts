@@ -31,6 +31,17 @@ async function work(server: Server, topic: string, waitMs: number, runMs: number
   await queue.settle({ ack: others, nack: [{ ...failed!, dead: true }] });
 }
 
+/** A server that has done this `work` 25 hours ago, and has just started again. */
+async function dayAfterWork(topic: string, waitMs: number, runMs: number): Promise<Server> {
+  const server = await recording();
+  await work(server, topic, waitMs, runMs);
+  await server.pass(20_000);
+  await server.queue.stop();
+  await server.pass(25 * HOUR);
+  await server.start(RECORDING);
+  return server;
+}
+
 const sum = (series: readonly (number | null)[]): number =>
   series.reduce<number>((sum, value) => sum + (value ?? 0), 0);
 const highest = (series: readonly (number | null)[]): number => Math.max(...series.map((value) => value ?? 0));
@@ -250,12 +261,7 @@ test('tells what got slower since yesterday, and shows a key only its own topics
 });
 
 test('shows a slowdown, although the fast attempts before it outnumber the slow ones by far', async () => {
-  const server = await recording();
-  await work(server, 'mail', 0, 100);
-  await server.pass(20_000);
-  await server.queue.stop();
-  await server.pass(25 * HOUR);
-  await server.start(RECORDING);
+  const server = await dayAfterWork('mail', 0, 100);
   for (let round = 0; round < 300; round++) await work(server, 'mail', 0, 100);
   await server.pass(600_000);
   for (let round = 0; round < 10; round++) await work(server, 'mail', 0, 10_000);
@@ -365,12 +371,7 @@ test('a topic with the most new tasks keeps its chart when its workers stop', as
 });
 
 test("yesterday's busiest topic keeps its chart and its trend, also when it is the quietest of thousands", async () => {
-  const server = await recording();
-  await work(server, 'mail', 10, 10);
-  await server.pass(20_000);
-  await server.queue.stop();
-  await server.pass(25 * HOUR);
-  await server.start(RECORDING);
+  const server = await dayAfterWork('mail', 10, 10);
   const crowd = (name: string) => enqueueInEach(server, 600, (tenant) => `${name}-${tenant}`, 5);
   await crowd('early');
   await server.pass(30_000);

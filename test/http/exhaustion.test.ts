@@ -6,6 +6,7 @@ import { createInterface } from 'node:readline';
 import { expect, it, onTestFinished } from 'vitest';
 import { parseQuery } from '../../src/http/parsing/query.ts';
 import { tempStore } from '../support/temp.ts';
+import { times } from '../support/times.ts';
 import { connectRaw, eventually, serverForTest } from './support/server.ts';
 
 const CLI = join(import.meta.dirname, '../../dist/cli.js');
@@ -48,7 +49,6 @@ it('answers many waits for one large task without a copy for each', async () => 
   expect(await waits).toEqual(Array(50).fill(large.length));
 }, 60_000);
 
-const times = <T>(count: number, make: (index: number) => T): T[] => Array.from({ length: count }, (_, at) => make(at));
 /** 15 KB of text, which stay in a task's row, and 300 KB after parsing. */
 const GROWING = Array(5_000).fill({});
 const SERVED_OR_BUSY = expect.toSatisfy((status: number) => status < 300 || status === 503);
