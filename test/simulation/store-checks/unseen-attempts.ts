@@ -82,4 +82,7 @@ const isLeaseCall = (call: AnyCall): call is Call<'lease'> => call.kind === 'lea
 
 /** Whether a lease has ended by running out. A release, a purge or a cancel costs the task nothing. */
 const hasLapsed = (leased: TaskRow, next: TaskRow): boolean =>
-  next.changedAt >= leased.leaseUntil! && next.status !== 'cancelled' && next.attempt >= leased.attempt;
+  next.changedAt >= leased.leaseUntil! && next.status !== 'cancelled' && endedAttempts(next) >= leased.attempt;
+
+/** One commit can end a lease and begin the next one. The row then counts that new attempt too. */
+const endedAttempts = ({ attempt, status }: TaskRow): number => attempt - Number(status === 'leased');
