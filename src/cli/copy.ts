@@ -39,8 +39,7 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
     );
   }
   if (address.kind === 'cassandra') checkDurabilityNamed(from, to);
-  // A new file has every payload, so only its owner may read it, as with a backup.
-  process.umask(0o077);
+  // An empty file becomes the new store, so it gets the permissions of one.
   if (address.kind === 'sqlite' && isEmptyFile(address.path)) chmodSync(address.path, 0o600);
   await withTables({ ...flags, store: from }, env, noSource, async (source) => {
     const seal = await readSeal(source);

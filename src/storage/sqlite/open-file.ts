@@ -6,7 +6,7 @@
  *    writable connection would copy into the possibly damaged file.
  * 3. Lock the file (`locking_mode = EXCLUSIVE`). The lock ends with the process, even after a crash.
  */
-import { accessSync, constants, existsSync, realpathSync, rmSync, statSync } from 'node:fs';
+import { accessSync, appendFileSync, constants, existsSync, realpathSync, rmSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
 import { type Migration, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
@@ -69,6 +69,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
   checkFileName(file);
   if (!mayCreate && identityOf(file) === null) throw noStore(file);
   const before = inspectFile(file);
+  if (!existsSync(file)) createPrivately(file);
   const { db, migration } = openExclusively(file, before.contentsChecked, mayCreate);
   // This process has the exclusive lock, so no other process needs the `-shm` file.
   if (before.leavesShm) rmSync(`${file}-shm`, { force: true });
@@ -92,6 +93,15 @@ export function openFile(path: string, mayCreate = true): OpenFile {
       openHere.delete(identity);
     },
   };
+}
+
+/** A store has every payload, so only its owner may read it. SQLite gives the WAL the permissions of this file. */
+function createPrivately(file: string): void {
+  try {
+    appendFileSync(file, '', { mode: 0o600 });
+  } catch (error) {
+    throw new StoreUnavailableError(`${file} cannot be created: ${(error as Error).message}`, { cause: error });
+  }
 }
 
 /** Checks the file without changing it. */

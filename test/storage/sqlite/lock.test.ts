@@ -1,6 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, mkdirSync, openSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
+import { closeSync, mkdirSync, openSync, readdirSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
@@ -108,4 +108,10 @@ it.each([
   const before = contents(directory);
   expect(() => new SqliteStore(name(directory))).toThrow(expect.objectContaining({ name: 'StoreUnavailableError' }));
   expect(contents(directory)).toEqual(before);
+});
+
+it('lets only the owner read a new store and its WAL', () => {
+  const path = tempFile();
+  opened(path);
+  expect([path, `${path}-wal`].map((file) => statSync(file).mode & 0o777)).toEqual([0o600, 0o600]);
 });

@@ -98,9 +98,9 @@ it('is given back at once by a compaction', async () => {
   expect(() => compactSqliteStore(path)).toThrow('already open in this process');
   await store.close();
 
-  chmodSync(path, 0o600);
+  chmodSync(path, 0o640);
   const { before, after } = compactSqliteStore(path);
-  expect(statSync(path).mode & 0o777).toBe(0o600);
+  expect(statSync(path).mode & 0o777).toBe(0o640);
   expect(before).toBe(bytes);
   expect(after).toBeLessThan(MIB);
   expect(Object.keys(contents(directory))).toEqual(['store.db']);
