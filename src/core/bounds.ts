@@ -38,6 +38,11 @@ export const PRODUCER_ID_CHARACTERS = 64;
 /** How long the store keeps the receipt of a producer's last call. A producer may retry that call for half of this time. */
 export const RECEIPT_MS = 86_400_000;
 export const LEASE_TASKS = 1_000;
+/**
+ * The maximum number of tasks of one ordered topic in a lease call. If the first fails, one decision rewrites them all,
+ * each with up to `PROGRESS_BYTES` (Q10).
+ */
+export const ORDERED_LEASE_TASKS = 100;
 export const SETTLE_ITEMS = 1_000;
 export const LEASE_TOPICS = 1_000;
 /** The maximum number of prefixes in a lease call with `order: 'priority'`. The server searches each of them once per tier. */

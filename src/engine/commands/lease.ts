@@ -9,7 +9,7 @@
 
 import type { CheckedLease } from '../../api/validate.ts';
 import { isSuspect } from '../../core/attempt-history.ts';
-import { ANSWER_BYTES, TIERS } from '../../core/bounds.ts';
+import { ANSWER_BYTES, ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { formatLeaseToken } from '../../core/lease-token.ts';
@@ -219,7 +219,8 @@ function shareOf({ env }: Engine, call: Call, topic: Topic): Share {
   const { maxPerTopic } = call.request;
   // A worker may run the tasks of one lease call in parallel. So the call takes only one task of an ordered topic,
   // unless it sets `maxPerTopic`.
-  const limit = topic.settings.ordered && maxPerTopic === Number.POSITIVE_INFINITY ? 1 : maxPerTopic;
+  const inOrder = maxPerTopic === Number.POSITIVE_INFINITY ? 1 : Math.min(maxPerTopic, ORDERED_LEASE_TASKS);
+  const limit = topic.settings.ordered ? inOrder : maxPerTopic;
   const allowed = Math.min(limit, topic.allowance(env).allowed);
   const share = { topic, logs: logsInOrder(topic, call.request.tiers), allowed, count: 0 };
   call.shares.set(topic, share);

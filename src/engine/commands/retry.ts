@@ -6,7 +6,7 @@
 
 import { type Ending, parseHistory, withAttempt } from '../../core/attempt-history.ts';
 import { backoffMs } from '../../core/backoff.ts';
-import { LEASE_TASKS } from '../../core/bounds.ts';
+import { ORDERED_LEASE_TASKS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -145,12 +145,11 @@ function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker
 }
 
 /**
- * Returns the leases of an ordered topic, or an empty list if it has more than `LEASE_TASKS`. Comparing that many
- * leases at each failure would take quadratic time (Q10). A topic has that many only if they began before it became
- * ordered.
+ * Returns the leases of an ordered topic, or an empty list if it has more than `ORDERED_LEASE_TASKS`. One decision
+ * cannot release that many (Q10). A topic has that many only if they began before it became ordered.
  */
 const leasesInOrder = ({ leases }: Engine, topic: Topic): readonly Lease[] =>
-  topic.counts().leased > LEASE_TASKS ? [] : [...leases.of(topic)];
+  topic.counts().leased > ORDERED_LEASE_TASKS ? [] : [...leases.of(topic)];
 
 /** Returns the columns of a released task. A release does not count as an attempt. */
 const released = (row: TaskRow, reason: string | null, now: number): Pick<TaskRow, 'attempt' | 'history'> => ({
