@@ -12,6 +12,8 @@ test.each<[string, (queue: Queue, topic: string) => Promise<unknown>]>([
   ['findTasks', (queue, prefix) => queue.findTasks({ prefix, contains: 'absent' })],
   ['scanTasks', (queue, prefix) => queue.scanTasks({ prefix, reason: 'absent' })],
   ['deadLetterSummary', (queue, prefix) => queue.deadLetterSummary({ prefix })],
+  ['redrive', (queue, topic) => queue.redrive(topic, { reason: 'absent' })],
+  ['discardDeadLetters', (queue, prefix) => queue.discardDeadLetters({ prefix, reason: 'absent' })],
 ])('concurrent calls of %s examine one slow row in each turn of the event loop', async (_, read) => {
   // Each look at the clock takes longer than a slice, so each row seems slow.
   let [time, stepMs] = [0, 0];

@@ -1,13 +1,16 @@
 /** The walk over dead letters that a redrive and a discard share. It works in steps, so that other calls run in between. */
 import { DEAD_TIER } from '../../core/bounds.ts';
-import type { TaskRow } from '../../storage/tables.ts';
+import { failureKind } from '../../core/reason.ts';
+import type { KeyOf, TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { ROWS_SLICE_MS } from '../queries/topic-scan.ts';
 import { stepsOf } from '../state/steps.ts';
 import { isPastRetention, stateOf } from '../state/transitions.ts';
 import { acrossTopics } from './across-topics.ts';
 
 /**
  * Runs a decision on each page of the dead letters of some topics.
+ * @param reason selects the letters with this kind of failure. Undefined: all
  * @param change changes some of the letters, and returns their number
  * @param limit the walk ends when it has changed this many letters
  * @returns the number of changed letters
@@ -17,6 +20,7 @@ import { acrossTopics } from './across-topics.ts';
 export async function walkDeadLetters(
   engine: Engine,
   topics: Iterable<string> | AsyncIterable<string>,
+  reason: string | undefined,
   change: (letters: readonly TaskRow[]) => number,
   limit = Number.POSITIVE_INFINITY,
 ): Promise<number> {
@@ -25,7 +29,8 @@ export async function walkDeadLetters(
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' && !isPastRetention(task, env.now());
   let changed = 0;
   const walk = async (topic: string): Promise<void> => {
-    for (const places of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
+    for (const page of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
+      const places = reason === undefined ? page : await withReason(engine, page, reason);
       changed += await engine.step(() => change(state.all('task', places).filter(isLetter)));
       if (changed === limit) return;
     }
@@ -42,4 +47,30 @@ export async function walkDeadLetters(
     if (changed > 0) engine.queryCache.clear();
   }
   return changed;
+}
+
+/**
+ * Selects the dead letters with one kind of failure, which stays the same while they are dead. It works in slices of
+ * time, because one long stack can take two milliseconds (Q10). It holds no rows during its pauses.
+ */
+async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason: string) {
+  const { state, env, topicScan } = engine;
+  const matches: boolean[] = [];
+  const examineSlice = (): readonly boolean[] => {
+    const rest = page.slice(matches.length);
+    state.need('task', rest);
+    const slice: boolean[] = [];
+    const until = env.monotonic() + ROWS_SLICE_MS;
+    for (const place of rest) {
+      const row = state.get('task', place);
+      slice.push(row?.status === 'ready' && failureKind(row) === reason);
+      if (env.monotonic() >= until) break;
+    }
+    return slice;
+  };
+  while (matches.length < page.length) {
+    await topicScan.pause();
+    matches.push(...(await engine.execute(examineSlice, () => false)));
+  }
+  return page.filter((_, index) => matches[index]);
 }

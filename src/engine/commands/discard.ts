@@ -4,7 +4,6 @@ import type { DeadLetterGroup } from '../../api/queue.ts';
 import { PAGE_TASKS } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
 import { optionalInteger } from '../../core/numbers.ts';
-import { failureKind } from '../../core/reason.ts';
 import type { Engine } from '../engine.ts';
 import { topicsWithDeadLetters } from '../parking/active-names.ts';
 import { forAll } from '../state/cache-miss.ts';
@@ -28,10 +27,10 @@ export async function discardDeadLetters(
     for await (const name of topicsWithDeadLetters(engine, prefix, only)) if (left?.has(name) ?? true) yield name;
   }
   const { state, env } = engine;
-  const discarded = await walkDeadLetters(engine, names(), (all) => {
+  const discarded = await walkDeadLetters(engine, names(), reason, (all) => {
     const topic = all[0]?.topic ?? '';
     const limit = left?.get(topic) ?? all.length;
-    const letters = all.filter((task) => task.changedAt <= latest && failureKind(task) === reason).slice(0, limit);
+    const letters = all.filter((task) => task.changedAt <= latest).slice(0, limit);
     forAll(letters, (task) => end(state, task, 'cancelled', { reason: 'discarded', leaseId: null }, env.now()));
     if (letters.length > 0) state.undo.afterDecision(() => left?.set(topic, limit - letters.length));
     return letters.length;

@@ -7,8 +7,6 @@ import { invalid, QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
-import { failureKind } from '../../core/reason.ts';
-import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { topicsWithDeadLetters } from '../parking/active-names.ts';
 import { forAll } from '../state/cache-miss.ts';
@@ -35,9 +33,8 @@ export async function redrive(engine: Engine, name: string, request: RedriveRequ
   const limit = optionalInteger(request.limit, '/limit', 1, REDRIVE_TASKS) ?? REDRIVE_TASKS;
   if (ids !== undefined) return redriveIds(engine, name, ids, limit);
   const tally: Tally = { redriven: 0, refused: [] };
-  const matches = (task: TaskRow): boolean => reason === undefined || failureKind(task) === reason;
   const topics = isOfPrefix ? topicsWithDeadLetters(engine, name.slice(0, -1)) : [name];
-  await walkDeadLetters(engine, topics, (letters) => redriveSome(engine, tally, limit, letters.filter(matches)), limit);
+  await walkDeadLetters(engine, topics, reason, (letters) => redriveSome(engine, tally, limit, letters), limit);
   return tally;
 }
 

@@ -19,7 +19,7 @@ const SLICE = { min: 50, max: 5_000 };
  */
 const TOPICS_PER_BUSY_MS = 250;
 /** How long a read may examine rows without a pause. */
-const ROWS_SLICE_MS = 5;
+export const ROWS_SLICE_MS = 5;
 
 interface EventLoop extends Pick<Environment, 'monotonic'> {
   soon(call: () => void): void;
