@@ -11,8 +11,8 @@ const MB = 1_000_000;
 const payload = new Uint8Array(MB / 4);
 
 const sizeOf = (row: object | null): number => {
-  const { payload, value } = (row ?? {}) as { payload?: string; value?: string };
-  return (payload ?? value ?? '').length;
+  const { payload, value, progress } = (row ?? {}) as { payload?: string; value?: string; progress?: string };
+  return (payload ?? value ?? '').length + (progress ?? '').length;
 };
 
 /**
@@ -87,6 +87,45 @@ test.each(['run out', 'are purged', 'are acknowledged'])(
     const counts = { leased: 0, delayed: 0, ready: how === 'are purged' ? 0 : 200 };
     await expect.poll(() => server.pass(30_000).then(() => queue.status()), { timeout: 20_000 }).toMatchObject(counts);
     expect(load.peakUncommitted).toBeLessThan(40 * MB);
+  },
+);
+
+test('reads stay small when a lease ends expired tasks, and each holds a large successor', async () => {
+  const server = new Server();
+  const { queue, load } = await start(server);
+  const tasksWith = (more: Partial<TaskInput>) =>
+    Array.from({ length: 200 }, (_, at) => ({ payload: at, messageId: `m${at}`, ...more }));
+  await queue.enqueue('t', tasksWith({ ttlMs: 1_000 }));
+  const leased = await queue.lease({ max: 200 });
+  await queue.enqueue('t', tasksWith({ payload, onDuplicate: 'debounce' }));
+  await server.pass(2_000);
+  await queue.settle({ release: leased.map(({ leaseId }) => ({ leaseId })) });
+  expect(await queue.lease()).toHaveLength(1);
+  expect(load.peakUncommitted).toBeLessThan(20 * MB);
+});
+
+test('reads stay small when a watch follows small tasks that have become large dead letters', async () => {
+  const { queue, load } = await start(new Server());
+  await queue.enqueue('t', Array(200).fill({ payload: 1 }));
+  const leaseIds = (await queue.lease({ max: 200 })).map(({ leaseId }) => leaseId);
+  await queue.settle({ nack: leaseIds.map((leaseId) => ({ leaseId, payload, dead: true })) });
+  expect((await queue.watchLeases({ leaseIds })).ended).not.toEqual([]);
+  expect(load.peakUncommitted).toBeLessThan(40 * MB);
+});
+
+test.each(['before', 'after'])(
+  'reads stay small when a task fails ahead of many with progress, in a topic that became ordered %s the lease',
+  async (when) => {
+    const { queue, load } = await start(new Server());
+    await queue.configure('t', { ordered: when === 'before' });
+    await queue.enqueue('t', Array(500).fill({ payload: 1 }));
+    const leased = await queue.lease({ max: 500, maxPerTopic: 500 });
+    await queue.configure('t', { ordered: true });
+    const position = new Uint8Array(60_000);
+    await queue.settle({ progress: leased.map(({ leaseId }) => ({ leaseId, position })) });
+    await queue.settle({ nack: [{ leaseId: leased[0]!.leaseId }] });
+    expect(load.peakUncommitted).toBeLessThan(10 * MB);
+    if (when === 'before') expect(await queue.status()).toMatchObject({ leased: 0 });
   },
 );
 

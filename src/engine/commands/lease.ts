@@ -20,12 +20,12 @@ import { allowsPrefetch } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll, type LoadRequest } from '../state/cache-miss.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
-import { rowsWithinBytes } from '../state/steps.ts';
+import { rowsWithinBytes, withinBytes } from '../state/steps.ts';
 import type { Grant } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { isRetry, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
-import { end, expire } from '../state/transitions.ts';
+import { end, expire, heldBytes } from '../state/transitions.ts';
 
 /** The tasks that one lease call has taken, and may still take, from one topic. */
 interface Share {
@@ -260,16 +260,18 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
 const isStale = ({ era }: Topic, row: TaskRow, now: number): boolean =>
   row.era < era || (row.expiresAt !== null && row.expiresAt <= now);
 
-/** Ends all stale tasks that are cached among the next `KNOBS.stepRows` ids. */
+/** Ends the stale tasks that are cached among the next `KNOBS.stepRows` ids, as many as fit into a step. */
 function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
   const { ended, now } = call;
   const cached = Array.from({ length: KNOBS.stepRows }, (_, index) => taskIn(log, from + index) ?? []).flat();
   const stale = cached.filter((row) => row.status === 'ready' && isStale(log.topic, row, now));
-  forAll(stale, (row) => {
+  const sized = forAll(stale, (row) => ({ row, bytes: stepBytes(row) + heldBytes(state, row) }));
+  const step = withinBytes(sized, ({ bytes }) => bytes);
+  forAll(step, ({ row, bytes }) => {
     if (row.era < log.topic.era) end(state, row, 'cancelled', { reason: 'purged' }, now);
     else expire(state, row, now);
     ended.push(log.topic);
-    call.bytes += stepBytes(row);
+    call.bytes += bytes;
   });
 }
 

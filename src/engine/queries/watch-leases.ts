@@ -16,7 +16,7 @@ import type { Engine } from '../engine.ts';
 import type { EventWaits } from '../scheduling/event-waits.ts';
 import { forAll } from '../state/cache-miss.ts';
 import type { State } from '../state/state.ts';
-import { largeBytesOf, withinBytes } from '../state/steps.ts';
+import { withinBytes } from '../state/steps.ts';
 import { resolvePointer } from '../state/transitions.ts';
 
 interface Watched extends LeaseToken {
@@ -64,7 +64,8 @@ function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]
   );
   const ended = withinBytes(
     watched.filter((_, index) => !isHeld[index]),
-    ({ place }) => largeBytesOf(state.topics, place),
+    // A task may have moved to any log of its topic, with a larger payload.
+    ({ place }) => Math.max(0, ...state.topic(place.topic).logs.map((log) => log.largeBytesAt(log.trimmed))),
   );
   const all = forAll(ended, ({ text, place }) => ({ leaseId: text, ...whyEnded(state, state.get('task', place)) }));
   return withinBytes(all, ({ detail }) => detail.length, DETAIL_CHARACTERS);

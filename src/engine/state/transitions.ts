@@ -11,7 +11,14 @@ import { DEAD_TIER } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { dedupWindowOf, messageIdKey, uidKey } from '../../core/message-keys.ts';
 import { tierOf } from '../../core/priority.ts';
-import type { DelayedRow, MessageRow, Task, TaskRow, TaskStatus } from '../../storage/tables.ts';
+import {
+  DELAYED_TIER,
+  type DelayedRow,
+  type MessageRow,
+  type Task,
+  type TaskRow,
+  type TaskStatus,
+} from '../../storage/tables.ts';
 import { invariant } from './invariants.ts';
 import type { State } from './state.ts';
 import { type AnyTask, parsePlace, parseTaskId, placeIdOf, placeOf } from './task-id.ts';
@@ -238,6 +245,12 @@ function releaseHeld(state: State, ended: AnyTask, now: number): void {
   if (ended.messageId === null) return;
   const message = state.get('message', { topic: ended.topic, key: messageIdKey(ended.messageId) });
   if (message?.heldBy === ended.uid) endHold(state, message, now);
+}
+
+/** An upper bound for the size of the debounced task that the end of this task releases. 0: none, or a small one. */
+export function heldBytes(state: State, { topic, uid, messageId }: AnyTask): number {
+  if (messageId === null || state.get('message', { topic, key: messageIdKey(messageId) })?.heldBy !== uid) return 0;
+  return state.topic(topic).find(DELAYED_TIER)?.largeBytesAt(0) ?? 0;
 }
 
 /** Releases the held task of a message id: the task gets the due time that its enqueue asked for. */
