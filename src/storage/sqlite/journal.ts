@@ -28,6 +28,8 @@ const RECORD_LOGS = 8;
 const NEIGHBOURS = 64;
 /** The maximum number of deferred rows. With 2,000 topics, each page write then covers seven tasks. */
 const MAX_ROWS = 16_000;
+/** The maximum length of all texts and bytes in deferred rows. A small update keeps its whole row in memory (Q10). */
+const MAX_CONTENT = 16 * 1024 * 1024;
 /**
  * The maximum age of a deferred row: the number of later commits, and the total length of their records. Both limits
  * bound the next replay.
@@ -47,6 +49,8 @@ interface Group {
   readonly since: number;
   /** The total length of the records before `since`. */
   readonly lengthBefore: number;
+  /** The value of `Journal.#content` when the group began. */
+  readonly contentBefore: number;
   /** The deferred updates by task id. `before` is the row's state in the table. */
   readonly rows: Map<number, Deferred>;
 }
@@ -72,6 +76,8 @@ export class Journal {
   /** The groups by name, oldest first. */
   readonly #groups = new Map<string, Group>();
   #rows = 0;
+  /** The total length of the content of all rows that were deferred since the start. */
+  #content = 0;
   /** The number of the next commit, and of its record. */
   #next = 0;
   /** A lower bound for the numbers of the stored records. Null: the table is empty. */
@@ -139,14 +145,14 @@ export class Journal {
   }
 
   /**
-   * The groups to write to their tables now. These are the oldest groups, while the deferred rows are too many or too
-   * old. They also include each group with a row that `changes` writes directly.
+   * The groups to write to their tables now. These are the oldest groups, while the deferred rows are too many, too
+   * large or too old. They also include each group with a row that `changes` writes directly.
    */
   *#due(changes: readonly RowChange[]): Generator<Group> {
     if (this.#groups.size === 0) return;
     let rows = this.#rows;
     for (const group of this.#groups.values()) {
-      if (rows <= MAX_ROWS && this.#isRecent(group)) break;
+      if (rows <= MAX_ROWS && this.#content - group.contentBefore <= MAX_CONTENT && this.#isRecent(group)) break;
       rows -= group.rows.size;
       yield group;
     }
@@ -178,7 +184,7 @@ export class Journal {
     const name = groupOf(after);
     let group = this.#groups.get(name);
     if (group === undefined) {
-      group = { name, since: this.#next, lengthBefore: this.length, rows: new Map() };
+      group = { name, since: this.#next, lengthBefore: this.length, contentBefore: this.#content, rows: new Map() };
       this.#groups.set(name, group);
     }
     const known = group.rows.get(idOf(after));
@@ -186,6 +192,8 @@ export class Journal {
     else {
       group.rows.set(idOf(after), { table, before, after });
       this.#rows++;
+      // `MAX_LENGTH` bounds the content that updates add.
+      if ('uid' in before) this.#content += contentLength(before);
     }
   }
 
@@ -226,6 +234,11 @@ function isScattered(changes: readonly RowChange[]): boolean {
   for (const { table, before } of changes) if (table === 'checkpoint' && before !== null) logs++;
   return logs >= RECORD_LOGS;
 }
+
+const contentLength = ({ payload, metadata, messageId, history, progress, reason }: TaskRow): number =>
+  payload.length + lengthOf(metadata) + lengthOf(messageId) + lengthOf(history) + lengthOf(progress) + lengthOf(reason);
+
+const lengthOf = (value: string | Uint8Array | null): number => value?.length ?? 0;
 
 const mayWait = (table: Table): boolean => table === 'task' || table === 'checkpoint';
 

@@ -143,3 +143,24 @@ test('tasks of many topics that move together keep their large payloads when the
   await env.advance(2 * 3_600_000);
   for (const { topic, id } of tasks) expect(await queue.task(topic, id)).toMatchObject({ state: 'dead', payload });
 });
+
+test('Q10: the journal is bounded by the size of its rows, also if their updates are small', async () => {
+  const path = tempFile();
+  const store = opened(path);
+  const progress = `"${'x'.repeat(60_000)}"`;
+  await store.commit(firstRows(0), []);
+  for (const id of range(0, 40)) {
+    const rows = TOPICS.map((topic) => ({ ...task(topic, id), progress }));
+    await store.commit(
+      rows.map((row) => put('task', null, row)),
+      [],
+    );
+    await store.commit([...(await touchLogs(store)), ...rows.map((row) => next('task', row, { attempt: 7 }))], []);
+  }
+  const copy = afterCrash(path);
+  const db = new Database(copy);
+  const deferred = db.prepare<[], number>('SELECT count(*) FROM task WHERE attempt <> 7').pluck().get()!;
+  db.close();
+  expect(deferred * progress.length).toBeLessThan(18_000_000);
+  expect((await tasksOf(opened(copy), 't0')).map(({ attempt }) => attempt)).toEqual(Array(40).fill(7));
+});
