@@ -38,6 +38,8 @@ export interface Entry {
   missedBy: number;
   /** The estimated size of the unwritten changes. */
   bytes: number;
+  /** The estimated size of the row when it entered the buffer. */
+  readonly baseBytes: number;
   /** Whether an index lacks an entry of this checkpoint. If so, each write of the row also writes its entries. */
   isUnindexed: boolean;
   /** The chunks that this server has written for the durable state, or for a record in flight. */

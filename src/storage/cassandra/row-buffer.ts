@@ -45,11 +45,18 @@ export class RowBuffer {
   readonly #reads = new Set<number>();
   #lastRead = 0;
   #evictable: { readonly since: number; readonly partition: Partition }[] = [];
+  #baseBytes = 0;
+  /** The estimated size of the unwritten changes. */
   bytes = 0;
 
   constructor(monotonic: () => number, shards: number) {
     this.#checkpoints = Array.from({ length: shards }, () => new Set());
     this.#monotonic = monotonic;
+  }
+
+  /** The estimated memory of the buffer. A small change keeps its whole row in memory. */
+  get retainedBytes(): number {
+    return this.bytes + this.#baseBytes;
   }
 
   /** Runs a read. Until it ends, the buffer keeps each row that is unwritten now, or changes meanwhile. */
@@ -267,6 +274,7 @@ export class RowBuffer {
         entries.delete(name);
         this.#checkpointSetOf(entry)?.delete(entry);
         this.#setSize(entry, 0);
+        this.#baseBytes -= entry.baseBytes;
       }
       trims.splice(0, trims.length, ...trims.filter(({ missedBy }) => missedBy === null || missedBy >= oldest));
       const isDone = entries.size + trims.length === 0 && !this.#dirty.has(partition);
@@ -312,10 +320,12 @@ export class RowBuffer {
       lastCommit: 0,
       missedBy: 0,
       bytes: 0,
+      baseBytes: before === null ? 0 : bytesOf(null, before),
       isUnindexed: false,
       chunks: [],
     };
     partition.entries.set(name, entry);
+    this.#baseBytes += entry.baseBytes;
     this.#checkpointSetOf(entry)?.add(entry);
     return entry;
   }

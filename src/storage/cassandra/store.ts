@@ -42,6 +42,12 @@ import { TokenRangeWalk } from './token-range-walk.ts';
 import { META } from './wide-tables.ts';
 import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
 
+/**
+ * Backpressure: reads of tasks wait while the row buffer retains more than this (Q10). It is above
+ * `KNOBS.unwrittenBytes`, so a server that refuses new tasks still hands out work.
+ */
+const MAX_RETAINED_BYTES = 96 * 1024 * 1024;
+
 export class CassandraStore implements AuditableStore {
   readonly description: string;
   readonly shards: number;
@@ -75,7 +81,8 @@ export class CassandraStore implements AuditableStore {
     this.#writeBehind = new WriteBehind(keyspace, journal, this.#buffer);
     this.#commits = new RecordBatcher(runtime, journal, this.#buffer, this.#large, () => {
       // Flushes early. Otherwise a few large tasks could fill the buffer during the write-behind's delay.
-      if (this.#buffer.bytes > KNOBS.unwrittenBytes / 4) this.#writeBehind.writeNow();
+      const { bytes, retainedBytes } = this.#buffer;
+      if (bytes > KNOBS.unwrittenBytes / 4 || retainedBytes > MAX_RETAINED_BYTES / 4) this.#writeBehind.writeNow();
       this.#writeBehind.schedule();
     });
   }
@@ -102,6 +109,7 @@ export class CassandraStore implements AuditableStore {
 
   /** Reads rows by key. It merges the tables with the row buffer after the last `await`, so all rows are from one moment. */
   async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
+    if (!this.#mayRead(table)) await this.#writeBehind.flush(() => this.#mayRead(table));
     return this.#buffer.during(async () => {
       const stored = new Map<string, Row | null>();
       for (;;) {
@@ -125,8 +133,13 @@ export class CassandraStore implements AuditableStore {
     from: KeyOf<T>,
     limit: number,
   ): Promise<readonly Rows[T][]> {
+    if (!this.#mayRead(table)) await this.#writeBehind.flush(() => this.#mayRead(table));
     if (table === 'task') return (await this.#tasks(from as KeyOf<'task'>, limit)) as readonly Rows[T][];
     return (await this.#range(table, '>=', from, limit)) as readonly Rows[T][];
+  }
+
+  #mayRead(table: Table): boolean {
+    return (table !== 'task' && table !== 'delayed') || this.#buffer.retainedBytes <= MAX_RETAINED_BYTES;
   }
 
   /** Reads tasks of a log, from as many segments as needed. */
