@@ -3,8 +3,11 @@ import { QueueError } from '../core/errors.ts';
 import { sleep, untilAborted } from './abort.ts';
 import { ConnectionError, isTransient } from './errors.ts';
 
-/** The first back-off takes 100–200 ms. It doubles with each failure, up to 2.5–5 s. */
-const PAUSES = { backoffMs: 200, maxBackoffMs: 5_000 } as const;
+/**
+ * The first back-off takes 100–200 ms. It doubles with each failure, up to 1–2 s. That is less than the 3 s that a
+ * drain has after its deadline, so the drain reaches a server that is back by then.
+ */
+const PAUSES = { backoffMs: 200, maxBackoffMs: 2_000 } as const;
 
 const pauseMs = (failures: number): number => backoffMs(failures, PAUSES, Math.random());
 

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import http from 'node:http';
 import type net from 'node:net';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
 import { Client, type ClientOptions, ConnectionError, type ErrorContext } from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
@@ -301,4 +301,17 @@ it('an address may have a path, and a name with a password', async () => {
   const request = await seen.promise;
   expect(request.url).toBe('/queue/v1/tasks');
   expect(request.headers.authorization).toBe(`Basic ${Buffer.from('ada:p w').toString('base64')}`);
+});
+
+it('no back-off outlasts the three seconds in which a drain gives tasks back', async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const times: number[] = [];
+  const send = async () => {
+    if (times.push(Date.now()) < 30) throw new ConnectionError('http://queue', 'gives no answer');
+  };
+  const call = new Connection(true, () => {}).call(send, { forMs: Infinity, signal: new AbortController().signal });
+  await vi.runAllTimersAsync();
+  await call;
+  expect(Math.max(...times.slice(1).map((time, at) => time - times[at]!))).toBeLessThan(3_000);
 });

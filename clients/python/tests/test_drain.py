@@ -9,6 +9,8 @@ import pytest
 from support import PATIENCE, Proxy, Server, eventually, server_of_its_own
 
 from ebbmark import AttemptEndedError, Client, ClientClosedError, ClientDrainingError, EbbmarkError, Task
+from ebbmark._core import _LAST_CALL_SECONDS
+from ebbmark._link import pause_after
 
 
 def test_draining_ends_a_worker_after_the_task_in_hand(client: Client, server: Server, topic: str) -> None:
@@ -197,3 +199,7 @@ def test_a_settlement_outlasts_a_short_retry_for(client: Client, proxy: Proxy, t
         eventually(lambda: worker._use().link._failures or settling.done())
         proxy.release()
         settling.result()
+
+
+def test_no_pause_outlasts_the_time_to_give_tasks_back() -> None:
+    assert max(pause_after(failures) for failures in range(1, 100)) < _LAST_CALL_SECONDS

@@ -13,11 +13,12 @@ from ._log import log
 T = TypeVar("T")
 
 _FIRST_PAUSE = 0.2
-_LONGEST_PAUSE = 5.0
+_LONGEST_PAUSE = 2.0
+"""Less than the 3 s that a drain has after its deadline, so the drain reaches a server that is back by then."""
 
 
 def pause_after(failures: int) -> float:
-    """Seconds: 0.1 to 0.2 at first, doubling up to 2.5 to 5."""
+    """Seconds: 0.1 to 0.2 at first, doubling up to 1 to 2."""
     return float(min(_FIRST_PAUSE * 2 ** min(failures - 1, 10), _LONGEST_PAUSE)) * random.uniform(0.5, 1)
 
 
