@@ -1,4 +1,5 @@
 /** Publishes the tasks of an iterable with backpressure: it stops reading while too many publishes are in flight. */
+import { eventLoopYielder } from '../api/event-loop-yielder.ts';
 import { invalid, type QueueError } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { isRefusal } from './errors.ts';
@@ -33,6 +34,7 @@ export async function publishAll<Task>(
     throw invalid('/tasks', tasks, 'an iterable of tasks', '[{"topic": "mail/welcome", "payload": 1}]');
   const counts = { published: 0, deduplicated: 0, refused: 0 };
   const failures: unknown[] = [];
+  const nextTurn = eventLoopYielder();
   let underWay = 0;
   let wake = (): void => {};
   const nextResult = () => new Promise<void>((resolve) => (wake = resolve));
@@ -58,6 +60,9 @@ export async function publishAll<Task>(
       if (failures.length > 0) break;
       underWay++;
       publishOne(task).then(ended, failed);
+      // Otherwise a source that computes would starve the extensions of leases.
+      const turn = nextTurn();
+      if (turn !== null) await turn;
       while (underWay >= AHEAD.tasks || (underWay > 0 && batcher.bytes >= AHEAD.bytes)) await nextResult();
     }
   } finally {

@@ -306,3 +306,19 @@ describe('a client', () => {
     expect(() => new Client('http://127.0.0.1:1', { retryMs: 1.5 })).toThrow(/retryMs: "1.5" is not an integer/);
   });
 });
+
+onBoth('publishMany with a source that computes', (start) => {
+  it('yields to the event loop, so that the client can extend leases', async () => {
+    const publisher = (await start()).connect().publisher();
+    let hasTurned = false;
+    setImmediate(() => (hasTurned = true));
+    function* slowRows() {
+      for (let n = 0; n < 3; n++) {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+        yield { topic: 't', payload: n };
+      }
+      expect(hasTurned).toBe(true);
+    }
+    await publisher.publishMany(slowRows());
+  });
+});
