@@ -165,7 +165,11 @@ export class Publisher<T = AnyTopics> extends Drainable {
       topics.check(topic);
       if (topic.endsWith('*')) throw invalid('/topic', topic, 'the name of one topic', '"mail/welcome"');
       const text = taskJson(topic, payload, options);
-      if (!topics.isOpen) await this.#inOrder(topics.parse(topic, payload));
+      if (!topics.isOpen) {
+        // Validates the payload as the worker will get it. For example, a Date has become text.
+        const sent: unknown = payload instanceof Uint8Array ? payload : JSON.parse(text).payload;
+        await this.#inOrder(topics.parse(topic, sent));
+      }
       const answer = await this.#batcher.add(topic, text, this.closing);
       if (answer.id === null) throw new QueueError(answer.code as ErrorCode, answer.detail);
       const { id, deduplicated, settled, replaced } = answer;

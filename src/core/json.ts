@@ -55,8 +55,6 @@ const LOST: Readonly<Record<string, Fault>> = {
   '[object FormData]': fault('a FormData', 'Object.fromEntries(form)'),
   '[object Headers]': fault('a Headers object', 'Object.fromEntries(headers)'),
   '[object URLSearchParams]': fault('a URLSearchParams object', 'String(params)'),
-  '[object Map Iterator]': fault('an iterator', '[...iterator]'),
-  '[object Set Iterator]': fault('an iterator', '[...iterator]'),
   '[object ArrayBuffer]': fault('an ArrayBuffer', 'Buffer.from(bytes).toString("base64")'),
   '[object SharedArrayBuffer]': fault('a SharedArrayBuffer', 'Buffer.from(bytes).toString("base64")'),
 };
@@ -92,7 +90,8 @@ function faultOfObject(value: object): Fault | null {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype !== Object.prototype && prototype !== null) {
     if (ArrayBuffer.isView(value)) return fault('binary data', 'Buffer.from(bytes).toString("base64")');
-    const lost = LOST[Object.prototype.toString.call(value)];
+    const tag = Object.prototype.toString.call(value);
+    const lost = /Iterator|Generator/.test(tag) ? fault('an iterator', '[...iterator]') : LOST[tag];
     if (lost !== undefined) return lost;
   }
   if ('toJSON' in value && typeof value.toJSON === 'function') {

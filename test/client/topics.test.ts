@@ -55,6 +55,14 @@ onBoth('typed topics', (start) => {
     expect(await slow.result()).toBe(Date.parse('2026-01-01'));
   });
 
+  it('check a payload in the form that the worker gets', async () => {
+    const schemas = { date: z.date(), coerced: z.coerce.date(), bytes: z.instanceof(Uint8Array) };
+    const publisher = (await start()).connect({ topics: schemas }).publisher();
+    await expect(publisher.publish('date', new Date())).rejects.toThrow('expected date, received string');
+    await publisher.publish('coerced', new Date());
+    await publisher.publish('bytes', new Uint8Array(1));
+  });
+
   it('refuse an invalid payload before sending it, with each issue', async () => {
     const { connect, queue } = await start();
     const publisher = connect({ topics }).publisher();

@@ -38,6 +38,9 @@ describe('jsonText', () => {
     ['a query', new URLSearchParams('a=b'), '/payload: a URLSearchParams object is not'],
     ['the keys of a Map', new Map().keys(), '/payload: an iterator is not'],
     ['the values of a Set', new Set().values(), '/payload: an iterator is not'],
+    ['matches', { links: 'a'.matchAll(/a/g) }, '/payload/links: an iterator is not'],
+    ['a generator', (function* () {})(), '/payload: an iterator is not'],
+    ['an async generator', (async function* () {})(), '/payload: an iterator is not'],
     ['a Promise', [Promise.resolve(1)], '/payload/0: a Promise is not a JSON value; for example: await promise'],
     [
       'an ArrayBuffer',
