@@ -2,6 +2,7 @@
 import { inspect, types } from 'node:util';
 import type { SettleRequest } from '../api/queue.ts';
 import { describeFailure, read } from '../core/attempt-error.ts';
+import { isInstance } from '../core/errors.ts';
 
 export type Nack = Omit<NonNullable<SettleRequest['nack']>[number], 'leaseId'>;
 
@@ -10,6 +11,9 @@ export type Nack = Omit<NonNullable<SettleRequest['nack']>[number], 'leaseId'>;
  * another copy of this package.
  */
 export const NACK: unique symbol = Symbol.for('ebbmark.nack');
+
+/** Whether a value that a handler returns fails its task. As a result, an Error would become `{}`. */
+export const isError = (value: unknown): boolean => types.isNativeError(value) || isInstance(value, Error);
 
 /** Converts any thrown value into a nack. It never throws. */
 export const nackOf = (thrown: unknown): Nack => ({

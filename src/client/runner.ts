@@ -1,11 +1,12 @@
 /** The runner calls the handlers of one subscriber, and settles their tasks. It never waits long for a handler that was aborted. */
-import { types } from 'node:util';
-import { invalid, isInstance, textOfError } from '../core/errors.ts';
+import { read } from '../core/attempt-error.ts';
+import { invalid, textOfError } from '../core/errors.ts';
 import { processing } from '../telemetry/spans.ts';
 import { HandlerHungError } from './attempt-errors.ts';
 import { ABORT_GRACE_MS, type Delivery, type DeliveryHost } from './delivery.ts';
 import { isAboutContent, UnrecoverableError } from './errors.ts';
 import { type HandlerScope, handlerEnded, inHandlerScope } from './handler-scope.ts';
+import { isError } from './nack.ts';
 
 /** The result or the error of a handler for one task. */
 type Outcome = { readonly result: unknown } | { readonly error: unknown };
@@ -15,7 +16,7 @@ export type Work = (tasks: readonly Delivery[]) => Promise<readonly Outcome[]>;
 
 export const eachTask =
   (handler: (task: Delivery) => unknown): Work =>
-  async ([task]) => [{ result: await handler(task!) }];
+  async ([task]) => [outcomeOf(await handler(task!))];
 
 export const eachBatch =
   (handler: (tasks: readonly Delivery[]) => unknown): Work =>
@@ -26,7 +27,7 @@ export const eachBatch =
       const rule = `nothing, or an array with a result or an Error for each of the ${tasks.length} tasks`;
       throw finishedBadly(invalid('/outcomes', values, rule, 'tasks.map(() => null)'));
     }
-    return Array.from(values, (value) => (isError(value) ? { error: value } : { result: value }));
+    return Array.from(values, (value) => outcomeOf(rejectionOf(value) ?? value));
   };
 
 /**
@@ -36,7 +37,13 @@ export const eachBatch =
 const finishedBadly = (error: unknown): Error =>
   new UnrecoverableError(`${textOfError(error)} (the handler had finished)`);
 
-const isError = (value: unknown): boolean => types.isNativeError(value) || isInstance(value, Error);
+const outcomeOf = (value: unknown): Outcome => (isError(value) ? { error: value } : { result: value });
+
+/** Returns the Error of an entry of `Promise.allSettled`, or null. As a result, the entry would complete a failed task. */
+function rejectionOf(value: unknown): unknown {
+  const reason = value && read(value, 'status') === 'rejected' ? read(value, 'reason') : null;
+  return isError(reason) ? reason : null;
+}
 
 /** The parts of a subscriber that its runner uses. */
 export interface RunnerHost extends Pick<DeliveryHost, 'report'> {

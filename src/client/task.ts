@@ -81,11 +81,13 @@ export type TaskOf<T, N, Name = Selected<T, N>> = Name extends string
 export type TaskResult<K> = K extends { success(result?: infer R): Promise<void> } ? R : never;
 
 // biome-ignore lint/suspicious/noConfusingVoidType: a handler may return nothing, or settle its task itself
-type Returned<T> = T | void | Promise<T | void>;
+type Optional<T> = T | void;
+type Returned<T> = Optional<T> | Promise<Optional<T>>;
 
 /**
- * Works on one task. When it returns, the task is complete, and the returned JSON value is its result. When it throws, the task
- * has failed, and is tried again later (see `Task.fail`). Once the task's signal is aborted, neither counts.
+ * Works on one task. When it returns, the task is complete, and the returned JSON value is its result. When it throws or
+ * returns an Error, the task has failed, and is tried again later (see `Task.fail`).
+ * Once the task's signal is aborted, neither counts.
  */
 export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K>>;
 
@@ -99,4 +101,4 @@ export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K>>;
  */
 export type BatchHandler<K extends Task> = (
   tasks: readonly K[],
-) => Returned<readonly (TaskResult<K> | Error | undefined)[]>;
+) => Returned<readonly Optional<TaskResult<K> | Error>[]>;

@@ -3,7 +3,7 @@
  * loses its class and code.
  */
 import { isMainThread, Worker } from 'node:worker_threads';
-import { type Nack, nackOf } from '../client/nack.ts';
+import { isError, type Nack, nackOf } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
 import { textOfError } from '../core/errors.ts';
 import { jsonText } from '../core/json.ts';
@@ -80,6 +80,7 @@ export default async function runTask({ url, task }: Request): Promise<Reply> {
     const snoozes: Snooze[] = [];
     const given: IsolatedTask = { ...task, snooze: (...args) => void snoozes.push(args) };
     const result: unknown = await handler(given);
+    if (isError(result)) throw result;
     const [snooze] = snoozes;
     // Clones the snooze's arguments inside this `try`, so that an uncloneable value, such as a function, becomes a
     // nack. Otherwise the pool's transport would throw.

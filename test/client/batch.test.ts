@@ -57,6 +57,28 @@ it.each([
   expect(await outcomesIn(queue)).toEqual(Array(2).fill(['dead', 1, expect.stringContaining(reason)]));
 });
 
+it('a rejection from Promise.allSettled fails its task', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(2, { maxAttempts: 1 }));
+  const verdict = { status: 'rejected', reason: 'no credit' };
+  void connect()
+    .subscriber('t')
+    .runBatch(async () => [...(await Promise.allSettled([Promise.reject(new Error('down'))])), verdict]);
+  expect(await outcomesIn(queue)).toEqual([
+    ['dead', 1, 'down'],
+    ['done', 1, verdict],
+  ]);
+});
+
+it('a returned Error fails its task outside of a batch too', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(1, { maxAttempts: 1 }));
+  void connect()
+    .subscriber('t')
+    .run(() => new Error('down'));
+  expect(await outcomesIn(queue)).toEqual([['dead', 1, 'down']]);
+});
+
 it('a cancel aborts only its own task of a batch', async () => {
   const { connect, queue } = await startWorld('in process');
   await queue.enqueue('t', tasksOf(2));

@@ -6,6 +6,7 @@ export default function handle({ payload, isLastAttempt, snooze }) {
   if (payload === 'snooze') return snooze('10ms', { payload: 'url' });
   if (payload instanceof Uint8Array) return payload.reverse();
   if (payload === 'url') return { link: new URL('https://example.org/') };
+  if (payload === 'error') return new Error('returned');
   if (payload === 'map') return new Map();
   if (payload === 'stray') return new Promise(() => void Promise.reject(new Error('stray')));
   if (payload === 'block') {
