@@ -7,8 +7,11 @@ import os
 import subprocess
 import sys
 import time
+from contextlib import suppress
 
-from ebbmark import Task
+from ebbmark import QueueError, Task
+
+kept: list[Task[str]] = []
 
 
 def handle(task: Task[str]) -> int:
@@ -21,6 +24,13 @@ def handle(task: Task[str]) -> int:
             pool.map(abs, [1])
             pool.apply_async(time.sleep, (1000,))
             pool.apply_async(abs, (1,)).wait(0.1)
+    if task.payload == "keeps its task":
+        kept.append(task)
+    if task.payload == "uses the kept task":
+        with suppress(QueueError):
+            kept[0].save_progress("of the kept task")
+        with suppress(QueueError):
+            kept[0].success("of the kept task")
     if task.payload == "crashes":
         os._exit(7)
     if task.payload == "raises":

@@ -46,6 +46,20 @@ def test_a_child_serves_tasks_until_it_crashes_or_its_attempt_ends(client: Clien
     assert isinstance(last, int) and not is_alive(last)
 
 
+def test_a_late_call_for_a_task_does_not_reach_the_next_task(client: Client, topic: str) -> None:
+    with in_background(client, client.subscriber(topic).run_in_processes, handle):
+        pid = client.publisher().publish(topic, "keeps its task").result()
+        second = client.publisher().publish(topic, "uses the kept task")
+        assert second.result() == pid
+        assert client.task(topic, second.id).progress is None
+
+
+def test_a_child_has_no_terminal_that_could_stop_it(client: Client, topic: str) -> None:
+    with in_background(client, client.subscriber(topic).run_in_processes, handle):
+        pid = client.publisher().publish(topic, "works").result()
+        assert os.getsid(pid) == pid
+
+
 WORKER = f"""
 import sys
 sys.path.insert(0, {str(Path(__file__).parent)!r})

@@ -19,12 +19,12 @@ import pickle
 import signal
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ._batcher import answer_to_come
-from ._errors import ClientDrainingError, EbbmarkError, invalid
+from ._errors import ClientDrainingError, EbbmarkError, QueueError, invalid
 from ._lease import AbortSignal
 from ._outcomes import settle_all
 from ._task import Task
@@ -88,7 +88,7 @@ class ChildProcess:
             self._receive(lambda: ClientDrainingError() if self._is_stopped() else None)
         return self._handle
 
-    def _handle(self, tasks: list[Task[Any]]) -> None:
+    def _handle(self, tasks: Sequence[Task[Any]]) -> None:
         (task,) = tasks
         if self._child is not None and not self._child[0].is_alive():
             # The process has died while it was idle, which is no failure of this task.
@@ -146,11 +146,18 @@ class _RemoteSettler:
     def __init__(self, pipe: _Pipe) -> None:
         self.signal = AbortSignal()
         self.is_settled = False
-        self._pipe = pipe
+        self._pipe: _Pipe | None = pipe
         self._lock = threading.Lock()
+
+    def close(self) -> None:
+        """Gives up the pipe. Otherwise a thread that outlives the handler would settle the next task."""
+        with self._lock:
+            self._pipe = None
 
     def settle(self, kind: str, fields: bytes) -> Future[None]:
         with self._lock:
+            if self._pipe is None:
+                raise QueueError("task-settled", "this worker has settled the task already")
             self._pipe.send((kind, fields))
             error = self._pipe.recv()
         answer: Future[None] = answer_to_come()
@@ -164,7 +171,8 @@ class _RemoteSettler:
 
 def _serve(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
     if sys.platform != "win32":
-        os.setpgid(0, 0)
+        # A group alone is a background job. The terminal would stop it when a program such as ffmpeg uses stdin.
+        os.setsid()
     # A terminal or systemd signals all processes of a worker. The parent decides when this one ends.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda _number, _frame: None)
@@ -176,12 +184,14 @@ def _serve(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
         while True:
             pipe.send(None)
             wire, payload_type = pipe.recv()
-            task = Task[Any](wire, payload_type, _RemoteSettler(pipe))
+            settler = _RemoteSettler(pipe)
+            task = Task[Any](wire, payload_type, settler)
             try:
                 outcome = contextvars.copy_context().run(handler, task)
             except Exception as error:
                 outcome = error
             settle_all([task], [outcome])
+            settler.close()
 
 
 def _die_with_parent() -> None:
