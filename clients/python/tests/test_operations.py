@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
-from typing import Literal, NamedTuple, NewType
+from typing import Generic, Literal, NamedTuple, NewType, TypeVar
 from uuid import UUID, uuid4
 
 import pydantic
@@ -257,6 +257,33 @@ def test_unions_keys_and_named_tuples_arrive_unchanged(client: Client, topic: st
     typed = Topic(topic, payload=Changes)
     client.publisher().publish(typed, sent)
     assert repr(client.subscriber(typed).next_task().payload) == repr(sent)
+
+
+Body = TypeVar("Body")
+
+
+class Mode(enum.Enum):
+    DRY_RUN = "dry-run"
+
+
+@dataclass
+class Envelope(Generic[Body]):
+    body: Body
+    earlier: list[Body]
+
+
+@dataclass
+class Thumbnail:
+    mode: Literal[Mode.DRY_RUN]
+    image: str
+    imageBase64: str
+
+
+def test_generic_classes_and_enum_tags_arrive_unchanged(client: Client, topic: str) -> None:
+    thumbnail = Thumbnail(Mode.DRY_RUN, "cat.png", "YQ==")
+    typed = Topic(topic, payload=Envelope[Thumbnail])
+    client.publisher().publish(typed, Envelope(thumbnail, [thumbnail]))
+    assert client.subscriber(typed).next_task().payload == Envelope(thumbnail, [thumbnail])
 
 
 def test_a_topic_that_never_had_a_task_is_drained(client: Client, topic: str) -> None:

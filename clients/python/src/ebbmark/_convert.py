@@ -13,7 +13,7 @@ from contextlib import suppress
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal, InvalidOperation
 from functools import lru_cache
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from ._errors import EbbmarkError, invalid
@@ -51,6 +51,12 @@ def from_json(hint: Any, value: Any) -> Any:
         return tuple(_items([one for one in arguments if one is not ...], value))
     if origin in (dict, Mapping) and arguments and isinstance(value, dict):
         return _entries(arguments[0], arguments[1], value)
+    if origin is Literal:
+        return next((tag for tag in arguments if isinstance(tag, enum.Enum) and tag.value == value), value)
+    if hasattr(origin, "__dataclass_fields__"):
+        return _dataclass(hint, value)
+    if hasattr(origin or hint, "__struct_fields__"):
+        return sys.modules["msgspec"].json.decode(json.dumps(value), type=hint)
     return _instance(hint, value) if origin is None and isinstance(hint, type) else value
 
 
@@ -112,8 +118,7 @@ def _first_that_fits(hints: list[Any], value: Any) -> Any:
 
 def _distance(kind: Any, value: Any) -> tuple[int, int]:
     """How badly an object fits a class: the number of wrong `Literal` tags, and of keys that only one of them has."""
-    if get_origin(kind) is not None:
-        return 0, 0
+    kind = get_origin(kind) or kind
     tags: dict[str, list[Any]] = {}
     if hasattr(kind, "model_validate_json"):
         keys = {field.alias or name for name, field in kind.model_fields.items()}
@@ -151,8 +156,6 @@ def _instance(kind: Any, value: Any) -> Any:
     if hasattr(kind, "model_validate_json"):
         # A strict model takes the text of a date only from JSON.
         return kind.model_validate_json(json.dumps(value))
-    if hasattr(kind, "__struct_fields__"):
-        return sys.modules["msgspec"].convert(value, kind)
     return _dataclass(kind, value) if hasattr(kind, "__dataclass_fields__") else value
 
 
@@ -166,10 +169,12 @@ def _parse(kind: Any, text: str) -> Any:
         raise ValueError(f"{text!r} is not a decimal number") from None
 
 
-def _dataclass(kind: Any, value: Any) -> Any:
+def _dataclass(hint: Any, value: Any) -> Any:
+    kind: Any = get_origin(hint) or hint
     if type(value) is not dict:
         raise TypeError(f"{kind.__name__} needs a JSON object, not {type(value).__name__}")
-    instance = kind(**_arguments(kind, value))
+    variables = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))
+    instance = kind(**_arguments(kind, variables, value))
     # The constructor may have given another value to a field that it does not take, such as a new random id.
     for name in [field.name for field in dataclasses.fields(kind) if not field.init and field.name in value]:
         with suppress(EbbmarkError):
@@ -178,12 +183,20 @@ def _dataclass(kind: Any, value: Any) -> Any:
     return instance
 
 
-def _arguments(kind: Any, value: dict[str, Any]) -> dict[str, Any]:
+def _arguments(kind: Any, variables: dict[Any, Any], value: dict[str, Any]) -> dict[str, Any]:
+    is_answer = issubclass(kind, Model)
     return {
-        name: from_json(hint, decode_content(key, value))
+        name: from_json(_bound(hint, variables), decode_content(key, value) if is_answer else value[key])
         for name, key, hint in fields_of(kind)
-        if key in value or f"{key}Base64" in value
+        if key in value or (is_answer and f"{key}Base64" in value)
     }
+
+
+def _bound(hint: Any, variables: dict[Any, Any]) -> Any:
+    """Replaces the type variables in the type of a generic class's field."""
+    if variables and get_origin(hint) is not None and hint.__parameters__:
+        return hint[tuple(variables.get(one, one) for one in hint.__parameters__)]
+    return variables.get(hint) if isinstance(hint, TypeVar) else hint
 
 
 @lru_cache(maxsize=1024)
