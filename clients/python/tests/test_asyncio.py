@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from typing import Any
 
 import pytest
@@ -208,7 +208,8 @@ def test_many_tasks_in_and_a_batch_out(server: Server, topic: str) -> None:
     async def body(client: AsyncClient) -> None:
         batches: list[list[int]] = []
 
-        async def handle(batch: list[AsyncTask[int]]) -> None:
+        async def handle(batch: Sequence[AsyncTask[int]]) -> None:
+            assert isinstance(batch, tuple)
             batches.append(sorted(task.payload for task in batch))
             client.start_draining()
 
@@ -216,6 +217,31 @@ def test_many_tasks_in_and_a_batch_out(server: Server, topic: str) -> None:
         await client.subscriber(f"{topic}/*").run_batch(handle, size=6, wait=60)
         assert batches == [[0, 1, 2, 3, 4, 5]]
         assert (await client.topic(f"{topic}/*")).done == 6
+
+    run(server, body)
+
+
+def test_a_batch_handler_may_be_a_plain_function(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        worker = asyncio.create_task(client.subscriber(topic).run_batch(lambda _: ["stored"]))
+        assert await (await client.publisher().publish(topic, 1, max_attempts=1)).result() == "stored"
+        await client.drain()
+        await worker
+
+    run(server, body)
+
+
+def test_publish_many_yields_to_the_event_loop(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        turned = asyncio.Event()
+        asyncio.get_running_loop().call_soon(turned.set)
+
+        def slow_rows() -> Iterator[NewTask]:
+            time.sleep(0.02)
+            yield NewTask(topic, 1)
+            assert turned.is_set()
+
+        await client.publisher().publish_many(slow_rows())
 
     run(server, body)
 

@@ -6,10 +6,11 @@ import contextvars
 import smtplib
 import socket
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from support import PATIENCE, Proxy, Server, eventually, in_background
@@ -192,7 +193,7 @@ def test_a_batch_has_an_outcome_for_each_task(client: Client, topic: str) -> Non
     client.publisher().publish_many(NewTask(topic, number, max_attempts=1) for number in range(9))
     batches: list[list[int]] = []
 
-    def handle(tasks: list[Task[int]]) -> list[object]:
+    def handle(tasks: Sequence[Task[int]]) -> list[object]:
         batches.append([task.payload for task in tasks])
         if len(batches) == 1:
             return ["a result", UnrecoverableError("its own error"), None]
@@ -210,8 +211,19 @@ def test_a_batch_has_an_outcome_for_each_task(client: Client, topic: str) -> Non
     assert all("a list of 3 results" in str(end) for end in ends[6:])
 
 
+def test_a_handler_cannot_reorder_its_batch(client: Client, topic: str) -> None:
+    def handle(tasks: Any) -> list[int]:
+        tasks.sort(key=lambda task: task.payload)
+        return [task.payload for task in tasks]
+
+    first, _ = [client.publisher().publish(topic, number, max_attempts=1) for number in (2, 1)]
+    with in_background(client, client.subscriber(topic).run_batch, handle):
+        with pytest.raises(TaskFailedError, match="sort"):
+            first.result()
+
+
 def test_a_batch_waits_to_become_full(client: Client, topic: str) -> None:
-    def handle(tasks: list[Task]) -> list[int]:
+    def handle(tasks: Sequence[Task]) -> list[int]:
         return [len(tasks)] * len(tasks)
 
     with in_background(client, lambda: client.subscriber(topic).run_batch(handle, size=2, wait=3600)):
@@ -243,9 +255,16 @@ def test_a_handler_that_settles_and_then_hangs_loses_its_slot(client: Client, to
 
 
 def test_a_client_is_unhealthy_once_the_server_has_refused_its_worker(client: Client, topic: str) -> None:
+    refused = client.subscriber(topic, max_per_topic=-1)
     with pytest.raises(QueueError, match="maxPerTopic"):
-        client.subscriber(topic, max_per_topic=-1).run(lambda task: None)
+        refused.run(lambda task: None)
     assert not client.health().healthy
+    with in_background(client, client.subscriber(f"{topic}/other").run, lambda task: None):
+        client.publisher().publish(f"{topic}/other", 1).result()
+        assert not client.health().healthy, "a worker for other topics does not replace the failed one"
+        assert not refused.health().healthy
+        with in_background(client, client.subscriber(topic).run, lambda task: None):
+            eventually(lambda: client.health().healthy)
 
 
 def test_a_batch_that_is_not_full_ends_no_lease_call(client: Client, proxy: Proxy, topic: str) -> None:
@@ -271,7 +290,7 @@ def test_a_task_with_a_time_out_goes_back_if_it_comes_too_late_for_its_batch(cli
     subscriber = client.subscriber(topic, prefetch=10)
     client.publisher().publish(topic, 1)
 
-    def handle(_: list[Task]) -> None:
+    def handle(_: Sequence[Task]) -> None:
         may_end.wait()
 
     with in_background(client, lambda: subscriber.run_batch(handle, wait=0.2)):

@@ -6,7 +6,7 @@ import select
 import socket
 import ssl
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -97,7 +97,7 @@ def test_calls_that_a_proxy_finds_too_large_are_split(client: Client, server: Se
         with pytest.raises(QueueError, match="body-too-large: A proxy in front of"):
             behind_proxy.publisher().publish(topic, text * 4)
 
-        def echo(tasks: list[Task]) -> list[str]:
+        def echo(tasks: Sequence[Task]) -> list[str]:
             behind_proxy.start_draining()
             return [text] * len(tasks)
 

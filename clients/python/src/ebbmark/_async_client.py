@@ -6,10 +6,11 @@ import asyncio
 import contextlib
 import inspect
 import threading
+import time
 from collections import deque
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
 from . import _base as base
 from ._async_operations import AsyncOperations
@@ -30,6 +31,10 @@ if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
 T = TypeVar("T")
+_Returned: TypeAlias = Awaitable[T] | T
+
+_HOLD_SECONDS = 0.005
+"""How long `publish_many` may block the event loop. If the server keeps up, the call has nothing else to await."""
 
 
 class AsyncClient(base.BaseClient, AsyncOperations):
@@ -117,13 +122,16 @@ class AsyncPublisher:
                     await _until_done(answer)
             finally:
                 while on_refused is not None and refusals:
-                    if inspect.isawaitable(handled := on_refused(*refusals.popleft())):
-                        await handled
+                    await _resolved(on_refused(*refusals.popleft()))
 
+        yielded_at = time.monotonic()
         try:
             async for task in tasks if isinstance(tasks, AsyncIterable) else _each(tasks):
                 bulk.add(task)
                 await catch_up()
+                if time.monotonic() - yielded_at >= _HOLD_SECONDS:
+                    await asyncio.sleep(0)
+                    yielded_at = time.monotonic()
             await catch_up(is_last=True)
         except Exception:
             for answer in bulk.under_way():
@@ -154,29 +162,28 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
             self._give_back()
 
     async def run(
-        self, handler: Callable[[AsyncTask[Payload]], Awaitable[Result | None] | Result | None], concurrency: int = 1
+        self, handler: Callable[[AsyncTask[Payload]], _Returned[Result | None]], concurrency: int = 1
     ) -> None:
         """See `Subscriber.run`. The handler is a coroutine function, or a plain one that does not block.
 
         When `task.signal` aborts, the handler is cancelled. Cancelling `run` gives the running tasks back.
         """
 
-        async def handle(tasks: list[AsyncTask[Payload]]) -> list[object]:
-            result = handler(tasks[0])
-            return [await result if inspect.isawaitable(result) else result]
+        async def handle(tasks: Sequence[AsyncTask[Payload]]) -> list[object]:
+            return [await _resolved(handler(tasks[0]))]
 
         await run_in_tasks(self._worker(concurrency), handle)
 
     async def run_batch(
         self,
-        handler: Callable[[list[AsyncTask[Payload]]], Awaitable[Sequence[Result | BaseException | None] | None]],
+        handler: Callable[[Sequence[AsyncTask[Payload]]], _Returned[Sequence[Result | BaseException | None] | None]],
         *,
         size: int = 100,
         wait: Duration = 0,
         concurrency: int = 1,
     ) -> None:
         """See `Subscriber.run_batch`. An aborted signal cancels the handler only if no other task is still open."""
-        await run_in_tasks(self._worker(concurrency, size, wait), handler)
+        await run_in_tasks(self._worker(concurrency, size, wait), lambda tasks: _resolved(handler(tasks)))
 
     async def run_in_processes(self, handler: Callable[[Task[Payload]], Result | None], concurrency: int = 1) -> None:
         """See `Subscriber.run_in_processes`. The handler is a plain function."""
@@ -196,6 +203,10 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
             await awaited(ended)
         finally:
             worker.stop()
+
+
+async def _resolved(value: object) -> object:
+    return await value if inspect.isawaitable(value) else value
 
 
 async def _until_done(answer: Future[Any]) -> None:

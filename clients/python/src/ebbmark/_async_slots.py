@@ -13,7 +13,7 @@ from ._outcomes import outcomes_of, settle_all
 from ._task import AsyncTask
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker, is_abandoned
 
-BatchHandler: TypeAlias = Callable[[list[AsyncTask[Any]]], Awaitable[object]]
+BatchHandler: TypeAlias = Callable[[Sequence[AsyncTask[Any]]], Awaitable[object]]
 
 
 async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
@@ -58,7 +58,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
     async def handle() -> Sequence[object]:
         worker.enter_handler()
         try:
-            return outcomes_of(await handler(list(tasks)), len(tasks))
+            return outcomes_of(await handler(tuple(tasks)), len(tasks))
         except (Exception, asyncio.CancelledError) as error:
             return [error] * len(tasks)
 

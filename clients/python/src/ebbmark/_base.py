@@ -70,8 +70,8 @@ class BaseClient:
         )
         self._core: Core | None = None
         self._workers: weakref.WeakSet[Worker] = weakref.WeakSet()
-        self._has_failed = False
-        """Whether a worker has ended with an error, and none has started since."""
+        self._failed_topics: set[str] = set()
+        """The topics of workers that have ended with an error, until another worker starts for them."""
         self._is_draining = False
         self._is_closed = False
 
@@ -96,7 +96,7 @@ class BaseClient:
     def health(self) -> Health:
         """The handlers of all subscribers of this client, for a liveness probe. Any thread may call this."""
         health = health_of(self._live_workers())
-        return health._replace(healthy=health.healthy and not self._has_failed)
+        return health._replace(healthy=health.healthy and not self._failed_topics)
 
     def _live_workers(self) -> list[Worker]:
         with _engine.starting():
@@ -199,6 +199,7 @@ class BaseSubscriber(Generic[Payload, Result]):
         given = [as_topic(topics)] if isinstance(topics, (str, Topic)) else [as_topic(topic) for topic in topics]
         if not given:
             raise invalid("topics", "[]", "at least one topic", '["mail/welcome", "crawl/*"]')
+        self._topics = {topic.name for topic in given}
         # A topic's own type goes before that of a prefix, and that of a longer prefix before that of a shorter one.
         typed = [topic for topic in given if topic.payload is not None]
         self._typed = sorted(typed, key=lambda topic: (topic.name.endswith("*"), -len(topic.name)))
@@ -224,13 +225,14 @@ class BaseSubscriber(Generic[Payload, Result]):
 
     def health(self) -> Health:
         """The handlers of this subscriber. See `Client.health`."""
-        return health_of([worker for worker in self._client._live_workers() if worker.subscriber is self])
+        health = health_of([worker for worker in self._client._live_workers() if worker.subscriber is self])
+        return health._replace(healthy=health.healthy and self._topics.isdisjoint(self._client._failed_topics))
 
     def _worker(self, concurrency: int, size: int = 1, wait: Duration = 0) -> Worker:
         worker = Worker(self, concurrency, size, wait)
         with _engine.starting():
             self._client._workers.add(worker)
-            self._client._has_failed = False
+            self._client._failed_topics -= self._topics
         return worker
 
     def _run_in_processes(self, worker: Worker, handler: Callable[[Task[Any]], object]) -> None:

@@ -193,13 +193,13 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
 
     def run_batch(
         self,
-        handler: Callable[[list[Task[Payload]]], Sequence[Result | BaseException | None] | None],
+        handler: Callable[[Sequence[Task[Payload]]], Sequence[Result | BaseException | None] | None],
         *,
         size: int = 100,
         wait: Duration = 0,
         concurrency: int = 1,
     ) -> None:
-        """Like `run`, but the handler gets up to `size` tasks at once.
+        """Like `run`, but the handler gets up to `size` tasks at once: a tuple, because outcomes go by position.
 
         The handler returns None if all are done, or a list with a result or an exception for each task. If it raises,
         all tasks fail that it has not settled itself. Any other returned value makes dead letters.

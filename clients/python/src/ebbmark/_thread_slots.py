@@ -14,7 +14,7 @@ from ._outcomes import outcomes_of, settle_all
 from ._task import Task
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker
 
-BatchHandler: TypeAlias = Callable[[list[Task[Any]]], object]
+BatchHandler: TypeAlias = Callable[[Sequence[Task[Any]]], object]
 Runner: TypeAlias = AbstractContextManager[Callable[[], BatchHandler]]
 """Lives as long as its slot. Its function returns the handler, once that is ready for a task."""
 
@@ -66,7 +66,7 @@ def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contex
     outcomes: Sequence[object]
     fatal: BaseException | None = None
     try:
-        outcomes = outcomes_of(context.run(handler, list(tasks)), len(tasks))
+        outcomes = outcomes_of(context.run(handler, tuple(tasks)), len(tasks))
     except BaseException as error:
         outcomes = [error] * len(tasks)
         fatal = error if isinstance(error, (SystemExit, KeyboardInterrupt)) else None

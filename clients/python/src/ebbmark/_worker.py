@@ -123,7 +123,7 @@ class Worker:
         self._supervised_at = time.monotonic()
         with self._lock:
             if self._error is not None:
-                self.subscriber._client._has_failed = True
+                self.subscriber._client._failed_topics |= self.subscriber._topics
                 raise self._error
             self._slots = [slot for slot in self._slots if not slot.has_ended]
             self._find_hung()
