@@ -178,6 +178,16 @@ test('SQLite rounds no number that has spaces around it, or a decimal point', as
   expect(database.prepare('SELECT n FROM t').safeIntegers().pluck().all()).toEqual([9007199254740993n]);
 });
 
+test('a long text that begins as a number does not block the process', async () => {
+  const database = new Database(join(directory, 'digits.db'));
+  database.exec('CREATE TABLE t (n INTEGER)');
+  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: true });
+  onTestFinished(() => void [table.close(), database.close()]);
+  // A regular expression that backtracks needs many minutes for this.
+  table.write([{ n: `${'1'.repeat(1_000_000)}x` }], database);
+  expect(database.prepare('SELECT length(n) FROM t').pluck().get()).toBe(1_000_001);
+});
+
 test('SQLite changes no text in a column whose type does not ask for a number', async () => {
   const database = new Database(join(directory, 'affinity.db'));
   database.exec('CREATE TABLE t (code STRING, n INTEGER)');

@@ -61,7 +61,7 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
   };
 }
 
-const NUMBER = /^[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?$/;
+const NUMBER = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?$/;
 
 /**
  * Column types that are meant for numbers. SQLite also turns numeric text into a number for unknown types, such as
