@@ -106,6 +106,15 @@ describe('any file, resumed anywhere', () => {
     },
   );
 
+  function hasTextAfterQuote(row: string, options: object): boolean {
+    const fields = ('trim' in options ? row.replace(/ +(?=[,\r\n]|$)|(?<=^|,) +/g, '') : row).matchAll(
+      /(?:^|,)"((?:[^"]|"")*)"(?!")([^,\r\n]*)/g,
+    );
+    return [...fields].some(
+      ([, quoted, rest]) => rest !== '' && (!('relaxQuotes' in options) || /[\r\n]/.test(quoted!) || rest![0] === '\0'),
+    );
+  }
+
   test.each([{}, { comment: '#' }, { relaxQuotes: true }, { trim: true }])('csv %o: any text', (options) =>
     forAll(
       textOf('a', 'ü', '\0', ',', '"', '""', '"x\ny"', '\n', '\r', '\r\n', '#', ' '),
@@ -117,16 +126,22 @@ describe('any file, resumed anywhere', () => {
           relax_column_count: true,
           comment_no_infix: true,
         };
-        let expected: unknown;
+        let expected: unknown[];
+        // The reference accepts some text after a closing quote, and then drops characters or joins rows.
+        const isMisquoted = (row: number): boolean => hasTextAfterQuote(found.data[row] ?? '', options);
         try {
           const rows = (skip_empty_lines: boolean) =>
             parse(text, { ...dialect, ...others, relax_quotes, skip_empty_lines });
-          expected = rows(rows(false)[0]?.length !== 1);
+          expected = rows(!isMisquoted(0) && rows(false)[0]?.length !== 1);
         } catch {
-          expect(found.records.indexOf(BAD)).toBe(found.records.length - 1);
-          expect(found.errors).toEqual([expect.stringContaining('the rest of the file')]);
+          const last = found.records.length - 1;
+          expect(found.records.map((record) => record === BAD)).toEqual(
+            found.data.map((_, row) => row === last || isMisquoted(row)),
+          );
+          expect(found.errors.at(-1)).toContain('the rest of the file');
           return;
         }
+        expected = expected.map((record, row) => (isMisquoted(row) ? BAD : record));
         expect([found.records, found.refusal]).toEqual([expected, null]);
       },
     ),
@@ -252,6 +267,25 @@ describe('a bad record is reported with its place, and reading goes on after it'
       'a,b\n1,2\n5" disk, "C:\\temp"\n5" disk,C:\\temp',
       '\\t is no escape',
     ],
+    [
+      'rows between two stray quotes',
+      csv({ relaxQuotes: true }),
+      'a,b\n1,"A" b\n2,"C\n3,D\n4,5" disk\n5,"E\nF"',
+      'may have joined several rows',
+    ],
+    [
+      'a missing closing quote',
+      csv({ relaxQuotes: true }),
+      'a,b\n1,"A"\n2,"B\n3,"C"\n4,"D"',
+      'may have joined several rows',
+    ],
+    [
+      'a comment after a closing quote',
+      csv({ comment: '#', trim: true }),
+      'a\n # see,"x"y\n"1" \n""#2\n3',
+      'follows a closing quote',
+    ],
+    ['NUL after a closing quote', csv(), 'a\n"""\0"\n"2"\0\n3', 'follows a closing quote'],
     ['two values for one name', csv(), 'a,,\n1,,\n2,x,y\n3,,', 'two columns have the name ""'],
   ] as const)('%s', async (_, format, text, message) => {
     const { records, errors, refusal } = await readEverywhere(format, latin1(text));

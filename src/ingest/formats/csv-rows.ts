@@ -1,6 +1,7 @@
 /** Divides CSV into rows with csv-parse. A row depends only on the bytes from its start on, so reading can resume after any row. */
 import { finished } from 'node:stream/promises';
 import { type InfoRecord, type Options, type Parser, parse } from 'csv-parse';
+import { show } from '../../core/errors.ts';
 import type { Content } from '../readers/content.ts';
 import { checkRest, type Encoding, markLength, RECORD_BYTES, toWindows1252, withRest } from './format.ts';
 
@@ -27,7 +28,7 @@ const TOO_LONG = `it has more than ${RECORD_BYTES} bytes`;
 /** An error of the parser quotes the whole field. */
 const ERROR_CHARACTERS = 300;
 
-const [NEWLINE, RETURN] = [10, 13];
+const [TAB, NEWLINE, RETURN, SPACE] = [9, 10, 13, 32];
 const isLineEnd = (byte: number): boolean => byte === NEWLINE || byte === RETURN;
 
 /**
@@ -122,7 +123,7 @@ class RowSplitter {
     const bytes = pending.subarray(start, length);
     const hasNoText = !('error' in fields) && fields.length === 1 && fields[0] === '';
     this.#rows.push({
-      fields: 'error' in fields ? fields : (escapeFault(bytes, this.#dialect) ?? fields),
+      fields: 'error' in fields ? fields : (quotingFault(bytes, this.#dialect) ?? fields),
       isEmpty: hasNoText && !(quote && bytes.includes(quote, 0, encoding)),
       bytes,
       at: this.#at + start,
@@ -134,40 +135,70 @@ class RowSplitter {
   }
 }
 
+/** The index of the first byte that belongs to no comment. With `trim`, a comment can be indented. */
+function endOfComments(bytes: Buffer, { comment, encoding, trim, delimiter }: Dialect): number {
+  if (!comment) return 0;
+  const prefix = Buffer.from(comment, encoding);
+  for (let at = 0; ; ) {
+    const lineStart = at;
+    while (trim && (bytes[at] === SPACE || bytes[at] === TAB) && bytes[at] !== delimiter.charCodeAt(0)) at++;
+    if (!prefix.equals(bytes.subarray(at, at + prefix.length))) return lineStart;
+    while (at < bytes.length && !isLineEnd(bytes[at]!)) at++;
+    at += bytes[at] === RETURN && bytes[at + 1] === NEWLINE ? 2 : 1;
+  }
+}
+
+type Fault = { readonly error: string } | null;
+
 /**
- * Finds an escape character that escapes nothing, as in `"C:\temp"`. The parser would drop it silently. It may be text,
- * or a code such as MySQL's `\0`.
+ * Finds a quoted field that the parser would change silently. For example, it drops an escape character that escapes
+ * nothing, as in `"C:\temp"`. That may be text, or a code such as MySQL's `\0`.
  */
-function escapeFault(row: Buffer, dialect: Dialect): { readonly error: string } | null {
+function quotingFault(row: Buffer, dialect: Dialect): Fault {
   const { encoding, delimiter, quote, escape: mark, trim } = dialect;
-  if (!quote || mark === quote || !row.includes(mark, 0, encoding)) return null;
+  // Skips the common case, which the parser checks by itself.
+  const isStrict = mark === quote && !dialect.relax_quotes && !dialect.comment && !trim && !row.includes(0);
+  if (!quote || isStrict || !row.includes(quote, 0, encoding)) return null;
   const text = asUtf8(row, encoding).toString();
-  // Only a quote at the start of a field opens it. With `relaxQuotes`, any other is text.
-  let place: 'start' | 'quoted' | 'plain' = 'start';
-  for (let at = 0; at < text.length; at++) {
-    if (place !== 'quoted' && text.startsWith(delimiter, at)) {
-      place = 'start';
-      at += delimiter.length - 1;
-    } else if (text.startsWith(quote, at)) {
-      place = place === 'start' ? 'quoted' : 'plain';
-      at += quote.length - 1;
-    } else if (place === 'start' && !(trim && /\s/.test(text[at]!))) place = 'plain';
-    else if (place === 'quoted' && text.startsWith(mark, at)) {
-      at += mark.length;
-      if ([quote, mark, '\r', '\n'].some((escaped) => text.startsWith(escaped, at))) continue;
-      return { error: `${mark}${text[at]} is no escape; ${mark} must stand before a quote, a line end or itself` };
+  for (let at = 0; at < text.length; at += delimiter.length) {
+    at = skipPadding(text, at, dialect);
+    // Only a quote at the start of a field opens it. With `relaxQuotes`, any other is text.
+    if (text.startsWith(quote, at)) {
+      const start = at;
+      for (at += quote.length; at < text.length; at++) {
+        if (text.startsWith(mark, at) && (mark !== quote || text.startsWith(quote, at + mark.length))) {
+          at += mark.length;
+          if ([quote, mark, '\r', '\n'].some((escaped) => text.startsWith(escaped, at))) continue;
+          return { error: `${mark}${text[at]} is no escape; ${mark} must stand before a quote, a line end or itself` };
+        }
+        if (text.startsWith(quote, at)) break;
+      }
+      const fault = closingFault(
+        text.slice(start, at),
+        text.slice(skipPadding(text, at + quote.length, dialect)),
+        dialect,
+      );
+      if (fault !== null) return fault;
     }
+    at = text.indexOf(delimiter, at);
+    if (at === -1) break;
   }
   return null;
 }
 
-/** The index of the first byte that belongs to no comment. */
-function endOfComments(bytes: Buffer, { comment, encoding }: Dialect): number {
-  const prefix = comment ? Buffer.from(comment, encoding) : null;
-  let at = 0;
-  while (prefix?.equals(bytes.subarray(at, at + prefix.length))) {
-    while (at < bytes.length && !isLineEnd(bytes[at]!)) at++;
-    at += bytes[at] === RETURN && bytes[at + 1] === NEWLINE ? 2 : 1;
-  }
+/** Checks the `rest` of a row after the closing quote of a field. */
+function closingFault(field: string, rest: string, { delimiter, comment, relax_quotes }: Dialect): Fault {
+  if (rest === '' || rest.startsWith(delimiter) || isLineEnd(rest.charCodeAt(0))) return null;
+  const error = `${show(rest[0])} follows a closing quote`;
+  if (/[\r\n]/.test(field)) return { error: `${error}, so a stray quote may have joined several rows` };
+  // Before NUL or the sign of a comment, the parser drops the quotes.
+  const keepsQuotes = relax_quotes && rest[0] !== '\0' && !(comment && rest.startsWith(comment));
+  return keepsQuotes ? null : { error };
+}
+
+/** The index after the white space that `trim` removes. */
+function skipPadding(text: string, from: number, { trim, delimiter }: Dialect): number {
+  let at = from;
+  while (trim && /\s/.test(text[at] ?? '') && !text.startsWith(delimiter, at)) at++;
   return at;
 }
