@@ -15,8 +15,21 @@ const LINK_ELEMENTS = ['a', 'area', 'link', 'image', 'use'];
 const NOT_FOLLOWED = /\b(nofollow|preconnect|dns-prefetch)\b/i;
 /** A candidate is a URL, which can contain commas, and an optional descriptor such as `2x`. */
 const SRCSET_CANDIDATE = /([^\s,](?:\S*[^\s,])?)[^,]*/g;
-const CSS_TOKEN =
-  /\/\*[\s\S]*?(?:\*\/|$)|(?:url\(|@import)\s*(?:"([^"\n]*)"?|'([^'\n]*)'?)|url\(\s*([^\s"'()]*)|"[^"\n]*"?|'[^'\n]*'?/gi;
+/** An escape in CSS is a code point, such as `\2f `, or a single character. Before a line end, it joins two lines. */
+const CSS_ESCAPE = String.raw`\\(?:[\da-f]{1,6}\s?|\r\n|[\s\S])`;
+const cssTextUntil = (ends: string): string => String.raw`([^${ends}\\]*(?:${CSS_ESCAPE}[^${ends}\\]*)*)`;
+const CSS_STRING = `(?:"${cssTextUntil('"\n')}"?|'${cssTextUntil("'\n")}'?)`;
+/** The first three groups hold URLs. Comments, other strings and escapes match so that their text is skipped. */
+const CSS_TOKEN = new RegExp(
+  [
+    String.raw`(?:url\(|@import)\s*${CSS_STRING}`,
+    String.raw`url\(\s*${cssTextUntil(String.raw`\s"'()`)}`,
+    String.raw`/\*[\s\S]*?(?:\*/|$)`,
+    CSS_STRING,
+    CSS_ESCAPE,
+  ].join('|'),
+  'gi',
+);
 
 /** What a parser has found in a document. */
 export interface Parsed {
@@ -61,7 +74,8 @@ export function parseHtml(html: string, robotsTags: readonly string[]): Parsed {
       inside = null;
     },
   });
-  parser.end(html);
+  // Browsers accept `--!>` and `</script/>` as ends. The parser would miss them, and skip the rest of the page.
+  parser.end(html.replaceAll('--!>', '-->').replace(/(<\/[a-z]+)\/>/gi, '$1>'));
 
   // A limit, such as `max-image-preview: none`, forbids neither.
   const words = directives.toLowerCase().replace(/(preview|snippet)\s*:\s*none/g, '');
@@ -109,8 +123,16 @@ export function cssLinks(css: string): string[] {
   const plain = css
     .replace(/(?<![\w/-])type\([^()]*\)/gi, '')
     .replace(/image-set\([^()]*/gi, (set) => set.replace(/"[^"]*"|'[^']*'/g, 'url($&)'));
-  return Array.from(plain.matchAll(CSS_TOKEN)).flatMap(([, double, single, bare]) => double || single || bare || []);
+  return Array.from(plain.matchAll(CSS_TOKEN))
+    .flatMap(([, double, single, bare]) => double || single || bare || [])
+    .map(unescapeCss);
 }
+
+const unescapeCss = (text: string): string =>
+  text.replace(new RegExp(CSS_ESCAPE, 'gi'), (escaped) => {
+    const code = Number.parseInt(escaped.slice(1), 16);
+    return code <= 0x10ffff ? String.fromCodePoint(code) : escaped.slice(1);
+  });
 
 /** The target of a Refresh header, such as `5; url=next.html`, if it has one. */
 export function refreshLinks(value: string): string[] {
