@@ -223,6 +223,8 @@ class Pipeline:
     def process_item(self, item):
         if item["url"].endswith("/pipeline"):
             raise OSError("in the pipeline")
+        if item["url"].endswith("/cancelled"):
+            raise __import__("asyncio").CancelledError
         return item
 
 class Proxy:
@@ -233,15 +235,15 @@ class Proxy:
 
 def test_a_page_whose_items_are_not_stored_becomes_a_dead_letter(server: Server, topic: str) -> None:
     server.call("POST", f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks", {"tasks": [{"payload": 1}]})
-    pages = ["/callback", "/pipeline", "/feed", "/good"]
+    pages = ["/callback", "/pipeline", "/cancelled", "/feed", "/good"]
     with site_of({"/": pages, **{page: [] for page in pages}}):
         Path("quotes.py").write_text(Path("quotes.py").read_text() + FAILING)
         pipelines = 'ITEM_PIPELINES={"quotes.Pipeline": 1}'
         proxy = 'DOWNLOADER_MIDDLEWARES={"quotes.Proxy": 1}'
         with crawling(topic, "DOWNLOAD_DELAY=0", pipelines, proxy, run="quotes.py -o items.jsonl") as crawler:
-            assert "4 pages failed and are dead letters" in crawler.communicate(timeout=PATIENCE)[1]
+            assert "5 pages failed and are dead letters" in crawler.communicate(timeout=PATIENCE)[1]
     tasks = server.tasks(f"{topic}/127.0.0.1")
-    assert Counter(task["state"] for task in tasks) == {"done": 2, "dead": 4}
+    assert Counter(task["state"] for task in tasks) == {"done": 2, "dead": 5}
     assert {"KeyError: 'in the callback'", "OSError: in the pipeline"} < {task["reason"] for task in tasks}
 
 

@@ -29,11 +29,14 @@ class Failures:
         self._retried = {int(status) for status in crawler.settings.getlist("RETRY_HTTP_CODES")}
         self._requests: WeakKeyDictionary[object, Request] = WeakKeyDictionary()
         """The scheduler's request for each response. A middleware can put another one into `response.request`."""
+        self._interrupted: WeakKeyDictionary[object, str] = WeakKeyDictionary()
+        """The responses with an item whose pipeline has ended without a signal, and the reason."""
         assert crawler.engine is not None
         scraper: Any = crawler.engine.scraper
         self._enqueue_scrape, scraper.enqueue_scrape = scraper.enqueue_scrape, self._on_downloaded
         self._call_spider, scraper.call_spider_async = scraper.call_spider_async, self._on_call_spider
         self._handle_spider_error, scraper.handle_spider_error = scraper.handle_spider_error, self._on_spider_error
+        self._process_item, scraper.start_itemproc_async = scraper.start_itemproc_async, self._on_item
         crawler.signals.connect(self._on_item_error, signals.item_error)
 
     def fail_page(self, response: object, error: object) -> None:
@@ -52,7 +55,22 @@ class Failures:
         elif result.check(IgnoreRequest) and self._is_offsite(request):
             # Scrapy queues no offsite request, so it comes from a spider with other arguments, which still wants it.
             self._on_failed(request, "not in this spider's allowed_domains; give each crawl its own EBBMARK_CRAWL")
-        return self._enqueue_scrape(result, request, *others)
+        return self._enqueue_scrape(result, request, *others).addBoth(self._on_scraped, result)
+
+    async def _on_item(self, item: object, *, response: object) -> None:
+        """Scrapy neither logs nor signals an error that is no `Exception`, such as `CancelledError`."""
+        try:
+            await self._process_item(item, response=response)
+        except BaseException as error:
+            if response in self._requests:
+                self._interrupted[response] = f"{type(error).__name__} in a pipeline"
+            raise
+
+    def _on_scraped(self, outcome: object, response: object) -> object:
+        """A forced stop cancels pipelines too. But its pages never get here, so they come back in the next run."""
+        if response in self._interrupted:
+            self.fail_page(response, self._interrupted[response])
+        return outcome
 
     def _is_offsite(self, request: Request) -> bool:
         domains: list[str] | None = getattr(self._crawler.spider, "allowed_domains", None)
