@@ -273,7 +273,7 @@ def site_of(links: dict[str, list[str]], name: str, options: str) -> Iterator[Si
     # A busy machine would make Crawlee work on fewer pages at the same time.
     ten = "concurrency_settings=ConcurrencySettings(min_concurrency=10), request_manager="
     program = program.replace("request_manager=", ten).replace(
-        "import service_", "import ConcurrencySettings, service_"
+        "from crawlee import ", "from crawlee import ConcurrencySettings, "
     )
     Path("books.py").write_text(program.replace("delay=0.5", options))
     try:
@@ -296,7 +296,7 @@ def crawling(folder: str) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def test_two_crawlers_share_a_crawl_and_its_pace(topic: str) -> None:
-    pages = [f"/{number}" for number in range(8)]
+    pages = ["/FAQ", "/faq", *(f"/{number}" for number in range(6))]
     with site_of({"/": pages, **{page: ["/", *pages] for page in pages}}, topic, "delay=0.2") as site:
         with crawling("one") as one, crawling("other") as other:
             assert (one.wait(PATIENCE), other.wait(PATIENCE)) == (0, 0)
