@@ -97,6 +97,15 @@ test('counts tasks that expire', async () => {
   expect([sum(expired), sum(failed)]).toEqual([3, 0]);
 });
 
+test('does not count a dead letter again when its retention ends', async () => {
+  const server = await recording();
+  await server.queue.configure('mail', { deadRetentionMs: 300_000 });
+  await work(server, 'mail', 0, 0);
+  await server.pass(400_000);
+  const { expired, deadLettered, dead } = await server.queue.history('mail', { span: '1h' });
+  expect([sum(deadLettered), sum(expired), dead.at(-1)]).toEqual([1, 0, 0]);
+});
+
 test('the counts of a worker cover a whole minute, also early in an interval', async () => {
   const server = await recording();
   for (let round = 0; round < 14; round++) await work(server, 'steady', 0, 5_000);
@@ -268,6 +277,20 @@ test('shows a slowdown, although the fast attempts before it outnumber the slow 
   await server.pass(20_000);
   const { recent } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
   expect(recent.runMs).toBeGreaterThan(8_000);
+});
+
+test.each([
+  ['shows a slowdown that lets only a few attempts end', 50, true],
+  ['does not judge a finished job by its stragglers', 0, false],
+])('%s', async (_, waiting, isSlower) => {
+  const server = await dayAfterWork('mail', 0, 100);
+  for (let round = 0; round < 30; round++) await work(server, 'mail', 0, 100);
+  await server.pass(600_000);
+  if (waiting > 0) await server.queue.enqueue('mail', tasksOf(waiting));
+  await work(server, 'mail', 0, 20_000);
+  await server.pass(20_000);
+  const { recent } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
+  expect(recent.runMs! > 1_000).toBe(isSlower);
 });
 
 test('compares a nightly job hours after its run, and forgets a slow hour of a topic that has recovered', async () => {

@@ -162,7 +162,8 @@ function changeOf(before: TaskRow | null, after: Task): Change | null {
     // history.
     return after.changedAt === after.enqueuedAt && after.history === null ? 'enqueued' : null;
   }
-  if (before.status === 'ready' && after.status === 'expired') return 'expired';
+  // A dead letter expires too, at the end of its retention. That is no new failure.
+  if (before.status === 'ready' && after.status === 'expired') return before.tier === DEAD_TIER ? null : 'expired';
   if (before.status !== 'leased') return after.status === 'leased' ? 'leased' : null;
   return after.status === 'done' ? 'completed' : isFailure(before, after as TaskRow) ? 'failed' : null;
 }

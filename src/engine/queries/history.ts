@@ -124,16 +124,22 @@ export async function trends(engine: Engine): Promise<Trends> {
 const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
 
 /** Sums up the `LATEST` steps of one scope. Undefined: no attempt has ended in any step. */
-function latestWork(steps: readonly (ScopeEvents & { readonly startsAt: number })[]): ScopeEvents | undefined {
+function latestWork(steps: readonly (Sample & { readonly startsAt: number })[]): ScopeEvents | undefined {
   const newestFirst = steps.toSorted((a, b) => b.startsAt - a.startsAt);
   const lastRunAt = newestFirst.find(hasRuns)?.startsAt;
   if (lastRunAt === undefined) return undefined;
+  const { ready, leased } = newestFirst[0]!.counts;
   const latest: ScopeEvents[] = [];
   let attempts = 0;
   for (const step of newestFirst) {
     if (attempts >= LATEST.attempts || step.startsAt <= lastRunAt - LATEST.withinMs) break;
-    latest.push(step);
-    attempts += step.completed + step.failed;
+    const ended = step.completed + step.failed;
+    // The oldest step only fills the sample up, or its many fast attempts would hide the few slow ones after it. But a
+    // finished job counts in full, because its last attempts are often its slowest.
+    const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (LATEST.attempts - attempts) / ended) : 1;
+    const weighted = (count: number): number => count * weight;
+    latest.push({ ...step, wait: step.wait.map(weighted), run: step.run.map(weighted) });
+    attempts += ended;
   }
   return sumByScope(latest)[0];
 }
