@@ -46,6 +46,19 @@ test.each([5_000, DAY_MS])('a replacement keeps a back-off of %i ms', async (del
   expect(await queue.lease()).toMatchObject([{ payload: 2, attempt: 2 }]);
 });
 
+test('the advice to enqueue a task anew works although its message id is still taken', async () => {
+  const { server, queue, kill } = await started();
+  const mail = { payload: 1, messageId: 'welcome', ttlMs: 1_000 };
+  const { id } = await queue.enqueue('mail', mail);
+  await kill();
+  await server.pass(2_000);
+  expect((await queue.redrive('mail')).refused[0]!.detail).toContain('onDuplicate "again"');
+  await queue.enqueue('mail', { ...mail, onDuplicate: 'again' });
+  await queue.cancel('mail', id);
+  expect((await queue.topic('mail')).counts).toMatchObject({ ready: 1, dead: 0 });
+  expect((await queue.why('mail', { task: id })).blockers[0]!.remedy).toContain('onDuplicate "again"');
+});
+
 test('a dead letter whose time to live is over stays, and does not use up the limit of a redrive', async () => {
   const { server, queue, kill } = await started();
   await queue.enqueue('a', [{ payload: 1, ttlMs: 500 }, { payload: 2 }]);

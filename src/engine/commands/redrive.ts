@@ -89,6 +89,10 @@ function letterOf({ state, env }: Engine, name: string, id: string): Letter {
   }
 }
 
+/** How to enqueue a settled task again. Its message id may still be taken, so a plain enqueue could store nothing. */
+export const anew = ({ messageId }: Pick<AnyTask, 'messageId'>): string =>
+  messageId === null ? 'anew' : 'anew (under the same message id only with onDuplicate "again")';
+
 /** Why a dead letter cannot be redriven. Null: it can. */
 export function refusalToRedrive(state: State, task: AnyTask, now: number): Refusal | null {
   const id = taskIdOf(task);
@@ -98,7 +102,7 @@ export function refusalToRedrive(state: State, task: AnyTask, now: number): Refu
     return {
       id,
       code: 'task-settled',
-      detail: 'its time to live is over; enqueue it anew, and cancel this dead letter',
+      detail: `its time to live is over; enqueue it ${anew(task)}, and cancel this dead letter`,
     };
   return null;
 }

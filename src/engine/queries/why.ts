@@ -7,7 +7,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { shellWord } from '../../core/shell-word.ts';
 import { duration } from '../../core/text.ts';
 import { DELAYED_TIER, type KeyOf, type TaskRow } from '../../storage/tables.ts';
-import { refusalToRedrive } from '../commands/redrive.ts';
+import { anew, refusalToRedrive } from '../commands/redrive.ts';
 import type { Engine } from '../engine.ts';
 import { first, type Lease } from '../scheduling/lease-index.ts';
 import { byOrder, ORDERED_TIER, waitsFor } from '../state/ordered-topics.ts';
@@ -243,9 +243,9 @@ function stateBlocker({ name }: Topic, task: TaskInfo, refusal: string | null): 
     return { ...blocker('leased', detail, remedy, leaseUntil), leases: [{ id, worker, until: leaseUntil! }] };
   }
   if (state === 'delayed') {
-    const detail =
-      dueAt === null ? 'It is debounced, and waits for a running task with its message id.' : 'It is to run later.';
-    return blocker('not-due', detail, runNow(name, id), dueAt);
+    if (dueAt !== null) return blocker('not-due', 'It is to run later.', runNow(name, id), dueAt);
+    const detail = 'It is debounced, and waits for a running task with its message id.';
+    return blocker('not-due', detail, 'Wait until that task has ended, or cancel that task.');
   }
   if (state === 'dead') {
     const detail = `It is a dead letter after ${attempt} of ${maxAttempts} attempts${reason}.`;
@@ -256,5 +256,5 @@ function stateBlocker({ name }: Topic, task: TaskInfo, refusal: string | null): 
       refusal !== null ? cancel : `ebbmark redrive ${shellWord(name)} --id ${shellWord(id)}`,
     );
   }
-  return blocker('settled', `It is ${state}${reason}, for good.`, 'Enqueue it anew.');
+  return blocker('settled', `It is ${state}${reason}, for good.`, `Enqueue it ${anew(task)}.`);
 }
