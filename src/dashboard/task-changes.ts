@@ -24,6 +24,9 @@ export const endAttempt = (task: ShownTask) =>
 export const prioritize = (task: ShownTask, fields: FormData) =>
   call('PATCH', pathIfUnchanged(task), { priority: Number(fields.get('priority')) });
 
+/** Whether a task waits only for its due time. A debounced task without one waits for its predecessor in any case. */
+export const canStartEarly = ({ state, dueAt }: TaskInfo): boolean => state === 'delayed' && dueAt !== null;
+
 /** Makes a dead or a delayed task ready. A redrive needs no precondition, because it takes only dead letters. */
 export async function retry(task: ShownTask): Promise<void> {
   if (task.state !== 'dead') return call('PATCH', pathIfUnchanged(task), { delayMs: 0 });

@@ -139,7 +139,7 @@ export async function checkCancel(tasks: readonly ShownTask[]): Promise<readonly
   return isReplaceable ? [...warnings, NEWER_PAYLOAD] : warnings;
 }
 
-/** Checks a retry of dead and delayed tasks. A debounced task without a due time waits for a running one. */
+/** Checks a retry of dead and delayed tasks. */
 export async function checkRetry(tasks: readonly TaskInfo[]): Promise<readonly string[]> {
   const dead = tasks.filter(({ state }) => state === 'dead').map(({ topic }) => ({ topic, count: 1 }));
   const unstarted = tasks.filter(({ state, attempts }) => state === 'delayed' && attempts.length === 0);
@@ -147,7 +147,6 @@ export async function checkRetry(tasks: readonly TaskInfo[]): Promise<readonly s
     ...(await checkAction('redrive', dead)),
     unstarted.length > 0 && `This starts ${counted(unstarted.length, 'delayed task')} early that did not run before.`,
     ...(await checkAction('startEarly', unstarted)),
-    unstarted.some(({ dueAt }) => dueAt === null) && 'A debounced task may then run beside the one that it waits for.',
   ];
   return [...new Set(warnings)].filter((warning) => warning !== false);
 }

@@ -274,7 +274,7 @@ describe('an operator', () => {
     const leased = await scene.queue.lease({ topics: ['busy'], max: 100, leaseMs: 600_000 });
     await scene.queue.settle({ ack: leased.toSpliced(90, 1).map(({ leaseId }) => ({ leaseId })) });
     const page = await open('#/topics/busy');
-    await page.getByText('9 later tasks ended already').waitFor();
+    await page.getByText('9 later tasks ended or moved').waitFor();
     expect(await page.locator('[data-label$="cursor"]').allTextContents()).toEqual(['90', '100']);
     expect(await page.locator('.bar rect.leased').getAttribute('width')).toBe('1%');
     await page.getByText('The completion scanner').waitFor();

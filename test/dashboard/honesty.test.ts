@@ -213,19 +213,29 @@ it('spares the dead letters and the attempt that came while a question was open'
   expect((await queue.topic('late/*')).counts).toMatchObject({ dead: 2, leased: 1 });
 });
 
-it('warns before a retry starts a delayed task that has never run', async () => {
+it('warns before a retry starts a delayed task that has never run, and offers none for a debounced task that must wait', async () => {
   const debounced = { payload: 1, messageId: 'sync', onDuplicate: 'debounce' } as const;
   await queue.enqueue('early', debounced);
   await leaseOne('early');
   const [held] = await queue.enqueue('early', [debounced, { payload: 2, delayMs: HOUR }]);
   const page = await open('#/topics/early?state=delayed');
   await page.getByLabel('Select all tasks').check();
-  await page.getByRole('button', { name: 'Retry 2 now' }).click();
-  await page.getByRole('dialog').getByText('This starts 2 delayed tasks early').waitFor();
+  await page.getByRole('button', { name: 'Retry 1 now' }).click();
+  await page.getByRole('dialog').getByText('This starts 1 delayed task early').waitFor();
   await page.goto(`${scene.url}/ui/#/topics/early/${held!.id}`);
   await page.getByText('waits for a running task with its message id').waitFor();
-  await page.getByRole('button', { name: 'Run now' }).click();
-  await page.getByRole('dialog').getByText('may then run beside the one that it waits for').waitFor();
+  await page.getByRole('button', { name: 'Cancel the task' }).waitFor();
+  expect(await page.getByRole('button', { name: 'Run now' }).count()).toBe(0);
+});
+
+it('does not say that a task has ended if it has left its log for a long back-off', async () => {
+  await queue.enqueue('outage', tasksOf(2));
+  await leaseOne('outage');
+  await queue.settle({ nack: [{ leaseId: (await leaseOne('outage')).leaseId, delayMs: 2 * HOUR }] });
+  const page = await open('#/topics/outage');
+  const text = await page.locator('.card', { hasText: 'Progress by priority' }).textContent();
+  expect(text).toContain('1 later task ended or moved');
+  expect(text).not.toMatch(/ended(?! or moved)/i);
 });
 
 it('ends the backlog chart with the figures above it, and shows no chart under the name of another span', async () => {
@@ -506,7 +516,7 @@ it('draws a log to scale, also with more open tasks than the server lists', asyn
   await queue.settle({ ack: await lease() });
   await Promise.all(enqueued.slice(-60).map(({ id }) => queue.cancel('wide', id!)));
   const page = await open('#/topics/wide');
-  await page.getByText('100 later tasks ended already').waitFor();
+  await page.getByText('100 later tasks ended or moved').waitFor();
   const percentOf = (tone: string) =>
     page.evaluate(
       `[...document.querySelectorAll('.marked .${tone}')].reduce((sum, one) => sum + parseFloat(one.getAttribute('width')), 0)`,

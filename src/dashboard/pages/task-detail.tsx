@@ -13,7 +13,7 @@ import { Json } from '../parts/marked-text.tsx';
 import { PriorityField } from '../parts/task-table.tsx';
 import { endOf, Timeline } from '../parts/timeline.tsx';
 import { useMayObserve } from '../rights.ts';
-import { prioritize, retry } from '../task-changes.ts';
+import { canStartEarly, prioritize, retry } from '../task-changes.ts';
 import { checkAction, checkRetry } from '../task-warnings.ts';
 
 /** A browser needs seconds to lay out some megabytes of text. */
@@ -42,7 +42,7 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
           </>
         }
       >
-        {state === 'delayed' && (
+        {canStartEarly(task) && (
           <Action roles={CHANGERS} run={runAgain} check={() => checkRetry([task])} icon={Play}>
             Run now
           </Action>

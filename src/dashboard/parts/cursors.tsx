@@ -22,7 +22,7 @@ export function Cursors({ cursors, settings }: { readonly cursors: TopicCursors;
   const shown = isUnfolded ? logs : logs.filter((log) => unfinishedFirst.indexOf(log) < SHOWN);
   const legend = (
     <div class="legend">
-      <span class="key neutral">Ended</span>
+      <span class="key neutral">Ended or moved</span>
       <span class="key leased">Leased or retried</span>
       <span class="key ready">Ready</span>
       {logs.length > SHOWN && (
@@ -36,7 +36,8 @@ export function Cursors({ cursors, settings }: { readonly cursors: TopicCursors;
     <>
       <Icon of={ScanSearch} />
       <span>
-        Tasks before ▼ have ended, and tasks before ▲ were handed out or have ended. {scannerText(scanner, timeOfDay)}
+        Tasks before ▼ have ended or moved, and new work begins at ▲. A retry or a new priority can move a task, so grey
+        does not mean done. {scannerText(scanner, timeOfDay)}
       </span>
     </>
   );
@@ -53,7 +54,7 @@ export function Cursors({ cursors, settings }: { readonly cursors: TopicCursors;
               {log.oldestUnsettled !== null && overtaken(log) > 0 && (
                 <small>
                   ▼ waits for <a href={toTask(topic, log.oldestUnsettled.task)}>one task</a>;{' '}
-                  {counted(overtaken(log), 'later task')} ended already.
+                  {counted(overtaken(log), 'later task')} ended or moved.
                 </small>
               )}
             </td>
@@ -71,7 +72,7 @@ export function Cursors({ cursors, settings }: { readonly cursors: TopicCursors;
 
 const isFinished = ({ completionCursor, nextId }: PriorityCursors): boolean => completionCursor === nextId;
 
-/** How many tasks between the cursors have ended. */
+/** How many tasks between the cursors have ended, or have moved to another row. */
 const overtaken = ({ lag, openCount }: PriorityCursors): number => lag - openCount;
 
 /**

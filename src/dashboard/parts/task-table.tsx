@@ -7,7 +7,7 @@ import type { CallError, WireTask } from '../api.ts';
 import { counted, shortened, taskName } from '../format.ts';
 import { useMay } from '../rights.ts';
 import { toTask, toTopic } from '../route.ts';
-import { cancel, prioritize, retry } from '../task-changes.ts';
+import { cancel, canStartEarly, prioritize, retry } from '../task-changes.ts';
 import { checkAction, checkCancel, checkRetry } from '../task-warnings.ts';
 import { Action } from './action-button.tsx';
 import { Ago, State, Table } from './basics.tsx';
@@ -203,7 +203,7 @@ interface BulkProps extends Record<'onStart' | 'onDone', () => void> {
 function Bulk({ tasks, isDisabled, lockDuring, onStart, onDone }: BulkProps) {
   const inState = (...states: readonly TaskState[]) => tasks.filter(({ state }) => states.includes(state));
   const [retriable, waiting, open] = [
-    inState('dead', 'delayed'),
+    [...inState('dead'), ...tasks.filter(canStartEarly)],
     inState('ready', 'delayed'),
     inState('ready', 'delayed', 'leased', 'dead'),
   ];

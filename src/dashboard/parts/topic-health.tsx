@@ -98,7 +98,7 @@ export const Expiries = ({ topic, attempts }: { readonly topic: string; readonly
   <Callout tone="leased" icon={TriangleAlert} title="Tasks expire">
     <p>
       <a href={toTopic(topic, { state: 'expired' })}>{counted(attempts.expired, 'task')} expired</a> lately, while
-      workers ended {counted(attempts.ended, 'attempt')}. No worker got them within their time to live (ttlMs).
+      workers ended {counted(attempts.ended, 'attempt')}. No worker completed them within their time to live (ttlMs).
     </p>
   </Callout>
 );
