@@ -202,7 +202,7 @@ export const PriorityCursors = Strict({
   } as Schema<number | 'dead'>,
   nextId: Count('The auto-increment id of the next task.'),
   scanCursor: Count('All tasks below this id were leased or have ended.'),
-  completionCursor: Count('All tasks below this id are settled.'),
+  completionCursor: Count('All tasks below this id are settled, or have moved, as a retry can.'),
   trimmed: Count('All tasks below this id were deleted after their retention.'),
   lag: Count('`scanCursor` − `completionCursor`.'),
   ready: Count(),

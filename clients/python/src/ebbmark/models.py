@@ -236,7 +236,7 @@ class PriorityCursors(Model):
     scan_cursor: int
     """All tasks below this id were leased or have ended."""
     completion_cursor: int
-    """All tasks below this id are settled."""
+    """All tasks below this id are settled, or have moved, as a retry can."""
     trimmed: int
     """All tasks below this id were deleted after their retention."""
     lag: int
@@ -810,6 +810,7 @@ class Trend(Model):
     """A topic, or a prefix such as `crawl/*`."""
     recent: TrendRecent
     """The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours.
+    While tasks are ready or leased, the percentiles weight the oldest step down to reach 100.
     """
     yesterday: TrendRecent
     """From 48 to 24 hours ago."""
