@@ -54,9 +54,9 @@ test('the advice to enqueue a task anew works although its message id is still t
   await server.pass(2_000);
   expect((await queue.redrive('mail')).refused[0]!.detail).toContain('onDuplicate "again"');
   await queue.enqueue('mail', { ...mail, onDuplicate: 'again' });
-  await queue.cancel('mail', id);
+  await queue.cancel('mail', id!);
   expect((await queue.topic('mail')).counts).toMatchObject({ ready: 1, dead: 0 });
-  expect((await queue.why('mail', { task: id })).blockers[0]!.remedy).toContain('onDuplicate "again"');
+  expect((await queue.why('mail', { task: id! })).blockers[0]!.remedy).toContain('onDuplicate "again"');
 });
 
 test('a dead letter whose time to live is over stays, and does not use up the limit of a redrive', async () => {
