@@ -174,7 +174,8 @@ export class HttpTransport {
           // The server has answered before the whole body was sent. Stops sending, because a failed write would now
           // cause an uncaught error.
           if (!request.writableFinished) request.destroy();
-          resolve({ status: response.statusCode!, text });
+          // HAProxy answers a half-close with the status 400.
+          resolve(isHalfClosed && response.statusCode === 400 ? null : { status: response.statusCode!, text });
         });
       });
       request.end(body);
