@@ -28,7 +28,7 @@ WORKDIR /app
 COPY --from=build /app/node_modules node_modules
 COPY --from=build /app/dist dist
 COPY package.json LICENSE ./
-RUN chmod +x dist/bin.cjs && ln -s /app/dist/bin.cjs /usr/local/bin/ebbmark && install -d -o node -g node /data
+RUN ln -s /app/dist/bin.cjs /usr/local/bin/ebbmark && install -d -o node -g node /data
 USER node
 VOLUME /data
 EXPOSE 8080

@@ -9,7 +9,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { chmodSync, existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { cp } from 'node:fs/promises';
 import { builtinModules } from 'node:module';
 import { basename, dirname, join, relative } from 'node:path/posix';
@@ -39,6 +39,8 @@ export async function build(): Promise<void> {
   rmSync(join(root, 'dist'), { recursive: true, force: true });
   const tsc = join(root, 'node_modules/@typescript/native/bin/tsc');
   execFileSync(process.execPath, [tsc, '-p', 'scripts/tsconfig.build.json'], { cwd: root, stdio: 'inherit' });
+  // npx sets this mode only at its first call in a clone, and each build replaces the file.
+  chmodSync(join(root, manifest.bin.ebbmark), 0o755);
   documentSettings();
   writeFileSync(join(root, 'dist/api/types.d.ts'), documentedTypes());
   await buildCommonJs();

@@ -1,5 +1,5 @@
 /** The first command that a newcomer types. */
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { resolve } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -29,4 +29,9 @@ test('npm start runs the server, and builds nothing that is built', async () => 
   process.kill(-server.pid!, 'SIGINT');
   await closed;
   expect(errors).not.toContain('building');
+});
+
+test('a build leaves the command executable, which npx needs after a rebuild', () => {
+  const command = resolve(import.meta.dirname, '../dist/bin.cjs');
+  expect(execFileSync(command, ['--version'], { encoding: 'utf8' })).toMatch(/^\d+\.\d+\.\d+/);
 });
