@@ -4,6 +4,7 @@
  */
 import type { Environment } from '../api/environment.ts';
 import { KNOBS } from '../core/knobs.ts';
+import { LOST } from './peer-client.ts';
 
 /** How often in a row the peer must deny that the call is running. After one denial, the answer may be on its way. */
 const DENIALS = 2;
@@ -22,7 +23,7 @@ export async function probed<T>(
   const probe = async (): Promise<void> => {
     const answer = await isRunning();
     if (answer !== null) denials = answer ? 0 : denials + 1;
-    if (denials === DENIALS) ending.abort();
+    if (denials === DENIALS) ending.abort(LOST);
     if (!ending.signal.aborted) cancel = timer(KNOBS.bulkProbeMs, probe);
   };
   let cancel = timer(KNOBS.bulkProbeMs, probe);

@@ -22,6 +22,9 @@ export class PeerUnreachableError extends Error {
   }
 }
 
+/** The abort reason of an RPC whose answer is lost. After any other abort, the caller just needs no answer. */
+export const LOST = new Error('the answer is lost');
+
 /** The fields of a server that an RPC needs. */
 export type Peer = Pick<Server, 'name' | 'address' | 'secret'>;
 

@@ -10,7 +10,7 @@ import { type Environment, whenOver } from '../api/environment.ts';
 import type { LeaseRequest } from '../api/queue.ts';
 import { LEASE_TASKS } from '../core/bounds.ts';
 import { KNOBS } from '../core/knobs.ts';
-import { PEER_TIMEOUT_MS } from './peer-client.ts';
+import { LOST, PEER_TIMEOUT_MS } from './peer-client.ts';
 import { retryMs } from './triggered-job.ts';
 
 /** The age at which a long poll is overdue. */
@@ -85,7 +85,7 @@ export class Watch {
     this.#askedAt = askedAt;
     // Aborts an overdue long poll. A firewall may have dropped its connection, and then no waiting call would be woken.
     const overdue = new AbortController();
-    const cancel = whenOver(this.#env, overdueMs(), signal, () => overdue.abort());
+    const cancel = whenOver(this.#env, overdueMs(), signal, () => overdue.abort(signal.reason ?? LOST));
     const request = { ...this.#selection.filter, max: LEASE_TASKS, waitMs: KNOBS.peerPollMs, signal: overdue.signal };
     // No log line is needed here: the link monitor reports a peer that stays unreachable.
     const counts = await this.peer.ready(request).catch(() => null);

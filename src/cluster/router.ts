@@ -16,7 +16,7 @@ import { failAfterChange, partlyDone } from '../engine/store-errors.ts';
 import { probed } from './bulk-calls.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
-import { PEER_TIMEOUT_MS, type Peer, PeerUnreachableError } from './peer-client.ts';
+import { LOST, PEER_TIMEOUT_MS, type Peer, PeerUnreachableError } from './peer-client.ts';
 import {
   type AnswerOf,
   type ArgsOf,
@@ -225,7 +225,8 @@ export class Router {
       queue.measures().peerCall(label),
       this.#self.env.monotonic,
       () => this.#self.peers.call(peer, method, args, timeoutMs, signal, this.#key),
-      (error) => error instanceof PeerUnreachableError,
+      // Healthy servers cancel long polls all the time. Counting those as errors would raise a false alert.
+      (error) => error instanceof PeerUnreachableError && (!signal?.aborted || signal.reason === LOST),
     );
   }
 

@@ -142,3 +142,23 @@ test('the retry of a call that waits takes only the rest of its time', () => {
   expect([20_000, 10_000].map(left)).toEqual([{ waitMs: 5_000 }, { waitMs: 0 }]);
   expect(afterWaiting('topic', ['t'], 15_000)).toEqual(['t']);
 });
+
+test('a long poll that its caller cancels is no peer error, but a broken connection is one', async () => {
+  const { servers, topicAt } = await startServers(2);
+  const { queue, transport, peerCalls } = servers[0]!;
+  const topic = await topicAt(servers[1]!, 't/');
+  await queue.enqueue(topic, { payload: 1 });
+  const leaseIds = (await queue.lease({ topics: [topic] })).map(({ leaseId }) => leaseId);
+  const errors = () => queue.measures().peerCalls.get('watchLeases')?.failed;
+  const caller = new AbortController();
+  const watching = queue.watchLeases({ leaseIds, waitMs: 20_000, signal: caller.signal }).catch(() => {});
+  await expect.poll(errors, SOON).toBe(0);
+  caller.abort();
+  await watching;
+  expect(peerCalls('watchLeases')).toBeGreaterThan(0);
+  expect(errors()).toBe(0);
+
+  void transport.holdNext('watchLeases');
+  await queue.watchLeases({ leaseIds }).catch(() => {});
+  expect(errors()).toBe(1);
+});
