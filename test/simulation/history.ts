@@ -107,6 +107,8 @@ export interface History {
   readonly evicts?: boolean;
   /** For example the tasks of a peer that has answered too late for its lease call. Absent: none are known. */
   readonly unseenLeases?: readonly UnseenLease[];
+  /** Absent: none. */
+  readonly unansweredRpcs?: readonly UnansweredRpc[];
   /** The maximum time between a delayed task's due time and its becoming ready. */
   readonly delayedLateMs: number;
   /** The wall-clock time at simulation time 0. */
@@ -123,4 +125,13 @@ export interface History {
   readonly settings: ReadonlyMap<string, TopicSettings>;
   /** The schedule, if the scenario has one. No producer enqueues into its topic. */
   readonly schedule: { readonly topic: string; readonly periodMs: number } | null;
+}
+
+/** A call from one server to another that got no answer, although it may have been executed. */
+export interface UnansweredRpc {
+  /** The caller. */
+  readonly server: number;
+  readonly method: string;
+  /** The simulation time at which the connection broke. */
+  readonly at: number;
 }

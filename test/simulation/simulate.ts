@@ -99,6 +99,7 @@ async function run(seed: number, scenario: Scenario, random: Random, options: Si
     calm: scenario.profile === 'calm',
     evicts: scenario.topicBytes < ALL_TOPICS_FIT,
     unseenLeases: deployment.unseenLeases?.(servers.calls) ?? [],
+    unansweredRpcs: deployment.unansweredRpcs?.() ?? [],
     delayedLateMs: DELAYED_LATE_MS,
     epoch: EPOCH,
     setup: phases.setup,

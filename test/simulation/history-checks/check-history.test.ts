@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import type { LeasedTask, PriorityCursors, ScheduleInfo, SettleResult, TaskInfo } from '../../../src/api/queue.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../../src/core/settings.ts';
-import type { Answer, AnyCall, Call, CallKind, Calls, History } from '../history.ts';
+import type { Answer, AnyCall, Call, CallKind, Calls, History, UnansweredRpc } from '../history.ts';
 import { checkHistory } from './check-history.ts';
 
 const EPOCH = 1_700_000_000_000;
@@ -16,6 +16,7 @@ class HistoryBuilder {
   readonly settings = new Map<string, TopicSettings>([
     ['t', { ...DEFAULT_SETTINGS, leaseMs: LEASE_MS, maxAttempts: 3, backoffMs: 100, maxBackoffMs: 100 }],
   ]);
+  readonly unansweredRpcs: UnansweredRpc[] = [];
   calm = true;
   quietFrom = 100_000;
   schedule: History['schedule'] = null;
@@ -110,6 +111,7 @@ class HistoryBuilder {
     const history: History = {
       calls: this.calls,
       calm: this.calm,
+      unansweredRpcs: this.unansweredRpcs,
       delayedLateMs: 250,
       epoch: EPOCH,
       setup: [],
@@ -483,6 +485,20 @@ describe('Q9: limits', () => {
       expect(story.lease(20, [{ index: 2 }]).broken()).toEqual(['Q9']);
     },
   );
+  test.each([
+    [{ server: 1, method: 'settle', at: 21 }, false],
+    [{ server: 2, method: 'settle', at: 21 }, true],
+    [{ server: 1, method: 'lease', at: 21 }, true],
+    [{ server: 1, method: 'settle', at: 19 }, true],
+    [{ server: 1, method: 'settle', at: 23 }, true],
+  ])('a refused nack frees its slot only if it may be a repetition: unanswered %j', (rpc, isBroken) => {
+    const story = limited({ maxInFlight: 1 })
+      .lease(10, [{ index: 1 }])
+      .settle(20, 'nack', 'lease-1-10', {}, false)
+      .lease(30, [{ index: 2 }]);
+    story.unansweredRpcs.push(rpc);
+    expect(story.broken().includes('Q9')).toBe(isBroken);
+  });
   test('one lease call that exceeds maxInFlight', () => {
     const story = limited({ maxInFlight: 1 }).lease(10, [{ index: 1 }, { index: 2 }], { max: 2 });
     expect(story.broken()).toEqual(['Q9']);

@@ -249,19 +249,19 @@ export const wasLeasedUnseen = (
     ({ uid, from, to }) => id.startsWith(uid) && from < (ended?.at ?? 0) && to > began.at,
   );
 
-/** The minimum time after which a server retries a call to a peer. */
-const REPEAT_MS = 50;
-
 /**
- * Whether a server may have forwarded this enqueue twice. The second delivery reports the call's own tasks as
- * duplicates.
+ * Whether a server may have forwarded this call twice, because the owner's first answer was lost. A repeated enqueue
+ * reports the call's own tasks as duplicates.
  */
-export const mayBeRepeated = ({ history }: Facts, { began, ended }: Call<'enqueue'>): boolean =>
-  history.servers > 1 && !history.calm && ended!.at - began.at >= REPEAT_MS;
+export const mayBeRepeated = ({ history }: Facts, call: Call<'enqueue'> | Call<'settle'>): boolean =>
+  (history.unansweredRpcs ?? []).some(
+    ({ server, method, at }) =>
+      server === call.server && method === call.kind && at >= call.began.at && at <= (call.ended?.at ?? at),
+  );
 
 /**
- * Whether a refused settlement may have ended a lease before the next delivery. A server repeats a call if the owner's
- * answer is lost. The repetition is refused if the task was leased again in between.
+ * Whether a refused settlement may have ended a lease before the next delivery. The repetition of a successful one is
+ * refused if the task was leased again in between.
  */
 export const mayHaveEnded = (
   facts: Facts,
@@ -269,13 +269,8 @@ export const mayHaveEnded = (
   next: Delivery,
   by: readonly SettleKind[] = ['nack', 'release'],
 ): boolean =>
-  !facts.history.calm &&
-  facts.history.servers > 1 &&
   lease.settlements.some(
-    ({ kind, call }) =>
-      by.includes(kind) &&
-      call.began.at < next.call.ended!.at &&
-      ((call.ended?.at ?? 0) > next.call.began.at || wasLeasedUnseen(facts, lease.task.id, call)),
+    ({ kind, call }) => by.includes(kind) && call.began.at < next.call.ended!.at && mayBeRepeated(facts, call),
   );
 
 /** True if an enqueue replaces the waiting task with its message id. */

@@ -1,7 +1,7 @@
 /** A deployment is the system under test: a database, and the production code of its servers. */
 import type { Queue } from '../../../src/api/queue.ts';
 import type { MemoryTables } from '../../../src/storage/memory.ts';
-import type { AnyCall, UnseenLease } from '../history.ts';
+import type { AnyCall, UnansweredRpc, UnseenLease } from '../history.ts';
 import type { Random } from '../random.ts';
 import type { Scenario } from '../scenario.ts';
 import type { ServerCode, Servers } from './servers.ts';
@@ -24,6 +24,7 @@ export interface Deployment extends ServerCode {
   violations(calls: readonly AnyCall[]): readonly string[];
   /** The leases that servers have taken from each other, and not passed on to a worker. */
   unseenLeases?(calls: readonly AnyCall[]): readonly UnseenLease[];
+  unansweredRpcs?(): readonly UnansweredRpc[];
 }
 
 /** The retention of all topics in the simulator. */

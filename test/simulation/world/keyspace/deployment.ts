@@ -7,7 +7,7 @@ import { type Keyspace, startKeyspace } from '../../../../src/storage/cassandra/
 import { takeKeyspace } from '../../../../src/storage/cassandra/open-store.ts';
 import { MemoryStore } from '../../../../src/storage/memory.ts';
 import { auditStore as auditTables } from '../../../engine/support/audit.ts';
-import type { AnyCall, UnseenLease } from '../../history.ts';
+import type { AnyCall, UnansweredRpc, UnseenLease } from '../../history.ts';
 import type { Random } from '../../random.ts';
 import { topicsOf } from '../../scenario.ts';
 import { CommitChecker } from '../../store-checks/commit-checker.ts';
@@ -133,6 +133,10 @@ export class KeyspaceDeployment implements Deployment {
       if (process.timers > IDLE_TIMERS) violations.push(`memory: an idle server has ${process.timers} timers`);
     }
     return [...violations, ...(await this.#stopAndAudit(servers))];
+  }
+
+  unansweredRpcs(): readonly UnansweredRpc[] {
+    return this.#network.unanswered;
   }
 
   unseenLeases(calls: readonly AnyCall[]): readonly UnseenLease[] {

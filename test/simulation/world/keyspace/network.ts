@@ -7,6 +7,7 @@ import {
 } from '../../../../src/cluster/peer-client.ts';
 import { respond } from '../../../../src/cluster/peer-listener.ts';
 import type { PeerAnswers } from '../../../../src/core/wire.ts';
+import type { UnansweredRpc } from '../../history.ts';
 import type { Random } from '../../random.ts';
 import type { EventLoop } from '../event-loop.ts';
 import type { ServerProcess } from '../server-process.ts';
@@ -38,6 +39,7 @@ type Connected = Exchange & { readonly to: ServerProcess };
 export class Network {
   /** The probability that a connection is reset after the peer has executed its call. */
   lostAnswers = 0;
+  readonly unanswered: UnansweredRpc[] = [];
   readonly #loop: EventLoop;
   readonly #random: Random;
   readonly #listeners = new Map<string, Listener>();
@@ -114,6 +116,7 @@ export class Network {
         reset: () => {
           if (!this.#exchanges.delete(exchange)) return;
           this.#carry(exchange, to, () => closed.abort(CLOSED));
+          this.unanswered.push({ server: from.id, method, at: this.#loop.now });
           fail(true);
         },
       };
