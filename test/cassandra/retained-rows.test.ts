@@ -4,7 +4,7 @@ import { deferred } from '../../src/engine/util/deferred.ts';
 import { put, task } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
-test('reads of tasks wait while the tables take no writes and the buffer holds too many large tasks', async () => {
+test('reads of tasks and the readiness check wait while the tables take no writes and the buffer holds too many large tasks', async () => {
   const { keyspace, store } = await memoryKeyspace();
   const { database } = keyspace;
   const { write } = database;
@@ -18,12 +18,12 @@ test('reads of tasks wait while the tables take no writes and the buffer holds t
   );
   const events: string[] = [];
   const key = { topic: 'other', tier: 5, id: 0 };
-  const reads = [store.read('task', [key]), store.readRange('task', key, 1)].map((read) =>
+  const reads = [store.read('task', [key]), store.readRange('task', key, 1), store.ping()].map((read) =>
     read.then(() => events.push('read')),
   );
   for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate);
   events.push('recovery');
   recovery.resolve();
   await Promise.all(reads);
-  expect(events).toEqual(['recovery', 'read', 'read']);
+  expect(events).toEqual(['recovery', 'read', 'read', 'read']);
 });

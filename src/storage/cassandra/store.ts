@@ -46,7 +46,7 @@ import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
  * Backpressure: reads of tasks wait while the row buffer retains more than this (Q10). It is above
  * `KNOBS.unwrittenBytes`, so a server that refuses new tasks still hands out work.
  */
-const MAX_RETAINED_BYTES = 96 * 1024 * 1024;
+const maxRetainedBytes = (): number => 1.5 * KNOBS.unwrittenBytes;
 
 export class CassandraStore implements AuditableStore {
   readonly description: string;
@@ -82,7 +82,7 @@ export class CassandraStore implements AuditableStore {
     this.#commits = new RecordBatcher(runtime, journal, this.#buffer, this.#large, () => {
       // Flushes early. Otherwise a few large tasks could fill the buffer during the write-behind's delay.
       const { bytes, retainedBytes } = this.#buffer;
-      if (bytes > KNOBS.unwrittenBytes / 4 || retainedBytes > MAX_RETAINED_BYTES / 4) this.#writeBehind.writeNow();
+      if (bytes > KNOBS.unwrittenBytes / 4 || retainedBytes > maxRetainedBytes() / 4) this.#writeBehind.writeNow();
       this.#writeBehind.schedule();
     });
   }
@@ -101,6 +101,8 @@ export class CassandraStore implements AuditableStore {
     const { database, clock } = this.#keyspace;
     if (this.#commits.fenced !== null) throw this.#commits.fenced;
     await database.read({ table: META, key: { name: 'schema' } });
+    // A server that cannot read tasks cannot hand them out, so it is not ready.
+    await this.#writeBehind.flush(() => this.#mayRead('task'));
     if (!clock.isSure) {
       const why = 'the server does not know the time of the database, or its clock has jumped';
       throw new StoreUnavailableError(`${this.description}: ${why}`);
@@ -139,7 +141,7 @@ export class CassandraStore implements AuditableStore {
   }
 
   #mayRead(table: Table): boolean {
-    return (table !== 'task' && table !== 'delayed') || this.#buffer.retainedBytes <= MAX_RETAINED_BYTES;
+    return (table !== 'task' && table !== 'delayed') || this.#buffer.retainedBytes <= maxRetainedBytes();
   }
 
   /** Reads tasks of a log, from as many segments as needed. */
