@@ -23,6 +23,7 @@ async function serverBehindProxy() {
   return { queue, url };
 }
 
+// Skipped where HAProxy is missing. CI installs it.
 describe.skipIf(spawnSync('haproxy', ['-v']).error)('behind HAProxy', () => {
   it.each(['drain', 'close'] as const)('a worker gets no task after its %s, and reports no error', async (stop) => {
     const { queue, url } = await serverBehindProxy();
