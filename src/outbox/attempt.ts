@@ -2,6 +2,7 @@
  * An attempt is one run of a handler of `Outbox.once`. Its commit records the task as complete for good. So the
  * transaction must not commit if the handler gives its task back, or if the task's signal is aborted.
  */
+import { isError } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
 import { intercepted } from '../transaction/handle.ts';
 
@@ -26,7 +27,7 @@ export class GivenBack extends Error {
   }
 }
 
-/** Runs a handler. @throws GivenBack, or the reason of the task's signal, if the transaction must not commit */
+/** Runs a handler. @throws GivenBack, the handler's error or the signal's reason, if the transaction must not commit */
 export async function attempt<K extends object, R>(task: K, handler: (task: K) => R): Promise<Awaited<R>> {
   let givenBack = null as GivenBack | null;
   const answer = await handler(
@@ -44,5 +45,6 @@ export async function attempt<K extends object, R>(task: K, handler: (task: K) =
   );
   if (givenBack !== null) throw givenBack;
   (task as Partial<Task>).signal?.throwIfAborted();
+  if (isError(answer)) throw answer;
   return answer;
 }

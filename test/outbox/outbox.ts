@@ -159,6 +159,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
   test.each<readonly [string, (task: Task) => unknown]>([
     ['snoozes its task', (task) => task.snooze(1)],
     ['releases its task without waiting', (task) => void task.release()],
+    ['returns an Error', () => new Error('not yet')],
     ['fails its task', (task) => task.fail('not yet')],
     ['ignores that the queue refuses its snooze', (task) => task.snooze(1, { priority: 77 }).catch(() => {})],
     ['returns when its attempt is aborted', ({ signal }) => signal.aborted || once(signal, 'abort')],
@@ -173,7 +174,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
     let runs = 0;
     const handler = outbox.once(async (task: Task, open) => {
       await note(open, `run ${++runs}`);
-      if (runs === 1) await leave(task);
+      return runs === 1 ? ((await leave(task)) as undefined) : undefined;
     });
     const subscriber = client.subscriber('orders');
     void subscriber.run(handler);
