@@ -40,6 +40,21 @@ def test_a_worker_that_is_killed_loses_no_task(client: Client, server: Server, t
         assert published.result() == "by another worker"
 
 
+OUTLIVES = """
+def publish():
+    threading.main_thread().join()
+    print(Client(sys.argv[1], retry_for=1).publisher().publish(topic, 1).topic)
+
+client.publisher().publish(topic, 0)
+threading.Thread(target=publish).start()
+"""
+
+
+def test_a_thread_resolves_a_host_name_after_the_main_thread_has_ended(server: Server, topic: str) -> None:
+    with running(START + OUTLIVES, server.url.replace("127.0.0.1", "localhost"), topic) as program:
+        assert program.line() == topic
+
+
 STAYS = """
 subscriber = client.subscriber(topic, lease_time=3600, return_after=1, worker="one-name")
 task = subscriber.next_task()

@@ -12,6 +12,7 @@ import atexit
 import concurrent.futures
 import os
 import selectors
+import socket
 import threading
 import time
 from collections import deque
@@ -20,6 +21,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._errors import ClientClosedError, EbbmarkError
+from ._greenlets import isolate_running_loop
 from ._log import log
 
 if TYPE_CHECKING:
@@ -33,10 +35,19 @@ _EXIT_SECONDS = 4.0
 _SLICE_SECONDS = 0.2 if os.name == "nt" else None
 
 
+class _Loop(asyncio.SelectorEventLoop):
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        try:
+            return await super().getaddrinfo(host, port, **options)
+        except RuntimeError:
+            # Python shuts down all executors when the main thread ends. Other threads and `atexit` still make calls.
+            return socket.getaddrinfo(host, port, **options)
+
+
 class Engine:
     def __init__(self) -> None:
         self._selector = selectors.DefaultSelector()
-        self.loop = asyncio.SelectorEventLoop(self._selector)
+        self.loop = _Loop(self._selector)
         self.loop.set_exception_handler(_report)
         self.is_of_parent = False
         """Whether this engine belongs to the process that forked this one."""
@@ -98,6 +109,7 @@ class Engine:
         self._thread.join(1)
 
     def _run(self) -> None:
+        isolate_running_loop()
         asyncio.set_event_loop(self.loop)
         self.loop.run_forever()
 
