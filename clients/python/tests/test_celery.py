@@ -20,7 +20,7 @@ from support import PATIENCE, REPOSITORY, Server, eventually, programs_of
 
 PROGRAMS = programs_of(REPOSITORY / "docs/celery.md")
 TASKS = """
-import json, os, time
+import asyncio, json, os, time
 from reports import app
 
 app.conf.broker_transport_options = {"lease_time": float(os.environ.get("LEASE_TIME", 30))}
@@ -42,6 +42,10 @@ def hang(word):
 @app.task(bind=True)
 def header(self):
     note(repr(self.request.headers["mine"]))
+
+@app.task
+def run_loop():
+    note(asyncio.run(asyncio.sleep(0.1, "ran")))
 
 @app.task
 def crash():
@@ -191,10 +195,11 @@ def test_a_wait_ends_also_if_a_signal_handler_outlasts_its_timeout() -> None:
 def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
     path = f"/v1/topics/{topic.replace('/', '%2F')}/tasks"
     publish(
-        "import datetime, celery",
+        "import datetime, uuid",
         f"app.conf.task_default_queue = '{topic}'",
         "work.apply_async(['model'], eta=datetime.datetime(1969, 1, 1))",
         "work.delay('revoked').revoke()",
+        "for id in (uuid.uuid4(), 4711): work.apply_async(['revoked'], task_id=id).revoke()",
         "app.control.revoke([work.apply_async(['revoked'], countdown=0.1).id, 'unknown'])",
         "work.apply_async(['expired'], countdown=0.2, expires=0.1)",
         "work.apply_async(['expired'], expires=-1)",
@@ -252,11 +257,20 @@ def test_a_task_for_an_exchange_reaches_its_queue_or_raises(server: Server, topi
             app.send_task("work", exchange="media", routing_key="audio.cut")
 
 
-def test_priority_0_is_the_lowest(server: Server, topic: str) -> None:
+def test_priority_0_is_the_lowest_and_the_default(server: Server, topic: str) -> None:
     with import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app:
         for priority in (0, 1, None):
             app.send_task("work", queue=topic, priority=priority)
-    assert sorted(task["priority"] for task in server.tasks(topic)) == [0, 1, 5]
+        app.send_task("work", queue=topic)
+    assert sorted(task["priority"] for task in server.tasks(topic)) == [0, 0, 0, 1]
+
+
+def test_protocol_1_is_refused(server: Server, topic: str) -> None:
+    with import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app:
+        app.conf.task_protocol = 1
+        with pytest.raises(NotImplementedError, match="task_protocol"):
+            app.send_task("work", queue=topic)
+        app.conf.task_protocol = 2  # The app stays Celery's current one.
 
 
 @pytest.mark.parametrize(
@@ -327,6 +341,48 @@ def test_reading_the_state_of_a_task_does_not_use_it_up(server: Server) -> None:
         request = import_module("celery.app.task").Context(reply_to=app.backend.oid, correlation_id="id")
         app.backend.store_result("id", {"percent": 50}, "PROGRESS", request=request)
         assert {app.AsyncResult("id").state for _ in range(20)} == {"PROGRESS"}
+
+
+@contextmanager
+def storing_states(server: Server) -> Iterator[tuple[Any, Callable[[str, str], None]]]:
+    """An app with the backend `rpc://`, and a function that stores the state of a task as a worker does."""
+    celery = import_module("celery")
+    with celery.Celery(broker=server.url, broker_transport="ebbmark.celery:Transport", backend="rpc://") as app:
+
+        def store(id: str, state: str) -> None:
+            request = import_module("celery.app.task").Context(reply_to=app.backend.oid, correlation_id=id)
+            app.backend.store_result(id, id, state, request=request)
+
+        yield app, store
+
+
+def test_a_finished_wait_for_a_result_hides_no_later_result(server: Server) -> None:
+    with storing_states(server) as (app, store):
+        store("first", "SUCCESS")
+        assert app.AsyncResult("first").get(timeout=PATIENCE) == "first"
+        store("second", "SUCCESS")
+        eventually(app.AsyncResult("second").ready)
+        late = app.AsyncResult("late")
+        with pytest.raises(import_module("celery.exceptions").TimeoutError):
+            late.get(timeout=0.1)
+        store("late", "SUCCESS")
+        eventually(late.ready)
+
+
+def test_a_requeued_state_does_not_replace_a_later_one(server: Server) -> None:
+    with storing_states(server) as (app, store), connect(server) as connection:
+        store("id", "PROGRESS")
+        progress = connection.channel().basic_get(app.backend.oid)
+        store("id", "SUCCESS")
+        progress.requeue()
+        assert app.AsyncResult("id").state == "SUCCESS"
+
+
+def test_a_task_under_gevent_does_not_see_the_event_loop_of_the_client(server: Server, topic: str) -> None:
+    publish(f"run_loop.apply_async(queue='{topic}')")
+    with working("tasks", topic, "--pool", "gevent"):
+        eventually(lambda: server.tasks(topic)[0]["state"] == "done")
+    assert [word for _, _, word in notes()] == ["ran"]
 
 
 def connect(server: Server) -> Any:

@@ -6,8 +6,9 @@ from __future__ import annotations
 
 import queue
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
+from contextlib import contextmanager
 from functools import partial
 from threading import Lock
 from typing import TYPE_CHECKING, Any, TypeAlias
@@ -22,7 +23,7 @@ from .._leasing import Lease, Leasing
 from .._log import log
 from .._tagged_json import reason_of
 from ._message_ids import message_id_of
-from ._messages import Message, is_in_worker, message_of, payload_of, timing_of
+from ._messages import Message, check_protocol, is_in_worker, is_reply_queue, message_of, payload_of, timing_of
 from ._queues import count_waiting, purge
 from ._routing import bind_task_queues, matches, no_broadcasts
 
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 _UNLIMITED = 10
 """Messages that a consumer without a `prefetch_count` gets ahead."""
+_IDLE_SECONDS = 0.1
+"""A consumer of results stops leasing this long after its last wait. `get()` pauses for less between its waits."""
 
 
 Leased: TypeAlias = tuple[Leasing, Lease]
@@ -68,17 +71,21 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._ready: deque[Leased | BaseException] = deque()
         self._held: dict[str, Leased] = {}
         """Messages that were delivered, by their lease."""
+        self._receiving = Lock()
+        self._waiters = 0
+        self._ended_waits = 0
 
     # ── sending ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def prepare_message(self, body: Any, priority: int | None = None, *others: Any, **options: Any) -> Any:
         message: Any = super().prepare_message(body, priority, *others, **options)
-        # Kombu replaces 0 with the default, because its own producers pass 0 for a message without a priority.
-        if priority == 0 and "task" in message["headers"]:
+        # For a task without a priority, Celery passes None or 0, depending on its route. Kombu would make both a 5.
+        if not priority and "task" in message["headers"]:
             message["properties"]["priority"] = 0
         return message
 
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **options: Any) -> Any:
+        check_protocol(message)
         if exchange and "task" in message["headers"]:
             bind_task_queues(self, exchange, routing_key)
         return super().basic_publish(message, exchange, routing_key, **options)
@@ -125,7 +132,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def basic_qos(self, *arguments: Any, **options: Any) -> None:
         super().basic_qos(*arguments, **options)
-        self.take()
+        self._take()
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
         leasing = self.connection.ebbmark.subscriber(queue, lease_time=self.connection.lease_time)._use()
@@ -135,10 +142,42 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 return message
         return None
 
-    def take(self) -> None:
+    @contextmanager
+    def receiving(self) -> Iterator[None]:
+        """Leases messages for a caller that waits for them.
+
+        The backend `rpc://` never cancels its consumer. So that consumer leases only while its caller waits. Otherwise
+        it would hide results from `ready()`, and from a later thread that has the same reply queue.
+        """
+        with self._receiving:
+            self._waiters += 1
+        try:
+            self._take(is_waiting=True)
+            yield
+        finally:
+            with self._receiving:
+                self._waiters -= 1
+                self._ended_waits += 1
+            if self._consumes_results:
+                core = self._core
+                core.engine.submit(core.loop.call_later, _IDLE_SECONDS, self._stop_if_idle, self._ended_waits)
+
+    @property
+    def _consumes_results(self) -> bool:
+        return len(self._active_queues) == 1 and any(map(is_reply_queue, list(self._unacknowledged)))
+
+    def _stop_if_idle(self, ended_waits: int) -> None:
+        """Runs on the client's thread."""
+        with self._receiving:
+            if not self._waiters and ended_waits == self._ended_waits:
+                if self._arriving:
+                    self._arrive()
+                self._stop_taking()
+
+    def _take(self, is_waiting: bool = False) -> None:
         """Asks for as many messages as the consumers may have now."""
         with self._changing:
-            if self.closed or not self._active_queues:
+            if self.closed or not self._active_queues or (self._consumes_results and not is_waiting):
                 return
             leasing = self._leasing
             if leasing is None:
@@ -147,6 +186,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 leasing = self._leasing = subscriber._use()
             ahead = len(self._takers) + len(self._arriving) + len(self._ready)
             most = self.qos.prefetch_count - len(self._held) if self.qos.prefetch_count else _UNLIMITED
+            if self._consumes_results:
+                most = self._waiters
             takers: list[Future[Lease]] = [Future() for _ in range(most - ahead)]
             self._takers.update(takers)
         for taker in takers:
@@ -256,7 +297,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             else:
                 self._settle(leased, "ack")
         self.qos.ack(delivery_tag)
-        self.take()
+        self._take()
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         """With `requeue`, the message comes back at once, and the attempt counts. Else it is a dead letter."""
@@ -267,7 +308,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if leased is not None:
             fields = encode_fields(delayMs=0) if requeue else encode_fields(dead=True, reason="the worker rejected it")
             wait_for(self._settle(leased, "release") if is_peek else self._settle(leased, "nack", fields))
-        self.take()
+        self._take()
 
     def _restore(self, message: Any) -> None:
         """Gives back a message that was not worked on."""
@@ -279,6 +320,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         answer.set_running_or_notify_cancel()
         answer.add_done_callback(_report)
         leasing, lease = leased
+        if kind == "release" and is_reply_queue(lease.task["topic"]):
+            # Celery keeps the last state that it reads. A released PROGRESS must not fall behind the task's SUCCESS.
+            fields = encode_fields(priority=self.max_priority)
         self._core.engine.submit(leasing.settle, lease, kind, fields, answer)
         return answer
 

@@ -35,6 +35,14 @@ class Message(virtual.Message):  # type: ignore[misc]
             raise
 
 
+def check_protocol(message: dict[str, Any]) -> None:
+    """Refuses Celery's protocol 1. Delays, revocations and message ids need the headers of protocol 2."""
+    celery = sys.modules.get("celery")
+    may_be_old = "task" not in message["headers"] and "reply_to" in message["properties"]
+    if may_be_old and celery and celery.current_app.conf.task_protocol == 1:
+        raise NotImplementedError("Ebbmark does not support task_protocol = 1; use 2, Celery's default")
+
+
 def payload_of(message: dict[str, Any]) -> Any:
     """The body is text already. Headers and properties can hold dates and large integers."""
     return _JSON.pack(message)
@@ -58,9 +66,14 @@ def _parse_eta(eta: str) -> datetime:
     return parsed if parsed.tzinfo else parsed.replace(tzinfo=timezone.utc)
 
 
+def is_reply_queue(queue: str) -> bool:
+    """Whether the queue is named like those in which the backend `rpc://` gets the states of tasks."""
+    return _REPLY_QUEUE.fullmatch(queue) is not None
+
+
 def _result_ttl(queue: str, message: dict[str, Any]) -> float | None:
     """`result_expires` in seconds, for a result of `rpc://`. That backend relies on the broker to delete results."""
-    is_reply = _REPLY_QUEUE.fullmatch(queue) and "correlation_id" in message["properties"]
+    is_reply = is_reply_queue(queue) and "correlation_id" in message["properties"]
     if not is_reply or "task" in message["headers"] or not is_in_worker():
         return None
     backend = sys.modules["celery"].current_app.backend

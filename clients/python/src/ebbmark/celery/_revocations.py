@@ -12,6 +12,7 @@ from datetime import timedelta
 from importlib import import_module
 from typing import Any
 from urllib.parse import quote
+from uuid import UUID
 
 from kombu.serialization import loads
 from kombu.utils.functional import maybe_list
@@ -50,7 +51,7 @@ class Revocations:
     def apply(self, message: Any) -> None:
         """If the message's task is revoked, tells Celery. Celery then discards it, and stores the state REVOKED."""
         id = message.headers.get("id") or message.properties.get("correlation_id")
-        if isinstance(id, str) and 0 < len(id) <= _LONGEST_ID and self._has(id):
+        if isinstance(id, (str, int, UUID)) and 0 < len(str(id)) <= _LONGEST_ID and self._has(str(id)):
             import_module("celery.worker.state").revoked.add(id)
 
     def _has(self, id: str) -> bool:

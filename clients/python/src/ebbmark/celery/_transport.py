@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import queue
+from contextlib import ExitStack
 from typing import Any
 from weakref import WeakSet
 
@@ -69,14 +70,15 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             self.ebbmark.close()
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
-        for channel in self.channels or ():
-            channel.take()
-            if channel.has_unsettled and timeout is not None and is_in_worker():
-                timeout = min(timeout, _ACK_POLL_SECONDS)
-        try:
-            self.arrived.get(timeout=timeout).deliver()
-        except queue.Empty:
-            raise TimeoutError from None
+        with ExitStack() as stack:
+            for channel in self.channels or ():
+                stack.enter_context(channel.receiving())
+                if channel.has_unsettled and timeout is not None and is_in_worker():
+                    timeout = min(timeout, _ACK_POLL_SECONDS)
+            try:
+                self.arrived.get(timeout=timeout).deliver()
+            except queue.Empty:
+                raise TimeoutError from None
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
         return uri if include_password else maybe_sanitize_url(uri, mask)
