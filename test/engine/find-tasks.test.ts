@@ -97,3 +97,31 @@ test('a scan across servers goes on at the first name in the order of the store'
   const pageUpTo = (topic: string) => ({ tasks: [], searchedTasks: 0, after: `~${topic}` });
   expect(mergeScans([pageUpTo('😀'), pageUpTo('ｱ')]).after).toBe('~ｱ');
 });
+
+test.each(['oldest', 'newest'] as const)('completed tasks and a backlog hide no open task, %s first', async (order) => {
+  const { queue } = await started();
+  const lease = (max: number) => queue.lease({ topics: ['mail'], max });
+  for (let batch = 0; batch < 13; batch++) await queue.enqueue('mail', tasksOf(1_000));
+  const open = [...(await lease(3))];
+  for (let batch = 0; batch < 6; batch++)
+    await queue.settle({ ack: (await lease(1_000)).map(({ leaseId }) => ({ leaseId })) });
+  open.push(...(await lease(3)));
+  const [leased, delayed, ready] = [0, 1, 2].map((index) => [open[index]!, open[index + 3]!]);
+  await queue.settle({
+    nack: delayed!.map(({ leaseId }) => ({ leaseId, delayMs: 600_000 })),
+    release: ready!.map(({ leaseId }) => ({ leaseId })),
+  });
+  const ids = (tasks: readonly { id: string }[]) => tasks.map(({ id }) => id).sort();
+  expect(ids((await queue.tasks('mail', { state: 'leased', order })).tasks)).toEqual(ids(leased!));
+  expect(ids((await queue.tasks('mail', { state: 'delayed', order })).tasks)).toEqual(ids(delayed!));
+  const listed: string[] = [];
+  let after: string | undefined;
+  do {
+    const page = await queue.tasks('mail', { state: 'ready', order, limit: 1_000, ...(after && { after }) });
+    after = page.after;
+    expect(page.tasks).toHaveLength(after === undefined ? 996 : 1_000);
+    listed.push(...ids(page.tasks));
+  } while (after !== undefined);
+  expect(new Set(listed).size).toBe(6_996);
+  expect(listed).toEqual(expect.arrayContaining(ids(ready!)));
+});

@@ -30,6 +30,7 @@ import type { AnyTask } from '../state/task-id.ts';
 import { taskBytes } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { isDelayed, isPastRetention, stateOf } from '../state/transitions.ts';
+import { candidatesOf, firstFrom, lastBefore } from './candidate-ids.ts';
 import { infoOf, outlineOf, withContent } from './get-task.ts';
 import { existingTopic } from './topic-info.ts';
 
@@ -297,12 +298,8 @@ interface Reader {
 }
 
 /** Creates the reader of a log. It stays within the log's ids, even if the caller's cursor lies outside of them. */
-function readerOf(
-  { store, loader }: Engine,
-  log: Log,
-  order: ListRequest['order'],
-  state: ListRequest['state'],
-): Reader {
+function readerOf(engine: Engine, log: Log, order: ListRequest['order'], state: ListRequest['state']): Reader {
+  const { store, loader } = engine;
   const { tier, nextId } = log;
   const topic = log.topic.name;
   if (tier === DELAYED_TIER) {
@@ -316,16 +313,15 @@ function readerOf(
     };
     return { first: '0', read, after };
   }
-  const isUnsettled = state === 'ready' || state === 'delayed' || state === 'leased' || state === 'dead';
-  const wasLeased = state === 'leased' || state === 'done';
-  const [low, high] = [isUnsettled ? log.completionCursor : log.trimmed, wasLeased ? log.scanCursor : nextId];
+  const candidates = candidatesOf(engine, log, state);
+  const [low, high] = [firstFrom(candidates, 0) ?? 0, (lastBefore(candidates, nextId) ?? -1) + 1];
   const size = store.segmentSize;
   const isHole = (id: number): boolean => log.holes?.has(Math.floor(id / size)) ?? false;
   const between = async (from: number, to: number) =>
     from >= to ? { rows: [], to } : loader.readTasks(log.toRow(), from, to - from);
   if (order !== 'newest') {
     const read: Reader['read'] = async (at, count) => {
-      let from = Math.max(low, Number(at));
+      let from = firstFrom(candidates, Number(at)) ?? high;
       while (isHole(from)) from += size - (from % size);
       const { rows, to } = await between(from, Math.min(high, from + count));
       return { rows, next: to < high ? String(to) : null };
@@ -333,7 +329,7 @@ function readerOf(
     return { first: '0', read, after: (row) => String((row as TaskRow).id + 1) };
   }
   const read: Reader['read'] = async (at, count) => {
-    let to = Math.min(high, Number(at));
+    let to = (lastBefore(candidates, Number(at)) ?? -1) + 1;
     while (isHole(to - 1)) to -= ((to - 1) % size) + 1;
     // Limits the range to what one read returns. `readTasks` cuts off the end of a longer range, and that end has the
     // newest tasks.

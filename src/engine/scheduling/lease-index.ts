@@ -59,6 +59,10 @@ export class LeaseIndex {
     return log !== undefined && this.#byLog.get(log)?.get(id)?.leaseId === leaseId;
   }
 
+  isLeased(log: Log, id: number): boolean {
+    return this.#byLog.get(log)?.has(id) ?? false;
+  }
+
   countOf(key: string): number {
     return this.#byKey.get(key)?.count ?? 0;
   }

@@ -78,6 +78,11 @@ export class OpenTasks extends Deadlines {
     return this.#retries?.peek()?.id ?? null;
   }
 
+  /** The ids of all ready retries, in any order. Some may be outdated or repeated. */
+  get retryIds(): readonly number[] {
+    return this.#retries?.data.map(({ id }) => id).filter((id) => this.has(id)) ?? [];
+  }
+
   dropFirstRetry(undo: Recorder): void {
     const retry = this.#retries?.pop();
     if (retry !== undefined) undo.record(() => this.#retries?.push(retry));
