@@ -1,5 +1,5 @@
 /** `ebbmark copy` and `ebbmark unseal`. */
-import { chmodSync, existsSync, statSync } from 'node:fs';
+import { chmodSync, existsSync, realpathSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { copyStore, unsealStore } from '../copy/copy.ts';
@@ -46,17 +46,24 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
     // Such a source cannot begin a copy, so the target is not created. A moved source can still finish its copy.
     const isSpent = seal !== null && seal.state !== 'source';
     const ifMissing = isSpent ? () => new StoreSealedError(source.description, seal) : 'create';
-    await withTables({ ...flags, store: to }, env, ifMissing, async (target) => {
-      const copying = copyStore(source, target, { keep, progress: progressLines() });
-      const { entries, messages, found } = await copying.catch((error) => explainUnfinished(error, source, from));
-      const summary = `Copied ${counted(entries, 'task row')} and ${counted(messages, 'message id')} to ${target.description}, with all settings, schedules and keys.`;
-      const fate = keep ? 'Both stores now have the same tasks: serve only one.' : `${source.description} is sealed.`;
-      print({}, null, () => `${summary} ${fate}`);
-      if (found === 0) return;
+    const { entries, messages, found, name } = await withTables({ ...flags, store: to }, env, ifMissing, (target) =>
+      copyStore(source, target, { keep, progress: progressLines() }).then(
+        (report) => ({ ...report, name: target.description }),
+        (error) => explainUnfinished(error, source, from),
+      ),
+    );
+    const fate = keep ? 'Both stores now have the same tasks: serve only one.' : `${source.description} is sealed.`;
+    const audit = `ebbmark audit --store ${word(to)}`;
+    // SQLite reports no error if the checkpoint at the close fails. The file is then unusable without its WAL.
+    if (address.kind === 'sqlite' && existsSync(`${realpathSync(address.path)}-wal`)) {
       throw new CommandError(
-        `An audit of the copy has found ${counted(found, 'problem')}.\nSee them:  ebbmark audit --store ${word(to)}`,
+        `Failed to finish ${address.path}: a part of the copy is only in its log (-wal). The disk may be full. ${fate}\nFree some space, and run this before you move the file:  ${audit}`,
       );
-    });
+    }
+    const summary = `Copied ${counted(entries, 'task row')} and ${counted(messages, 'message id')} to ${name}, with all settings, schedules and keys.`;
+    print({}, null, () => `${summary} ${fate}`);
+    if (found === 0) return;
+    throw new CommandError(`An audit of the copy has found ${counted(found, 'problem')}.\nSee them:  ${audit}`);
   });
 }
 
@@ -113,12 +120,12 @@ function checkDurabilityNamed(from: string, to: string): void {
 }
 
 /** Opens a store that no server uses, runs `work`, and closes the store. */
-async function withTables(
+async function withTables<T>(
   flags: Flags,
   env: Environment,
   ifMissing: 'create' | ((address: StoreAddress) => Error),
-  work: (store: Tables) => Promise<void>,
-): Promise<void> {
+  work: (store: Tables) => Promise<T>,
+): Promise<T> {
   const { address, options } = readStoreSettings(flags, env);
   const mayCreate = ifMissing === 'create';
   if (!mayCreate && address.kind === 'sqlite' && !existsSync(address.path)) throw ifMissing(address);
@@ -133,7 +140,7 @@ async function withTables(
     });
   }
   try {
-    await work(store);
+    return await work(store);
   } catch (error) {
     if (!(error instanceof FencedError)) throw error;
     throw new CommandError('Another process has opened the keyspace meanwhile. Stop it, and repeat this command.');

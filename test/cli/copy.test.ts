@@ -4,6 +4,7 @@ import { existsSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it, vi } from 'vitest';
 import { openQueue } from '../../src/index.ts';
+import { stageRestore } from '../../src/open.ts';
 import { tempDir } from '../support/temp.ts';
 import { run } from './support/run.ts';
 
@@ -65,6 +66,31 @@ it.skipIf(spawnSync('prlimit').error)('says that a failed copy leaves its source
   const failed = spawnSync('prlimit', ['--fsize=1000000', process.execPath, 'dist/cli.js', ...args]);
   expect([failed.status, String(failed.stderr)]).toEqual([1, expect.stringContaining(`unseal --store ${store}`)]);
   expect((await run(args)).out).toMatch(/^Copied 100 task rows/);
+});
+
+it.skipIf(spawnSync('prlimit').error)('reports no success while a part of the copy is only in the log', async () => {
+  const [store, target] = [`sqlite:${join(tempDir(), 'old.db')}`, join(tempDir(), 'backup.db')];
+  const queue = await openQueue({ store });
+  for (let count = 0; count < 24; count++) await queue.enqueue('mail', { payload: new Uint8Array(1_000_000) });
+  await queue.stop();
+  // The log stays below this limit, so only its last checkpoint fails.
+  const args = ['--fsize=21000000', process.execPath, 'dist/cli.js', 'copy', '--keep', store, `sqlite:${target}`];
+  expect(spawnSync('prlimit', args, { encoding: 'utf8' })).toMatchObject({
+    status: 1,
+    stdout: '',
+    stderr: expect.stringContaining(`ebbmark audit --store sqlite:${target}`),
+  });
+  expect((await run(['audit', '--store', `sqlite:${target}`])).code).toBe(0);
+  expect(existsSync(`${target}-wal`)).toBe(false);
+});
+
+it('installs no restored file while a part of it is only in the log', async () => {
+  const [backup, target] = [join(tempDir(), 'backup.db'), join(tempDir(), 'restored.db')];
+  await (await openQueue({ store: `sqlite:${backup}` })).stop();
+  const staged = await stageRestore(backup, `sqlite:${target}`);
+  writeFileSync(`${staged.path}-wal`, 'the repairs of the audit');
+  expect(staged.install).toThrow('The disk may be full');
+  expect(existsSync(target)).toBe(false);
 });
 
 it('refuses to write into the side file of a store, as backup and restore do', async () => {

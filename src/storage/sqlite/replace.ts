@@ -53,6 +53,9 @@ export async function stageSqliteStore(from: string, to: string, options: CopyOp
 }
 
 function installStore(path: string, target: string): string | null {
+  // SQLite reports no error if the checkpoint at the close fails. The file is then unusable without its WAL.
+  if (hasWal(path))
+    throw new StoreUnavailableError(`failed to finish the new file, so ${target} is unchanged. The disk may be full`);
   if (!existsSync(target)) {
     if (hasWal(target)) renameSync(`${target}-wal`, `${aside(target)}-wal`);
     rename(path, target);
