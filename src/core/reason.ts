@@ -68,12 +68,18 @@ export function failureKind(task: { readonly reason: string | null; readonly his
   const chain = error ? [error, ...(error.causes ?? [])] : [];
   const code = chain.find((one) => one.code !== undefined)?.code;
   // One code of a library, such as `EENVELOPE`, covers both passing and lasting failures. The status tells them apart.
-  const status = chain.find((one) => one.status !== undefined)?.status?.toString();
+  const status =
+    chain.find((one) => one.status !== undefined)?.status?.toString() ??
+    statusIn(reason) ??
+    error?.causes?.map(({ message }) => statusIn(masked(message))).find(Boolean);
   const name = error?.name === 'Error' ? undefined : error?.name;
   if (!error || place === null)
     return wordsOf([...[name, code, status].filter((one) => !reason.includes(one ?? '')), reason]);
-  return `${wordsOf([error.name, code, status ?? /\b[45]\d\d\b/.exec(reason)?.[0]])} at ${place}`;
+  return `${wordsOf([error.name, code, status])} at ${place}`;
 }
+
+/** The first status code that the masking of a text has kept. */
+const statusIn = (text: string): string | undefined => /\b[45]\d\d\b/.exec(text)?.[0];
 
 const wordsOf = (parts: readonly (string | undefined)[]): string =>
   [...new Set(parts)].filter((part) => part !== undefined).join(' ');

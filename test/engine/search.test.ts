@@ -97,6 +97,7 @@ const PYTHON = `Traceback (most recent call last):
   File "/app/hooks.py", line 12, in deliver
   File "/venv/lib/python3.12/site-packages/httpx/_api.py", line 7, in post`;
 const thrownAt = (frame: string) => ({ name: 'Error', stack: `Error: x\n    at ${frame}` });
+const causedBy = (cause: object) => ({ ...thrownAt('h (/app/a.js:1:1)'), causes: [{ message: '', ...cause }] });
 
 test.each([
   ['550 <ada@example.org> unknown', undefined, '550 <…> unknown'],
@@ -129,8 +130,10 @@ test.each([
   ['status 503', { ...thrownAt('h (/app/a.js:1:1)'), code: '503' }, 'Error 503 at /app/a.js:1'],
   ['Not Found', { ...thrownAt('h (/app/a.js:1:1)'), status: 404 }, 'Error 404 at /app/a.js:1'],
   ['no frames', { name: 'Error', status: 404 }, '404 no frames'],
-  ['wrapped', { ...thrownAt('h (/app/a.js:1:1)'), causes: [{ status: 429 }] }, 'Error 429 at /app/a.js:1'],
-  ['fetch failed', { ...thrownAt('h (/app/a.js:1:1)'), causes: [{ code: 'EPIPE' }] }, 'Error EPIPE at /app/a.js:1'],
+  ['wrapped', causedBy({ status: 429 }), 'Error 429 at /app/a.js:1'],
+  ['fetch failed', causedBy({ code: 'EPIPE' }), 'Error EPIPE at /app/a.js:1'],
+  ['send failed', causedBy({ message: 'HTTP 503' }), 'Error 503 at /app/a.js:1'],
+  ['lookup failed', causedBy({ message: 'no order 404' }), 'Error at /app/a.js:1'],
   ['no frames', { name: 'TimeoutException' }, 'TimeoutException no frames'],
   [
     "'KEY'",
