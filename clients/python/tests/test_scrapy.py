@@ -244,7 +244,9 @@ def test_a_page_whose_items_are_not_stored_becomes_a_dead_letter(server: Server,
             assert "5 pages failed and are dead letters" in crawler.communicate(timeout=PATIENCE)[1]
     tasks = server.tasks(f"{topic}/127.0.0.1")
     assert Counter(task["state"] for task in tasks) == {"done": 2, "dead": 5}
-    assert {"KeyError: 'in the callback'", "OSError: in the pipeline"} < {task["reason"] for task in tasks}
+    errors = {task["reason"]: task["attempts"][-1]["error"] for task in tasks}
+    for reason, name in (("'in the callback'", "KeyError"), ("in the pipeline", "OSError")):
+        assert errors[reason]["name"] == name and f"raise {name}" in errors[reason]["stack"]
 
 
 def test_a_page_whose_callback_closes_the_spider_becomes_a_dead_letter(server: Server, topic: str) -> None:

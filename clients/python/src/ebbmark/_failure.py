@@ -29,10 +29,10 @@ _STATUS_PATHS = (
 _STATUSES = range(300, 600)
 
 
-def failure_fields(reason: object) -> bytes:
-    """The fields of a nack, as JSON, each followed by a comma."""
+def failure_fields(reason: object, *, is_final: bool = False) -> bytes:
+    """The fields of a nack, as JSON, each followed by a comma. With `is_final`, the task becomes a dead letter."""
     if not isinstance(reason, BaseException):
-        return encode_fields(reason=_message(reason))
+        return encode_fields(reason=_message(reason), dead=is_final or None)
     # A TaskGroup wraps the error of its child.
     while len(members := _members(reason)) == 1:
         reason = members[0]
@@ -41,7 +41,7 @@ def failure_fields(reason: object) -> bytes:
         reason=_message(reason) or (causes and causes[0]["message"]) or type(reason).__name__,
         error={**_identity(reason), "stack": _utf8(_stack(reason)), **({"causes": causes} if causes else {})},
         delayMs=milliseconds(reason.seconds, "seconds") if isinstance(reason, RetryAfterError) else None,
-        dead=isinstance(reason, UnrecoverableError) or None,
+        dead=is_final or isinstance(reason, UnrecoverableError) or None,
     )
 
 

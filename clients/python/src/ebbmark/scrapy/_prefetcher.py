@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from .._batcher import answer_to_come
 from .._errors import ClientClosedError, ClientDrainingError, EbbmarkError
+from .._failure import failure_fields
 from .._json import encode_fields
 from .._log import log
 from .._publishing import refusal_of
@@ -119,7 +120,7 @@ class Prefetcher:
 
     def give_up(self, lease: Lease, reason: object) -> None:
         """No further attempt would help: the request goes to the dead letters."""
-        fields = encode_fields(reason=reason_of(reason), dead=True)
+        fields = failure_fields(reason, is_final=True)
         self._submit(self._leasing.settle, lease, "nack", fields, _to_report())
 
     def watch(self) -> None:
