@@ -66,7 +66,9 @@ class Reopened:
         crawler = MockCrawler(self.priority_queue_cls, None)
         crawler.settings.set("EBBMARK_CRAWL", jobdir)
         crawler.engine._slot = SimpleNamespace(inprogress=set(), nextcall=SimpleNamespace(schedule=lambda: None))
-        crawler.engine.scraper = SimpleNamespace(enqueue_scrape=None, call_spider_async=None, handle_spider_error=None)
+        crawler.engine.scraper = SimpleNamespace(
+            enqueue_scrape=None, call_spider_async=None, handle_spider_error=None, start_itemproc_async=None
+        )
         crawler.engine.downloader.middleware = SimpleNamespace(middlewares=())
         crawler.extensions = SimpleNamespace(middlewares=())
         crawler.request_fingerprinter = build_from_crawler(RequestFingerprinter, crawler)
