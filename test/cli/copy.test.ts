@@ -68,6 +68,7 @@ it.skipIf(spawnSync('prlimit').error)('says that a failed copy leaves its source
   expect((await run(args)).out).toMatch(/^Copied 100 task rows/);
 });
 
+// Only Linux has prlimit, which stands in for a full disk.
 it.skipIf(spawnSync('prlimit').error)('reports no success while a part of the copy is only in the log', async () => {
   const [store, target] = [`sqlite:${join(tempDir(), 'old.db')}`, join(tempDir(), 'backup.db')];
   const queue = await openQueue({ store });
