@@ -12,11 +12,13 @@ import atexit
 import concurrent.futures
 import os
 import selectors
+import signal
 import socket
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
+from contextlib import ExitStack
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -56,8 +58,7 @@ class Engine:
         """The running tasks that may kill this process, of all its clients."""
         self._inbox: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._is_woken = False
-        self._thread = threading.Thread(target=self._run, name="ebbmark", daemon=True)
-        self._thread.start()
+        self._thread = start_thread(self._run, "ebbmark")
 
     def submit(self, function: Callable[..., object], *arguments: Any) -> None:
         """Has the engine's thread call the function. Takes no lock, so a signal handler may call this."""
@@ -121,6 +122,22 @@ class Engine:
                 function(*arguments)
             except Exception:
                 log.exception("the client's thread met an error")
+
+
+def start_thread(target: Callable[[], None], name: str) -> threading.Thread:
+    """Starts a daemon thread that leaves SIGTERM to the program's threads.
+
+    A process of Celery's pool blocks SIGTERM while it holds a lock of the pool. If this thread took the signal, the
+    process would die with that lock, and the pool would hang for ever.
+    """
+    thread = threading.Thread(target=target, name=name, daemon=True)
+    with ExitStack() as stack:
+        if hasattr(signal, "pthread_sigmask"):
+            # The thread inherits the mask. Under gevent it is a greenlet, so it must not set a mask itself.
+            mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+            stack.callback(signal.pthread_sigmask, signal.SIG_SETMASK, mask)
+        thread.start()
+    return thread
 
 
 async def awaited(future: concurrent.futures.Future[T]) -> T:

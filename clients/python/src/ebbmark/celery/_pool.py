@@ -14,7 +14,8 @@ import sys
 import time
 from contextlib import suppress
 from importlib import import_module
-from threading import Thread
+
+from .._engine import start_thread
 
 _POLL_SECONDS = 0.2
 
@@ -37,4 +38,4 @@ def _watch_parent(**_: object) -> None:
     # After an error, Celery could not set the signal either.
     with suppress(OSError):
         import_module("billiard.util").set_pdeathsig(0)
-        Thread(target=watch, name="ebbmark-parent-watch", daemon=True).start()
+        start_thread(watch, "ebbmark-parent-watch")
