@@ -33,16 +33,28 @@ def failure_fields(reason: object, *, is_final: bool = False) -> bytes:
     """The fields of a nack, as JSON, each followed by a comma. With `is_final`, the task becomes a dead letter."""
     if not isinstance(reason, BaseException):
         return encode_fields(reason=_message(reason), dead=is_final or None)
-    # A TaskGroup wraps the error of its child.
-    while len(members := _members(reason)) == 1:
-        reason = members[0]
-    causes = [{**_identity(cause), "message": _message(cause)} for cause in islice(_causes(reason), _CAUSES)]
-    return encode_fields(
-        reason=_message(reason) or (causes and causes[0]["message"]) or type(reason).__name__,
-        error={**_identity(reason), "stack": _utf8(_stack(reason)), **({"causes": causes} if causes else {})},
-        delayMs=milliseconds(reason.seconds, "seconds") if isinstance(reason, RetryAfterError) else None,
-        dead=is_final or isinstance(reason, UnrecoverableError) or None,
+    error = _unwrapped(reason)
+    return error_fields(error) + encode_fields(
+        delayMs=milliseconds(error.seconds, "seconds") if isinstance(error, RetryAfterError) else None,
+        dead=is_final or isinstance(error, UnrecoverableError) or None,
     )
+
+
+def error_fields(error: BaseException) -> bytes:
+    """Only the fields that describe the error. The caller decides whether and when the task runs again."""
+    error = _unwrapped(error)
+    causes = [{**_identity(cause), "message": _message(cause)} for cause in islice(_causes(error), _CAUSES)]
+    return encode_fields(
+        reason=_message(error) or (causes and causes[0]["message"]) or type(error).__name__,
+        error={**_identity(error), "stack": _utf8(_stack(error)), **({"causes": causes} if causes else {})},
+    )
+
+
+def _unwrapped(error: BaseException) -> BaseException:
+    """A TaskGroup wraps the error of its child."""
+    while len(members := _members(error)) == 1:
+        error = members[0]
+    return error
 
 
 def _stack(error: BaseException) -> str:
