@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import signal
 import subprocess
 import sys
 import time
@@ -21,6 +23,9 @@ from support import PATIENCE, REPOSITORY, Server, eventually, programs_of
 PROGRAMS = programs_of(REPOSITORY / "docs/celery.md")
 TASKS = """
 import asyncio, json, os, time
+from pathlib import Path
+from celery import signals
+from celery.exceptions import Ignore
 from reports import app
 
 app.conf.broker_transport_options = {"lease_time": float(os.environ.get("LEASE_TIME", 30))}
@@ -51,6 +56,39 @@ def run_loop():
 def crash():
     note("crash")
     os._exit(1)
+
+class Declined(Exception):
+    def __init__(self, *, card):  # Pickle cannot restore this class.
+        super().__init__(f"card {card} was declined")
+
+@app.task
+def fail(word):
+    note(word)
+    raise Declined(card=7) from KeyError("bank")
+
+@app.task(acks_on_failure_or_timeout=False)
+def reject(word):
+    fail.run(word)
+
+@app.task(bind=True, max_retries=1)
+def retry(self, word):
+    note(word)
+    raise self.retry(exc=OSError("busy"), countdown=0)
+
+@app.task
+def ignore(word):
+    raise Ignore
+
+@app.task
+def hold(word):
+    try:
+        hang.run(word)
+    finally:
+        note(f"{word} ended")
+
+@signals.task_received.connect
+def received(request, **_):
+    Path(f"{request.id}.received").touch()
 """
 
 
@@ -154,10 +192,94 @@ def test_a_killed_worker_loses_no_task(topic: str, is_long: bool, monkeypatch: p
         assert seconds < lease_seconds + 2
 
 
+@pytest.mark.parametrize("pool", ["prefork", "gevent", "threads"])
+def test_a_task_and_its_lease_end_together(server: Server, topic: str, pool: str) -> None:
+    """The cases share a worker, because its start takes longer than they do."""
+    Path("tasks.py").write_text(TASKS + 'app.conf.result_backend = "file://."')
+    Path("hang").touch()
+    options = ("--pool", pool, "--concurrency", "1", "--prefetch-multiplier", "2", "--logfile", "log")
+    with (
+        import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app,
+        working("tasks", f"{topic}/*", *options),
+    ):
+
+        def send(task: str, name: str, **options: object) -> None:
+            app.send_task(f"tasks.{task}", [name], task_id=name, queue=f"{topic}/{name}", **options)
+
+        check_failures(server, topic, send, has_time_limits=pool != "threads")
+        check_ended_leases(server, topic, send, can_stop=pool != "threads")
+        if pool == "prefork" and sys.platform == "linux":
+            # If a second thread took SIGTERM, the process could die with a lock of the pool.
+            assert threads_that_take_sigterm(notes()[-1][1]) == 1
+
+
+def noted() -> list[str]:
+    return [word for _, _, word in notes()]
+
+
+def check_failures(server: Server, topic: str, send: Callable[..., None], has_time_limits: bool) -> None:
+    def settled(name: str, count: int = 1) -> list[Any]:
+        eventually(lambda: sum(task["state"] in ("done", "dead") for task in server.tasks(f"{topic}/{name}")) == count)
+        return sorted(server.tasks(f"{topic}/{name}"), key=lambda task: task["state"])
+
+    for name in ("fail", "reject", "retry", "ignore"):
+        send(name, name)
+    for name in ("fail", "reject"):
+        [task] = settled(name)
+        assert (task["state"], task["reason"]) == ("dead", "card 7 was declined")
+        [error] = [attempt["error"] for attempt in task["attempts"]]
+        assert (error["name"], error["causes"]) == ("Declined", [{"name": "KeyError", "message": "'bank'"}])
+        assert "in fail" in error["stack"]
+    assert [(task["state"], task["reason"]) for task in settled("retry", 2)] == [("dead", "busy"), ("done", None)]
+    assert settled("ignore")[0]["state"] == "done"
+    assert Counter(noted()) == {"fail": 1, "reject": 1, "retry": 2}
+    if has_time_limits:
+        send("hang", "slow", time_limit=0.1)
+        assert [attempt["error"]["name"] for attempt in settled("slow")[0]["attempts"]] == ["TimeLimitExceeded"]
+
+
+def check_ended_leases(server: Server, topic: str, send: Callable[..., None], can_stop: bool) -> None:
+    def path_of(name: str) -> str:
+        return "/v1/topics/" + f"{topic}/{name}".replace("/", "%2F")
+
+    def task_path_of(name: str) -> str:
+        return f"{path_of(name)}/tasks/{server.tasks(f'{topic}/{name}')[0]['id']}"
+
+    def has_state(name: str, state: str) -> bool:
+        result = Path(f"celery-task-meta-{name}")
+        return result.exists() and f'"status": "{state}"' in result.read_text()
+
+    server.call("PUT", path_of("waiting"), {"maxRunMs": 200, "maxAttempts": 1})
+    send("hold", "cancelled")
+    eventually(lambda: "cancelled" in noted())
+    send("work", "waiting")
+    eventually(Path("waiting.received").exists)
+    eventually(lambda: server.tasks(f"{topic}/waiting")[0]["state"] == "dead")
+    server.call("DELETE", task_path_of("cancelled"))
+    if can_stop:
+        eventually(lambda: "cancelled ended" in noted() and has_state("cancelled", "REVOKED"))
+        send("hold", "retried")
+        eventually(lambda: "retried" in noted())
+        server.call("PUT", path_of("retried"), {"paused": True})
+        server.call("POST", f"{task_path_of('retried')}/end-attempt", {})
+        eventually(lambda: "retried ended" in noted() and has_state("retried", "RETRY"))
+    else:
+        eventually(lambda: "failed to stop task tasks.hold[cancelled]" in Path("log").read_text())
+        Path("hang").unlink()
+    send("work", "next")
+    eventually(lambda: "next" in noted())
+    assert "waiting" not in noted()
+
+
 def is_running(pid: int) -> bool:
     with suppress(OSError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
     return False
+
+
+def threads_that_take_sigterm(pid: int) -> int:
+    statuses = "".join(path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/status"))
+    return sum(not int(mask, 16) >> (signal.SIGTERM - 1) & 1 for mask in re.findall(r"SigBlk:\s(\w+)", statuses))
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux kills a process with its parent")

@@ -18,10 +18,10 @@ from kombu.transport import virtual
 from .._core import Core
 from .._engine import wait_for
 from .._errors import ClientClosedError, ClientDrainingError, EbbmarkError
+from .._failure import failure_fields
 from .._json import encode_fields
 from .._leasing import Lease, Leasing
 from .._log import log
-from .._tagged_json import reason_of
 from ._message_ids import message_id_of
 from ._messages import Message, check_protocol, is_in_worker, is_reply_queue, message_of, payload_of, timing_of
 from ._queues import count_waiting, purge
@@ -220,6 +220,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         except Exception as error:
             self._give_up(leased, error)
             return None
+        message.lease = leased[1]
         self._held[message.delivery_tag] = leased
         self.qos.append(message, message.delivery_tag)
         if no_ack:
@@ -241,9 +242,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             self._give_up(self._held.pop(message.delivery_tag), error)
 
     def _give_up(self, leased: Leased, error: Exception) -> None:
-        reason = reason_of(f"the payload is no message of Celery: {reason_of(error)}")
+        reason = f"the payload is no message of Celery: {type(error).__name__}: {error!s:.900}"
         log.error("failed to read a task of %s, which becomes a dead letter: %s", leased[1].task["topic"], reason)
-        self._settle(leased, "nack", encode_fields(dead=True, reason=reason))
+        self._settle(leased, "nack", failure_fields(reason, is_final=True))
 
     def _stop_taking(self) -> None:
         """The next call takes messages for the consumers that there are then."""
@@ -294,7 +295,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             error = self.qos.get(delivery_tag).decode_error
             if error is not None and is_in_worker():
                 self._give_up(leased, error)
-            else:
+            elif not leased[1].signal.aborted:
                 self._settle(leased, "ack")
         self.qos.ack(delivery_tag)
         self._take()
@@ -302,11 +303,12 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         """With `requeue`, the message comes back at once, and the attempt counts. Else it is a dead letter."""
         leased = self._held.pop(delivery_tag, None)
-        # The backend `rpc://` reads the state of a task with `basic_get`, and requeues it. That is no failed attempt.
-        is_peek = leased is not None and requeue and self.qos.get(delivery_tag).is_polled
+        message: Any = leased and self.qos.get(delivery_tag)
         self.qos.ack(delivery_tag)
         if leased is not None:
-            fields = encode_fields(delayMs=0) if requeue else encode_fields(dead=True, reason="the worker rejected it")
+            # The backend `rpc://` reads a task's state with `basic_get`, and requeues it. That is no failed attempt.
+            is_peek = requeue and message.is_polled
+            fields = message.failure + (encode_fields(delayMs=0) if requeue else encode_fields(dead=True))
             wait_for(self._settle(leased, "release") if is_peek else self._settle(leased, "nack", fields))
         self._take()
 

@@ -13,6 +13,8 @@ from typing import Any
 
 from kombu.transport import virtual
 
+from .._json import encode_fields
+from .._lease import Lease
 from .._tagged_json import TaggedJson
 
 _JSON = TaggedJson()
@@ -26,6 +28,9 @@ class Message(virtual.Message):  # type: ignore[misc]
     decode_error: Exception | None = None
     is_polled = False
     """Whether `basic_get` has returned it."""
+    lease: Lease | None = None
+    failure = encode_fields(reason="the worker rejected it")
+    """The fields that tell the server why the message is rejected."""
 
     def decode(self) -> Any:
         try:

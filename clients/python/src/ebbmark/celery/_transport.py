@@ -20,6 +20,7 @@ from .._client import Client
 from .._engine import wait_for
 from .._errors import ClientClosedError, EbbmarkError, QueueError, ServerUnreachableError
 from .._log import log
+from ._attempts import follow_attempts
 from ._channel import Channel
 from ._messages import is_in_worker
 from ._pool import protect_pool
@@ -50,6 +51,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.revocations: Revocations
         _transports.add(self)
         protect_pool()
+        follow_attempts()
 
     def establish_connection(self) -> Any:
         options = self.client.transport_options

@@ -1,0 +1,133 @@
+"""An attempt is one run of a Celery task under one lease. This module keeps the task and the lease in step.
+
+Celery tells its broker only "acknowledge" or "reject", and a broker cannot tell Celery to stop. So the transport
+listens to Celery's signals, and wraps the callbacks that the pool calls on each request.
+"""
+# Celery has no types.
+# pyright: basic
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from functools import partial
+from importlib import import_module
+from threading import Timer
+from typing import Any
+
+from .._failure import error_fields
+from .._lease import Lease
+from .._log import log
+from ._messages import Message
+
+_HAS_ENDED = "ebbmark_has_ended"
+"""A field of the request. The pool copies the request only when it has a free slot."""
+_GRACE_SECONDS = 0.2
+"""The pool reports a skipped task as started, and then as finished. A signal in between could hit the next task."""
+
+
+class _Skipped(BaseException):
+    """Keeps a task from starting. Celery would ignore an `Exception` from a signal's receiver."""
+
+
+def follow_attempts() -> None:
+    """Call this before the pool starts. Does nothing without Celery."""
+    if signals := sys.modules.get("celery.signals"):
+        signals.task_received.connect(_on_received)
+        signals.task_prerun.connect(_skip_if_ended)
+        signals.task_failure.connect(_describe_failure)
+
+
+def _on_received(sender: Any, request: Any, **_: object) -> None:
+    if isinstance(request.message, Message) and request.message.lease is not None:
+        _Attempt(request, request.message.lease, sender.pool).attach()
+
+
+def _skip_if_ended(task: Any, **_: object) -> None:
+    """Runs in the pool."""
+    if task.request.get(_HAS_ENDED):
+        raise _Skipped
+
+
+def _describe_failure(exception: BaseException, einfo: Any = None, **_: object) -> None:
+    """Runs in the pool. Celery pickles `einfo` for the worker, which loses the causes, the stack and some classes."""
+    if einfo is not None:
+        einfo.ebbmark_failure = error_fields(sys.exc_info()[1] or exception)
+
+
+class _Attempt:
+    def __init__(self, request: Any, lease: Lease, pool: Any) -> None:
+        self._request = request
+        self._lease = lease
+        self._pool = pool
+        self._state = import_module("celery.worker.state")
+        self._errors = import_module("celery.exceptions")
+
+    def attach(self) -> None:
+        request = self._request
+        request.on_accepted = partial(self._on_accepted, request.on_accepted)
+        request.on_success = partial(self._on_success, request.on_success)
+        request.on_failure = partial(self._on_failure, request.on_failure)
+        request.on_timeout = partial(self._on_timeout, request.on_timeout)
+        self._lease.signal._on_abort(lambda: request.request_dict.update({_HAS_ENDED: True}))
+
+    # ── the task ends first ─────────────────────────────────────────────────────────────────────────────────────────
+
+    def _on_success(self, proceed: Callable[..., None], *arguments: object, **options: object) -> None:
+        """The pool also calls this for a task that has raised. Celery then calls `on_failure`."""
+        if self._lease.signal.aborted:
+            self._discard()
+        else:
+            proceed(*arguments, **options)
+
+    def _on_failure(self, proceed: Callable[..., None], einfo: Any, *arguments: object, **options: object) -> None:
+        if self._lease.signal.aborted:
+            self._discard()
+            return
+        error = einfo.exception
+        if isinstance(error, import_module("billiard.einfo").ExceptionWithTraceback):
+            error = error.exc
+        if not isinstance(error, (self._errors.Retry, self._errors.Ignore)):
+            task = self._request.task
+            # With these settings, Celery acknowledges a lost task only if it has a result or a retry.
+            recovers = task.reject_on_worker_lost or getattr(task, "retry_on_worker_lost", False)
+            is_lost = isinstance(error, (self._errors.WorkerLostError, SystemExit, KeyboardInterrupt))
+            self._request.message.failure = getattr(einfo, "ebbmark_failure", None) or error_fields(error)
+            if not (is_lost and recovers):
+                self._reject_instead_of_acknowledging()
+        proceed(einfo, *arguments, **options)
+
+    def _on_timeout(self, proceed: Callable[..., None], soft: bool, timeout: float) -> None:
+        if not soft:
+            self._request.message.failure = error_fields(self._errors.TimeLimitExceeded(timeout))
+            self._reject_instead_of_acknowledging()
+        proceed(soft, timeout)
+
+    def _reject_instead_of_acknowledging(self) -> None:
+        """A rejected task does not run again either. But it is a dead letter, and does not count as done."""
+        self._request.acknowledge = self._request.reject
+
+    # ── the lease ends first ────────────────────────────────────────────────────────────────────────────────────────
+
+    def _on_accepted(self, proceed: Callable[..., None], *arguments: object) -> None:
+        proceed(*arguments)
+        # A timer has its own thread. The worker's thread may wait for the pool, and the client's thread must not wait.
+        self._lease.signal._on_abort(lambda: Timer(_GRACE_SECONDS, self._stop).start())
+
+    def _stop(self) -> None:
+        request, reason = self._request, self._lease.signal.reason
+        if reason is None or request not in self._state.active_requests:
+            return
+        is_final = reason.code in ("cancelled", "purged") or self._lease.is_last_attempt
+        try:
+            # `terminate` stores the state REVOKED, which ends each wait for the result. `cancel` stores RETRY.
+            (request.terminate if is_final else request.cancel)(self._pool)
+        except NotImplementedError:
+            log.warning("failed to stop task %s, because its pool cannot: %s", request.humaninfo(), reason)
+        else:
+            log.warning("stopped task %s: %s", request.humaninfo(), reason)
+
+    def _discard(self) -> None:
+        """Frees the slot of a task that was skipped or stopped. Celery would take its outcome for a real one."""
+        self._state.task_ready(self._request)
+        self._request.acknowledge()
