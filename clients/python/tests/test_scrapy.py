@@ -339,7 +339,11 @@ def test_a_request_or_item_that_cannot_be_kept_stops_the_crawler_and_keeps_the_p
         with crawling(topic, "DOWNLOAD_DELAY=0", run=f"quotes.py {feed}") as crawler:
             log = crawler.communicate(timeout=PATIENCE)[1]
     assert "the crawler stops" in log and f"'finish_reason': '{reason}'" in log
-    assert {task["state"] for task in server.tasks(f"{topic}/127.0.0.1")} <= {"ready", "delayed"}
+    tasks = server.tasks(f"{topic}/127.0.0.1")
+    assert {task["state"] for task in tasks} <= {"ready", "delayed"}
+    errors = [attempt["error"] for task in tasks for attempt in task["attempts"]]
+    if feed:
+        assert errors[0]["code"] == "ENOSPC" and "in _store_item" in errors[0]["stack"]
 
 
 JARS = """

@@ -12,10 +12,8 @@ from typing import TYPE_CHECKING
 from .._batcher import answer_to_come
 from .._errors import ClientClosedError, ClientDrainingError, EbbmarkError
 from .._failure import failure_fields
-from .._json import encode_fields
 from .._log import log
 from .._publishing import refusal_of
-from .._tagged_json import reason_of
 
 if TYPE_CHECKING:
     from .. import _wire as wire
@@ -52,7 +50,7 @@ class Prefetcher:
         """Whether the server has no requests left."""
         self.error: BaseException | None = None
         """Why no further request will arrive."""
-        self.failure: str | None = None
+        self.failure: BaseException | None = None
         """Why the crawler has to stop. Requests that it finishes from then on fail, so that they come back."""
         self.duplicates = 0
         """Requests that the server knew already."""
@@ -192,7 +190,7 @@ class Prefetcher:
     def _settle(self) -> None:
         oldest = next(iter(self._adding), math.inf)
         while self._done and self._done[0][0] < oldest:
-            kind, fields = ("nack", encode_fields(reason=reason_of(self.failure))) if self.failure else ("ack", b"")
+            kind, fields = ("nack", failure_fields(self.failure)) if self.failure else ("ack", b"")
             self._leasing.settle(self._done.popleft()[1], kind, fields, _to_report())
         self._take(0)
 

@@ -180,7 +180,7 @@ class Scheduler(BaseScheduler):
             return request
         if self._prefetcher.error is not None:
             # Scrapy would only log an exception, and call again for ever.
-            self._stop("lease_refused", f"failed to lease requests: {self._prefetcher.error}")
+            self._stop("lease_refused", "failed to lease requests", self._prefetcher.error)
         return None
 
     def has_pending_requests(self) -> bool:
@@ -203,7 +203,7 @@ class Scheduler(BaseScheduler):
         try:
             self._feeds.export(item)
         except OSError as error:
-            self._stop("feed_failed", f"failed to write a feed: {error}")
+            self._stop("feed_failed", "failed to write a feed", error)
         except Exception as error:
             self._failures.fail_page(response, error)
             raise
@@ -219,16 +219,16 @@ class Scheduler(BaseScheduler):
 
     def _refuse(self, request: Request, error: BaseException) -> None:
         if not isinstance(error, ClientClosedError):
-            self._stop("request_refused", f"failed to queue {request!s:.300}: {error}")
+            self._stop("request_refused", f"failed to queue {request!s:.300}", error)
 
-    def _stop(self, reason: str, message: str) -> None:
+    def _stop(self, reason: str, message: str, error: BaseException) -> None:
         """Closes the spider. The pages in progress come back, because any of them may lack a link or an item.
 
         Both threads call this.
         """
         if not self._prefetcher.failure:
-            self._prefetcher.failure = message
-            log.error("%s; the crawler stops, and its next run repeats the unfinished pages", message)
+            self._prefetcher.failure = error
+            log.error("%s: %s; the crawler stops, and its next run repeats the unfinished pages", message, error)
             engine = self.crawler.engine
             assert engine is not None
             self._soon(lambda: deferred_from_coro(engine.close_spider_async(reason=reason)))
