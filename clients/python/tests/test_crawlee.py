@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 from crawlee import Request, RequestState
 from crawlee.crawlers import BasicCrawler, BasicCrawlingContext
-from crawlee.errors import UserDefinedErrorHandlerError
+from crawlee.errors import SessionError, UserDefinedErrorHandlerError
 from crawlee.proxy_configuration import ProxyConfiguration
 from crawlee.storages import RequestQueue
 from support import PATIENCE, REPOSITORY, Server, Site, eventually, programs_of
@@ -119,20 +119,28 @@ def test_a_refused_request_is_an_error_and_its_page_is_not_acknowledged(
     in_queue(use)
 
 
-def test_a_page_that_crawlee_gives_up_becomes_a_dead_letter(server: Server) -> None:
+def test_a_page_that_crawlee_gives_up_becomes_a_dead_letter_with_its_last_error(server: Server) -> None:
     async def main() -> None:
         queue = await RequestQueue.open(name="given-up", storage_client=EbbmarkStorageClient())
-        crawler = BasicCrawler(request_manager=queue, max_request_retries=1, configure_logging=False)
+        crawler = BasicCrawler(
+            request_manager=queue, max_request_retries=1, max_session_rotations=1, configure_logging=False
+        )
 
         @crawler.router.default_handler
         async def handle(context: BasicCrawlingContext) -> None:
             if "bad" in context.request.url:
-                raise OSError("no room")
+                raise OSError(f"no room at retry {context.request.retry_count}") from KeyError("disk")
+            if "blocked" in context.request.url:
+                raise SessionError("banned")
 
-        await crawler.run(["http://bad/", "http://good/"])
+        await crawler.run(["http://bad/", "http://blocked/", "http://good/"])
 
     asyncio.run(main())
-    assert [server.tasks(f"given-up/{host}")[0]["state"] for host in ("bad", "good")] == ["dead", "done"]
+    bad, blocked, good = (server.tasks(f"given-up/{host}")[0] for host in ("bad", "blocked", "good"))
+    assert [task["state"] for task in (bad, blocked, good)] == ["dead", "dead", "done"]
+    assert (bad["reason"], blocked["reason"]) == ("no room at retry 1", "banned")
+    error = bad["attempts"][-1]["error"]
+    assert (error["name"], error["causes"][0]["name"]) == ("OSError", "KeyError") and "in handle" in error["stack"]
 
 
 @pytest.mark.parametrize("culprit", ["error-handler", "proxy"])
@@ -220,6 +228,21 @@ def test_each_request_is_settled_by_its_own_lease(server: Server) -> None:
 
     asyncio.run(main())
     assert [server.tasks(f"same/{host}")[0]["state"] for host in ("foreign", "a", "b")] == ["dead", "done", "ready"]
+    assert "in _request_of" in server.tasks("same/foreign")[0]["attempts"][0]["error"]["stack"]
+
+
+def test_a_request_whose_changes_cannot_be_saved_fails_with_the_error(server: Server) -> None:
+    async def main() -> None:
+        queue = await EbbmarkStorageClient().create_rq_client(name="grown")
+        await queue.add_batch_of_requests([Request.from_url("http://a/")])
+        request = await queue.fetch_next_request()
+        assert request is not None
+        request.user_data["a"] = "x" * 1_100_000
+        await queue.reclaim_request(request)
+
+    asyncio.run(main())
+    [task] = server.tasks("grown/a")
+    assert task["state"] == "ready" and "in reclaim_request" in task["attempts"][0]["error"]["stack"]
 
 
 def test_a_page_is_acknowledged_after_the_links_that_crawlee_adds_in_the_background(

@@ -131,9 +131,3 @@ def _is_exact(kind: type, value: Any) -> bool:
 def _is_plain_key(key: Any) -> bool:
     is_text = key.__class__ is str and _is_exact(str, key)
     return is_text and not (key.startswith("$") or key.isdigit() or key in _REFUSED_KEYS)
-
-
-def reason_of(error: object) -> str:
-    """A text or an error as the reason of a failed task: short, and valid UTF-8."""
-    text = f"{type(error).__name__}: {error}" if isinstance(error, BaseException) else str(error)
-    return text[:1000].encode(errors="replace").decode()

@@ -17,10 +17,12 @@ from crawlee.storage_clients.models import AddRequestsResponse, ProcessedRequest
 from .._batcher import answer_to_come
 from .._engine import awaited
 from .._errors import LeaseLostError, QueueError
+from .._failure import error_fields, failure_fields
 from .._json import encode_content, encode_fields
 from .._log import log
 from .._publishing import refusal_of
-from .._tagged_json import TaggedJson, reason_of
+from .._tagged_json import TaggedJson
+from ._last_error import last_error
 
 if TYPE_CHECKING:
     from .. import _wire as wire
@@ -132,7 +134,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
             request = _request_of(task)
         except Exception as error:
             log.error("failed to read a request of %s, which becomes a dead letter: %s", task["topic"], error)
-            await self._settle(lease, "nack", encode_fields(dead=True, reason=reason_of(error)))
+            await self._settle(lease, "nack", failure_fields(error, is_final=True))
             return None
         self._in_progress[request.unique_key, request.url] = _InProgress(lease, _tasks_named(_BACKGROUND_ADD))
         if workers := _tasks_named(_WORKER):
@@ -162,7 +164,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         lease = self._take(request)
         # Crawlee also calls this for a page that it gives up. As a dead letter, the page can be crawled again.
         has_failed = request.state == RequestState.ERROR
-        fields = encode_fields(dead=True, reason="Crawlee gave it up; its log has the error") if has_failed else b""
+        fields = failure_fields(last_error(request), is_final=True) if has_failed else b""
         if lease is None or not await self._settle(lease, "nack" if has_failed else "ack", fields):
             return None
         request.handled_at = request.handled_at or datetime.now(timezone.utc)
@@ -180,7 +182,7 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         except (QueueError, TypeError, ValueError) as error:
             # Without that count, the request might come back for ever. So the queue counts.
             log.warning("failed to save what Crawlee knows of %s: %s", request.url, error)
-            was_held = await self._settle(lease, "nack", encode_fields(delayMs=0, reason=reason_of(error)))
+            was_held = await self._settle(lease, "nack", error_fields(error) + encode_fields(delayMs=0))
         return _processed(request, True, False) if was_held else None
 
     async def is_empty(self) -> bool:
