@@ -1,4 +1,5 @@
 export type { JsonValue, TaskPayload } from '../api/queue.ts';
+export { describeFailure } from '../core/attempt-error.ts';
 export { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 export type { TlsCredentials, TlsSource } from '../core/tls.ts';
 export type { Duration, Rate } from '../core/units.ts';

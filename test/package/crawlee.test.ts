@@ -199,7 +199,7 @@ test('each request is settled by its own lease, keeps its data, and a foreign ta
   expect(await Promise.all(states)).toEqual(['dead', 'done', 'ready']);
 });
 
-test('a page that Crawlee gives up becomes a dead letter, and one that succeeds at a retry is done', async () => {
+test('a page that Crawlee gives up becomes a dead letter with its last error, and one that succeeds at a retry is done', async () => {
   const server = await serverForTest();
   const program = await project.write(
     'given-up.mjs',
@@ -209,13 +209,18 @@ test('a page that Crawlee gives up becomes a dead letter, and one that succeeds 
        requestQueue: new EbbmarkRequestManager({ name: 'given-up', url: '${server.url}' }),
        maxRequestRetries: 1,
        requestHandler({ request }) {
-         if (request.url.includes('bad') || request.retryCount === 0) throw new Error('no room');
+         if (request.retryCount === 0) throw new Error('busy');
+         if (request.url.includes('bad')) throw new RangeError('no room', { cause: new Error('disk') });
        },
      }).run(['http://bad/', 'http://good/']);`,
   );
   await project.node(program);
   const states = ['bad', 'good'].map(async (host) => (await server.queue.tasks(`given-up/${host}`)).tasks[0]?.state);
   expect(await Promise.all(states)).toEqual(['dead', 'done']);
+  const error = { name: 'RangeError', stack: expect.stringContaining('given-up.mjs'), causes: [{ message: 'disk' }] };
+  expect((await server.queue.tasks('given-up/bad')).tasks).toMatchObject([
+    { reason: 'no room', attempts: [{ outcome: 'released' }, { error }] },
+  ]);
 });
 
 test.each([

@@ -14,6 +14,7 @@ declare module '@crawlee/core' {
     uniqueKey: string;
     handledAt?: string;
     state: RequestState;
+    pushErrorMessage(error: unknown, options?: { omitStack?: boolean }): void;
   }
 
   export enum RequestState {

@@ -3,6 +3,7 @@ import { HttpQueue, keyFromEnvironment, QueueError } from 'ebbmark/client';
 import { Forefront, NORMAL_PRIORITY } from './forefront.ts';
 import { Leases, MAX_BATCH } from './leases.ts';
 import {
+  failureOf,
   fromPayload,
   hasFailed,
   infoOf,
@@ -150,9 +151,9 @@ export class EbbmarkRequestManager {
     const task = this.#leases.active.get(request.id ?? '');
     if (task === undefined) return null;
     const { leaseId } = task;
-    const reason = 'Crawlee gave it up; its log has the error';
+    const failure = failureOf(request, 'Crawlee gave it up; its log has the error');
     const isSettled = await this.#leases.settle(
-      hasFailed(request) ? { nack: [{ leaseId, dead: true, reason }] } : { ack: [{ leaseId }] },
+      hasFailed(request) ? { nack: [{ leaseId, dead: true, ...failure }] } : { ack: [{ leaseId }] },
     );
     this.#leases.forget(task);
     if (!isSettled) return null;

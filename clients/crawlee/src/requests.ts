@@ -1,7 +1,7 @@
 /** Maps Crawlee's requests to tasks: a request's host selects the topic, and its unique key is the message id. */
 import { createHash } from 'node:crypto';
 import { Request, type RequestOptions, RequestState, type Source } from '@crawlee/core';
-import type { TaskPayload } from 'ebbmark/client';
+import { describeFailure, type TaskPayload } from 'ebbmark/client';
 
 const MAX_TOPIC_BYTES = 255;
 const MAX_MESSAGE_ID_BYTES = 1_500;
@@ -36,9 +36,22 @@ export function toPayload(request: Request): TaskPayload {
   return MAY_BE_REFUSED.test(text) ? text : JSON.parse(text);
 }
 
+const lastErrors = new WeakMap<Request, unknown>();
+
+/** Remembers its last error. Crawlee's `errorMessages` has only texts, without code, status and causes. */
+class LeasedRequest extends Request {
+  override pushErrorMessage(...args: Parameters<Request['pushErrorMessage']>): void {
+    lastErrors.set(this, args[0]);
+    super.pushErrorMessage(...args);
+  }
+}
+
 /** @throws if the payload is no request */
 export const fromPayload = (payload: unknown): Request =>
-  new Request(typeof payload === 'string' ? JSON.parse(payload) : payload);
+  new LeasedRequest(typeof payload === 'string' ? JSON.parse(payload) : payload);
+
+/** The fields of a nack: the request's error in this attempt, or else the given reason. */
+export const failureOf = (request: Request, reason: string) => describeFailure(lastErrors.get(request) ?? reason);
 
 /** Whether Crawlee has given up a request that it marks as handled. */
 export const hasFailed = ({ state }: Request): boolean =>
