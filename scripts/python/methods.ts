@@ -1,5 +1,5 @@
 /** Writes the Python method of an operation. Path parameters are positional, and options are keywords. */
-import { type Operation, optionFields } from '../../src/api/operations/operation.ts';
+import { isBulk, type Operation, optionFields } from '../../src/api/operations/operation.ts';
 import { type Schema, traitsOf } from '../../src/api/schemas/schema.ts';
 import type { Models } from './classes.ts';
 import { capitalized, docstring, isDuration, pythonName, pythonText } from './names.ts';
@@ -42,7 +42,7 @@ function callArguments(operation: Operation): string[] {
     ...fieldsArgument('query', operation.query),
     ...fieldsArgument('body', operation.body),
     ...(operation.waits === undefined ? [] : [`wait=${pythonName(operation.waits)},`]),
-    ...(operation.writes && operation.bulk ? ['is_bulk=True,'] : []),
+    ...(isBulk(operation) ? ['is_bulk=True,'] : []),
     ...(operation.writes && operation.repeatable !== true ? ['is_repeatable=False,'] : []),
   ];
 }

@@ -9,6 +9,7 @@ import {
   OPERATIONS,
   type Output,
 } from '../api/operations/index.ts';
+import { takesSignal } from '../api/operations/operation.ts';
 import type {
   Backup,
   EnqueueManyOptions,
@@ -251,7 +252,7 @@ function routeOf(name: HttpOperation) {
       const inBody: Record<string, unknown> = {};
       // Unknown options are sent too, so that the server refuses a misspelt one.
       for (const [field, value] of Object.entries(optionsOf(args))) {
-        if (value === undefined || (field === 'signal' && waits !== undefined)) continue;
+        if (value === undefined || (field === 'signal' && takesSignal(operation))) continue;
         if (body === undefined || Object.hasOwn(inQuery, field)) search.set(field, String(value));
         else inBody[field] = value;
       }
@@ -270,9 +271,9 @@ function routeOf(name: HttpOperation) {
     },
     decode: bytesConverter(output, fromWire) ?? ((value: unknown) => value),
     waitOf(args: readonly unknown[]): CallOptions {
-      if (operation.writes && operation.bulk) return { waitMs: BULK_MS };
+      if (!takesSignal(operation)) return {};
       const options = optionsOf(args);
-      return waits === undefined ? {} : ({ waitMs: options[waits], signal: options.signal } as CallOptions);
+      return { waitMs: waits === undefined ? BULK_MS : options[waits], signal: options.signal } as CallOptions;
     },
   };
 }

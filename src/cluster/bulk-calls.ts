@@ -2,7 +2,7 @@
  * A bulk call, such as a purge, may run for an hour. So a time-out cannot tell it from a call whose connection a firewall
  * has dropped without a reset. Instead, the caller asks the peer at intervals whether the call is still running.
  */
-import type { Environment } from '../api/environment.ts';
+import { type Environment, whenOver } from '../api/environment.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { LOST } from './peer-client.ts';
 
@@ -10,27 +10,30 @@ import { LOST } from './peer-client.ts';
 const DENIALS = 2;
 
 /**
- * Makes a bulk call, and aborts it if its request or its answer is lost.
+ * Makes a bulk call, and aborts it if its request or its answer is lost, or if `signal` aborts.
  * @param isRunning asks the peer. Null: the peer did not answer, which the link monitor handles
  */
 export async function probed<T>(
-  { timer }: Pick<Environment, 'timer'>,
+  env: Pick<Environment, 'timer'>,
   call: (signal: AbortSignal) => Promise<T>,
   isRunning: () => Promise<boolean | null>,
+  signal?: AbortSignal,
 ): Promise<T> {
   const ending = new AbortController();
+  const removeListener = whenOver(env, null, signal, () => ending.abort());
   let denials = 0;
   const probe = async (): Promise<void> => {
     const answer = await isRunning();
     if (answer !== null) denials = answer ? 0 : denials + 1;
     if (denials === DENIALS) ending.abort(LOST);
-    if (!ending.signal.aborted) cancel = timer(KNOBS.bulkProbeMs, probe);
+    if (!ending.signal.aborted) cancel = env.timer(KNOBS.bulkProbeMs, probe);
   };
-  let cancel = timer(KNOBS.bulkProbeMs, probe);
+  let cancel = env.timer(KNOBS.bulkProbeMs, probe);
   try {
     return await call(ending.signal);
   } finally {
     cancel();
+    removeListener();
     ending.abort();
   }
 }

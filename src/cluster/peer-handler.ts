@@ -8,7 +8,7 @@ import { Handouts } from './handouts.ts';
 import type { Membership } from './membership.ts';
 import { PEER_TIMEOUT_MS, type Peer } from './peer-client.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
-import { isPeerMethod, isWrite, PEER_METHODS, targetOf } from './peer-methods.ts';
+import { isPeerMethod, isWrite, PEER_METHODS, swapSignal, targetOf } from './peer-methods.ts';
 import type { Router } from './router.ts';
 import type { Stamp } from './write-fence.ts';
 
@@ -74,15 +74,13 @@ export class PeerHandler implements PeerAnswers {
     const isShare = method === 'share';
     const [called, ...rest] = (isShare ? args : [method, ...args]) as readonly [string, ...unknown[]];
     if (!isPeerMethod(called)) throw new QueueError('not-found');
-    const run = (args: readonly unknown[]) => this.#router[isShare ? 'share' : 'here'](called, args);
-    const { bulk, waits } = PEER_METHODS[called];
-    if (bulk) {
-      const callId = rest[0] as string;
-      this.#bulkCalls.add(callId);
-      return run(rest.slice(1)).finally(() => this.#bulkCalls.delete(callId));
-    }
-    // A call that waits must end when the calling peer disconnects.
-    return run(waits === undefined ? rest : rest.with(-1, { ...(rest.at(-1) as object), signal }));
+    // A call that waits, and a bulk call, must end when the calling peer disconnects.
+    const run = (args: readonly unknown[]) =>
+      this.#router[isShare ? 'share' : 'here'](called, swapSignal(called, args, signal)[0]);
+    if (!PEER_METHODS[called].bulk) return run(rest);
+    const callId = rest[0] as string;
+    this.#bulkCalls.add(callId);
+    return run(rest.slice(1)).finally(() => this.#bulkCalls.delete(callId));
   }
 }
 

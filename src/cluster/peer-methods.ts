@@ -9,6 +9,7 @@ import type { EngineQueue } from '../engine/queue.ts';
 
 /** The properties of an operation (see `OPERATIONS`) that routing needs. */
 interface Traits {
+  readonly params?: readonly unknown[];
   readonly writes?: boolean;
   readonly waits?: string;
   readonly repeatable?: boolean | ((...args: never[]) => boolean);
@@ -49,6 +50,22 @@ export const isWrite = (name: string): boolean => isPeerMethod(name) && PEER_MET
 /** The method that an RPC runs. The RPC `share` takes the method as its first argument. */
 export const targetOf = (method: string, args: readonly unknown[]): string =>
   method === 'share' ? String(args[0]) : method;
+
+/**
+ * Replaces the signal in the options of a call. A signal cannot be sent: the caller closes the connection instead, and
+ * the peer makes a new signal from that.
+ * @returns the new arguments, and the replaced signal
+ */
+export function swapSignal(
+  method: Method,
+  args: readonly unknown[],
+  signal?: AbortSignal,
+): readonly [args: readonly unknown[], replaced: AbortSignal | undefined] {
+  const { params = [], waits, bulk } = PEER_METHODS[method];
+  if ((waits === undefined && !bulk) || method === 'rescue') return [args, undefined];
+  const { signal: replaced, ...options } = args[params.length] as { readonly signal?: AbortSignal };
+  return [args.with(params.length, signal ? { ...options, signal } : options), replaced];
+}
 
 /** Whether a call is safe to retry although the peer may already have executed it. */
 export function isRepeatable(method: Method, args: readonly unknown[]): boolean {

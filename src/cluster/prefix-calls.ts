@@ -48,7 +48,7 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
 
     async purge(prefix, options) {
       try {
-        await router.each('purge', [prefix, {}]);
+        await router.each('purge', [prefix, { ...options, forget: false }]);
         if (!options.forget) return;
         await router.of(null, 'purge', [prefix, options]);
         await broadcast(prefix);

@@ -12,7 +12,7 @@ import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isDamageError } from '../engine/state/state.ts';
-import { failAfterChange, partlyDone } from '../engine/store-errors.ts';
+import { failAfterChange, partlyDone, stopIfAborted } from '../engine/store-errors.ts';
 import { probed } from './bulk-calls.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
@@ -26,6 +26,7 @@ import {
   KEY_STORE_METHODS,
   type Method,
   PEER_METHODS,
+  swapSignal,
 } from './peer-methods.ts';
 import { retryMs } from './triggered-job.ts';
 
@@ -192,22 +193,23 @@ export class Router {
   }
 
   /** Calls a method on a peer. @param isShare wraps the answer in a `Share`, which lists the shards that it covers */
-  #callPeer(peer: Peer, method: Method, args: readonly unknown[], isShare = false): Promise<unknown> {
+  async #callPeer(peer: Peer, method: Method, given: readonly unknown[], isShare = false): Promise<unknown> {
+    const [args, signal] = swapSignal(method, given);
     const { bulk, waits } = PEER_METHODS[method];
     const waitMs = waits === undefined ? 0 : Number((args.at(-1) as Record<string, unknown> | undefined)?.[waits]) || 0;
     const timeoutMs = bulk ? BULK_MS : ANSWER_MS + Math.max(0, Math.min(waitMs, WAIT_MS));
     const send = (args: readonly unknown[], signal?: AbortSignal) =>
       this.#send(peer, isShare ? 'share' : method, isShare ? [method, ...args] : args, timeoutMs, signal, method);
     if (bulk) {
+      stopIfAborted(signal);
       const { env } = this.#self;
       const callId = env.token();
       const isRunning = () => this.tryCall<boolean>(peer, 'isRunning', [callId]);
-      return probed(env, (signal) => send([callId, ...args], signal), isRunning);
+      return probed(env, (ending) => send([callId, ...args], ending), isRunning, signal);
     }
-    if (waits === undefined) return send(args);
-    const { signal, ...options } = args.at(-1) as { readonly signal?: AbortSignal };
+    if (waits === undefined || !signal?.aborted) return send(args, signal);
     // If the signal is already aborted, asks for the current state without waiting. A local call behaves the same way.
-    return signal?.aborted ? send(args.with(-1, { ...options, [waits]: 0 })) : send(args.with(-1, options), signal);
+    return send(args.with(-1, { ...(args.at(-1) as object), [waits]: 0 }));
   }
 
   /** Sends one RPC and records its duration. Fails at once if the link is cut. @param label names the call in the metrics */

@@ -59,7 +59,7 @@ export const bindOperations = (
   checkPrefixQuota: async (name, only) => engine.memory.checkPrefixQuota(name, only ?? null),
   pause: (name) => configure(engine, name, { paused: true }),
   resume: (name) => configure(engine, name, { paused: false }),
-  purge: (name, { forget = false }) => purgeTopics(engine, name, forget, (names) => services.purgeFinisher.add(names)),
+  purge: (name, options) => purgeTopics(engine, name, options, (names) => services.purgeFinisher.add(names)),
   redrive: (name, request) => redrive(engine, name, request),
   cursors: async (name) => ({
     ...(await engine.execute(() => cursors(engine, name))),

@@ -22,6 +22,17 @@ export function toQueueError(error: unknown): unknown {
  */
 export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
 
+/**
+ * Stops a bulk call between two steps, if its signal has aborted. Otherwise a purge would go on after its caller has got an
+ * error, and cancel the tasks that the caller enqueues next.
+ * @throws QueueError `outcome-unknown`
+ */
+export function stopIfAborted(signal: AbortSignal | undefined): void {
+  if (!signal?.aborted) return;
+  const detail = 'The call was aborted, and may have changed only some of its tasks. Repeat it to change the rest.';
+  throw new QueueError('outcome-unknown', detail, [], signal.reason);
+}
+
 /** The errors of an outage or an overload that tell the caller that nothing was written. */
 const NOTHING_WRITTEN: ReadonlySet<string> = new Set([
   'store-unavailable',

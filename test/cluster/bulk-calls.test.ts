@@ -1,13 +1,22 @@
 /** Calls that change tasks on all servers, and count them. */
+import { once } from 'node:events';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import type { Queue } from '../../src/api/queue.ts';
+import type { Queue, TopicInfo } from '../../src/api/queue.ts';
 import { probed } from '../../src/cluster/bulk-calls.ts';
+import { swapSignal } from '../../src/cluster/peer-methods.ts';
 import { Router } from '../../src/cluster/router.ts';
 import { QueueError } from '../../src/core/errors.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { startServers } from './support/servers.ts';
 
 const { share } = Router.prototype;
+
+async function deadLetterIn(queue: Queue, topic: string): Promise<void> {
+  await queue.enqueue(topic, { payload: 1, maxAttempts: 1 });
+  const [task] = await queue.lease({ topics: [topic] });
+  await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'broken' }] });
+}
 
 /**
  * Starts two servers with one dead letter each.
@@ -15,12 +24,7 @@ const { share } = Router.prototype;
  */
 async function twoDeadLetters(disturb: (answer: Awaited<ReturnType<typeof share>>) => typeof answer): Promise<Queue> {
   const { servers, topicAt } = await startServers(2);
-  for (const server of servers) {
-    const topic = await topicAt(server, 't/');
-    await server.queue.enqueue(topic, { payload: 1, maxAttempts: 1 });
-    const [task] = await server.queue.lease({ topics: [topic] });
-    await server.queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'broken' }] });
-  }
+  for (const server of servers) await deadLetterIn(server.queue, await topicAt(server, 't/'));
   const spy = vi.spyOn(Router.prototype, 'share').mockImplementationOnce(async function (this: Router, ...args) {
     return disturb(await share.apply(this, args));
   });
@@ -52,6 +56,35 @@ test('a redrive with a limit ends at a quarantined topic, because the count so f
   const queue = await twoDeadLetters(quarantined);
   await expect(queue.redrive('t/*', { limit: 1 })).rejects.toMatchObject({ code: 'topic-damaged' });
   expect((await queue.topic('t/*')).counts.dead).toBe(1);
+});
+
+test.each([
+  { name: 'purge', method: 'DELETE', path: '/v1/topics/t%2F*', body: null },
+  { name: 'redrive', method: 'POST', path: '/v1/admin/topics/t%2F*/redrive', body: '{}' },
+  { name: 'discard', method: 'POST', path: '/v1/admin/dead-letters/discard', body: '{"reason":"broken"}' },
+])('a $name stops at another server when its HTTP client disconnects', async ({ method, path, body }) => {
+  const { servers, topicAt } = await startServers(2);
+  const [front, owner] = [servers[0]!, servers[1]!];
+  await deadLetterIn(owner.queue, await topicAt(owner, 't/'));
+  const { key } = await front.queue.keys.createKey({ name: 'operator', roles: ['admin'] });
+  const client = new AbortController();
+  const outcome = deferred<unknown>();
+  const spy = vi.spyOn(Router.prototype, 'share').mockImplementation(async function (this: Router, name, args) {
+    const isAtOwner = (await this.here('topic', ['t/*']).then((info) => (info as TopicInfo).counts.dead)) === 1;
+    if (!isAtOwner) return share.call(this, name, args);
+    client.abort();
+    await once(swapSignal(name, args)[1]!, 'abort');
+    const answer = share.call(this, name, args);
+    outcome.resolve(answer);
+    return answer;
+  });
+  onTestFinished(() => spy.mockRestore());
+
+  const headers = { authorization: `Bearer ${key}`, ...(body && { 'content-type': 'application/json' }) };
+  await expect(fetch(front.url + path, { method, headers, body, signal: client.signal })).rejects.toThrow('aborted');
+  await expect(outcome.promise).rejects.toMatchObject({ code: 'outcome-unknown' });
+  spy.mockRestore();
+  expect((await front.queue.topic('t/*')).counts.dead).toBe(1);
 });
 
 test.each([

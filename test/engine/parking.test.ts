@@ -373,3 +373,18 @@ test("a peer's watch hears only of tasks that exist, also when its topics are ev
   await server.pass(2_000);
   expect(await named).toHaveLength(10);
 });
+
+test('an aborted purge of a prefix cancels no further topic, and frees no message id', async () => {
+  const server = await started(NO_ROOM);
+  await fill(server.queue, namesOf('a/', 250), 1, { messageId: 'page' });
+  const caller = new AbortController();
+  const readActive = server.store.readActive.bind(server.store);
+  vi.spyOn(server.store, 'readActive').mockImplementation((shard, lanes, from, limit) => {
+    if (from > 'a/0100') caller.abort();
+    return readActive(shard, lanes, from, limit);
+  });
+  const purge = server.queue.purge('a/*', { forget: true, signal: caller.signal });
+  await Promise.all([expect(purge).rejects.toMatchObject({ code: 'outcome-unknown' }), server.pass(1_000)]);
+  expect((await server.queue.topic('a/*')).counts.ready).toBe(50);
+  expect(await server.queue.enqueue('a/0249', { payload: 1, messageId: 'page' })).toMatchObject({ deduplicated: true });
+});

@@ -4,7 +4,7 @@
  */
 import { invalid } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
-import { type Operation, optionFields } from './operation.ts';
+import { type Operation, optionFields, takesSignal } from './operation.ts';
 
 /**
  * Makes a validator: the options must be an object, all fields must be known, and all flags must be booleans. Ignoring
@@ -15,7 +15,7 @@ import { type Operation, optionFields } from './operation.ts';
 export function optionsCheck(name: string, operation: Operation): (options: unknown) => void {
   const fields = optionFields(operation);
   const names = Object.keys(fields);
-  const known = new Set(operation.waits === undefined ? names : [...names, 'signal']);
+  const known = new Set(takesSignal(operation) ? [...names, 'signal'] : names);
   const flags = names.filter((field) => fields[field]?.type === 'boolean');
   const [subject, example] = [`the options of ${name}`, `{ ${names[0]}: … }`];
   return (options) => {

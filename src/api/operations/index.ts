@@ -39,7 +39,7 @@ type Params<Row> = Row extends { params: infer P extends readonly unknown[] }
   : [];
 type Options<Row> = (Row extends { query: infer Q } ? Infer<Q> : unknown) &
   (Row extends { body: infer B } ? Infer<B> : unknown) &
-  (Row extends { waits: string } ? { readonly signal?: AbortSignal } : unknown);
+  (Row extends { waits: string } | { bulk: true } ? { readonly signal?: AbortSignal } : unknown);
 type OptionsArg<Row> = keyof Options<Row> extends never ? [] : [options: Options<Row>];
 type CallerOptionsArg<Row> = Row extends { body: unknown }
   ? Row extends { optionalBody: true }

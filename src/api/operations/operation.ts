@@ -51,7 +51,10 @@ type Effect =
       readonly writes: true;
       /** Whether a server may retry the call after an unknown outcome. It can be a function of the call's arguments. */
       readonly repeatable: boolean | ((...args: never[]) => boolean);
-      /** Whether the call may process millions of tasks. If so, forwarding it to another server has a long time-out. */
+      /**
+       * Whether the call may process millions of tasks. If so, it has a long time-out, and the method takes a `signal`.
+       * The call stops at its next step when the signal aborts, or when its HTTP client disconnects.
+       */
       readonly bulk?: true;
     };
 
@@ -89,5 +92,9 @@ export const optionFields = ({ query = {}, body = {} }: Operation): Fields => ({
 });
 
 export const takesOptions = (operation: Operation): boolean => Object.keys(optionFields(operation)).length > 0;
+
+export const isBulk = (operation: Operation): boolean => operation.writes && operation.bulk === true;
+
+export const takesSignal = (operation: Operation): boolean => operation.waits !== undefined || isBulk(operation);
 
 export const needsOptions = ({ body, optionalBody }: Operation): boolean => body !== undefined && !optionalBody;

@@ -6,23 +6,29 @@ import type { Engine } from '../engine.ts';
 import { ROWS_SLICE_MS } from '../queries/topic-scan.ts';
 import { stepsOf } from '../state/steps.ts';
 import { isPastRetention, stateOf } from '../state/transitions.ts';
+import { stopIfAborted } from '../store-errors.ts';
 import { acrossTopics } from './across-topics.ts';
+
+interface WalkOptions {
+  /** Selects the letters with this kind of failure. Default: all. */
+  readonly reason?: string | undefined;
+  /** The walk ends when it has changed this many letters. */
+  readonly limit?: number;
+  readonly signal?: AbortSignal | undefined;
+}
 
 /**
  * Runs a decision on each page of the dead letters of some topics.
- * @param reason selects the letters with this kind of failure. Undefined: all
  * @param change changes some of the letters, and returns their number
- * @param limit the walk ends when it has changed this many letters
  * @returns the number of changed letters
  * @throws QueueError `topic-damaged`, after it has walked the other topics. `outcome-unknown` if a step fails after an
- * earlier one has changed letters
+ * earlier one has changed letters, or if the signal aborts
  */
 export async function walkDeadLetters(
   engine: Engine,
   topics: Iterable<string> | AsyncIterable<string>,
-  reason: string | undefined,
+  { reason, limit = Number.POSITIVE_INFINITY, signal }: WalkOptions,
   change: (letters: readonly TaskRow[]) => number,
-  limit = Number.POSITIVE_INFINITY,
 ): Promise<number> {
   const { state, env } = engine;
   const isLetter = (task: TaskRow): boolean =>
@@ -31,6 +37,7 @@ export async function walkDeadLetters(
   const walk = async (topic: string): Promise<void> => {
     for (const page of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
       const places = reason === undefined ? page : await withReason(engine, page, reason);
+      stopIfAborted(signal);
       changed += await engine.step(() => change(state.all('task', places).filter(isLetter)));
       if (changed === limit) return;
     }

@@ -1,5 +1,6 @@
 /** Discards the dead letters that have one failure reason. */
 
+import type { FullArgs } from '../../api/operations/index.ts';
 import type { DeadLetterGroup } from '../../api/queue.ts';
 import { PAGE_TASKS } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
@@ -15,10 +16,10 @@ type Counts = DeadLetterGroup['topics'];
 /** @param only the prefixes of the caller's API key. Null: all topics */
 export async function discardDeadLetters(
   engine: Engine,
-  request: { readonly prefix?: string; readonly reason: string; readonly until?: number; readonly topics?: Counts },
+  request: FullArgs<'discardDeadLetters'>[0],
   only: readonly string[] | null,
 ): Promise<{ readonly discarded: number }> {
-  const { prefix = '', reason, until, topics } = request;
+  const { prefix = '', reason, until, topics, signal } = request;
   if (typeof reason !== 'string')
     throw invalid('/reason', reason, 'the reason of a group of dead letters', '"timeout"');
   const latest = optionalInteger(until, '/until', 0, Number.MAX_SAFE_INTEGER) ?? Number.POSITIVE_INFINITY;
@@ -27,7 +28,7 @@ export async function discardDeadLetters(
     for await (const name of topicsWithDeadLetters(engine, prefix, only)) if (left?.has(name) ?? true) yield name;
   }
   const { state, env } = engine;
-  const discarded = await walkDeadLetters(engine, names(), reason, (all) => {
+  const discarded = await walkDeadLetters(engine, names(), { reason, signal }, (all) => {
     const topic = all[0]?.topic ?? '';
     const limit = left?.get(topic) ?? all.length;
     const letters = all.filter((task) => task.changedAt <= latest).slice(0, limit);

@@ -22,7 +22,7 @@ import type { AnyTask } from '../state/task-id.ts';
 import { isSettled } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
-import { isNotOwner, partlyDone } from '../store-errors.ts';
+import { isNotOwner, partlyDone, stopIfAborted } from '../store-errors.ts';
 import { acrossTopics } from './across-topics.ts';
 import { changePrefix, changeTopic } from './configure.ts';
 
@@ -30,12 +30,12 @@ import { changePrefix, changeTopic } from './configure.ts';
  * Purges a topic, or all topics of a prefix.
  * @param finishLater hands topics to the service that finishes interrupted purges
  * @throws QueueError `topic-damaged`, after it has purged the other topics of the prefix. `outcome-unknown` if
- * it fails after it has begun to purge them
+ * it fails after it has begun to purge them, or if the signal aborts
  */
 export async function purgeTopics(
   engine: Engine,
   name: string,
-  forget: boolean,
+  { forget = false, signal }: { readonly forget?: boolean; readonly signal?: AbortSignal },
   finishLater: (topics: readonly string[]) => void,
 ): Promise<void> {
   const purgeTopic = async (topic: string, forget: boolean): Promise<void> => {
@@ -46,11 +46,13 @@ export async function purgeTopics(
     // The purge is durable now, even if the store fails before all tasks are cancelled.
     await finishPurge(engine, topic).catch(() => finishLater([topic]));
   };
+  stopIfAborted(signal);
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
   let hasBegun = false;
   const purgeAll = async (deferDamage: (error: unknown) => void): Promise<void> => {
     for await (const names of activeNames(engine, { begin: name.slice(0, -1) })) {
       const topics = await withTopics(engine, names, (topics) => topics.filter(({ isIdle }) => !isIdle));
+      stopIfAborted(signal);
       hasBegun ||= topics.length > 0;
       await Promise.all(topics.map((topic) => purgeTopic(topic.name, false).catch(deferDamage)));
     }
@@ -60,6 +62,7 @@ export async function purgeTopics(
   // Frees the message ids last. If they were freed first, a new task could take one and then be purged, and that id
   // would stay taken.
   if (!forget) return;
+  stopIfAborted(signal);
   await forgetBelow(engine, name).catch((error: unknown) => {
     throw hasBegun ? partlyDone(error) : error;
   });

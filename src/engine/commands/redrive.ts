@@ -1,6 +1,7 @@
 /** A redrive moves dead letters back into their topic. It works in steps, so that other calls go on in between. */
 
-import type { RedriveRequest, RedriveResult } from '../../api/queue.ts';
+import type { FullArgs } from '../../api/operations/index.ts';
+import type { RedriveResult } from '../../api/queue.ts';
 import { checkCount } from '../../api/validate.ts';
 import { ENQUEUE_TASKS, REDRIVE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
@@ -15,7 +16,7 @@ import type { State } from '../state/state.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { changed } from '../state/task-row.ts';
 import { find, isByUid, move, pointersOf, stateOf, tierIn } from '../state/transitions.ts';
-import { partlyDone } from '../store-errors.ts';
+import { partlyDone, stopIfAborted } from '../store-errors.ts';
 import { walkDeadLetters } from './dead-letter-walk.ts';
 
 type Refusal = RedriveResult['refused'][number];
@@ -26,15 +27,16 @@ interface Tally {
   readonly refused: Refusal[];
 }
 
-export async function redrive(engine: Engine, name: string, request: RedriveRequest): Promise<RedriveResult> {
-  const { ids, reason } = request;
+export async function redrive(engine: Engine, name: string, request: FullArgs<'redrive'>[1]): Promise<RedriveResult> {
+  const { ids, reason, signal } = request;
   const isOfPrefix = isPrefix(checkTopics(name));
   if (isOfPrefix && ids !== undefined) throw invalid('/ids', ids, 'given for one topic only', '{}');
   const limit = optionalInteger(request.limit, '/limit', 1, REDRIVE_TASKS) ?? REDRIVE_TASKS;
+  stopIfAborted(signal);
   if (ids !== undefined) return redriveIds(engine, name, ids, limit);
   const tally: Tally = { redriven: 0, refused: [] };
   const topics = isOfPrefix ? topicsWithDeadLetters(engine, name.slice(0, -1)) : [name];
-  await walkDeadLetters(engine, topics, reason, (letters) => redriveSome(engine, tally, limit, letters), limit);
+  await walkDeadLetters(engine, topics, { reason, limit, signal }, (some) => redriveSome(engine, tally, limit, some));
   return tally;
 }
 
