@@ -108,6 +108,7 @@ test.each([
   ['acme is gone', { name: 'OSError', code: 'EPIPE', stack: PYTHON }, 'OSError EPIPE at /app/hooks.py:12'],
   ['order 404 not found in /orders/512', undefined, 'order … not found in /orders/…'],
   ['invoice 450: upstream 502 Bad Gateway', undefined, 'invoice …: upstream 502 Bad Gateway'],
+  ['charge of $500 declined', undefined, 'charge of $… declined'],
   ['order 404 failed with status code 503', thrownAt('h (/app/a.js:1:1)'), 'Error 503 at /app/a.js:1'],
   ["{'ada@x.org': (451, b'4.3.0 Try later')}", { name: 'Refused', stack: PYTHON }, 'Refused 451 at /app/hooks.py:12'],
   ['GET https://a.org/x -> 503', undefined, 'GET … -> 503'],
