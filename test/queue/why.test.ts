@@ -149,6 +149,16 @@ describe('a task', () => {
     expect(await queue.lease({})).toMatchObject([{ id: retry!.id }]);
   });
 
+  test('that expires before its retry', async () => {
+    const { queue } = await testQueue();
+    const { id } = await queue.enqueue('t', { payload: 1, ttlMs: 60_000 });
+    const [task] = await queue.lease({});
+    await queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 120_000 }] });
+    expect(await queue.why('t', { task: id! })).toMatchObject({
+      blockers: [{ code: 'not-due', detail: 'It will expire before its retry is due.' }],
+    });
+  });
+
   test('that is leased, delayed, dead, or settled', async () => {
     const { queue, env } = await testQueue();
     await queue.configure('t', { maxAttempts: 1 });

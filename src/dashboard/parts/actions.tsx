@@ -148,7 +148,7 @@ export function EndAttempt({ task }: { readonly task: ShownTask }) {
   const ask = (
     <p>
       The worker of <b>{taskName(task)}</b> is told to stop, and the attempt counts as failed. The task runs again,
-      unless this was its last attempt.
+      unless this was its last attempt. To free a worker that hangs on a batch, end all attempts of that batch.
     </p>
   );
   return (

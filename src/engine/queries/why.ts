@@ -243,7 +243,11 @@ function stateBlocker({ name }: Topic, task: TaskInfo, refusal: string | null): 
     return { ...blocker('leased', detail, remedy, leaseUntil), leases: [{ id, worker, until: leaseUntil! }] };
   }
   if (state === 'delayed') {
-    if (dueAt !== null) return blocker('not-due', 'It is to run later.', runNow(name, id), dueAt);
+    if (dueAt !== null) {
+      const isTooLate = task.expiresAt !== null && task.expiresAt <= dueAt;
+      const detail = isTooLate ? 'It will expire before its retry is due.' : 'It is to run later.';
+      return blocker('not-due', detail, runNow(name, id), dueAt);
+    }
     const detail = 'It is debounced, and waits for a running task with its message id.';
     return blocker('not-due', detail, 'Wait until that task has ended, or cancel that task.');
   }
