@@ -105,6 +105,8 @@ it('what got slower, if many topics wait for one? The overview names that one fi
   await card.getByRole('button', { name: 'Show all' }).click();
   await card.getByRole('row', { name: 'Waiting time' }).nth(6).waitFor();
   expect(await card.getByRole('row').nth(1).textContent()).toMatch(/^pdfRunning time/);
+  // The row of a prefix stays, because unrecorded topics below it may be slower too.
+  await card.getByRole('row', { name: 'All topics Running time' }).waitFor();
 });
 
 it('what is a new queue doing? Its charts show five minutes, not an empty hour', async () => {

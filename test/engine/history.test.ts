@@ -269,6 +269,16 @@ test('tells what got slower since yesterday, and shows a key only its own topics
   expect(trends[1]!.recent.runMs! / trends[1]!.yesterday.runMs!).toBeGreaterThan(20);
 });
 
+test('compares a slow tenant that was not recorded yesterday with its prefix, unless a key may not see that', async () => {
+  const server = await dayAfterWork('hooks/first', 10, 100);
+  await work(server, 'hooks/second', 10, 30_000);
+  await server.pass(20_000);
+  const trend = (await server.queue.trends()).trends.find(({ scope }) => scope === 'hooks/second')!;
+  expect(trend.baseline).toBe('hooks/*');
+  expect(trend.recent.runMs! / trend.yesterday.runMs!).toBeGreaterThan(200);
+  expect(await new ScopedQueue(server.queue, ['hooks/second']).trends()).toEqual({ trends: [] });
+});
+
 test('shows a slowdown, although the fast attempts before it outnumber the slow ones by far', async () => {
   const server = await dayAfterWork('mail', 0, 100);
   for (let round = 0; round < 300; round++) await work(server, 'mail', 0, 100);

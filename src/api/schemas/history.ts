@@ -50,9 +50,12 @@ export const Trend = Strict({
   recent: period(
     'The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours. While tasks are ready or leased, the percentiles weight the oldest step down to reach 100.',
   ),
+  baseline: Text(
+    'The scope that `yesterday` describes: this one, or its nearest recorded prefix if this one was not recorded yesterday.',
+  ),
   yesterday: period('From 48 to 24 hours ago.'),
 });
-export const Trends = Strict({ trends: List(Trend, 'The topics and prefixes that were busy in both periods.') });
+export const Trends = Strict({ trends: List(Trend, 'The busiest topics and prefixes of both periods.') });
 
 export const ScopeEvents = Strict({
   scope: Text(),

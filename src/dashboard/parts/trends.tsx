@@ -22,31 +22,31 @@ export function Slower() {
   const [showsAll, setShowsAll] = useState(false);
   if (trends === undefined) return null;
   const slower = trends
-    .flatMap(({ scope, recent, yesterday }) =>
+    .flatMap(({ scope, recent, baseline, yesterday }) =>
       (['runMs', 'waitMs'] as const).map((measure) => {
         const [now, before] = [recent[measure] ?? 0, yesterday[measure] ?? Number.POSITIVE_INFINITY];
         const least = recent.completed + recent.failed < FEW.attempts ? FEW : SLOWER;
-        return { scope, measure, now, before, least, factor: now / Math.max(1, before) };
+        return { scope, baseline, measure, now, before, least, factor: now / Math.max(1, before) };
       }),
     )
     .filter(({ now, before, factor, least }) => factor >= least.factor && now - before >= least.ms)
-    // Running times come first. One slow handler makes the tasks of all topics wait that share its workers.
-    .sort((a, b) => Number(a.measure === 'waitMs') - Number(b.measure === 'waitMs') || b.factor - a.factor);
-  // Omits a prefix if a topic or prefix below it is slower too, because that is the likely cause.
-  const causes = slower.filter(
-    ({ scope, measure }) =>
-      !scope.endsWith('*') ||
-      !slower.some((one) => one.measure === measure && one.scope !== scope && one.scope.startsWith(scope.slice(0, -1))),
-  );
+    // Running times come first. One slow handler makes the tasks of all topics wait that share its workers. Among equal
+    // changes, the narrowest scope is the likely cause. A prefix still keeps its row: it also covers unrecorded topics.
+    .sort(
+      (a, b) =>
+        Number(a.measure === 'waitMs') - Number(b.measure === 'waitMs') ||
+        b.factor - a.factor ||
+        b.scope.replace('*', '').length - a.scope.replace('*', '').length,
+    );
   return (
     <Card
       title="Slower than yesterday"
       aside={<small>95th percentile: the latest work against 24–48 hours ago</small>}
       note={
         !showsAll &&
-        causes.length > SHOWN && (
+        slower.length > SHOWN && (
           <button type="button" onClick={() => setShowsAll(true)}>
-            Show all {causes.length} changes
+            Show all {slower.length} changes
           </button>
         )
       }
@@ -54,17 +54,22 @@ export function Slower() {
       {slower.length === 0 ? (
         <p class="padded quiet">
           {trends.length === 0
-            ? 'There is nothing to compare yet: no topic was busy both yesterday and today.'
-            : 'Among the busiest topics that ended tasks on both days, none waits or runs much longer.'}
+            ? 'There is nothing to compare yet. That needs tasks that ended 24 to 48 hours ago, and tasks that ended since.'
+            : `None of the ${trends.length} compared topics and prefixes waits or runs much longer. Only the busiest are recorded.`}
         </p>
       ) : (
         <Table heads={['Topic', 'Measure', 'Yesterday#', 'Today#', 'Change#']}>
-          {causes.slice(0, showsAll ? undefined : SHOWN).map(({ scope, measure, now, before, factor }) => (
+          {slower.slice(0, showsAll ? undefined : SHOWN).map(({ scope, baseline, measure, now, before, factor }) => (
             <tr key={scope + measure}>
               <th scope="row">
                 <a class="name" href={toScope(scope, { tab: 'charts', span: '7d' })}>
                   {scope === '*' ? 'All topics' : scope}
                 </a>
+                {baseline !== scope && (
+                  <small class="below">
+                    Not recorded yesterday, so compared with {baseline === '*' ? 'all topics' : baseline}
+                  </small>
+                )}
               </th>
               <td>{MEASURES[measure]}</td>
               <NumberCell label="Yesterday" of={duration(before)} />

@@ -6,6 +6,9 @@ import type { ScopeEvents } from '../../api/queue.ts';
 import { addHistograms, totalMs } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';
 
+/** How many topics, and how many prefixes, one history row holds for today, and how many more for yesterday. */
+export const RECORDED = 20;
+
 export const noEvents = (scope: string) => ({
   scope,
   enqueued: 0,

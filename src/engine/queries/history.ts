@@ -16,7 +16,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
 import { HEARTBEAT_MS, RINGS, type Sample, samplesOf, slotsOf, stepOf, YESTERDAY } from '../history/rings.ts';
-import { noEvents, sumByScope } from '../history/scopes.ts';
+import { busiest, loadOf, noEvents, RECORDED, sumByScope } from '../history/scopes.ts';
 import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
 import { readSums } from './topic-info.ts';
@@ -103,7 +103,11 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
  */
 const LATEST = { attempts: 100, withinMs: 2 * HOUR_MS };
 
-/** Compares each scope's latest work with yesterday. For a nightly job, that work can lie up to a day back. */
+/**
+ * Compares each scope's latest work with yesterday. For a nightly job, that work can lie up to a day back.
+ *
+ * One of many equal tenants may be recorded only since it got slow. It is compared with its prefix.
+ */
 export async function trends(engine: Engine): Promise<Trends> {
   const [day, week] = await Promise.all([readRing(engine, '1d'), readRing(engine, '7d')]);
   const hour = stepOf('7d', engine.env.now());
@@ -113,10 +117,18 @@ export async function trends(engine: Engine): Promise<Trends> {
       .flatMap(({ startsAt, samples }) => samples.map((sample) => ({ ...sample, startsAt })));
   const earlier = sumByScope(samplesIn(week, YESTERDAY.from, YESTERDAY.to - 1)).filter(hasRuns);
   const today = groupBy(samplesIn(day, YESTERDAY.to - 1, -1), ({ scope }) => scope);
+  const known = new Set(earlier.map(({ scope }) => scope));
+  const workOf = (scopes: readonly string[]) => scopes.flatMap((scope) => latestWork(today.get(scope) ?? []) ?? []);
+  const newcomers = busiest(workOf([...today.keys()].filter((scope) => !known.has(scope))), RECORDED, loadOf);
+  const nearestFirst = earlier.filter(({ scope }) => isPrefix(scope)).sort((a, b) => b.scope.length - a.scope.length);
+  const baselineOf = (name: string) =>
+    earlier.find(({ scope }) => scope === name) ??
+    nearestFirst.find(({ scope }) => name.startsWith(scope.slice(0, -1)));
   return {
-    trends: earlier.flatMap(({ scope, ...yesterday }) => {
-      const recent = latestWork(today.get(scope) ?? []);
-      return recent ? [{ scope, recent: periodOf(recent), yesterday: periodOf(yesterday) }] : [];
+    trends: [...workOf([...known]), ...newcomers].flatMap((recent) => {
+      const baseline = baselineOf(recent.scope);
+      if (baseline === undefined) return [];
+      return { scope: recent.scope, recent: periodOf(recent), baseline: baseline.scope, yesterday: periodOf(baseline) };
     }),
   };
 }

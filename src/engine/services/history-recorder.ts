@@ -9,12 +9,10 @@ import type { HistoryRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { INTERVAL_MS, KEPT_MS } from '../history/activity.ts';
 import { HEARTBEAT_MS, keyOfStep, RINGS, type Sample, samplesOf, stepOf, YESTERDAY } from '../history/rings.ts';
-import { busiest, loadOf, noEvents, sumByScope } from '../history/scopes.ts';
+import { busiest, loadOf, noEvents, RECORDED, sumByScope } from '../history/scopes.ts';
 import { backlogs } from '../queries/history.ts';
 import type { ServiceContext } from './service.ts';
 
-/** How many topics, and how many prefixes, one history row holds for today, and how many more for yesterday. */
-const RECORDED = 20;
 /** How many more topics, and prefixes, the recorder keeps in memory for each row. See `Draft.runnersUp`. */
 const RUNNERS_UP = 200;
 /** The factor by which the weight of a scope decays in each interval. */

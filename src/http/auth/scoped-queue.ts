@@ -68,7 +68,12 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
         if (!mayUse(prefixes, checkTopics(scope))) throw outsidePrefixes('topics', prefixes);
         return queue.history(scope, options);
       },
-      trends: async () => ({ trends: (await queue.trends()).trends.filter(({ scope }) => mayUse(prefixes, scope)) }),
+      trends: async () => {
+        const { trends } = await queue.trends();
+        return {
+          trends: trends.filter(({ scope, baseline }) => mayUse(prefixes, scope) && mayUse(prefixes, baseline)),
+        };
+      },
     };
   }
 

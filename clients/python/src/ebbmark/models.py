@@ -812,6 +812,10 @@ class Trend(Model):
     """The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours.
     While tasks are ready or leased, the percentiles weight the oldest step down to reach 100.
     """
+    baseline: str
+    """The scope that `yesterday` describes: this one, or its nearest recorded prefix if this one was not recorded
+    yesterday.
+    """
     yesterday: TrendRecent
     """From 48 to 24 hours ago."""
 
@@ -819,7 +823,7 @@ class Trend(Model):
 @dataclass(frozen=True, kw_only=True)
 class Trends(Model):
     trends: list[Trend]
-    """The topics and prefixes that were busy in both periods."""
+    """The busiest topics and prefixes of both periods."""
 
 
 @dataclass(frozen=True, kw_only=True)
