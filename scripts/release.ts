@@ -28,13 +28,16 @@ const PLACES: Readonly<Record<string, RegExp>> = {
 /**
  * The new text of each file that a release changes, by its path.
  * @param day the date for the changelog, such as 2027-01-31
- * @throws Error if the version is malformed, or the changelog has it already
+ * @throws Error if the version is malformed or too low, or the changelog has it already
  */
 export function releasedFiles(version: string, day: string): ReadonlyMap<string, string> {
   if (!/^\d+\.\d+\.\d+$/.test(version)) {
     throw new Error(`"${version}" is not a version of three numbers; for example: npm run release -- 0.2.0`);
   }
   const read = (path: string): string => readFileSync(join(root, path), 'utf8');
+  const current = JSON.parse(read('package.json')).version as string;
+  if (version.localeCompare(current, 'en', { numeric: true }) < 0)
+    throw new Error(`${version} is lower than the current version; name ${current} or a higher one`);
   const files = new Map<string, string>();
   for (const [path, before] of Object.entries(PLACES)) {
     const place = new RegExp(`(?<=${before.source})\\d+\\.\\d+\\.\\d+`, 'gm');

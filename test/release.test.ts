@@ -17,6 +17,7 @@ test('a release changes the version in each manifest that has it, and dates the 
   expect(files.get('CHANGELOG.md')).toContain('## [Unreleased]\n\n## [99.8.7] - 2027-01-31\n');
 });
 
-test('a malformed version is refused', () => {
+test('a malformed or lower version is refused', () => {
   expect(() => releasedFiles('v1.2', '2027-01-31')).toThrow('npm run release -- 0.2.0');
+  expect(() => releasedFiles('0.0.10', '2027-01-31')).toThrow('lower than the current version');
 });
