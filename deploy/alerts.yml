@@ -21,14 +21,14 @@ groups:
           description: "/readyz of {{ $labels.instance }} has answered 503 for a minute. Its answer says why."
           runbook_url: docs/monitoring.md#ebbmarknotready
 
-      - alert: EbbmarkShardsWithoutHolder
+      - alert: EbbmarkShardsWithoutOwner
         expr: sum by (job) (ebbmark_shards_owned) < max by (job) (ebbmark_shards)
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "only {{ $value }} shards have a server"
           description: "Some shards have had no server for a minute, so nobody hands out the tasks of their topics. A takeover normally takes less than 15 seconds."
-          runbook_url: docs/monitoring.md#ebbmarkshardswithoutholder
+          runbook_url: docs/monitoring.md#ebbmarkshardswithoutowner
 
       - alert: EbbmarkOldestReadyTooOld
         expr: max by (job) (ebbmark_oldest_ready_seconds) > 900
