@@ -329,7 +329,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.wake (
 
 -- The owner of each shard. A server takes or gives a shard by a conditional update of owner and since.
 CREATE TABLE IF NOT EXISTS ebbmark.shard (
-  part text,                           -- Always "all": the table is one partition.
+  part text,                           -- "all". The one row of the partition "count" has the number of shards in place of a shard.
   shard int,                           -- A hash of a topic's name selects its shard. The row -1 names the last change.
   owner text,                          -- The name of the server.
   since bigint,                        -- When the owner got the shard, in microseconds. Each change raises it.

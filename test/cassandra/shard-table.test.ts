@@ -1,5 +1,6 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { closeJournal } from '../../src/storage/cassandra/journal.ts';
+import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { SHARD } from '../../src/storage/cassandra/wide-tables.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
@@ -28,6 +29,15 @@ test('a poll reads one row of the shard table, and all rows only after a change'
   await store.give(store.shardTable.release([1]), second);
   expect((await poll()).owners).toEqual([first, second]);
   expect(await poll()).toEqual({ owners: [first, second], rows: 1 });
+});
+
+test.each([2, 8])('a keyspace of 4 shards refuses the snapshot of one with %i', async (shards) => {
+  const [old, { keyspace }] = [await memoryKeyspace(undefined, shards), await memoryKeyspace(undefined, 4)];
+  const open = () => startKeyspace(keyspace, { shards: null, consistency: 'global', isNew: false });
+  await (await open()).close();
+  const snapshot = await old.keyspace.database.scan({ table: SHARD, after: null, limit: 100 });
+  await keyspace.database.write(snapshot.map((cells) => ({ kind: 'put', table: SHARD, cells, time: 1 })));
+  await expect(open()).rejects.toThrow(`create it with the snapshot's number, such as shards=${shards}`);
 });
 
 test("the periodic clean-up reads no record of a dead server's journal", async () => {

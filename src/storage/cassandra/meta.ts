@@ -19,7 +19,7 @@ export interface Format {
 /**
  * Stores the format in a new keyspace, unless another server was first. Then checks it against the stored one.
  * @returns the number of shards
- * @throws StoreDamagedError if a value is missing, or the schema is too new
+ * @throws StoreDamagedError if a value is missing, the schema is too new, or rows were stored for another number of shards
  * @throws QueueError `invalid-input` if the keyspace has another consistency, or another number of shards
  */
 export async function agreeOnFormat(connection: Connection, format: Format): Promise<number> {
@@ -40,11 +40,31 @@ export async function agreeOnFormat(connection: Connection, format: Format): Pro
   const shards = Number(stored.shards);
   if (!Number.isSafeInteger(shards) || shards < 1)
     throw new StoreDamagedError(`${name} is damaged: meta has no shards`);
+  await checkOneCount(connection, shards);
   if (format.shards !== null && format.shards !== shards) {
     const rule = 'the number of shards that this keyspace was created with; it cannot change';
     throw invalid('shards', format.shards, rule, `shards=${shards}`);
   }
   return shards;
+}
+
+/**
+ * Refuses a keyspace that was loaded from the snapshot of one with another number of shards. Its indexes would hide
+ * most topics. The loaded row of `meta` loses to the newer one. So the number is also stored as a key, where both
+ * survive.
+ */
+async function checkOneCount(connection: Connection, shards: number): Promise<void> {
+  const { database } = connection;
+  const rows = await database.read({ table: SHARD, key: { part: 'count' } });
+  const other = rows.find(({ shard }) => shard !== shards);
+  if (other !== undefined) {
+    throw new StoreDamagedError(
+      `${database.name} has ${shards} shards, but also rows of a keyspace with ${other.shard}, probably from a snapshot. Drop it, create it with the snapshot's number, such as shards=${other.shard} in the address, and load the snapshot again`,
+    );
+  }
+  if (rows.length > 0) return;
+  const cells = { part: 'count', shard: shards, since: 0 };
+  await writeIf(connection, [{ kind: 'put', table: SHARD, cells, expect: { since: null } }]);
 }
 
 type Values = Readonly<Record<string, string | undefined>>;

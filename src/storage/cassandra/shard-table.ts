@@ -45,7 +45,7 @@ export interface View {
   readonly shards: readonly Shard[];
 }
 
-/** The only partition key of the tables `shard` and `server`. With one partition, a single batch can move several shards. */
+/** The partition of all owners in the table `shard`, and of all servers in `server`. With one partition, a single batch can move several shards. */
 const PART = 'all';
 /**
  * The key of a marker row, which records the last change of the table. It sorts first, so a read of the whole table

@@ -60,7 +60,8 @@ export class Ledger {
   follow(mutations: readonly ConditionalMutation[], now: number): readonly Change[] {
     const puts = mutations.flatMap((mutation) => (mutation.kind === 'put' ? [mutation.cells] : []));
     const { table } = mutations[0]!;
-    if (table === SHARD) for (const { shard, owner } of puts) this.#owners.set(shard as number, owner as string);
+    for (const { part, shard, owner } of table === SHARD ? puts : [])
+      if (part === 'all') this.#owners.set(shard as number, owner as string);
     if (table !== JOURNAL) return [];
     const [{ server, revision }, body] = puts as [{ server: string; revision: number }, Cells?];
     const { writtenAt, stalledAt } = this.#journals.get(server) ?? { writtenAt: now, stalledAt: 0 };
