@@ -3,7 +3,7 @@
 #
 #   clients/python/test.sh [--long] [more options of pytest]     about two minutes; --long has higher counts
 #
-# PYTHON chooses the interpreter.
+# PYTHON chooses the interpreter. With --install, it only installs the packages.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -22,6 +22,7 @@ if ! cmp -s pyproject.toml "$venv/pyproject.toml"; then
   done
   cp pyproject.toml "$venv/"
 fi
+[ "${1:-}" = --install ] && exit
 (cd ../.. && npm run --silent build)
 
 export PATH="$PWD/$venv/bin:$PATH"

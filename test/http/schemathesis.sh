@@ -4,6 +4,8 @@
 # though it is wrong. Needs python3 and, the first time, the network.
 #
 #   test/http/schemathesis.sh [more options of `schemathesis run`]
+#
+# With --install, it only installs Schemathesis.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 root=$PWD
@@ -13,6 +15,7 @@ if ! [ -x "$venv/bin/schemathesis" ]; then
   python3 -m venv "$venv"
   "$venv/bin/pip" install --quiet 'schemathesis>=4.3,<5'
 fi
+[ "${1:-}" = --install ] && exit
 
 work=$(mktemp -d)
 # There before anybody reads it: the server in the background may begin a moment later.
