@@ -29,6 +29,7 @@ import type {
 } from '../api/queue.ts';
 import { bytesConverter } from '../api/schemas/bytes.ts';
 import { traitsOf } from '../api/schemas/schema.ts';
+import { BULK_MS } from '../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, invalid, QueueError } from '../core/errors.ts';
 import { isWellFormed } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
@@ -53,8 +54,6 @@ const PRESENCE_MS = 86_400_000;
 
 /** The duration of one poll of `drained`. It is below the time-out of common proxies. */
 const DRAINED_POLL_MS = 20_000;
-/** The additional time for a call that may process millions of tasks. */
-const BULK_MS = 3_600_000;
 
 /** The error code for each status by which a proxy rejects a request. Its other answers count as an outage. */
 const PROXY_REFUSALS: Readonly<Record<number, ErrorCode>> = {

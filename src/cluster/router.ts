@@ -7,7 +7,7 @@ import { pause, within } from '../api/environment.ts';
 import { measured } from '../api/measures.ts';
 import { invoke } from '../api/operations/index.ts';
 import type { KeyShare, LeasedTask, LeaseRequest } from '../api/queue.ts';
-import { WAIT_MS } from '../core/bounds.ts';
+import { BULK_MS, WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { shardOf } from '../core/message-keys.ts';
@@ -32,8 +32,6 @@ import { retryMs } from './triggered-job.ts';
 
 /** The time-out of a call to a peer. Longer than the 20 seconds after which the peer itself gives up on a commit. */
 const ANSWER_MS = 30_000;
-/** The time-out of a bulk call to a peer. A cut link, a dead peer or a lost connection ends it earlier. */
-const BULK_MS = 3_600_000;
 /** The maximum number of attempts to tell a peer that a lease call was abandoned. */
 const ABANDON_ATTEMPTS = 8;
 

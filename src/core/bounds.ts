@@ -51,6 +51,8 @@ export const PAGE_TASKS = 1_000;
 /** The answer to a redrive lists at most this many refused dead letters. */
 export const REFUSALS_SHOWN = 1_000;
 export const WAIT_MS = 60_000;
+/** How long a caller waits for a bulk call, such as a purge, which may process millions of tasks. */
+export const BULK_MS = 3_600_000;
 
 export const LEASE_MS = { min: 100, max: 12 * 3_600_000 } as const;
 export const RUN_MS = { min: LEASE_MS.min, max: 3650 * 86_400_000 } as const;

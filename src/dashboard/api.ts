@@ -1,5 +1,7 @@
 /** Calls to the HTTP API. */
+
 import type { TaskInfo } from '../api/queue.ts';
+import { BULK_MS } from '../core/bounds.ts';
 
 /** In JSON, bytes are base64. */
 export type WireTask = TaskInfo & Partial<Readonly<Record<`${'payload' | 'result' | 'progress'}Base64`, string>>>;
@@ -48,7 +50,7 @@ export const commandOf = (words: string): string =>
   `npx ebbmark ${words}${SERVER_URL === 'http://127.0.0.1:8080' ? '' : ` --url '${SERVER_URL}'`}`;
 
 /** How long a call waits for its answer. A read may wait for a failover, and a change may concern millions of tasks. */
-const TIMEOUT_MS = { read: 20_000, change: 300_000 };
+const TIMEOUT_MS = { read: 20_000, change: BULK_MS };
 /** Smaller clock differences are ignored, because the `Date` header has only whole seconds and arrives with a delay. */
 const SKEW_MS = 5_000;
 

@@ -445,7 +445,7 @@ it('says from when its numbers are if a read gets no answer, and that a change m
   await page.getByRole('alert').getByText('numbers are from').waitFor();
   await page.route('**/pause', (route) => route.fulfill({ body: '<h1>Log in</h1>' }));
   await page.getByRole('button', { name: 'Pause' }).click();
-  await page.getByText('The change may have happened.').waitFor();
+  await page.getByText('The change may have happened').waitFor();
 });
 
 it("points to a hanging handler that blocks the only worker, by the server's clock", async () => {
@@ -495,11 +495,25 @@ it('leaves the later tasks of a topic alone after a refused retry, so that they 
   expect((await queue.topic('refused')).counts).toMatchObject({ ready: 1, dead: 2 });
 });
 
+it('asks before a reload that would stop a running change', async () => {
+  const page = await open('#/topics/small');
+  await page.route('**/pause', () => {});
+  await Promise.all([page.waitForRequest('**/pause'), page.getByRole('button', { name: 'Pause' }).click()]);
+  await page.clock.fastForward(600_000);
+  await page.getByText('Keep this tab open').waitFor();
+  const [dialog] = await Promise.all([
+    page.waitForEvent('dialog'),
+    page.evaluate('setTimeout(() => location.reload())'),
+  ]);
+  expect(dialog.type()).toBe('beforeunload');
+  await dialog.dismiss();
+});
+
 it("does not take a gateway's JSON error for a refusal of the server", async () => {
   const page = await open('#/topics/small');
   await page.route('**/pause', (route) => route.fulfill({ status: 504, json: { code: 504, message: 'time-out' } }));
   await page.getByRole('button', { name: 'Pause' }).click();
-  await page.getByText('The change may have happened.').waitFor();
+  await page.getByText('The change may have happened').waitFor();
 });
 
 it('shows the last runs of a schedule, in whichever log they lie', async () => {

@@ -46,8 +46,13 @@ export function Action(props: Props) {
   const [isBusy, setBusy] = useState(false);
   const confirm = async (fields: FormData): Promise<void> => {
     setBusy(true);
-    const timer = setTimeout(() => say(`${titleOf(children)}: the server is still working on it.`), SLOW_MS);
+    const slow = `${titleOf(children)}: the server is still working on it. Keep this tab open, or it may stop half-way.`;
+    const timer = setTimeout(() => say(slow), SLOW_MS);
+    // A purge, a redrive and a discard stop when their connection closes. So the browser asks before it leaves.
+    const askToStay = (event: Event): void => event.preventDefault();
+    window.addEventListener('beforeunload', askToStay);
     say(await outcomeOf(() => run(fields)));
+    window.removeEventListener('beforeunload', askToStay);
     clearTimeout(timer);
     setBusy(false);
     refresh();

@@ -25,7 +25,7 @@ export const isUnknown = ({ code }: CallError): boolean => code === 'unreachable
 
 export const failureText = (error: CallError): string =>
   isUnknown(error)
-    ? `${error.code === 'unreachable' ? error.message : 'The server could not confirm this.'} The change may have happened. Check before you repeat it.`
+    ? `${error.code === 'unreachable' ? error.message : 'The server could not confirm this.'} The change may have happened, or a part of it. Check before you repeat it.`
     : `Refused: ${error.message}`;
 
 export const outcomeOf = (run: () => Promise<Outcome>): Promise<Outcome> =>
