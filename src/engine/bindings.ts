@@ -14,7 +14,7 @@ import { reschedule } from './commands/reschedule-task.ts';
 import type { Engine } from './engine.ts';
 import { deadLetterSummary, mergeDeadLetterSummaries } from './queries/dead-letters.ts';
 import { taskByMessageId } from './queries/get-task.ts';
-import { backlogs, history, trends } from './queries/history.ts';
+import { backlogs, history } from './queries/history.ts';
 import { listTasks } from './queries/list-tasks.ts';
 import {
   mergeFoundTasks,
@@ -30,6 +30,7 @@ import { search } from './queries/search-box.ts';
 import { findTasks, scanTasks } from './queries/tasks-across-topics.ts';
 import { topTopics } from './queries/top-topics.ts';
 import { cursors, existingTopic, infoOf, topic, topics } from './queries/topic-info.ts';
+import { trends } from './queries/trends.ts';
 import { waitForDrain, waitForTask } from './queries/wait-for.ts';
 import { watchLeases } from './queries/watch-leases.ts';
 import { why } from './queries/why.ts';

@@ -279,6 +279,32 @@ test('compares a slow tenant that was not recorded yesterday with its prefix, un
   expect(await new ScopedQueue(server.queue, ['hooks/second']).trends()).toEqual({ trends: [] });
 });
 
+test('compares with the same time yesterday, not with a nightly batch; and a weekday job with its last run', async () => {
+  const server = await recording();
+  const later = async (hours: number): Promise<void> => {
+    await server.pass(20_000);
+    await server.queue.stop();
+    await server.pass(hours * HOUR);
+    await server.start(RECORDING);
+  };
+  const mails = async (waitMs: number): Promise<void> => {
+    for (let round = 0; round < 20; round++) await work(server, 'mail', waitMs, 10);
+  };
+  await work(server, 'weekdays', 0, 45_000);
+  await later(42);
+  await mails(5_000);
+  await later(6);
+  await mails(100);
+  await later(24);
+  await mails(4_000);
+  await work(server, 'weekdays', 0, 45_000);
+  await server.pass(20_000);
+  const { trends } = await server.queue.trends();
+  const [mail, weekdays] = ['mail', 'weekdays'].map((name) => trends.find(({ scope }) => scope === name)!);
+  expect(mail!.recent.waitMs! / mail!.yesterday.waitMs!).toBeGreaterThan(30);
+  expect(weekdays).toMatchObject({ baseline: 'weekdays', yesterday: { runMs: weekdays!.recent.runMs } });
+});
+
 test('shows a slowdown, although the fast attempts before it outnumber the slow ones by far', async () => {
   const server = await dayAfterWork('mail', 0, 100);
   for (let round = 0; round < 300; round++) await work(server, 'mail', 0, 100);

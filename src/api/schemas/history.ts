@@ -37,6 +37,7 @@ export const History = Strict(
 const period = (description: string) =>
   Strict(
     {
+      at: Time('The start of the last step in which an attempt ended.'),
       completed: Count(),
       failed: Count(),
       waitMs: Nullable(Count('The 95th percentile.')),
@@ -51,9 +52,11 @@ export const Trend = Strict({
     'The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours. While tasks are ready or leased, the percentiles weight the oldest step down to reach 100.',
   ),
   baseline: Text(
-    'The scope that `yesterday` describes: this one, or its nearest recorded prefix if this one was not recorded yesterday.',
+    'The scope that `yesterday` describes: this one, or its nearest recorded prefix if this one has no earlier record.',
   ),
-  yesterday: period('From 48 to 24 hours ago.'),
+  yesterday: period(
+    'The same hours of yesterday. If they have under 20 attempts, also the nearest other hours of the last week.',
+  ),
 });
 export const Trends = Strict({ trends: List(Trend, 'The busiest topics and prefixes of both periods.') });
 

@@ -1,12 +1,12 @@
 /** Lists the topics and prefixes whose tasks wait or run longer than yesterday. */
 import { useState } from 'preact/hooks';
-import type { Trends } from '../../api/queue.ts';
+import type { Trend, Trends } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
 import { path } from '../api.ts';
 import { rate } from '../format.ts';
 import { useLive } from '../live.ts';
 import { toScope } from '../route.ts';
-import { Badge, Card, NumberCell, Table } from './basics.tsx';
+import { Ago, Badge, Card, NumberCell, Table } from './basics.tsx';
 
 /** A duration counts as slower if it has grown by at least this factor, and by at least `ms`. Less is noise. */
 const SLOWER = { factor: 1.5, ms: 50 };
@@ -15,18 +15,21 @@ const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
 /** A larger factor only tells that yesterday's duration was near zero. */
 const MAX_FACTOR = 100;
-const SHOWN = 6;
+/** How many rows show at first: of scopes with a past of their own, and of those that are compared with a prefix. */
+const SHOWN = { own: 6, borrowed: 3 };
+/** Earlier work that is older than this was not yesterday's. */
+const YESTERDAY_MS = 36 * 3_600_000;
 
-export function Slower() {
-  const trends = useLive<Trends>(path('admin', 'trends'), 60_000).data?.trends;
-  const [showsAll, setShowsAll] = useState(false);
-  if (trends === undefined) return null;
-  const slower = trends
-    .flatMap(({ scope, recent, baseline, yesterday }) =>
+type Change = ReturnType<typeof slowdownsOf>[number];
+
+const slowdownsOf = (trends: readonly Trend[]) =>
+  trends
+    .flatMap((trend) =>
       (['runMs', 'waitMs'] as const).map((measure) => {
+        const { recent, yesterday } = trend;
         const [now, before] = [recent[measure] ?? 0, yesterday[measure] ?? Number.POSITIVE_INFINITY];
         const least = recent.completed + recent.failed < FEW.attempts ? FEW : SLOWER;
-        return { scope, baseline, measure, now, before, least, factor: now / Math.max(1, before) };
+        return { ...trend, measure, now, before, least, factor: now / Math.max(1, before) };
       }),
     )
     .filter(({ now, before, factor, least }) => factor >= least.factor && now - before >= least.ms)
@@ -38,15 +41,25 @@ export function Slower() {
         b.factor - a.factor ||
         b.scope.replace('*', '').length - a.scope.replace('*', '').length,
     );
+
+const hasOwnPast = ({ scope, baseline }: Trend): boolean => scope === baseline;
+
+export function Slower() {
+  const trends = useLive<Trends>(path('admin', 'trends'), 60_000).data?.trends;
+  const [showsAll, setShowsAll] = useState(false);
+  if (trends === undefined) return null;
+  const slower = slowdownsOf(trends);
+  // A scope without a past may always have been this slow. So its row comes last, and names no change.
+  const [own, borrowed] = [slower.filter(hasOwnPast), slower.filter((one) => !hasOwnPast(one))];
+  const shown = showsAll ? [...own, ...borrowed] : [...own.slice(0, SHOWN.own), ...borrowed.slice(0, SHOWN.borrowed)];
   return (
     <Card
       title="Slower than yesterday"
-      aside={<small>95th percentile: the latest work against 24–48 hours ago</small>}
+      aside={<small>95th percentile: the latest work against the same time yesterday</small>}
       note={
-        !showsAll &&
-        slower.length > SHOWN && (
+        shown.length < slower.length && (
           <button type="button" onClick={() => setShowsAll(true)}>
-            Show all {slower.length} changes
+            Show all {slower.length} rows
           </button>
         )
       }
@@ -54,33 +67,51 @@ export function Slower() {
       {slower.length === 0 ? (
         <p class="padded quiet">
           {trends.length === 0
-            ? 'There is nothing to compare yet. That needs tasks that ended 24 to 48 hours ago, and tasks that ended since.'
+            ? 'There is nothing to compare yet. That needs tasks that ended over a day ago, and tasks that ended since.'
             : `None of the ${trends.length} compared topics and prefixes waits or runs much longer. Only the busiest are recorded.`}
         </p>
       ) : (
         <Table heads={['Topic', 'Measure', 'Yesterday#', 'Today#', 'Change#']}>
-          {slower.slice(0, showsAll ? undefined : SHOWN).map(({ scope, baseline, measure, now, before, factor }) => (
-            <tr key={scope + measure}>
-              <th scope="row">
-                <a class="name" href={toScope(scope, { tab: 'charts', span: '7d' })}>
-                  {scope === '*' ? 'All topics' : scope}
-                </a>
-                {baseline !== scope && (
-                  <small class="below">
-                    Not recorded yesterday, so compared with {baseline === '*' ? 'all topics' : baseline}
-                  </small>
-                )}
-              </th>
-              <td>{MEASURES[measure]}</td>
-              <NumberCell label="Yesterday" of={duration(before)} />
-              <NumberCell label="Today" of={duration(now)} />
-              <td class="number">
-                <Badge tone="leased">{factor > MAX_FACTOR ? `over ${MAX_FACTOR}` : rate(factor)}×</Badge>
-              </td>
-            </tr>
+          {shown.map((change) => (
+            <Row key={change.scope + change.measure} of={change} />
           ))}
         </Table>
       )}
     </Card>
+  );
+}
+
+function Row({ of }: { readonly of: Change }) {
+  const { scope, baseline, recent, yesterday, measure, now, before, factor } = of;
+  const isOwn = hasOwnPast(of);
+  return (
+    <tr>
+      <th scope="row">
+        <a class="name" href={toScope(scope, { tab: 'charts', span: '7d' })}>
+          {scope === '*' ? 'All topics' : scope}
+        </a>
+        {!isOwn && (
+          <small class="below">
+            No earlier record, so it may be normal. {baseline === '*' ? 'All topics' : baseline} took {duration(before)}
+            .
+          </small>
+        )}
+        {isOwn && recent.at - yesterday.at > YESTERDAY_MS && (
+          <small class="below">
+            Compared with its work <Ago at={yesterday.at} />
+          </small>
+        )}
+      </th>
+      <td>{MEASURES[measure]}</td>
+      <NumberCell label="Yesterday" of={isOwn ? duration(before) : null} />
+      <NumberCell label="Today" of={duration(now)} />
+      <td class="number">
+        {isOwn ? (
+          <Badge tone="leased">{factor > MAX_FACTOR ? `over ${MAX_FACTOR}` : rate(factor)}×</Badge>
+        ) : (
+          <Badge tone="neutral">Unknown</Badge>
+        )}
+      </td>
+    </tr>
   );
 }

@@ -796,6 +796,8 @@ class History(Model):
 
 @dataclass(frozen=True, kw_only=True)
 class TrendRecent(Model):
+    at: datetime
+    """The start of the last step in which an attempt ended."""
     completed: int
     failed: int
     wait: timedelta | None
@@ -813,11 +815,10 @@ class Trend(Model):
     While tasks are ready or leased, the percentiles weight the oldest step down to reach 100.
     """
     baseline: str
-    """The scope that `yesterday` describes: this one, or its nearest recorded prefix if this one was not recorded
-    yesterday.
+    """The scope that `yesterday` describes: this one, or its nearest recorded prefix if this one has no earlier record.
     """
     yesterday: TrendRecent
-    """From 48 to 24 hours ago."""
+    """The same hours of yesterday. If they have under 20 attempts, also the nearest other hours of the last week."""
 
 
 @dataclass(frozen=True, kw_only=True)
