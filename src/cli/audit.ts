@@ -33,7 +33,7 @@ export async function audit(options: AuditFlags, env: Environment): Promise<void
 
 function refuse(error: unknown, address: StoreAddress): never {
   const failure = storeFailure(error, address, 'file');
-  if (!(error instanceof StoreInUseError)) throw failure;
+  if (!(error instanceof StoreInUseError) || address.kind !== 'sqlite') throw failure;
   throw new CommandError(
     `${(failure as Error).message}\nOr audit a copy:       ebbmark backup copy.db && ebbmark audit --store sqlite:copy.db`,
   );

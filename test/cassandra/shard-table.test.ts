@@ -1,7 +1,8 @@
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { closeJournal } from '../../src/storage/cassandra/journal.ts';
 import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
-import { joinKeyspace } from '../../src/storage/cassandra/open-store.ts';
+import { joinKeyspace, takeIdleKeyspace } from '../../src/storage/cassandra/open-store.ts';
+import { serversOf } from '../../src/storage/cassandra/shard-table.ts';
 import { SHARD } from '../../src/storage/cassandra/wide-tables.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
@@ -38,6 +39,18 @@ test.each([2, 8])('a keyspace of 4 shards refuses the snapshot of one with %i', 
   const snapshot = await old.keyspace.database.scan({ table: SHARD, after: null, limit: 100 });
   await keyspace.database.write(snapshot.map((cells) => ({ kind: 'put', table: SHARD, cells, time: 1 })));
   await expect(open()).rejects.toThrow(`create it with the snapshot's number, such as shards=${shards}`);
+});
+
+test('a command that only reads sends heartbeats, so that no other command takes its keyspace', async () => {
+  const { keyspace, store: first } = await memoryKeyspace();
+  await first.close();
+  const reopened = await startKeyspace(keyspace, { shards: null, consistency: 'global', isNew: false });
+  const store = await takeIdleKeyspace(reopened);
+  onTestFinished(() => store.close());
+  const revision = async () =>
+    (await serversOf(reopened)).find(({ name }) => name === store.shardTable.name)!.revision!;
+  const atOpen = await revision();
+  await vi.waitUntil(async () => (await revision()) > atOpen, { timeout: 20_000 });
 });
 
 test("the periodic clean-up reads no record of a dead server's journal", async () => {

@@ -1,4 +1,5 @@
 /** Opens a store in a keyspace, for a single server or for one of several. */
+import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
 import { FencedError, StoreInUseError } from '../store.ts';
 import { Journal } from './journal.ts';
@@ -36,7 +37,10 @@ export async function takeKeyspace(keyspace: Keyspace): Promise<CassandraStore> 
   }
 }
 
-/** Like `takeKeyspace`, but fails if another server uses the keyspace. @throws StoreInUseError */
+/**
+ * Like `takeKeyspace`, but fails if another process uses the keyspace. The store then counts as in use until it is closed.
+ * @throws StoreInUseError
+ */
 export async function takeIdleKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
   try {
     const since = (keyspace.clock.now() - ALIVE_MS) * 1_000;
@@ -49,7 +53,23 @@ export async function takeIdleKeyspace(keyspace: Keyspace): Promise<CassandraSto
     await keyspace.close();
     throw error;
   }
-  return takeKeyspace(keyspace);
+  const store = await takeKeyspace(keyspace);
+  sendHeartbeats(store, keyspace);
+  return store;
+}
+
+/** An audit and the source of a copy only read. Without heartbeats, a second such command would fence them. */
+function sendHeartbeats(store: CassandraStore, { runtime, close }: Keyspace): void {
+  const beat = (): void => {
+    // The store's user meets the same failure at its next call, and reports it.
+    store.commit([], []).catch(() => {});
+    cancel = runtime.timer(KNOBS.heartbeatMs, beat);
+  };
+  let cancel = runtime.timer(KNOBS.heartbeatMs, beat);
+  store.onClose = () => {
+    cancel();
+    return close();
+  };
 }
 
 async function takeAll({ shardTable }: CassandraStore): Promise<void> {
