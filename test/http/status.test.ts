@@ -54,7 +54,7 @@ describe('the page', () => {
     expect(lines).toContain('memory, rest       1.5 KiB (1,500) of 1.0 GiB (1,073,741,824)');
     expect(lines).toContain('requests refused   1,002 (tasks 1,000, too-large 2)');
     expect(lines).toContain('log lines dropped  7');
-    for (const word of ['published', 'succeeded', 'failed', 'expired', 'redelivered', 'refused', 'shards owned']) {
+    for (const word of ['published', 'completed', 'failed', 'expired', 'redelivered', 'refused', 'shards owned']) {
       expect(text).toContain(word);
     }
     expect(json.logLinesDropped).toBe(7);

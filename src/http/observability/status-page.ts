@@ -48,7 +48,7 @@ export function statusText(status: Status): string {
       ['delayed', queue.delayed, 'deduplicated', queue.deduplicated],
       ['leased', queue.leased, 'delivered', queue.delivered],
       ['dead', queue.dead, 'redelivered', queue.redelivered],
-      ['waiting calls', queue.waiting, 'succeeded', queue.succeeded],
+      ['waiting calls', queue.waiting, 'completed', queue.succeeded],
       ['active topics', queue.activeTopics, 'failed', queue.failed],
       ['shards owned', `${queue.shards.owned} of ${queue.shards.total}`, 'dead-lettered', queue.deadLettered],
       ['servers', queue.servers, 'expired', queue.expired],
@@ -62,7 +62,7 @@ export function statusText(status: Status): string {
     ],
   );
   const busiest = columns(
-    ['topic', 'queued', 'bytes', 'in flight', 'subscribers', 'idle', 'dead', ''],
+    ['topic', 'waiting', 'bytes', 'leased', 'subscribers', 'idle', 'dead', ''],
     topics.map(({ topic, counts, waitingBytes, subscribers, idle, paused }) => [
       safeText(topic),
       counts.ready + counts.delayed,
