@@ -18,5 +18,7 @@ export function copyContent(value: unknown, path: string): { readonly value: Tas
 export function copyOptions(options: unknown): unknown {
   if (typeof options !== 'object' || options === null || Array.isArray(options)) return options;
   const fields = Object.entries(options).filter(([, value]) => value !== undefined);
-  return Object.fromEntries(fields.map(([name, value]) => [name, copyContent(value, `/${name}`).value]));
+  const copyOf = (name: string, value: unknown) =>
+    name === 'signal' && value instanceof AbortSignal ? value : copyContent(value, `/${name}`).value;
+  return Object.fromEntries(fields.map(([name, value]) => [name, copyOf(name, value)]));
 }

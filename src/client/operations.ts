@@ -95,8 +95,12 @@ export class Operations {
   }
 
   call(name: ClientOperation, args: readonly unknown[]): Promise<unknown> {
-    const call = this.#call(name, args, this.#closing.signal);
-    if (!OPERATIONS[name].writes) return call;
+    const { writes, params = [] } = OPERATIONS[name];
+    if (!writes) return this.#call(name, args, this.#closing.signal);
+    // The signal of a bulk call, such as a purge, also ends its retries.
+    const { signal } = (args[params.length] ?? {}) as { readonly signal?: unknown };
+    const { controller, unlink } = abortedBy(this.#closing.signal, signal instanceof AbortSignal ? signal : undefined);
+    const call = this.#call(name, args, controller.signal).finally(unlink);
     this.#writes.add(call);
     return call.finally(() => this.#writes.delete(call));
   }

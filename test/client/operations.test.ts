@@ -32,6 +32,15 @@ onBoth('operations', (start) => {
     await expect(client.purge(undefined as never)).rejects.toThrow(/topic/);
   });
 
+  it('purge with a signal, and do not retry after it has aborted', async () => {
+    const client = (await start()).connect();
+    await client.publisher().publish('mail/a', 1);
+    await expect(client.purge('mail/*', { signal: AbortSignal.abort(new Error('enough')) })).rejects.toThrow('enough');
+    expect((await client.topic('mail/*')).counts.ready).toBe(1);
+    await client.purge('mail/*', { signal: new AbortController().signal });
+    expect((await client.topic('mail/*')).counts.ready).toBe(0);
+  });
+
   it('wait until a prefix is drained', async () => {
     const client = (await start()).connect();
     expect(await client.drained('unknown')).toBe(true);
