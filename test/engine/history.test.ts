@@ -305,6 +305,19 @@ test('compares with the same time yesterday, not with a nightly batch; and a wee
   expect(weekdays).toMatchObject({ baseline: 'weekdays', yesterday: { runMs: weekdays!.recent.runMs } });
 });
 
+test('takes a few slow attempts among many for chance', async () => {
+  const server = await dayAfterWork('mail', 0, 100);
+  const recentAfter = async (rounds: number, runMs: number) => {
+    for (let round = 0; round < rounds; round++) await work(server, 'mail', 0, runMs);
+    await server.pass(20_000);
+    return (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!.recent;
+  };
+  await recentAfter(12, 100);
+  const { runMs, atLeast } = await recentAfter(1, 5_000);
+  expect([runMs! > 4_000, atLeast.runMs! > 4_000]).toEqual([true, false]);
+  expect((await recentAfter(2, 5_000)).atLeast.runMs).toBeGreaterThan(4_000);
+});
+
 test('shows a slowdown, although the fast attempts before it outnumber the slow ones by far', async () => {
   const server = await dayAfterWork('mail', 0, 100);
   for (let round = 0; round < 300; round++) await work(server, 'mail', 0, 100);

@@ -42,6 +42,10 @@ const period = (description: string) =>
       failed: Count(),
       waitMs: Nullable(Count('The 95th percentile.')),
       runMs: Nullable(Count('The 95th percentile.')),
+      atLeast: Strict(
+        { waitMs: Nullable(Count()), runMs: Nullable(Count()) },
+        'Lower confidence bounds of both percentiles. A rise that these do not show may be chance.',
+      ),
     },
     description,
   );

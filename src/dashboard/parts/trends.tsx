@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import type { Trend, Trends } from '../../api/queue.ts';
 import { duration } from '../../core/text.ts';
-import { path } from '../api.ts';
+import { path, serverNow } from '../api.ts';
 import { rate } from '../format.ts';
 import { useLive } from '../live.ts';
 import { toScope } from '../route.ts';
@@ -19,6 +19,8 @@ const MAX_FACTOR = 100;
 const SHOWN = { own: 6, borrowed: 3 };
 /** Earlier work that is older than this was not yesterday's. */
 const YESTERDAY_MS = 36 * 3_600_000;
+/** A row says when its latest work is older than this. */
+const RECENT_MS = 1_800_000;
 
 type Change = ReturnType<typeof slowdownsOf>[number];
 
@@ -29,10 +31,12 @@ const slowdownsOf = (trends: readonly Trend[]) =>
         const { recent, yesterday } = trend;
         const [now, before] = [recent[measure] ?? 0, yesterday[measure] ?? Number.POSITIVE_INFINITY];
         const least = recent.completed + recent.failed < FEW.attempts ? FEW : SLOWER;
-        return { ...trend, measure, now, before, least, factor: now / Math.max(1, before) };
+        const certain = recent.atLeast[measure] ?? 0;
+        const isSlower = certain >= least.factor * Math.max(1, before) && certain - before >= least.ms;
+        return { ...trend, measure, now, before, isSlower, factor: now / Math.max(1, before) };
       }),
     )
-    .filter(({ now, before, factor, least }) => factor >= least.factor && now - before >= least.ms)
+    .filter(({ isSlower }) => isSlower)
     // Running times come first. One slow handler makes the tasks of all topics wait that share its workers. Among equal
     // changes, the narrowest scope is the likely cause. A prefix still keeps its row: it also covers unrecorded topics.
     .sort(
@@ -94,6 +98,11 @@ function Row({ of }: { readonly of: Change }) {
           <small class="below">
             No earlier record, so it may be normal. {baseline === '*' ? 'All topics' : baseline} took {duration(before)}
             .
+          </small>
+        )}
+        {serverNow() - recent.at > RECENT_MS && (
+          <small class="below">
+            Last recorded <Ago at={recent.at} />. A quiet topic may have recovered since.
           </small>
         )}
         {isOwn && recent.at - yesterday.at > YESTERDAY_MS && (

@@ -30,7 +30,8 @@ type Work = ScopeEvents & { readonly from: number; readonly to: number };
 /** For a nightly job, the latest work can lie up to a day back. For a weekly job, the earlier work can lie a week back. */
 export async function trends(engine: Engine): Promise<Trends> {
   const [day, week] = await Promise.all([readRing(engine, '1d'), readRing(engine, '7d')]);
-  const todayFrom = stepOf('7d', engine.env.now()) - (YESTERDAY.to - 1) * HOUR_MS;
+  const hour = stepOf('7d', engine.env.now());
+  const todayFrom = hour - (YESTERDAY.to - 1) * HOUR_MS;
   const byScope = ({ steps }: typeof day, isWanted: (sample: TimedSample) => boolean) =>
     groupBy(
       steps.flatMap(({ startsAt, samples }) => samples.map((sample) => ({ ...sample, startsAt }))).filter(isWanted),
@@ -38,7 +39,7 @@ export async function trends(engine: Engine): Promise<Trends> {
     );
   const today = byScope(day, ({ startsAt }) => startsAt >= todayFrom);
   const past = byScope(week, (sample) => sample.startsAt < todayFrom && hasRuns(sample));
-  const latest = [...today.values()].flatMap((steps) => latestWork(steps) ?? []);
+  const latest = [...today.values()].flatMap((steps) => latestWork(steps, hour) ?? []);
   // One of many equal tenants may be recorded only since it got slow. Its prefix stands in for its past.
   const newcomers = latest.filter(({ scope }) => !past.has(scope));
   const nearestFirst = [...past.keys()].filter(isPrefix).sort((a, b) => b.length - a.length);
@@ -55,8 +56,11 @@ export async function trends(engine: Engine): Promise<Trends> {
 
 const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
 
-/** Sums up the `LATEST` steps of one scope. Undefined: no attempt has ended in any step. */
-function latestWork(steps: readonly TimedSample[]): Work | undefined {
+/**
+ * Sums up the `LATEST` steps of one scope. Undefined: no attempt has ended in any step.
+ * @param hour the start of the current hour
+ */
+function latestWork(steps: readonly TimedSample[], hour: number): Work | undefined {
   const newestFirst = steps.toSorted((a, b) => b.startsAt - a.startsAt);
   const lastRunAt = newestFirst.find(hasRuns)?.startsAt;
   if (lastRunAt === undefined) return undefined;
@@ -73,7 +77,10 @@ function latestWork(steps: readonly TimedSample[]): Work | undefined {
     latest.push({ ...step, wait: step.wait.map(weighted), run: step.run.map(weighted) });
     attempts += ended;
   }
-  return workOf(latest);
+  const work = workOf(latest);
+  if (ready + leased > 0 || stepOf('7d', lastRunAt) === hour) return work;
+  // Yesterday has only whole hours. A finished job counts in whole hours too, or its end would be compared with all of it.
+  return workOf(steps.filter(({ startsAt }) => startsAt >= stepOf('7d', work.from)));
 }
 
 /** Sums up the `EARLIER` hours of one scope. @param hours at least one, each with attempts */
@@ -103,4 +110,14 @@ const periodOf = ({ to, completed, failed, wait, run }: Work): Trend['recent'] =
   failed,
   waitMs: percentile(wait, 0.95),
   runMs: percentile(run, 0.95),
+  atLeast: { waitMs: leastP95(wait), runMs: leastP95(run) },
 });
+
+/**
+ * A lower confidence bound of the 95th percentile: the value whose rank is three standard deviations of the binomial
+ * distribution lower. Among 100 attempts, six decide the percentile itself, so chance can multiply it.
+ */
+function leastP95(histogram: readonly number[]): number | null {
+  const total = histogram.reduce((sum, count) => sum + count, 0);
+  return percentile(histogram, 0.95 - 3 * Math.sqrt((0.95 * 0.05) / Math.max(1, total)));
+}

@@ -795,6 +795,12 @@ class History(Model):
 
 
 @dataclass(frozen=True, kw_only=True)
+class TrendRecentAtLeast(Model):
+    wait: timedelta | None
+    run: timedelta | None
+
+
+@dataclass(frozen=True, kw_only=True)
 class TrendRecent(Model):
     at: datetime
     """The start of the last step in which an attempt ended."""
@@ -804,6 +810,8 @@ class TrendRecent(Model):
     """The 95th percentile."""
     run: timedelta | None
     """The 95th percentile."""
+    at_least: TrendRecentAtLeast
+    """Lower confidence bounds of both percentiles. A rise that these do not show may be chance."""
 
 
 @dataclass(frozen=True, kw_only=True)
