@@ -114,7 +114,7 @@ it('a lease that ends while the server cannot be reached is lost by our own cloc
   expect(await lost.promise).toMatchObject({ code: 'lease-lost', message: expect.stringContaining('ran out') });
 });
 
-it('pauses are 100–200 ms at first, double, and begin anew after a success', async () => {
+it('pauses are 100–200 ms at first, double up to 1–2 s, and begin anew after a success', async () => {
   const triedAt: number[] = [];
   let answers = 5;
   const url = await startAnswering((request, response) => {
@@ -132,7 +132,7 @@ it('pauses are 100–200 ms at first, double, and begin anew after a success', a
   const gaps = triedAt.slice(1).map((at, n) => at - triedAt[n]!);
   expect(gaps).toHaveLength(5);
   // A pause begins when the failure is seen, and timers are late rather than early.
-  for (const [n, gap] of gaps.entries()) expect(gap).toBeGreaterThan(100 * 2 ** n - 5);
+  for (const [n, gap] of gaps.entries()) expect(gap).toBeGreaterThan(Math.min(100 * 2 ** n, 1_000) - 5);
   expect(gaps[0]).toBeLessThan(400);
   triedAt.length = 0;
   await publisher.publish('mail', 2);
