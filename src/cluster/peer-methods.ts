@@ -5,15 +5,17 @@
  */
 import type { KeyStore } from '../api/keys.ts';
 import { OPERATIONS, QUEUE_OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
+import { type Operation, takesSignal } from '../api/operations/operation.ts';
 import type { EngineQueue } from '../engine/queue.ts';
 
 /** The properties of an operation (see `OPERATIONS`) that routing needs. */
 interface Traits {
-  readonly params?: readonly unknown[];
   readonly writes?: boolean;
   readonly waits?: string;
   readonly repeatable?: boolean | ((...args: never[]) => boolean);
   readonly bulk?: true;
+  /** The index of the argument whose options can hold a `signal`. Absent: the method takes none. */
+  readonly signalAt?: number;
 }
 
 export const KEY_STORE_METHODS: Readonly<Record<keyof KeyStore, Traits>> = {
@@ -26,7 +28,7 @@ const OTHER_METHODS = {
   enqueue: OPERATIONS.enqueue,
   enqueueMany: OPERATIONS.enqueueMany,
   settle: OPERATIONS.settle,
-  ready: { waits: 'waitMs' },
+  ready: { waits: 'waitMs', signalAt: 0 },
   prefix: {},
   applyPrefix: { writes: true },
   rescue: { writes: true, bulk: true as const },
@@ -37,7 +39,10 @@ export type Method = QueueOperation | keyof typeof OTHER_METHODS;
 export type ArgsOf<M extends Method> = Parameters<(EngineQueue & KeyStore)[M]>;
 export type AnswerOf<M extends Method> = Awaited<ReturnType<(EngineQueue & KeyStore)[M]>>;
 
-const FROM_TABLE = Object.fromEntries(QUEUE_OPERATIONS.map((name): [string, Traits] => [name, OPERATIONS[name]]));
+const withSignalAt = (operation: Operation): Traits =>
+  takesSignal(operation) ? { ...operation, signalAt: operation.params?.length ?? 0 } : operation;
+
+const FROM_TABLE = Object.fromEntries(QUEUE_OPERATIONS.map((name) => [name, withSignalAt(OPERATIONS[name])]));
 export const PEER_METHODS: Readonly<Record<Method, Traits>> = {
   ...(FROM_TABLE as Record<QueueOperation, Traits>),
   ...OTHER_METHODS,
@@ -61,10 +66,10 @@ export function swapSignal(
   args: readonly unknown[],
   signal?: AbortSignal,
 ): readonly [args: readonly unknown[], replaced: AbortSignal | undefined] {
-  const { params = [], waits, bulk } = PEER_METHODS[method];
-  if ((waits === undefined && !bulk) || method === 'rescue') return [args, undefined];
-  const { signal: replaced, ...options } = args[params.length] as { readonly signal?: AbortSignal };
-  return [args.with(params.length, signal ? { ...options, signal } : options), replaced];
+  const { signalAt } = PEER_METHODS[method];
+  if (signalAt === undefined) return [args, undefined];
+  const { signal: replaced, ...options } = args[signalAt] as { readonly signal?: AbortSignal };
+  return [args.with(signalAt, signal ? { ...options, signal } : options), replaced];
 }
 
 /** Whether a call is safe to retry although the peer may already have executed it. */
