@@ -151,9 +151,8 @@ export class EbbmarkRequestManager {
     const task = this.#leases.active.get(request.id ?? '');
     if (task === undefined) return null;
     const { leaseId } = task;
-    const failure = failureOf(request, 'Crawlee gave it up; its log has the error');
     const isSettled = await this.#leases.settle(
-      hasFailed(request) ? { nack: [{ leaseId, dead: true, ...failure }] } : { ack: [{ leaseId }] },
+      hasFailed(request) ? { nack: [{ leaseId, dead: true, ...failureOf(request) }] } : { ack: [{ leaseId }] },
     );
     this.#leases.forget(task);
     if (!isSettled) return null;

@@ -50,8 +50,9 @@ class LeasedRequest extends Request {
 export const fromPayload = (payload: unknown): Request =>
   new LeasedRequest(typeof payload === 'string' ? JSON.parse(payload) : payload);
 
-/** The fields of a nack: the request's error in this attempt, or else the given reason. */
-export const failureOf = (request: Request, reason: string) => describeFailure(lastErrors.get(request) ?? reason);
+/** The fields of a nack: the request's error in this attempt, if Crawlee has recorded one. */
+export const failureOf = (request: Request) =>
+  describeFailure(lastErrors.get(request) ?? 'Crawlee gave it up; its log has the error');
 
 /** Whether Crawlee has given up a request that it marks as handled. */
 export const hasFailed = ({ state }: Request): boolean =>
