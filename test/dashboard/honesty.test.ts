@@ -445,7 +445,7 @@ it('says from when its numbers are if a read gets no answer, and that a change m
   await page.getByRole('alert').getByText('numbers are from').waitFor();
   await page.route('**/pause', (route) => route.fulfill({ body: '<h1>Log in</h1>' }));
   await page.getByRole('button', { name: 'Pause' }).click();
-  await page.getByText('The change may have happened').waitFor();
+  await page.getByText('The change may have happened, or a part of it.').waitFor();
 });
 
 it("points to a hanging handler that blocks the only worker, by the server's clock", async () => {
@@ -513,7 +513,7 @@ it("does not take a gateway's JSON error for a refusal of the server", async () 
   const page = await open('#/topics/small');
   await page.route('**/pause', (route) => route.fulfill({ status: 504, json: { code: 504, message: 'time-out' } }));
   await page.getByRole('button', { name: 'Pause' }).click();
-  await page.getByText('The change may have happened').waitFor();
+  await page.getByText('The change may have happened, or a part of it.').waitFor();
 });
 
 it('shows the last runs of a schedule, in whichever log they lie', async () => {
