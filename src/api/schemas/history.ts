@@ -53,7 +53,7 @@ const period = (description: string) =>
 export const Trend = Strict({
   scope: Text('A topic, or a prefix such as `crawl/*`.'),
   recent: period(
-    'The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours. While tasks are ready or leased, the percentiles weight the oldest step down to reach 100.',
+    'The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours. While tasks are ready or leased, the percentiles weight the oldest step down to reach 100. A job that finished before the current hour counts in whole hours.',
   ),
   baseline: Text(
     'The scope that `yesterday` describes: this one, or its nearest recorded prefix if this one has no earlier record.',

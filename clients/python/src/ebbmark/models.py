@@ -820,7 +820,8 @@ class Trend(Model):
     """A topic, or a prefix such as `crawl/*`."""
     recent: TrendRecent
     """The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours.
-    While tasks are ready or leased, the percentiles weight the oldest step down to reach 100.
+    While tasks are ready or leased, the percentiles weight the oldest step down to reach 100. A job that finished
+    before the current hour counts in whole hours.
     """
     baseline: str
     """The scope that `yesterday` describes: this one, or its nearest recorded prefix if this one has no earlier record.
