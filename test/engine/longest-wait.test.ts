@@ -62,15 +62,20 @@ it('keeps a topic stuck when a later task is cancelled', async () => {
 });
 
 it.each([
-  ['are replaced', { messageId: 'sync', onDuplicate: 'replace' }],
+  ['are rescheduled', { messageId: 'sync' }],
   ['expire', { ttlMs: 1.5 * HOUR }],
 ] as const)('keeps a topic stuck while its tasks %s, until a worker gets one', async (_, options) => {
   const server = await started();
+  const renew = async (): Promise<void> => {
+    const { id } = await server.queue.enqueue('mail', { payload: 1, ...options });
+    if ('messageId' in options) await server.queue.reschedule('mail', id!, { delayMs: 0 });
+  };
   for (let hour = 0; hour < 5; hour++) {
-    await server.queue.enqueue('mail', [{ payload: hour, ...options }]);
+    await renew();
     await server.pass(HOUR);
   }
-  await server.queue.enqueue('mail', [{ payload: 5, ...options }, { payload: 6 }]);
+  await renew();
+  await add(server.queue, 'mail');
   const waits = async () => {
     const [one] = (await server.queue.topTopics({ sort: 'ready' })).topics;
     return [one?.stuckMs, server.queue.status().oldestReadyMs].map(hours);
@@ -79,6 +84,20 @@ it.each([
   await server.queue.lease({ topics: ['mail'], max: 1 });
   expect(await waits()).toEqual([0, 'ttlMs' in options ? 1 : 0]);
 });
+
+it.each(['replace', 'debounce'] as const)(
+  'with %s, a task keeps its turn and its waiting time',
+  async (onDuplicate) => {
+    const server = await started();
+    for (let hour = 0; hour < 3; hour++) {
+      await server.queue.enqueue('mail', [{ payload: 'other' }, { payload: hour, messageId: 'digest', onDuplicate }]);
+      await server.pass(HOUR);
+    }
+    await leaseOne(server.queue, 'mail');
+    expect(await waitsOf(server.queue)).toEqual([['mail', 3, 3]]);
+    expect(await leaseOne(server.queue, 'mail')).toMatchObject({ messageId: 'digest', payload: 2 });
+  },
+);
 
 it('reads the first waiting task from the store if it is not cached', async () => {
   const server = await started();

@@ -61,11 +61,8 @@ function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedT
 }
 
 /**
- * Whether a replaced task keeps its position in the log. Otherwise a task that is replaced often would move to the end
- * each time, and might never reach a worker.
+ * Whether a replaced task keeps its position in the log, and its waiting time. Otherwise a task that is replaced often
+ * would move to the end each time, and might never reach a worker.
  */
-const keepsTurn = (known: AnyTask, { priority, onDuplicate, maxDelayMs }: CheckedTask): known is TaskRow =>
-  (onDuplicate === 'debounce' || maxDelayMs !== null) &&
-  !isDelayed(known) &&
-  isUntouched(known) &&
-  known.priority === priority;
+const keepsTurn = (known: AnyTask, { priority }: CheckedTask): known is TaskRow =>
+  !isDelayed(known) && isUntouched(known) && known.priority === priority;

@@ -97,7 +97,7 @@ function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskR
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
   // The oldest waiting task is leaving. All other waiting tasks arrived after it, so its arrival time is a closer lower
-  // bound for `readySince`. But a log whose tasks are only replaced or expire keeps its time, and so shows as stuck.
+  // bound for `readySince`. But a log whose tasks are only moved or expire keeps its time, and so shows as stuck.
   else if (
     before?.id === draft.scanCursor &&
     isUntouched(before) &&
