@@ -7,6 +7,8 @@ import { tasksOf } from '../support/queue.ts';
 import { Server, started } from './support/server.ts';
 
 const HOUR = 3_600_000;
+/** A step of the ring `1d`. A trend waits for its end. */
+const STEP = 600_000;
 const START = 480_000 * HOUR;
 const RECORDING = { recordsHistory: true };
 
@@ -323,7 +325,7 @@ test('shows a slowdown, although the fast attempts before it outnumber the slow 
   for (let round = 0; round < 300; round++) await work(server, 'mail', 0, 100);
   await server.pass(600_000);
   for (let round = 0; round < 10; round++) await work(server, 'mail', 0, 10_000);
-  await server.pass(20_000);
+  await server.pass(STEP);
   const { recent } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
   expect(recent.runMs).toBeGreaterThan(8_000);
 });
@@ -337,9 +339,56 @@ test.each([
   await server.pass(600_000);
   if (waiting > 0) await server.queue.enqueue('mail', tasksOf(waiting));
   await work(server, 'mail', 0, 20_000);
-  await server.pass(20_000);
+  await server.pass(STEP);
   const { recent } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
   expect(recent.runMs! > 1_000).toBe(isSlower);
+});
+
+/** Some tasks in each minute, and at the full hour a batch that runs for 20 s. */
+async function withHourlyBatch(server: Server, minutes: number, runMs: number): Promise<void> {
+  for (let minute = 0; minute < minutes; minute++) {
+    const end = server.clock.environment.now() + 60_000;
+    const isBatch = minute % 60 === 0;
+    await server.queue.enqueue('jobs', tasksOf(isBatch ? 40 : 15));
+    const leased = await server.queue.lease({ topics: ['jobs'], max: 100 });
+    await server.pass(isBatch ? 20_000 : runMs);
+    await server.queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+    await server.pass(end - server.clock.environment.now());
+  }
+}
+
+test.each([
+  ['causes no slowdown while it runs', 61, 100, 1],
+  ['causes no slowdown after its step', 71, 100, 1],
+  ['hides no slowdown of the other tasks', 31, 15_000, 150],
+])('a batch in each hour %s', async (_, minutes, runMs, factor) => {
+  const server = await recording();
+  await withHourlyBatch(server, 120, 100);
+  await server.queue.stop();
+  await server.pass(22 * HOUR);
+  await server.start(RECORDING);
+  await withHourlyBatch(server, minutes, runMs);
+  const { recent, yesterday } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'jobs')!;
+  expect(recent.runMs! / yesterday.runMs! / factor).toBeCloseTo(1, 0);
+});
+
+test('counts a finished job in whole hours, so that it may start earlier than yesterday', async () => {
+  const server = await recording();
+  for (const lateMs of [STEP, 0]) {
+    await server.pass(lateMs);
+    for (const [rounds, runMs] of [
+      [30, 10],
+      [12, 5_000],
+    ] as const) {
+      for (let round = 0; round < rounds; round++) await work(server, 'job', 0, runMs);
+      await server.pass(STEP);
+    }
+    await server.queue.stop();
+    await server.pass((lateMs > 0 ? START + 24 * HOUR : START + 25 * HOUR + STEP) - server.clock.environment.now());
+    await server.start(RECORDING);
+  }
+  const { recent, yesterday } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'job')!;
+  expect([recent.completed, recent.runMs]).toEqual([yesterday.completed, yesterday.runMs]);
 });
 
 test('compares a nightly job hours after its run, and forgets a slow hour of a topic that has recovered', async () => {

@@ -7,25 +7,29 @@ import type { HistorySpan, ScopeEvents, TopicCounts } from '../../api/queue.ts';
 import type { HistoryRow, KeyOf } from '../../storage/tables.ts';
 import { INTERVAL_MS } from './activity.ts';
 
-export const RINGS: Readonly<Record<HistorySpan, { readonly stepMs: number; readonly steps: number }>> = {
-  '5m': { stepMs: INTERVAL_MS, steps: 30 },
-  '1h': { stepMs: 30_000, steps: 120 },
-  '1d': { stepMs: 600_000, steps: 144 },
-  '7d': { stepMs: 3_600_000, steps: 168 },
-};
-
 /** The steps of the ring `7d` that count as yesterday, in hours before the current step. Both ends are included. */
 export const YESTERDAY = { from: 47, to: 24 } as const;
 
 /** An idle queue still records one interval this often. A longer gap means that no server was running. */
 export const HEARTBEAT_MS = 300_000;
 
+/** A trend compares at most this much time with the same time yesterday. */
+export const TREND_MS = 7_200_000;
+
 /**
- * The number of rows in a ring: one for each step of the span, plus `HEARTBEAT_MS` worth of older steps. If the queue
- * was idle when the span began, its counts at that time are in one of those older rows.
+ * The steps of each span. A ring also keeps the `olderMs` before its span. If the queue was idle when the span began,
+ * its counts at that time are in one of those older rows. In the ring `1d`, they are also the past of the trends.
  */
+export const RINGS: Readonly<Record<HistorySpan, Readonly<Record<'stepMs' | 'steps' | 'olderMs', number>>>> = {
+  '5m': { stepMs: INTERVAL_MS, steps: 30, olderMs: HEARTBEAT_MS },
+  '1h': { stepMs: 30_000, steps: 120, olderMs: HEARTBEAT_MS },
+  '1d': { stepMs: 600_000, steps: 144, olderMs: TREND_MS + HEARTBEAT_MS },
+  '7d': { stepMs: 3_600_000, steps: 168, olderMs: HEARTBEAT_MS },
+};
+
+/** The number of rows in a ring. */
 export const slotsOf = (span: HistorySpan): number =>
-  RINGS[span].steps + Math.ceil(HEARTBEAT_MS / RINGS[span].stepMs) + 1;
+  RINGS[span].steps + Math.ceil(RINGS[span].olderMs / RINGS[span].stepMs) + 1;
 
 /** The start of the step that contains a time. */
 export const stepOf = (span: HistorySpan, at: number): number => at - (at % RINGS[span].stepMs);

@@ -4,7 +4,7 @@ import { groupBy } from '../../core/group-by.ts';
 import { percentile } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
-import { type Sample, stepOf, YESTERDAY } from '../history/rings.ts';
+import { RINGS, type Sample, stepOf, TREND_MS, YESTERDAY } from '../history/rings.ts';
 import { busiest, loadOf, RECORDED, sumByScope } from '../history/scopes.ts';
 import { readRing } from './history.ts';
 
@@ -15,93 +15,122 @@ const DAY_MS = 24 * HOUR_MS;
  * The latest work of a scope: as few steps of ten minutes as have this many attempts, within this time. A fixed time would
  * hide a slowdown, because a slow handler ends far fewer attempts than the fast one before it.
  */
-const LATEST = { attempts: 100, withinMs: 2 * HOUR_MS };
+const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
- * The earlier work of a scope: the same hours of yesterday. If they have fewer attempts than this, the nearest other hours
- * count too, within this time. The whole day would hide a slowdown behind the long waits of a nightly batch.
+ * The earlier work of a scope: the same steps of yesterday. If they have fewer attempts than this, the nearest hours count,
+ * within this time. The whole day would hide a slowdown behind the long waits of a nightly batch.
  */
 const EARLIER = { attempts: 20, withinMs: 12 * HOUR_MS };
 
-type TimedSample = Sample & { readonly startsAt: number };
+/** The events of one scope in one step. @property weight how much its attempts count in the percentiles. Default: 1 */
+type Step = Sample & { readonly startsAt: number; readonly weight?: number };
 
 /** The sum of some steps of a scope. `from` and `to` are the starts of the first step and of the last. */
 type Work = ScopeEvents & { readonly from: number; readonly to: number };
 
+/** Without `steps`, the work is compared with whole hours of the past. */
+type LatestWork = Work & { readonly steps?: readonly Step[] };
+
 /** For a nightly job, the latest work can lie up to a day back. For a weekly job, the earlier work can lie a week back. */
 export async function trends(engine: Engine): Promise<Trends> {
   const [day, week] = await Promise.all([readRing(engine, '1d'), readRing(engine, '7d')]);
-  const hour = stepOf('7d', engine.env.now());
-  const todayFrom = hour - (YESTERDAY.to - 1) * HOUR_MS;
-  const byScope = ({ steps }: typeof day, isWanted: (sample: TimedSample) => boolean) =>
+  const now = engine.env.now();
+  const lastEnded = stepOf('1d', now) - RINGS['1d'].stepMs;
+  const todayFrom = stepOf('7d', now) - (YESTERDAY.to - 1) * HOUR_MS;
+  const byScope = ({ steps }: typeof day, isWanted: (step: Step) => boolean) =>
     groupBy(
       steps.flatMap(({ startsAt, samples }) => samples.map((sample) => ({ ...sample, startsAt }))).filter(isWanted),
       ({ scope }) => scope,
     );
   const today = byScope(day, ({ startsAt }) => startsAt >= todayFrom);
-  const past = byScope(week, (sample) => sample.startsAt < todayFrom && hasRuns(sample));
-  const latest = [...today.values()].flatMap((steps) => latestWork(steps, hour) ?? []);
+  const pastSteps = byScope(day, (step) => step.startsAt < todayFrom && hasRuns(step));
+  const pastHours = byScope(week, (step) => step.startsAt < todayFrom && hasRuns(step));
+  const latest = [...today.values()].flatMap((steps) => latestWork(steps, lastEnded) ?? []);
   // One of many equal tenants may be recorded only since it got slow. Its prefix stands in for its past.
-  const newcomers = latest.filter(({ scope }) => !past.has(scope));
-  const nearestFirst = [...past.keys()].filter(isPrefix).sort((a, b) => b.length - a.length);
-  const trendOf = (recent: Work): readonly Trend[] => {
+  const newcomers = latest.filter(({ scope }) => !pastHours.has(scope));
+  const nearestFirst = [...pastHours.keys()].filter(isPrefix).sort((a, b) => b.length - a.length);
+  const trendOf = (recent: LatestWork): readonly Trend[] => {
     const { scope } = recent;
-    const baseline = past.has(scope) ? scope : nearestFirst.find((prefix) => scope.startsWith(prefix.slice(0, -1)));
+    const baseline = pastHours.has(scope)
+      ? scope
+      : nearestFirst.find((prefix) => scope.startsWith(prefix.slice(0, -1)));
     if (baseline === undefined) return [];
-    const earlier = earlierWork(past.get(baseline)!, recent);
+    const earlier = sameSteps(pastSteps.get(baseline) ?? [], recent) ?? nearestHours(pastHours.get(baseline)!, recent);
     return [{ scope, recent: periodOf(recent), baseline, yesterday: periodOf(earlier) }];
   };
-  const compared = [...latest.filter(({ scope }) => past.has(scope)), ...busiest(newcomers, RECORDED, loadOf)];
+  const compared = [...latest.filter(({ scope }) => pastHours.has(scope)), ...busiest(newcomers, RECORDED, loadOf)];
   return { trends: compared.flatMap(trendOf) };
 }
 
 const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
+const attemptsOf = ({ completed, failed }: ScopeEvents): number => completed + failed;
 
 /**
  * Sums up the `LATEST` steps of one scope. Undefined: no attempt has ended in any step.
- * @param hour the start of the current hour
+ * @param lastEnded the start of the last step that has ended
  */
-function latestWork(steps: readonly TimedSample[], hour: number): Work | undefined {
+function latestWork(all: readonly Step[], lastEnded: number): LatestWork | undefined {
+  // The first seconds of a step can hold nothing but a batch. So the current step counts only for work that has just begun.
+  const ended = all.filter(({ startsAt }) => startsAt <= lastEnded);
+  const steps = ended.some((step) => hasRuns(step) && step.startsAt > lastEnded - LATEST.withinMs) ? ended : all;
   const newestFirst = steps.toSorted((a, b) => b.startsAt - a.startsAt);
   const lastRunAt = newestFirst.find(hasRuns)?.startsAt;
   if (lastRunAt === undefined) return undefined;
   const { ready, leased } = newestFirst[0]!.counts;
-  const latest: TimedSample[] = [];
+  const latest: Step[] = [];
   let attempts = 0;
   for (const step of newestFirst) {
     if (attempts >= LATEST.attempts || step.startsAt <= lastRunAt - LATEST.withinMs) break;
-    const ended = step.completed + step.failed;
     // The oldest step only fills the sample up, or its many fast attempts would hide the few slow ones after it. But a
     // finished job counts in full, because its last attempts are often its slowest.
-    const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (LATEST.attempts - attempts) / ended) : 1;
-    const weighted = (count: number): number => count * weight;
-    latest.push({ ...step, wait: step.wait.map(weighted), run: step.run.map(weighted) });
-    attempts += ended;
+    const weight =
+      ready + leased > 0 && attempts > 0 ? Math.min(1, (LATEST.attempts - attempts) / attemptsOf(step)) : 1;
+    latest.push({ ...step, weight });
+    attempts += attemptsOf(step);
   }
   const work = workOf(latest);
-  if (ready + leased > 0 || stepOf('7d', lastRunAt) === hour) return work;
-  // Yesterday has only whole hours. A finished job counts in whole hours too, or its end would be compared with all of it.
+  if (ready + leased > 0 || lastRunAt >= stepOf('7d', lastEnded))
+    return work.from > lastEnded - LATEST.withinMs ? { ...work, steps: latest } : work;
+  // A job may run a little earlier or later each day. It counts in whole hours, or its end would be compared with all of it.
   return workOf(steps.filter(({ startsAt }) => startsAt >= stepOf('7d', work.from)));
 }
 
-/** Sums up the `EARLIER` hours of one scope. @param hours at least one, each with attempts */
-function earlierWork(hours: readonly TimedSample[], recent: Work): Work {
+/**
+ * Sums up the steps that lie one day before those of `recent`, with the same weights. So a batch that runs each hour is
+ * in both sums or in neither. Undefined: they have too few attempts.
+ */
+function sameSteps(past: readonly Step[], recent: LatestWork): Work | undefined {
+  const same = past.flatMap((step) => {
+    const twin = recent.steps?.find(({ startsAt }) => startsAt === step.startsAt + DAY_MS);
+    return twin === undefined ? [] : [{ ...step, weight: twin.weight ?? 1 }];
+  });
+  return same.reduce((sum, step) => sum + attemptsOf(step), 0) < EARLIER.attempts ? undefined : workOf(same);
+}
+
+/** Sums up the hours of one scope that are nearest to the time of `recent` yesterday. @param hours at least one, each with attempts */
+function nearestHours(hours: readonly Step[], recent: Work): Work {
   const [from, to] = [stepOf('7d', recent.from - DAY_MS), stepOf('7d', recent.to - DAY_MS)];
-  const distanceOf = ({ startsAt }: TimedSample): number => Math.max(0, from - startsAt, startsAt - to);
+  const distanceOf = ({ startsAt }: Step): number => Math.max(0, from - startsAt, startsAt - to);
   const nearestFirst = hours.toSorted((a, b) => distanceOf(a) - distanceOf(b));
   const farthest = distanceOf(nearestFirst[0]!) + EARLIER.withinMs;
-  const earlier: TimedSample[] = [];
+  const earlier: Step[] = [];
   let attempts = 0;
   for (const hour of nearestFirst) {
     if ((attempts >= EARLIER.attempts && distanceOf(hour) > 0) || distanceOf(hour) > farthest) break;
     earlier.push(hour);
-    attempts += hour.completed + hour.failed;
+    attempts += attemptsOf(hour);
   }
   return workOf(earlier);
 }
 
-function workOf(steps: readonly TimedSample[]): Work {
+function workOf(steps: readonly Step[]): Work {
   const starts = steps.filter(hasRuns).map(({ startsAt }) => startsAt);
-  return { ...sumByScope(steps)[0]!, from: Math.min(...starts), to: Math.max(...starts) };
+  const weighted = steps.map(({ weight = 1, wait, run, ...events }) => ({
+    ...events,
+    wait: wait.map((count) => count * weight),
+    run: run.map((count) => count * weight),
+  }));
+  return { ...sumByScope(weighted)[0]!, from: Math.min(...starts), to: Math.max(...starts) };
 }
 
 const periodOf = ({ to, completed, failed, wait, run }: Work): Trend['recent'] => ({

@@ -820,14 +820,16 @@ class Trend(Model):
     """A topic, or a prefix such as `crawl/*`."""
     recent: TrendRecent
     """The latest 100 or more attempts of the last 24 hours, in whole steps of ten minutes, and from at most two hours.
-    While tasks are ready or leased, the percentiles weight the oldest step down to reach 100. A job that finished
-    before the current hour counts in whole hours.
+    While tasks are ready or leased, the percentiles weight the oldest step down to reach 100. The current step counts
+    only for work that has just begun. A job that finished before the current hour counts in whole hours.
     """
     baseline: str
     """The scope that `yesterday` describes: this one, or its nearest recorded prefix if this one has no earlier record.
     """
     yesterday: TrendRecent
-    """The same hours of yesterday. If they have under 20 attempts, also the nearest other hours of the last week."""
+    """The same steps of yesterday. If they have under 20 attempts, or `recent` is over two hours old, the nearest hours
+    of the last week.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
