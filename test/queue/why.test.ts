@@ -175,6 +175,16 @@ describe('a task', () => {
     expect(await queue.why('t', { task: later.id! })).toMatchObject({
       blockers: [{ code: 'not-due', until: env.now() + 7_000 }],
     });
+    const codesWith = async (patch: SettingsPatch) => {
+      await queue.configure('t', patch);
+      return (await queue.why('t', { task: later.id! })).blockers.map(({ code }) => code);
+    };
+    expect(await codesWith({ blockedUntil: env.now() + 5_000 })).toEqual(['not-due']);
+    expect(await codesWith({ blockedUntil: env.now() + 9_000, paused: true })).toEqual([
+      'not-due',
+      'paused',
+      'blocked',
+    ]);
     await queue.cancel('t', later.id!, { reason: 'not needed' });
     expect(await queue.why('t', { task: later.id! })).toMatchObject({
       blockers: [{ code: 'settled', detail: expect.stringContaining('cancelled (not needed)') }],

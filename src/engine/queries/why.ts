@@ -39,13 +39,20 @@ export function why(engine: Engine, name: string, id: string | undefined): Expla
   const blockers =
     info.state === 'ready'
       ? [...ofTopic, ...positionBlockers(engine.state, topic, task, ofTopic.length > 0)]
-      : [stateBlocker(topic, info, refusal?.detail ?? null)];
+      : [
+          stateBlocker(topic, info, refusal?.detail ?? null),
+          ...ofTopic.filter((blocker) => info.state === 'delayed' && outlasts(blocker, info.dueAt)),
+        ];
   const servable = blockers.length === 0;
   const isInTier = (tier: number): boolean =>
     info.state !== 'ready' || isDelayed(task) || tier === (topic.settings.ordered ? ORDERED_TIER : task.tier);
   const hasWorkers = areWorkersThere(engine, topic, isInTier);
   return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers, ...running };
 }
+
+/** Whether a blocker of a topic will still hold a delayed task back when that is due. */
+const outlasts = ({ code, until }: Blocker, dueAt: number | null): boolean =>
+  code === 'paused' || code === 'damaged' || (code === 'blocked' && until! > (dueAt ?? 0));
 
 function runningIn(engine: Engine, topic: Topic): Pick<Explanation, 'running'> {
   const [oldest] = oldestLeases(engine, topic, 1);
