@@ -158,6 +158,24 @@ it('says that tasks expire, although no attempt fails', async () => {
   await page.getByRole('link', { name: '9 tasks expired' }).waitFor();
 });
 
+it('offers no redrive of a dead letter whose time to live is over', async () => {
+  const late = await startFilled(
+    async (queue, skip) => {
+      await queue.enqueue('codes', { payload: 1, ttlMs: 5_000 });
+      const [task] = await queue.lease({ topics: ['codes'] });
+      await queue.settle({ nack: [{ leaseId: task!.leaseId, dead: true }] });
+      await skip(60_000);
+    },
+    { agoMs: 60_000 },
+  );
+  onTestFinished(late.close);
+  const [task] = (await late.queue.tasks('codes', { state: 'dead' })).tasks;
+  const { page } = await openPage(browser, `${late.url}/ui/#/topics/codes/${encodeURIComponent(task!.id)}`);
+  onTestFinished(() => page.context().close());
+  await page.getByText('it cannot be redriven').waitFor();
+  expect(await page.getByRole('button', { name: 'Redrive' }).count()).toBe(0);
+});
+
 it('does not cancel a ticked dead letter that runs again by now', async () => {
   await queue.enqueue('ticked', [{ payload: 1, messageId: 'invoice-7' }]);
   await queue.settle({ nack: [{ leaseId: (await leaseOne('ticked')).leaseId, dead: true }] });

@@ -184,6 +184,14 @@ it('saves no mistyped or missing value, and points to its field', async () => {
   expect(await warningsOf('Save')).toContain('refuses new tasks with a priority below 1.');
 });
 
+it('points to a mistyped value in a field that was empty', async () => {
+  await visit(`${(await fill('comma', {})).topic}?tab=settings`);
+  const field = page.getByLabel('Most waiting tasks', { exact: true });
+  await field.pressSequentially('1,000');
+  await field.blur();
+  expect(await page.evaluate('document.activeElement.validity?.patternMismatch')).toBe(true);
+});
+
 it('names the bounds of a setting in its units', async () => {
   await visit(`${(await fill('bounded', {})).topic}?tab=settings`);
   await page.getByLabel('Keep ended tasks', { exact: true }).fill('0.01');

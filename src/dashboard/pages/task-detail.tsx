@@ -20,6 +20,8 @@ import { checkAction, checkRetry } from '../task-warnings.ts';
 const SHOWN_CHARACTERS = 50_000;
 const CHANGERS = ['produce', 'admin'] as const;
 
+const hasExpired = ({ expiresAt }: WireTask): boolean => expiresAt !== null && expiresAt <= serverNow();
+
 export function TaskPage({ topic, id }: { readonly topic: string; readonly id: string }) {
   const live = useLive<WireTask>(path('topics', topic, 'tasks', id));
   const info = useLive<TopicInfo>(path('topics', topic)).data;
@@ -58,7 +60,7 @@ export function TaskPage({ topic, id }: { readonly topic: string; readonly id: s
             Change priority…
           </Action>
         )}
-        {state === 'dead' && (
+        {state === 'dead' && !hasExpired(task) && (
           <Action run={runAgain} check={() => checkRetry([task])} kind="main" icon={RotateCcw}>
             Redrive
           </Action>
@@ -118,6 +120,9 @@ function Diagnosis({ task, info }: Props) {
   return (
     <Callout tone={state === 'dead' ? 'dead' : 'neutral'} icon={OctagonAlert} title={title}>
       {reason !== null && <p class="message">{reason}</p>}
+      {state === 'dead' && hasExpired(task) && (
+        <p>Its time to live is over, so it cannot be redriven. Enqueue it anew.</p>
+      )}
     </Callout>
   );
 }

@@ -76,6 +76,8 @@ const Amount = ({ label, value, required = false, fault, onChange }: Props<numbe
     placeholder={required ? '' : 'none'}
     aria-label={label}
     defaultValue={value ?? ''}
+    // A mistyped value counts as empty. In a field that was empty, no unsaved change would point to it.
+    onChange={({ currentTarget }) => currentTarget.validity.patternMismatch && currentTarget.reportValidity()}
     onInput={({ currentTarget: { value, validity } }) =>
       onChange(value === '' || validity.patternMismatch ? null : Number(value))
     }
