@@ -87,7 +87,9 @@ export class TableReader {
     const rows: Row[] = [];
     // Topics and checkpoints share one wide table, and differ in their tier.
     const isOwn = ({ tier }: Cells): boolean => !isOfTopic(table) || (tier === SETTINGS_TIER) === (table === 'topic');
-    for await (const page of this.#pages(wideTableOf(table), after && primaryKeyOf(table, after))) {
+    // The caller's limit allows for the size of the rows, so a page is no larger.
+    const pageRows = isOfTopic(table) ? KNOBS.scanRows : Math.min(limit, KNOBS.scanRows);
+    for await (const page of this.#pages(wideTableOf(table), after && primaryKeyOf(table, after), pageRows)) {
       for (const row of page) if (isOwn(row) && !isPlaceholder(row)) rows.push(rowOf(table, row));
       if (rows.length >= limit) break;
     }
@@ -97,7 +99,11 @@ export class TableReader {
   /** Yields the topic and tier of each task, page by page. */
   async *placesOf(table: 'task' | 'delayed'): AsyncGenerator<readonly KeyOf<'checkpoint'>[]> {
     const wide = wideTableOf(table);
-    for await (const page of this.#pages(wide, null, [...wide.partition, ...wide.clustering, 'version'])) {
+    for await (const page of this.#pages(wide, null, KNOBS.scanRows, [
+      ...wide.partition,
+      ...wide.clustering,
+      'version',
+    ])) {
       yield page
         .filter((row) => !isPlaceholder(row) && row.version !== null)
         .map(({ topic, tier = DELAYED_TIER }) => ({ topic, tier }) as KeyOf<'checkpoint'>);
@@ -105,8 +111,12 @@ export class TableReader {
   }
 
   /** Yields all rows of a table after a primary key, page by page. */
-  async *#pages(table: WideTable, after: Cells | null, columns?: readonly string[]): AsyncGenerator<readonly Cells[]> {
-    const limit = KNOBS.scanRows;
+  async *#pages(
+    table: WideTable,
+    after: Cells | null,
+    limit: number,
+    columns?: readonly string[],
+  ): AsyncGenerator<readonly Cells[]> {
     const query = { table, limit, pageRows: limit, ...(columns && { columns }) };
     for (let last = after; ; ) {
       const key = last && Object.fromEntries(table.partition.map((column) => [column, last![column]!]));
