@@ -161,7 +161,10 @@ export class ShardManager {
     if (this.#mover.hasFailedLoads) return 'this server failed to load some of its topics';
     this.#wasComplete ||= this.isComplete;
     const orphanedMs = this.#context.env.monotonic() - this.#allOwnedAt;
-    return this.#wasComplete && orphanedMs <= ORPHANED_MS ? null : 'some topics have no server yet';
+    if (this.#wasComplete && orphanedMs <= ORPHANED_MS) return null;
+    return this.#mover.isSealed
+      ? 'ebbmark copy has sealed the keyspace; see the log'
+      : 'some topics have no server yet';
   }
 
   /** Polls soon. Resolves after that poll, also if it failed. */

@@ -6,6 +6,7 @@ import { type Environment, pause } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
 import type { Shard } from '../storage/cassandra/shard-table.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
+import { StoreSealedError } from '../storage/seal.ts';
 import { FencedError } from '../storage/store.ts';
 import type { Plan } from './shard-plan.ts';
 import { retryMs } from './triggered-job.ts';
@@ -24,6 +25,8 @@ export interface ShardMoverContext {
 
 export class ShardMover {
   isMoving = false;
+  /** Whether the last attempt to take shards has found the keyspace sealed by a copy. */
+  isSealed = false;
   /** The number of plans that the mover has attempted, including failed ones. */
   moves = 0;
   readonly #context: ShardMoverContext;
@@ -58,8 +61,7 @@ export class ShardMover {
     if (take.length + give.size === 0) return false;
     this.isMoving = true;
     try {
-      // A copy may have sealed the keyspace since this server started, for example while the server was cut off.
-      if (take.length > 0) await store.assertUnsealed();
+      if (take.length > 0) await this.#assertUnsealed();
       for (const shards of take) {
         const from = shards[0]!.owner;
         if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');
@@ -78,6 +80,17 @@ export class ShardMover {
     } finally {
       this.isMoving = false;
       this.moves++;
+    }
+  }
+
+  /** A copy may have sealed the keyspace since this server started, for example while the server was cut off. */
+  async #assertUnsealed(): Promise<void> {
+    try {
+      await this.#context.store.assertUnsealed();
+      this.isSealed = false;
+    } catch (error) {
+      this.isSealed ||= error instanceof StoreSealedError;
+      throw error;
     }
   }
 

@@ -52,10 +52,10 @@ test('a server that has started before a copy takes no shard of the sealed keysp
   await copyStore(source, new MemoryStore(new MemoryTables(), Date.now));
   const plan = { take: [(await store.shardTable.view()).shards], give: new Map() };
   await expect(mover.move(plan)).rejects.toThrow('was moved to');
-  expect(store.owns(0)).toBe(false);
+  expect([store.owns(0), mover.isSealed]).toEqual([false, true]);
   await unsealStore(source);
   await mover.move(plan);
-  expect(store.owns(0)).toBe(true);
+  expect([store.owns(0), mover.isSealed]).toEqual([true, false]);
 });
 
 test('all requests during a slow poll share the next poll', async () => {
