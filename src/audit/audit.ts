@@ -89,6 +89,8 @@ class StoreAudit {
   readonly #findings: Findings;
   #entries = 0;
   #messages = 0;
+  /** The checkpoints that were read again, for the sums of prefixes. */
+  #recounted = 0;
   #areCheckpointsRight = true;
 
   constructor(store: AuditableStore, options: AuditOptions) {
@@ -113,7 +115,7 @@ class StoreAudit {
     for await (const page of scanPages(this.#store, 'message')) {
       await this.#checkMessages(page.filter(({ settledAt }) => settledAt === null));
       this.#messages += page.length;
-      this.#options.progress?.(this.#entries + this.#messages);
+      this.#showProgress();
     }
     for await (const row of scanRows(this.#store, 'topic')) await this.#checkSettings('topic', row.topic, row);
     for await (const row of scanRows(this.#store, 'prefix')) await this.#checkSettings('prefix', row.prefix, row);
@@ -170,10 +172,18 @@ class StoreAudit {
     }
   }
 
+  #showProgress(): void {
+    this.#options.progress?.(this.#entries + this.#recounted + this.#messages);
+  }
+
   /** Checks the sums of prefixes against the checkpoints. Skips the check while any checkpoint is wrong. */
   async #checkSums(): Promise<void> {
     if (!this.#areCheckpointsRight) return;
-    for await (const { before, after } of wrongSums(this.#store)) {
+    const onLog = (): void => {
+      this.#recounted++;
+      this.#showProgress();
+    };
+    for await (const { before, after } of wrongSums(this.#store, onLog)) {
       const { topics, ready, delayed, leased, dead } = after;
       const detail = `in shard ${after.shard} they are ${JSON.stringify({ topics, ready, delayed, leased, dead })}`;
       this.#report('wrong-sum', { topic: after.prefix }, detail, null);
@@ -313,7 +323,7 @@ class StoreAudit {
    */
   async #checkTasks(tasks: readonly AnyTask[]): Promise<void> {
     this.#entries += tasks.length;
-    this.#options.progress?.(this.#entries + this.#messages);
+    this.#showProgress();
     const named = tasks.filter((task) => !isOver(task) && (task.messageId !== null || task.taskId !== null));
     const keys = named.map(({ topic, uid, messageId }) => ({
       topic,

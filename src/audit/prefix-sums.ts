@@ -27,15 +27,21 @@ export const emptySums = (prefix: string, shard: number): Draft => ({
 /**
  * Yields each row that disagrees with the checkpoints, and its correction. The caller may commit each correction before
  * it asks for the next.
+ * @param onLog called for each checkpoint that is read, in each pass
  * @param part the bucket that this call checks
  * @param parts the number of buckets that the prefixes are hashed into
  */
-export async function* wrongSums(store: AuditableStore, part = 0, parts = 1): AsyncGenerator<WrongSums> {
+export async function* wrongSums(
+  store: AuditableStore,
+  onLog: () => void,
+  part = 0,
+  parts = 1,
+): AsyncGenerator<WrongSums> {
   const isSelected = (prefix: string): boolean => bucketOf(prefix, parts) === part;
-  const computed = await sumsOf(store, isSelected);
+  const computed = await sumsOf(store, isSelected, onLog);
   if (computed === null) {
-    yield* wrongSums(store, part, 2 * parts);
-    yield* wrongSums(store, part + parts, 2 * parts);
+    yield* wrongSums(store, onLog, part, 2 * parts);
+    yield* wrongSums(store, onLog, part + parts, 2 * parts);
     return;
   }
   for await (const before of scanRows(store, 'prefixCount')) {
@@ -68,10 +74,11 @@ function corrected(stored: PrefixCountRow, computed: PrefixCountRow): PrefixCoun
 }
 
 /** @returns the rows by shard and prefix. Null: they do not fit into memory */
-async function sumsOf(store: AuditableStore, isSelected: (prefix: string) => boolean) {
+async function sumsOf(store: AuditableStore, isSelected: (prefix: string) => boolean, onLog: () => void) {
   const rows = new Map<string, Draft>();
   let lastTopic = '';
   for await (const log of scanRows(store, 'checkpoint')) {
+    onLog();
     if (log.lane === null) continue;
     const shard = shardOf(log.topic, store.shards);
     for (const prefix of prefixesOf(log.topic).filter(isSelected)) {

@@ -33,7 +33,7 @@ export interface StoreCopyOptions {
    * Called after each batch, with the number of rows that the current step has processed. Only the
    * comparison knows its total: counting the rows beforehand would take another pass over the source.
    */
-  readonly progress?: (step: 'copied' | 'compared' | 'audited', rows: number, total?: number) => void;
+  readonly progress?: (step: 'copied' | 'compared' | 'recounted' | 'audited', rows: number, total?: number) => void;
 }
 
 interface Progress {
@@ -135,7 +135,8 @@ async function fill(source: AuditableStore, seal: Seal, { progress }: StoreCopyO
     await advance({ step: step === 'copied' ? 'compared' : 'complete', position: null, rows: 0, total: at.rows });
   }
   const sums: Change[] = [];
-  for await (const change of wrongSums(target)) {
+  let recounted = 0;
+  for await (const change of wrongSums(target, () => progress?.('recounted', ++recounted))) {
     sums.push({ table: 'prefixCount', ...change });
     if (sums.length === SUMS_PER_COMMIT) await advance(at, sums.splice(0));
   }

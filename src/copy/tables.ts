@@ -2,24 +2,14 @@
  * Reads the whole source, table after table.
  *
  * A table that is added to `storage/tables.ts` is copied unchanged, unless its key has a shard. The target may have
- * another number of shards, so such a table needs a converter in `RESHARD`. Without one, the copy skips the table.
+ * another number of shards, so such a table needs a converter in `reshard.ts`. Without one, the copy skips the table.
  */
-import { emptySums } from '../audit/prefix-sums.ts';
 import type { Scanned } from '../storage/auditable-store.ts';
 import { SCHEDULES_PER_READ } from '../storage/store.ts';
-import { type KeyOf, type PrefixCountRow, type Rows, TABLES, type Table } from '../storage/tables.ts';
+import { type KeyOf, TABLES, type Table } from '../storage/tables.ts';
 import { cellsOf, type Item, keyOf, type Position, type TableRow } from './items.ts';
 import { logItems, type Route } from './logs.ts';
-import { reshardReceipts } from './receipts.ts';
-
-/**
- * The converters for tables whose key has a shard. Each gets all source rows of one producer or prefix, and returns the
- * target's rows.
- */
-const RESHARD: { readonly [T in Table]?: (rows: readonly Rows[T][], route: Route) => readonly Rows[T][] } = {
-  producer: reshardReceipts,
-  prefixCount: mergeCounts,
-};
+import { CONVERTERS, type Converter } from './reshard.ts';
 
 /**
  * The tables that need no scan. `logs.ts` reads tasks and their content log by log, and each store keeps its own seal.
@@ -33,7 +23,7 @@ const isOfShard = (table: Table): boolean => (TABLES[table].key as readonly stri
  * in the target.
  */
 export const COPIED = (Object.keys(TABLES) as Table[]).filter(
-  (table) => !NOT_SCANNED.includes(table) && (!isOfShard(table) || table in RESHARD),
+  (table) => !NOT_SCANNED.includes(table) && (!isOfShard(table) || table in CONVERTERS),
 ) as readonly Scanned[];
 
 /** The page size of each table. The default suits rows of up to 100 KB. */
@@ -44,8 +34,9 @@ const DEFAULT_PAGE_ROWS = 100;
 export async function* itemsOf(route: Route, from: Position | null): AsyncGenerator<Item> {
   for (const table of COPIED.slice(from === null ? 0 : COPIED.indexOf(from.table as Scanned))) {
     const start = table === from?.table ? from : { table, after: null };
+    const converter = CONVERTERS[table] as Converter<object> | undefined;
     if (table === 'checkpoint') yield* logItems(route, start);
-    else if (isOfShard(table)) yield* reshardedItems(route, table, start);
+    else if (converter?.isUnchanged(route) === false) yield* reshardedItems(route, table, converter, start);
     else for await (const row of rowsOf(route, table, start.after)) yield itemOf(table, row);
   }
 }
@@ -69,33 +60,45 @@ async function* rowsOf({ source }: Route, table: Scanned, from: object | null): 
  * Yields each converted row as a separate item. One item for all shards might not fit into a commit, because a
  * producer's receipt takes up to 70 KB in each shard.
  */
-async function* reshardedItems(route: Route, table: Scanned, from: Position): AsyncGenerator<Item> {
+async function* reshardedItems(
+  route: Route,
+  table: Scanned,
+  converter: Converter<object>,
+  from: Position,
+): AsyncGenerator<Item> {
   let { after } = from;
   const isWritten = (row: object): boolean =>
     from.written !== undefined && hasSameName(table, row, from.written) && shardIn(row) <= shardIn(from.written);
-  for await (const group of groupsOf(route, table, after)) {
-    for (const row of RESHARD[table]!(group as never, route)) {
+  for await (const { merged, last } of groupsOf(route, table, converter, after)) {
+    for (const row of merged === null ? [] : converter.spread(merged, route)) {
       if (isWritten(row)) continue;
       yield { rows: [{ table, row } as TableRow], position: { table, after, written: keyOf(table, row) } };
     }
-    after = keyOf(table, group.at(-1)!);
+    after = keyOf(table, last);
   }
 }
 
-/**
- * Groups a table's rows by producer or prefix. The rows of a group are adjacent, because its name is the first column
- * of the key.
- */
-async function* groupsOf(route: Route, table: Scanned, after: object | null): AsyncGenerator<readonly object[]> {
-  let group: object[] = [];
+/** The source rows of one producer or prefix. They are adjacent, because its name is the first column of the key. */
+interface Group {
+  readonly merged: object | null;
+  readonly last: object;
+}
+
+async function* groupsOf(
+  route: Route,
+  table: Scanned,
+  converter: Converter<object>,
+  after: object | null,
+): AsyncGenerator<Group> {
+  let group = null as Group | null;
   for await (const row of rowsOf(route, table, after)) {
-    if (group.length > 0 && !hasSameName(table, row, group[0]!)) {
+    if (group !== null && !hasSameName(table, row, group.last)) {
       yield group;
-      group = [];
+      group = null;
     }
-    group.push(row);
+    group = { merged: converter.merge(group?.merged ?? null, row, route), last: row };
   }
-  if (group.length > 0) yield group;
+  if (group !== null) yield group;
 }
 
 function hasSameName(table: Table, one: object, other: object): boolean {
@@ -104,13 +107,3 @@ function hasSameName(table: Table, one: object, other: object): boolean {
 }
 
 const shardIn = (row: object): number => cellsOf(row).shard as number;
-
-/**
- * Merges the rows of one prefix into one row in shard 0, and keeps only the count of completed tasks. The copy later
- * recomputes the other counts from the checkpoints.
- */
-function mergeCounts(rows: readonly PrefixCountRow[]): readonly PrefixCountRow[] {
-  const generation = Math.max(...rows.map((row) => row.generation));
-  const done = rows.reduce((sum, row) => sum + (row.generation === generation ? row.done : 0), 0);
-  return [{ ...emptySums(rows[0]!.prefix, 0), version: 1, done, generation }];
-}

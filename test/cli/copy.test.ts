@@ -47,7 +47,9 @@ it('tells interim counts from the total, protects the new file, and creates none
   writeFileSync(target, '', { mode: 0o644 });
   const { code, out, err } = await run(['copy', store, `sqlite:${target}`]);
   expect(code).toBe(0);
-  expect(err).toMatch(/^Both stores are sealed.*\n(rows (copied|compared|audited) so far: \d+( of \d+)?\n)+$/);
+  expect(err).toMatch(
+    /^Both stores are sealed.*\n(rows (copied|compared|recounted|audited) so far: \d+( of \d+)?\n)+$/,
+  );
   expect(err).toMatch(/rows copied so far: (\d+)\nrows compared so far: \1 of \1\n/);
   expect(out).toMatch(/^Copied 2 task rows/);
   expect(statSync(target).mode & 0o777).toBe(0o600);

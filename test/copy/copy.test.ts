@@ -1,7 +1,7 @@
 /** Copies between SQLite and the Cassandra store on a database in memory. test/slow/cassandra/copy.test.ts kills real ones. */
 
 import { join } from 'node:path';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
@@ -168,6 +168,21 @@ test('the receipts of a large call fit into the commits of a keyspace with many 
   const { store } = await memoryKeyspace(systemRuntime, 256);
   await copyInPieces(fileStore(path), store);
   expect(await store.scan('producer', null, 1_000)).toHaveLength(256);
+});
+
+test('receipts come back from many shards, in pages of the size that the copy asks for', async () => {
+  const [path, back] = [newPath(), newPath()];
+  const tasks = tasksOf(100).map((task) => ({ ...task, topic: 'mail' }));
+  const send = (queue: Queue) => queue.enqueueMany(tasks, { producer: { id: 'shop', sequence: 0 } });
+  const answered = await withQueue(path, send);
+  const { store, keyspace } = await memoryKeyspace(systemRuntime, 256);
+  await copyStore(fileStore(path), store);
+  const scan = vi.spyOn(keyspace.database, 'scan');
+  const target = new SqliteStore(back);
+  await copyStore(store, target).finally(() => target.close());
+  const pages = scan.mock.calls.flatMap(([{ table, limit }]) => (table.name === 'producer' ? limit : []));
+  expect(Math.max(...pages)).toBe(100);
+  expect(await withQueue(back, send)).toEqual(answered);
 });
 
 test.each([1, 3])('a call that only one shard had stored can be repeated after a copy to %i shards', async (shards) => {

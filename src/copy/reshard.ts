@@ -1,0 +1,43 @@
+/**
+ * Converts the rows of a table whose key has a shard, for a target with its own number of shards. The rows of one
+ * producer or prefix are merged one by one, so memory does not grow with the number of shards.
+ */
+import { emptySums } from '../audit/prefix-sums.ts';
+import { mergeReceipts } from '../engine/commands/receipts.ts';
+import type { PrefixCountRow, ProducerRow, Rows, Table } from '../storage/tables.ts';
+import type { Route } from './logs.ts';
+
+export interface Converter<Row> {
+  /** Whether the rows can be copied as they are. */
+  isUnchanged(route: Route): boolean;
+  /** Adds a source row to the earlier ones of its producer or prefix. Null: none of them has to be copied. */
+  merge(earlier: Row | null, row: Row, route: Route): Row | null;
+  /** Returns the target's rows, in the order of their shards. */
+  spread(merged: Row, route: Route): readonly Row[];
+}
+
+/**
+ * A receipt records a producer's latest enqueues, so that the server recognises a retry (Q6). It does not name its
+ * topics, so the copy cannot tell which shard will get the retry. Each shard gets the merged receipt.
+ */
+const receipts: Converter<ProducerRow> = {
+  isUnchanged: ({ source, target }) => source.shards === target.shards,
+  merge: (earlier, row, { startedAt }) =>
+    row.keepUntil <= startedAt
+      ? earlier
+      : { ...row, version: 1, ...mergeReceipts(earlier === null ? [row] : [earlier, row]) },
+  spread: (merged, { target }) => Array.from({ length: target.shards }, (_, shard) => ({ ...merged, shard })),
+};
+
+/** Keeps only the count of completed tasks, in shard 0. The copy later recomputes the other counts from the checkpoints. */
+const counts: Converter<PrefixCountRow> = {
+  isUnchanged: () => false,
+  merge(earlier, { prefix, done, generation }) {
+    if (earlier !== null && earlier.generation > generation) return earlier;
+    const doneBefore = earlier?.generation === generation ? earlier.done : 0;
+    return { ...emptySums(prefix, 0), version: 1, done: doneBefore + done, generation };
+  },
+  spread: (merged) => [merged],
+};
+
+export const CONVERTERS: { readonly [T in Table]?: Converter<Rows[T]> } = { producer: receipts, prefixCount: counts };
