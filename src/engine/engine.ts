@@ -347,6 +347,7 @@ export class Engine {
   handOver(): void {
     const isLost = (shard: number): boolean => this.store.owns?.(shard) === false;
     this.shards.leave(isLost);
+    this.queryCache.clear();
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);

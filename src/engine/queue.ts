@@ -122,6 +122,7 @@ export class EngineQueue extends QueueBase implements Queue {
   async loadShards(shards: readonly number[]): Promise<void> {
     if (this.#engine.store.owns !== undefined) this.#engine.extendLeaseGrace();
     const behind = await this.#engine.shards.enter(shards);
+    this.#engine.queryCache.clear();
     this.#services.timerReader.add(behind.map(String));
     this.#services.prefixWalker.add(this.#engine.state.prefixes.revised);
     if (shards.includes(0)) await setScheduleTimers(this.#engine);

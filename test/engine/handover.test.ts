@@ -66,3 +66,23 @@ test('a fenced engine refuses a long poll, so that its caller does not spin', as
   vi.spyOn(store, 'commit').mockResolvedValue();
   await expect(fenced.leaseUntil({ waitMs: 1_000 }, undefined)).rejects.toMatchObject({ code: 'shutting-down' });
 });
+
+test('cached query results end when the shards of a server change', async () => {
+  const { tables, clock } = new Server();
+  let [isOwner, ticks] = [true, 0];
+  const store = Object.assign(new MemoryStore(tables, clock.environment.now), { owns: () => isOwner });
+  // A scan is cached for a multiple of its duration, so time has to pass in it.
+  const env = { ...clock.environment, monotonic: () => ticks++, soon: queueMicrotask };
+  const queue = await EngineQueue.start(store, env, silentLogger);
+  await queue.enqueue('mail', { payload: 1 });
+  await queue.settle({ nack: (await queue.lease({})).map(({ leaseId }) => ({ leaseId, dead: true })) });
+  const read = store.readRange.bind(store);
+  store.readRange = (...range) => read(...range).finally(() => (ticks += 1_000));
+  const counts = [(await queue.deadLetterSummary({})).dead];
+  queue.releaseShards(() => (isOwner = false));
+  counts.push((await queue.deadLetterSummary({})).dead);
+  isOwner = true;
+  await queue.loadShards([0]);
+  counts.push((await queue.deadLetterSummary({})).dead);
+  expect(counts).toEqual([1, 0, 1]);
+});

@@ -70,7 +70,7 @@ export class QueryCache {
     return (last !== null && last.tookMs > SLOW_MS && age < STALE_MS ? last.found : entry.next) as Promise<T>;
   }
 
-  /** Drops all results, so that an operator sees the effect of a large change at once. */
+  /** Drops all results, after a large change, or when this server's shards have changed. */
   clear(): void {
     this.#entries.clear();
   }
