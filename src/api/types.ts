@@ -63,6 +63,7 @@ export type ScannedTasks = Infer<typeof S.ScannedTasks>;
 export type FoundTasks = Infer<typeof S.FoundTasks>;
 export type HistorySpan = Infer<typeof S.HistorySpan>;
 export type History = Infer<typeof S.History>;
+export type Slowdown = Infer<typeof S.Slowdown>;
 export type Trend = Infer<typeof S.Trend>;
 export type Trends = Infer<typeof S.Trends>;
 export type ScopeEvents = Infer<typeof S.ScopeEvents>;

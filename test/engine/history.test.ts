@@ -309,15 +309,15 @@ test('compares with the same time yesterday, not with a nightly batch; and a wee
 
 test('takes a few slow attempts among many for chance', async () => {
   const server = await dayAfterWork('mail', 0, 100);
-  const recentAfter = async (rounds: number, runMs: number) => {
+  const trendAfter = async (rounds: number, runMs: number) => {
     for (let round = 0; round < rounds; round++) await work(server, 'mail', 0, runMs);
     await server.pass(20_000);
-    return (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!.recent;
+    return (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
   };
-  await recentAfter(12, 100);
-  const { runMs, atLeast } = await recentAfter(1, 5_000);
-  expect([runMs! > 4_000, atLeast.runMs! > 4_000]).toEqual([true, false]);
-  expect((await recentAfter(2, 5_000)).atLeast.runMs).toBeGreaterThan(4_000);
+  await trendAfter(12, 100);
+  const { recent, slowdowns } = await trendAfter(1, 5_000);
+  expect([recent.runMs! > 4_000, slowdowns]).toEqual([true, []]);
+  expect((await trendAfter(2, 5_000)).slowdowns).toMatchObject([{ measure: 'runMs', percentile: 95 }]);
 });
 
 test('shows a slowdown, although the fast attempts before it outnumber the slow ones by far', async () => {

@@ -42,13 +42,16 @@ const period = (description: string) =>
       failed: Count(),
       waitMs: Nullable(Count('The 95th percentile.')),
       runMs: Nullable(Count('The 95th percentile.')),
-      atLeast: Strict(
-        { waitMs: Nullable(Count()), runMs: Nullable(Count()) },
-        'Lower confidence bounds of both percentiles. A rise that these do not show may be chance.',
-      ),
     },
     description,
   );
+
+export const Slowdown = Strict({
+  measure: OneOf(['runMs', 'waitMs']),
+  percentile: Count('95, or 50 if only the median has risen.'),
+  ms: Count(),
+  yesterdayMs: Count(),
+});
 
 export const Trend = Strict({
   scope: Text('A topic, or a prefix such as `crawl/*`.'),
@@ -60,6 +63,10 @@ export const Trend = Strict({
   ),
   yesterday: period(
     'The same steps of yesterday. If they have under 20 attempts, or `recent` is over two hours old, the nearest hours of the last week.',
+  ),
+  slowdowns: List(
+    Slowdown,
+    'The measures that have risen by half or more, beyond what chance explains: in `recent`, or else over two hours.',
   ),
 });
 export const Trends = Strict({ trends: List(Trend, 'The busiest topics and prefixes of both periods.') });

@@ -8,10 +8,6 @@ import { useLive } from '../live.ts';
 import { toScope } from '../route.ts';
 import { Ago, Badge, Card, NumberCell, Table } from './basics.tsx';
 
-/** A duration counts as slower if it has grown by at least this factor, and by at least `ms`. Less is noise. */
-const SLOWER = { factor: 1.5, ms: 50 };
-/** Higher thresholds for scopes with few attempts, whose percentiles vary more. */
-const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
 /** A larger factor only tells that yesterday's duration was near zero. */
 const MAX_FACTOR = 100;
@@ -27,16 +23,8 @@ type Change = ReturnType<typeof slowdownsOf>[number];
 const slowdownsOf = (trends: readonly Trend[]) =>
   trends
     .flatMap((trend) =>
-      (['runMs', 'waitMs'] as const).map((measure) => {
-        const { recent, yesterday } = trend;
-        const [now, before] = [recent[measure] ?? 0, yesterday[measure] ?? Number.POSITIVE_INFINITY];
-        const least = recent.completed + recent.failed < FEW.attempts ? FEW : SLOWER;
-        const certain = recent.atLeast[measure] ?? 0;
-        const isSlower = certain >= least.factor * Math.max(1, before) && certain - before >= least.ms;
-        return { ...trend, measure, now, before, isSlower, factor: now / Math.max(1, before) };
-      }),
+      trend.slowdowns.map((one) => ({ ...trend, ...one, factor: one.ms / Math.max(1, one.yesterdayMs) })),
     )
-    .filter(({ isSlower }) => isSlower)
     // Running times come first. One slow handler makes the tasks of all topics wait that share its workers. Among equal
     // changes, the narrowest scope is the likely cause. A prefix still keeps its row: it also covers unrecorded topics.
     .sort(
@@ -59,7 +47,7 @@ export function Slower() {
   return (
     <Card
       title="Slower than yesterday"
-      aside={<small>95th percentile: the latest work against the same time yesterday</small>}
+      aside={<small>The latest work against the same time yesterday</small>}
       note={
         shown.length < slower.length && (
           <button type="button" onClick={() => setShowsAll(true)}>
@@ -72,7 +60,7 @@ export function Slower() {
         <p class="padded quiet">
           {trends.length === 0
             ? 'There is nothing to compare yet. That needs tasks that ended over a day ago, and tasks that ended since.'
-            : `None of the ${trends.length} compared topics and prefixes waits or runs much longer. Only the busiest are recorded.`}
+            : `None of the ${trends.length} compared topics and prefixes waits or runs clearly longer, at the median or the 95th percentile. Only the busiest are recorded.`}
         </p>
       ) : (
         <Table heads={['Topic', 'Measure', 'Yesterday#', 'Today#', 'Change#']}>
@@ -86,7 +74,7 @@ export function Slower() {
 }
 
 function Row({ of }: { readonly of: Change }) {
-  const { scope, baseline, recent, yesterday, measure, now, before, factor } = of;
+  const { scope, baseline, recent, yesterday, measure, percentile, ms, yesterdayMs, factor } = of;
   const isOwn = hasOwnPast(of);
   return (
     <tr>
@@ -96,8 +84,8 @@ function Row({ of }: { readonly of: Change }) {
         </a>
         {!isOwn && (
           <small class="below">
-            No earlier record, so it may be normal. {baseline === '*' ? 'All topics' : baseline} took {duration(before)}
-            .
+            No earlier record, so it may be normal. {baseline === '*' ? 'All topics' : baseline} took{' '}
+            {duration(yesterdayMs)}.
           </small>
         )}
         {serverNow() - recent.at > RECENT_MS && (
@@ -111,9 +99,11 @@ function Row({ of }: { readonly of: Change }) {
           </small>
         )}
       </th>
-      <td>{MEASURES[measure]}</td>
-      <NumberCell label="Yesterday" of={isOwn ? duration(before) : null} />
-      <NumberCell label="Today" of={duration(now)} />
+      <td>
+        {MEASURES[measure]} <small class="below">{percentile === 50 ? 'Median' : `${percentile}th percentile`}</small>
+      </td>
+      <NumberCell label="Yesterday" of={isOwn ? duration(yesterdayMs) : null} />
+      <NumberCell label="Today" of={duration(ms)} />
       <td class="number">
         {isOwn ? (
           <Badge tone="leased">{factor > MAX_FACTOR ? `over ${MAX_FACTOR}` : rate(factor)}×</Badge>

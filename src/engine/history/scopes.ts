@@ -23,6 +23,9 @@ export const noEvents = (scope: string) => ({
 export const countEvents = ({ enqueued, completed, failed, deadLettered, expired, wait }: ScopeEvents): number =>
   enqueued + completed + failed + deadLettered + expired + Number(wait.length > 0);
 
+/** The number of attempts that have ended. */
+export const attemptsOf = ({ completed, failed }: ScopeEvents): number => completed + failed;
+
 /**
  * How busy a scope is: the tasks that arrive or the attempts that end, whichever are more, plus the seconds that they
  * ran. So a topic is no less busy when it gets slow.

@@ -5,7 +5,8 @@ import { percentile } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
 import { RINGS, type Sample, stepOf, TREND_MS, YESTERDAY } from '../history/rings.ts';
-import { busiest, loadOf, RECORDED, sumByScope } from '../history/scopes.ts';
+import { attemptsOf, busiest, loadOf, RECORDED, sumByScope } from '../history/scopes.ts';
+import { slowdownsOf } from '../history/slowdowns.ts';
 import { readRing } from './history.ts';
 
 const HOUR_MS = 3_600_000;
@@ -45,7 +46,7 @@ export async function trends(engine: Engine): Promise<Trends> {
   const today = byScope(day, ({ startsAt }) => startsAt >= todayFrom);
   const pastSteps = byScope(day, (step) => step.startsAt < todayFrom && hasRuns(step));
   const pastHours = byScope(week, (step) => step.startsAt < todayFrom && hasRuns(step));
-  const latest = [...today.values()].flatMap((steps) => latestWork(steps, lastEnded) ?? []);
+  const latest = [...today.values()].flatMap((steps) => latestWork(steps, lastEnded, LATEST.attempts) ?? []);
   // One of many equal tenants may be recorded only since it got slow. Its prefix stands in for its past.
   const newcomers = latest.filter(({ scope }) => !pastHours.has(scope));
   const nearestFirst = [...pastHours.keys()].filter(isPrefix).sort((a, b) => b.length - a.length);
@@ -55,21 +56,26 @@ export async function trends(engine: Engine): Promise<Trends> {
       ? scope
       : nearestFirst.find((prefix) => scope.startsWith(prefix.slice(0, -1)));
     if (baseline === undefined) return [];
-    const earlier = sameSteps(pastSteps.get(baseline) ?? [], recent) ?? nearestHours(pastHours.get(baseline)!, recent);
-    return [{ scope, recent: periodOf(recent), baseline, yesterday: periodOf(earlier) }];
+    const compare = (work: LatestWork) => ({
+      recent: work,
+      yesterday: sameSteps(pastSteps.get(baseline) ?? [], work) ?? nearestHours(pastHours.get(baseline)!, work),
+    });
+    const pair = compare(recent);
+    const slowdowns = slowdownsOf(pair, compare(latestWork(today.get(scope)!, lastEnded, Number.POSITIVE_INFINITY)!));
+    return [{ scope, recent: periodOf(recent), baseline, yesterday: periodOf(pair.yesterday), slowdowns }];
   };
   const compared = [...latest.filter(({ scope }) => pastHours.has(scope)), ...busiest(newcomers, RECORDED, loadOf)];
   return { trends: compared.flatMap(trendOf) };
 }
 
 const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
-const attemptsOf = ({ completed, failed }: ScopeEvents): number => completed + failed;
 
 /**
  * Sums up the `LATEST` steps of one scope. Undefined: no attempt has ended in any step.
  * @param lastEnded the start of the last step that has ended
+ * @param enough the number of attempts after which older steps do not count
  */
-function latestWork(all: readonly Step[], lastEnded: number): LatestWork | undefined {
+function latestWork(all: readonly Step[], lastEnded: number, enough: number): LatestWork | undefined {
   // The first seconds of a step can hold nothing but a batch. So the current step counts only for work that has just begun.
   const ended = all.filter(({ startsAt }) => startsAt <= lastEnded);
   const steps = ended.some((step) => hasRuns(step) && step.startsAt > lastEnded - LATEST.withinMs) ? ended : all;
@@ -80,11 +86,10 @@ function latestWork(all: readonly Step[], lastEnded: number): LatestWork | undef
   const latest: Step[] = [];
   let attempts = 0;
   for (const step of newestFirst) {
-    if (attempts >= LATEST.attempts || step.startsAt <= lastRunAt - LATEST.withinMs) break;
+    if (attempts >= enough || step.startsAt <= lastRunAt - LATEST.withinMs) break;
     // The oldest step only fills the sample up, or its many fast attempts would hide the few slow ones after it. But a
     // finished job counts in full, because its last attempts are often its slowest.
-    const weight =
-      ready + leased > 0 && attempts > 0 ? Math.min(1, (LATEST.attempts - attempts) / attemptsOf(step)) : 1;
+    const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (enough - attempts) / attemptsOf(step)) : 1;
     latest.push({ ...step, weight });
     attempts += attemptsOf(step);
   }
@@ -139,14 +144,4 @@ const periodOf = ({ to, completed, failed, wait, run }: Work): Trend['recent'] =
   failed,
   waitMs: percentile(wait, 0.95),
   runMs: percentile(run, 0.95),
-  atLeast: { waitMs: leastP95(wait), runMs: leastP95(run) },
 });
-
-/**
- * A lower confidence bound of the 95th percentile: the value whose rank is three standard deviations of the binomial
- * distribution lower. Among 100 attempts, six decide the percentile itself, so chance can multiply it.
- */
-function leastP95(histogram: readonly number[]): number | null {
-  const total = histogram.reduce((sum, count) => sum + count, 0);
-  return percentile(histogram, 0.95 - 3 * Math.sqrt((0.95 * 0.05) / Math.max(1, total)));
-}

@@ -795,12 +795,6 @@ class History(Model):
 
 
 @dataclass(frozen=True, kw_only=True)
-class TrendRecentAtLeast(Model):
-    wait: timedelta | None
-    run: timedelta | None
-
-
-@dataclass(frozen=True, kw_only=True)
 class TrendRecent(Model):
     at: datetime
     """The start of the last step in which an attempt ended."""
@@ -810,8 +804,15 @@ class TrendRecent(Model):
     """The 95th percentile."""
     run: timedelta | None
     """The 95th percentile."""
-    at_least: TrendRecentAtLeast
-    """Lower confidence bounds of both percentiles. A rise that these do not show may be chance."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Slowdown(Model):
+    measure: Literal["runMs", "waitMs"]
+    percentile: int
+    """95, or 50 if only the median has risen."""
+    ms: int
+    yesterday: timedelta
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -829,6 +830,9 @@ class Trend(Model):
     yesterday: TrendRecent
     """The same steps of yesterday. If they have under 20 attempts, or `recent` is over two hours old, the nearest hours
     of the last week.
+    """
+    slowdowns: list[Slowdown]
+    """The measures that have risen by half or more, beyond what chance explains: in `recent`, or else over two hours.
     """
 
 
