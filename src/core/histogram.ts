@@ -22,13 +22,17 @@ export const addHistograms = (a: Histogram, b: Histogram): Histogram =>
 
 const middleOf = (bucket: number): number => (bucket === 0 ? 0 : 2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING));
 
+/** The number of durations, or only of those that are at least `fromMs` long. */
+export const countOf = (histogram: Histogram, fromMs = 0): number =>
+  histogram.reduce((sum, count, bucket) => sum + (middleOf(bucket) >= fromMs ? count : 0), 0);
+
 /** The sum of all durations, in milliseconds. */
 export const totalMs = (histogram: Histogram): number =>
   histogram.reduce((sum, count, bucket) => sum + count * middleOf(bucket), 0);
 
 /** Returns a percentile in milliseconds: `share` 0.95 gives the 95th. Null: the histogram is empty. */
 export function percentile(histogram: Histogram, share: number): number | null {
-  let left = share * histogram.reduce((sum, count) => sum + count, 0);
+  let left = share * countOf(histogram);
   for (const [bucket, count] of histogram.entries()) {
     left -= count;
     if (count > 0 && left <= 0) return Math.round(middleOf(bucket));

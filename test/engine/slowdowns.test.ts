@@ -20,12 +20,19 @@ const compare = ([yesterday, recent]: readonly [Mix, Mix], hundreds: number) => 
 
 const FAST = { 100: 100 };
 const TAIL = { 100: 90, 5000: 10 };
+const OUTLIERS = { 100: 98, 30000: 2 };
 const SLOW = { 4000: 90, 5000: 10 };
 
 test.each([
   ['all tasks have just got slow', [FAST, SLOW], [FAST, FAST], [95]],
   ['a tenth of the tasks has been slow for two hours', [FAST, TAIL], [FAST, TAIL], [95]],
   ['all but the slowest tasks have got slow', [TAIL, SLOW], [TAIL, SLOW], [50]],
+  [
+    'a third has got slow, and a few tasks time out on both days',
+    [OUTLIERS, { 100: 65, 6000: 33, 30000: 2 }],
+    [OUTLIERS, OUTLIERS],
+    [95],
+  ],
   ['the topic has recovered', [FAST, FAST], [FAST, SLOW], []],
   [
     'chance has put the slow tasks into one sample',

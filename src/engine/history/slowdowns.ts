@@ -1,9 +1,6 @@
-/**
- * A slowdown is a rise of the waiting time or the running time that chance does not explain: the lower confidence bound
- * of a percentile today lies well above its upper bound yesterday.
- */
+/** A slowdown is a rise of a percentile of the waiting time or the running time that chance does not explain. */
 import type { ScopeEvents, Slowdown } from '../../api/queue.ts';
-import { type Histogram, percentile } from '../../core/histogram.ts';
+import { countOf, type Histogram, percentile } from '../../core/histogram.ts';
 import { attemptsOf } from './scopes.ts';
 
 /** A duration counts as slower if it has grown by at least this factor, and by at least `ms`. Less is noise. */
@@ -12,6 +9,8 @@ const SLOWER = { factor: 1.5, ms: 50 };
 const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 /** The width of a confidence interval on each side, in standard deviations. */
 const DEVIATIONS = 3;
+/** The z-score from which two shares differ. It is high, because one look at the dashboard makes hundreds of tests. */
+const Z_SCORE = 4;
 const HISTOGRAMS = { runMs: 'run', waitMs: 'wait' } as const;
 
 export interface Comparison {
@@ -33,8 +32,11 @@ export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Sl
       for (const rank of [95, 50] as const) {
         const [now, before] = [estimate(recent[name], rank), estimate(yesterday[name], rank)];
         if (now === null || before === null) continue;
-        const threshold = Math.max(least.factor * before.atMost, before.atMost + least.ms);
-        if (Math.min(now.atLeast, estimate(latest.recent[name], rank)?.atMost ?? 0) >= threshold)
+        const above = (ms: number): number => Math.max(least.factor * ms, ms + least.ms);
+        const slowMs = above(before.ms);
+        const isSlow = Math.min(now.atLeast, estimate(latest.recent[name], rank)?.atMost ?? 0) >= slowMs;
+        // Yesterday's percentile is uncertain too. Its upper bound suffices for a few attempts, but one outlier raises it.
+        if (isSlow && (now.atLeast >= above(before.atMost) || zScore(recent[name], yesterday[name], slowMs) >= Z_SCORE))
           return { measure, percentile: rank, ms: now.ms, yesterdayMs: before.ms };
       }
     }
@@ -50,9 +52,16 @@ function estimate(histogram: Histogram, rank: number) {
   const share = rank / 100;
   const ms = percentile(histogram, share);
   if (ms === null) return null;
-  const total = histogram.reduce((sum, count) => sum + count, 0);
-  const margin = DEVIATIONS * Math.sqrt((share * (1 - share)) / Math.max(1, total));
+  const margin = DEVIATIONS * Math.sqrt((share * (1 - share)) / Math.max(1, countOf(histogram)));
   // With weighted counts, rounding can leave a share of exactly 1 without a bucket.
   const upper = Math.min(share + margin, 1 - 1e-9);
   return { ms, atLeast: percentile(histogram, share - margin)!, atMost: percentile(histogram, upper)! };
+}
+
+/** The two-proportion z-test: by how many standard deviations the share of durations from `slowMs` on has grown. */
+function zScore(now: Histogram, before: Histogram, slowMs: number): number {
+  const [allNow, allBefore] = [countOf(now), countOf(before)];
+  const [slowNow, slowBefore] = [countOf(now, slowMs), countOf(before, slowMs)];
+  const pooled = (slowNow + slowBefore) / (allNow + allBefore);
+  return (slowNow / allNow - slowBefore / allBefore) / Math.sqrt(pooled * (1 - pooled) * (1 / allNow + 1 / allBefore));
 }
