@@ -90,7 +90,9 @@ const Stuck = ({ topics, sample }: { readonly topics: readonly RankedTopic[]; re
         {brief(stuckMs!)}.{' '}
         <b>
           {blocker?.detail ??
-            (counts.leased > 0 ? 'Its workers are busy, hang or have gone.' : 'No worker asks for it.')}
+            (counts.leased > 0
+              ? 'Its workers are busy, hang or have gone.'
+              : 'No worker asks for it. Any that subscribe to it are busy.')}
         </b>
       </p>
     ))}
