@@ -143,7 +143,9 @@ async function withTables<T>(
     return await work(store);
   } catch (error) {
     if (!(error instanceof FencedError)) throw error;
-    throw new CommandError('Another process has opened the keyspace meanwhile. Stop it, and repeat this command.');
+    throw new CommandError(
+      'Another process has opened the keyspace meanwhile. Stop it, and repeat this command.\nThe source of an unfinished copy stays sealed until then, or until ebbmark unseal.',
+    );
   } finally {
     await store.close();
   }

@@ -30,8 +30,9 @@ export function withSettings(command: Command, names: readonly SettingName[], he
   for (const name of names) {
     const { flag, placeholder, fallback, about }: Setting<unknown> = SETTINGS[name];
     if (flag === null) continue;
-    const text =
-      help.about?.[name] ?? `${about.replaceAll('`', '')}${fallback === '' ? '' : ` (default: ${fallback})`}`;
+    // A switch takes no value, which a default of "off" would suggest.
+    const hasDefault = fallback !== '' && placeholder !== undefined;
+    const text = help.about?.[name] ?? `${about.replaceAll('`', '')}${hasDefault ? ` (default: ${fallback})` : ''}`;
     // `readSettings` applies the environment and the defaults, so the option declares neither.
     const option = new Option(placeholder === undefined ? `--${flag}` : `--${flag} <${placeholder}>`, text);
     if (help.heading !== undefined) option.helpGroup(help.heading(name));

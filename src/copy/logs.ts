@@ -122,7 +122,8 @@ async function inFormOfTarget<T extends TaskRow | DelayedRow>({ source, target }
     const key = { topic: stored.topic, uid: stored.uid, name };
     if (isContentRef(value)) {
       const [row] = await source.read('content', [key]);
-      if (row == null) throw new StoreDamagedError(`${source.description}: the ${name} of task ${key.uid} is missing`);
+      if (row == null)
+        throw new StoreDamagedError(`${source.description}: the ${name} of task ${key.uid} in ${key.topic} is missing`);
       value = row.value;
     }
     if (value.length > target.largeBytes) {
