@@ -17,7 +17,7 @@ import { to } from '../route.ts';
 /** How long the overview reports a departed server. The servers page reports it for longer. */
 const NEWS_MS = 3_600_000;
 const SHOWN = 5;
-export const FIRST_TASK = commandOf(`enqueue mail '{"to":"ada@example.org"}'`);
+export const FIRST_TASK = commandOf(`enqueue mail/welcome '{"to":"ada@example.org"}'`);
 
 export function Overview({ query }: { readonly query: URLSearchParams }) {
   const { prefixes } = useContext(MeContext);
