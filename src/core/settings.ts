@@ -52,7 +52,7 @@ export const RATE_BOUNDS = {
 // biome-ignore format: two lines for each setting keep the table readable
 export const TOPIC_SETTINGS = {
   leaseMs: { type: 'duration', ...LEASE_MS, default: 30_000,
-    about: 'How long a lease lasts, unless the worker asks for another duration.' },
+    about: 'How long a lease lasts, unless the worker asks for another duration. The subscribers of the clients always ask: set the lease time in their options.' },
   maxAttempts: { type: 'count', ...MAX_ATTEMPTS, default: 15,
     about: 'After this many failed attempts, a task becomes a dead letter. With the default back-off, they take 1.5 to 3 hours.' },
   maxRunMs: { type: 'duration', ...RUN_MS, default: null, example: HOUR_MS,

@@ -43,6 +43,8 @@ export function checkSettings(info: TopicInfo, patch: SettingsPatch): readonly s
             ? 'outside 0 to 9, or below the first inherited band'
             : 'outside 0 to 9'
       }.`,
+    changed(['leaseMs']).length > 0 &&
+      'This does not reach the subscribers of the Node.js and Python clients. Set the lease time in their options.',
     changed(['maxRunMs']).length > 0 && patch.maxRunMs !== null && checkTimeout(info),
     patch.unset?.some((name) => RETENTIONS.includes(name)) === true && 'The inherited time may be shorter or longer.',
     mayKeep(-1) && 'The server may delete data sooner. An undo does not bring deleted data back.',

@@ -192,6 +192,12 @@ it('points to a mistyped value in a field that was empty', async () => {
   expect(await page.evaluate('document.activeElement.validity?.patternMismatch')).toBe(true);
 });
 
+it("says that a topic's lease time does not reach the clients' subscribers", async () => {
+  await visit(`${(await fill('leases', {})).topic}?tab=settings`);
+  await page.getByLabel('Lease', { exact: true }).fill('600');
+  expect(await warningsOf('Save')).toContain('does not reach the subscribers');
+});
+
 it('names the bounds of a setting in its units', async () => {
   await visit(`${(await fill('bounded', {})).topic}?tab=settings`);
   await page.getByLabel('Keep ended tasks', { exact: true }).fill('0.01');

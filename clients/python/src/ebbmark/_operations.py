@@ -299,7 +299,8 @@ class Operations(ABC):
 
         Raises QueueError: `topic-invalid`, `settings-conflict`, `outcome-unknown`.
 
-        lease_time: How long a lease lasts, unless the worker asks for another duration.
+        lease_time: How long a lease lasts, unless the worker asks for another duration. The subscribers of the clients
+            always ask: set the lease time in their options.
         max_attempts: After this many failed attempts, a task becomes a dead letter. With the default back-off, they
             take 1.5 to 3 hours.
         max_run: The time-out of one attempt. The attempt then fails, and the signal of its handler aborts. None: no

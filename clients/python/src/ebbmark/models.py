@@ -136,7 +136,9 @@ class Rate(Model):
 @dataclass(frozen=True, kw_only=True)
 class TopicSettings(Model):
     lease_time: timedelta
-    """How long a lease lasts, unless the worker asks for another duration."""
+    """How long a lease lasts, unless the worker asks for another duration. The subscribers of the clients always ask:
+    set the lease time in their options.
+    """
     max_attempts: int
     """After this many failed attempts, a task becomes a dead letter. With the default back-off, they take 1.5 to 3
     hours.
