@@ -30,8 +30,8 @@ export const attemptsOf = ({ completed, failed }: ScopeEvents): number => comple
  * How busy a scope is: the tasks that arrive or the attempts that end, whichever are more, plus the seconds that they
  * ran. So a topic is no less busy when it gets slow.
  */
-export const loadOf = ({ enqueued, completed, failed, run }: ScopeEvents): number =>
-  Math.max(enqueued, completed + failed) + totalMs(run) / 1_000;
+export const loadOf = (events: ScopeEvents): number =>
+  Math.max(events.enqueued, attemptsOf(events)) + totalMs(events.run) / 1_000;
 
 /** Adds up the events of each scope. For other fields, the last value wins. */
 export function sumByScope<E extends ScopeEvents>(all: readonly E[]): readonly E[] {
