@@ -13,14 +13,16 @@ const NAMES =
 const NUMBERS = /(\b[45]\d\d\b(?!\.\d| ?m?s\b))|\b[0-9a-f]{8}[0-9a-f-]*\b|\d+(?:[.:]\d+)*/gi;
 /** Matches the codes of HTTP and SMTP that failures usually have. */
 const COMMON_STATUS = /^(?:40[0-589]|41[035]|42[129]|45[0-2]|50[0-4]|55[0-4])/;
-/** Matches the text before an id, as in `order 404`, `#404`, `id=404` or `/orders/404`, or before an amount or a house number. */
-const BEFORE_ID = /(?:[a-z],? |[#/$€£¥-]|id\W{1,4})$/i;
+/** Matches the text before an id, as in `order 404`, `#404`, `id=404` or `/orders/404`, or before an amount of money. */
+const BEFORE_ID = /(?:[a-z] |[#/$€£¥-]|id\W{1,4})$/i;
+/** Matches the rest of a phone number or of a street address, as in `(415) 555-0100` or `404 Main Street`. */
+const REST_OF_ADDRESS = /^(?:(?:\) ?|-)\d{3}| (?:[A-Z]\w+ ){1,2}(?:Ave|Avenue|Drive|Lane|Rd|Road|St|Street)\b)/;
 /** Matches the words that announce a status code, as in `HTTP 404`, `status=503` or `responded with a 404`. */
 const BEFORE_STATUS =
-  /(?:http(?:\/\S+)?|smtp|api|status|code|error|response|\bgot|\bwith|answered|failed|received|refused|rejected|replied|responded|returned)(?: is| was| of| an?)?[ :=(]+$/i;
+  /(?:http(?:\/\S+)?|smtp|api|status|code|error|response|\bgot|\bwith|answered|failed|received|refused|rejected|replied|responded|returned|sent|gave|threw)(?: is| was| of| an?)?[ :=(]+$/i;
 /** Matches what follows a status code: its phrase, as in `502 Bad Gateway`, or the details of SMTP, as in `550 5.1.1`. */
 const AFTER_STATUS =
-  /^(?: (?:Bad|Conflict|Forbidden|Gateway|Gone|Internal|Not|Request|Service|Too|Un[a-z]{6,})\b|[ -][45]\.\d)/;
+  /^(?: (?:Bad|Conflict|Forbidden|Gateway|Gone|Internal|Method|Not|Pay(?:load|ment)|Precondition|Request|Service|Too|Un[a-z]{6,})\b|[ -][45]\.\d)/;
 /** The number of characters around a number that decide whether it is a status code. */
 const CONTEXT = 24;
 
@@ -30,6 +32,7 @@ const CONTEXT = 24;
  */
 function isStatus(text: string, at: number): boolean {
   const [before, after] = [text.slice(Math.max(0, at - CONTEXT), at), text.slice(at + 3, at + CONTEXT)];
+  if (REST_OF_ADDRESS.test(after)) return false;
   const isAnnounced = at === 0 ? /^:? /.test(after) : BEFORE_STATUS.test(before) || AFTER_STATUS.test(after);
   return isAnnounced || (COMMON_STATUS.test(text.slice(at, at + 3)) && !BEFORE_ID.test(before));
 }
