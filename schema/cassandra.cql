@@ -267,7 +267,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.schedule (
   fired_up_to bigint,                  -- The server has enqueued or skipped all firings up to this time.
   next_at bigint,                      -- The next firing. Null: there is none.
   last_fired_for bigint,               -- The time of the last firing that enqueued a task.
-  last_tasks text,                     -- The task ids of the last firings, the oldest first, with spaces between them.
+  last_tasks text,                     -- The tasks of the last firings, the oldest first, each as ID or ID=OUTCOME.
   fired bigint,                        -- The number of firings that enqueued a task.
   missed bigint,                       -- The number of skipped firings.
   refusal text,                        -- Why the topic refused the last firing. Null: it did not.

@@ -252,7 +252,7 @@ CREATE TABLE schedule (
   fired_up_to INTEGER NOT NULL,        -- The server has enqueued or skipped all firings up to this time.
   next_at INTEGER,                     -- The next firing. Null: there is none.
   last_fired_for INTEGER,              -- The time of the last firing that enqueued a task.
-  last_tasks TEXT NOT NULL,            -- The task ids of the last firings, the oldest first, with spaces between them.
+  last_tasks TEXT NOT NULL,            -- The tasks of the last firings, the oldest first, each as ID or ID=OUTCOME.
   fired INTEGER NOT NULL,              -- The number of firings that enqueued a task.
   missed INTEGER NOT NULL,             -- The number of skipped firings.
   refusal TEXT,                        -- Why the topic refused the last firing. Null: it did not.

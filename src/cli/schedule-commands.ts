@@ -177,6 +177,7 @@ async function listSchedules(
 }
 
 function scheduleText(info: ScheduleInfo): string {
+  const last = info.lastRuns.at(-1);
   return facts([
     ['schedule', safeText(info.name)],
     ['topic', safeText(info.topic)],
@@ -185,7 +186,8 @@ function scheduleText(info: ScheduleInfo): string {
     ...info.next.map((at, index) => [index === 0 ? 'next runs' : '', time(at)] as const),
     ['paused', info.paused ? 'yes' : null],
     ['last run', info.lastFiredFor === null ? null : time(info.lastFiredFor)],
-    ['its task', info.lastTasks.length === 0 ? null : shortId(info.lastTasks.at(-1)!)],
+    ['its task', last === undefined ? null : shortId(last.task)],
+    ['its outcome', last?.outcome ?? null],
     ['runs', info.fired],
     ['missed', info.missed],
     ['refused', info.refusal === null ? null : safeText(info.refusal, 500)],

@@ -71,6 +71,8 @@ export const FIRINGS_AT_ONCE = 20;
 export const MISSED_COUNTED = 100;
 /** The number of runs whose task ids a schedule remembers. */
 export const RUNS_KEPT = 6;
+/** The pause between two passes that record the outcomes of those runs. It is below the shortest retention. */
+export const RECORD_RUNS_MS = 240_000;
 /** The minimum deduplication window for the task of a schedule's run. It prevents a duplicate if a server repeats the run. */
 export const FIRING_WINDOW_MS = 86_400_000;
 

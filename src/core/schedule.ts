@@ -61,7 +61,7 @@ export interface ScheduleState {
   readonly nextAt: number | null;
   /** The scheduled time of the last enqueued firing. */
   readonly lastFiredFor: number | null;
-  /** The task ids of the last firings, the oldest first, with spaces between them. */
+  /** The last firings, as `formatRuns` writes them. */
   readonly lastTasks: string;
   /** The number of enqueued firings. `missed` counts the skipped firings. */
   readonly fired: number;
@@ -73,6 +73,27 @@ export interface ScheduleState {
 export interface ScheduleRow extends ScheduleDefinition, ScheduleState {
   readonly name: string;
 }
+
+/** The states in which the task of a firing can end. */
+export const RUN_OUTCOMES = ['done', 'dead', 'expired', 'cancelled'] as const;
+
+/** A firing that has enqueued a task. */
+export interface Run {
+  /** The id of the task. */
+  readonly task: string;
+  /** Null: the run recorder has not seen the task end. */
+  readonly outcome: (typeof RUN_OUTCOMES)[number] | null;
+}
+
+/** Writes runs as `ID=OUTCOME` or `ID`, the oldest first, with spaces between them. */
+export const formatRuns = (runs: readonly Run[]): string =>
+  runs.map(({ task, outcome }) => (outcome === null ? task : `${task}=${outcome}`)).join(' ');
+
+export const parseRuns = (text: string): Run[] =>
+  (text.match(/\S+/g) ?? []).map((run) => {
+    const [task, outcome = null] = run.split('=');
+    return { task, outcome } as Run;
+  });
 
 /** Only the state of a row, without its definition. */
 export const stateOf = (row: ScheduleState): ScheduleState => ({

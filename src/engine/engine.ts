@@ -62,7 +62,7 @@ const LEASE_GRACE_MS = 10_000;
 const DEFAULT_SPARE_TOPICS = 10_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
-export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'topic' | 'recentEvents' | 'backlogs'> {
+export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' | 'recentEvents' | 'backlogs'> {
   /** Sends the logs that the completion scanner suspects to their owners. @returns the repairs of each owner */
   readonly rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
 }
@@ -78,7 +78,7 @@ export interface EngineOptions
    * week would run ten thousand scans.
    */
   readonly scanner?: ScannerOptions | false;
-  /** Whether the history recorder runs. Default: false, which suits a virtual clock. */
+  /** Whether the history recorder and the run recorder run. Default: false, which suits a virtual clock. */
   readonly recordsHistory?: boolean;
   /** The maximum size of a payload or a result. The default is 1 MiB. */
   readonly maxPayloadBytes?: number | null;

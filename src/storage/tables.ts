@@ -262,7 +262,7 @@ const DEFINITIONS = {
       firedUpTo: ['integer', 'The server has enqueued or skipped all firings up to this time.'],
       nextAt: ['integer?', 'The next firing. Null: there is none.'],
       lastFiredFor: ['integer?', 'The time of the last firing that enqueued a task.'],
-      lastTasks: ['text', 'The task ids of the last firings, the oldest first, with spaces between them.'],
+      lastTasks: ['text', 'The tasks of the last firings, the oldest first, each as ID or ID=OUTCOME.'],
       fired: ['integer', 'The number of firings that enqueued a task.'],
       missed: ['integer', 'The number of skipped firings.'],
       refusal: ['text?', 'Why the topic refused the last firing. Null: it did not.'],

@@ -2,6 +2,7 @@
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
+import { RECORD_RUNS_MS } from '../../src/core/bounds.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
 import { cutAt } from '../../src/dashboard/parts/chart-axes.ts';
 import { createServer } from '../../src/http/server.ts';
@@ -53,6 +54,10 @@ beforeAll(async () => {
         await queue.settle(outcome === 'ack' ? { ack: [{ leaseId }] } : { nack: [{ leaseId, dead: true }] });
       }
       await queue.setSchedule(name, { ...schedule, paused: true });
+      // The last run of `crm` is past its retention before the recorder's next pass.
+      if (name === 'crm') continue;
+      await skip(RECORD_RUNS_MS);
+      await vi.waitUntil(async () => (await queue.schedule(name)).lastRuns[0]!.outcome, 30_000);
     }
     await queue.enqueue('hanging', tasksOf(2));
     await leaseOne('hanging');
@@ -61,7 +66,10 @@ beforeAll(async () => {
     await skip(2 * HOUR);
     await addCrawl(queue, 300);
   };
-  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 11 * HOUR + 3 * 60_000 }), startBrowser()]);
+  [scene, browser] = await Promise.all([
+    startFilled(fill, { agoMs: 11 * HOUR + 3 * 60_000 + RECORD_RUNS_MS }),
+    startBrowser(),
+  ]);
 });
 afterAll(async () => {
   await browser.close();
@@ -481,15 +489,12 @@ it('does not say that workers get the tasks of a topic that another topic starve
   await page.getByText('Workers may serve other topics first.').waitFor();
 });
 
-it('does not take a run that is no longer kept for a success, and offers to keep runs longer', async () => {
+it('shows how a deleted run has ended, and does not take an unrecorded one for a success', async () => {
   const page = await open('#/schedules');
   const [nightly, crm] = [page.getByRole('row', { name: 'nightly' }), page.getByRole('row', { name: 'crm' })];
-  await nightly.getByText('Last run: outcome unknown').waitFor();
+  await nightly.getByRole('img', { name: 'done, no longer kept' }).waitFor();
   await crm.getByRole('link', { name: /^dead, / }).waitFor();
-  await crm.getByText('completed, expired and cancelled runs are kept for 1 h.').waitFor();
-  await nightly.getByRole('button', { name: 'Keep runs for a week…' }).click();
-  await page.getByRole('dialog').getByRole('button', { name: 'Keep runs for a week' }).click();
-  await nightly.getByText('are kept for 7 d.').waitFor();
+  await crm.getByText('Last run: outcome unknown').waitFor();
 });
 
 it('leaves the later tasks of a topic alone after a refused retry, so that they keep their order', async () => {

@@ -190,6 +190,7 @@ test('adds up the events and the backlogs of several servers', async () => {
     ...RECORDING,
     cluster: {
       enqueue: second.queue.enqueue,
+      task: second.queue.task,
       topic: second.queue.topic,
       rescue: async () => [],
       recentEvents: async (request) =>
@@ -240,6 +241,7 @@ test('the history does not show the time as idle in which the recorder cannot re
     ...RECORDING,
     cluster: {
       enqueue: peer.queue.enqueue,
+      task: peer.queue.task,
       topic: peer.queue.topic,
       rescue: async () => [],
       recentEvents: async (request) =>

@@ -22,7 +22,7 @@ describe('PUT, GET and DELETE /v1/schedules/{name}', () => {
       maxAttempts: null,
       catchUpMs: 60_000,
       lastFiredFor: null,
-      lastTasks: [],
+      lastRuns: [],
       fired: 0,
       missed: 0,
       refusal: null,

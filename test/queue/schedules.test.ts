@@ -46,7 +46,7 @@ describe('a schedule', () => {
     const made = await queue.setSchedule('nightly', input);
     // It is Tuesday; Berlin is an hour ahead.
     const times = ['2023-11-15T07:30:00.000Z', '2023-11-16T07:30:00.000Z', '2023-11-17T07:30:00.000Z'];
-    expect(made).toMatchObject({ ...input, name: 'nightly', fired: 0, missed: 0, lastFiredFor: null, lastTasks: [] });
+    expect(made).toMatchObject({ ...input, name: 'nightly', fired: 0, missed: 0, lastFiredFor: null, lastRuns: [] });
     expect(made.next.map(iso)).toEqual(times);
     await env.advance(at(times[0]!) - START - 1);
     expect(await queue.lease()).toEqual([]);
@@ -68,7 +68,7 @@ describe('a schedule', () => {
     expect(shown).toMatchObject({
       fired: 1,
       lastFiredFor: at(times[0]!),
-      lastTasks: [task!.id],
+      lastRuns: [{ task: task!.id, outcome: null }],
       firedUpTo: at(times[0]!),
     });
     expect(shown.next.map(iso)).toEqual([times[1], times[2], '2023-11-20T07:30:00.000Z']);
@@ -115,8 +115,8 @@ describe('a schedule', () => {
     const { queue, env } = await testQueue();
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(1_000);
-    expect((await queue.setSchedule('s', { ...EVERY_SECOND, payload: 2 })).lastTasks).toHaveLength(1);
-    expect(await queue.setSchedule('s', { ...EVERY_SECOND, topic: 'u' })).toMatchObject({ fired: 1, lastTasks: [] });
+    expect((await queue.setSchedule('s', { ...EVERY_SECOND, payload: 2 })).lastRuns).toHaveLength(1);
+    expect(await queue.setSchedule('s', { ...EVERY_SECOND, topic: 'u' })).toMatchObject({ fired: 1, lastRuns: [] });
   });
 
   test('that was read and is set again overwrites no later change or deletion', async () => {

@@ -1,5 +1,13 @@
 /** The schemas of schedules. A schedule enqueues one task at each time of a cron pattern; each such time is a run. */
-import { CATCH_UP_MS, RUNS_KEPT, SCHEDULE_PAGE, SCHEDULE_PATTERN_CHARACTERS, TOPIC_BYTES } from '../../core/bounds.ts';
+import {
+  CATCH_UP_MS,
+  RECORD_RUNS_MS,
+  RUNS_KEPT,
+  SCHEDULE_PAGE,
+  SCHEDULE_PATTERN_CHARACTERS,
+  TOPIC_BYTES,
+} from '../../core/bounds.ts';
+import { RUN_OUTCOMES } from '../../core/schedule.ts';
 import { NextPage, pageRequest } from './common.ts';
 import {
   Component,
@@ -8,6 +16,7 @@ import {
   Integer,
   List,
   Nullable,
+  OneOf,
   Optional,
   requiring,
   Strict,
@@ -58,6 +67,19 @@ export const ScheduleInput = Strict(
   },
 );
 
+const Run = Component(
+  'ScheduleRun',
+  Strict({
+    task: Text('The id of its task.'),
+    outcome: Nullable(
+      OneOf(
+        RUN_OUTCOMES,
+        `How the task has ended. The server records that every ${RECORD_RUNS_MS / 60_000} minutes, and it outlasts the task. Null: no end is recorded.`,
+      ),
+    ),
+  }),
+);
+
 const summary = {
   name: Text(),
   topic: Text(),
@@ -73,10 +95,7 @@ const summary = {
   firedUpTo: Time('All runs up to this time have enqueued their task, or count as missed.'),
   nextAt: Nullable(Time('The time of the next run. Null: there is none.')),
   lastFiredFor: Nullable(Time('The time of the last run. Null: there was none yet.')),
-  lastTasks: List(
-    Text(),
-    `The task ids of the last ${RUNS_KEPT} runs, the oldest first. A change of the topic empties the list.`,
-  ),
+  lastRuns: List(Run, `The last ${RUNS_KEPT} runs, the oldest first. A change of the topic empties the list.`),
   fired: Count('The number of runs that enqueued a task.'),
   missed: Count(
     'The number of runs that the topic refused, or that were skipped after downtime: at most 100 for each outage.',

@@ -1,20 +1,18 @@
 /** Schedules, with their next runs, and how their last runs ended. */
 import { CalendarClock, Check, Ellipsis, Minus, Pause as PauseIcon, Play, Trash2, X, Zap } from 'lucide-preact';
+import type { ComponentChild } from 'preact';
 import { useState } from 'preact/hooks';
-import type { ScheduleInfo, SchedulePage, ScheduleSummary, TopicInfo } from '../../api/queue.ts';
-import { RUNS_KEPT } from '../../core/bounds.ts';
-import { firingMetadata, scheduleInputOf } from '../../core/schedule.ts';
+import type { ScheduleInfo, SchedulePage, ScheduleSummary } from '../../api/queue.ts';
+import { firingMetadata, type Run, scheduleInputOf } from '../../core/schedule.ts';
 import { call, commandOf, path, serverNow, type WireTask, withQuery } from '../api.ts';
-import { brief, count, counted } from '../format.ts';
-import { isGone, type Live, useLive } from '../live.ts';
+import { count, counted } from '../format.ts';
+import { isGone, useLive } from '../live.ts';
 import { Action } from '../parts/action-button.tsx';
 import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
-import { changeSettings } from '../parts/setting-changes.tsx';
 import { to, toTask } from '../route.ts';
 
-/** A page is short, because the runs of each schedule cost seven calls. */
+/** A page is short, because the runs of each schedule cost six calls. */
 const LIMIT = 20;
-const WEEK_MS = 7 * 86_400_000;
 const FIRST_SCHEDULE = commandOf("schedule set nightly reports '0 3 * * *' '{}'");
 
 export function Schedules({ query }: { readonly query: URLSearchParams }) {
@@ -88,77 +86,60 @@ const Missed = ({ of: { missed } }: { readonly of: ScheduleSummary }) =>
 
 /** The last runs, the oldest first. */
 function Runs({ of }: { readonly of: ScheduleSummary }) {
-  const { topic, fired, lastFiredFor, lastTasks } = of;
-  // A run keeps its slot while newer ones arrive, so a firing costs one new call.
-  const slotOf = (index: number): number => (fired - lastTasks.length + index) % RUNS_KEPT;
-  const slots = Array.from({ length: RUNS_KEPT }, (_, slot) => {
-    const id = lastTasks.find((_id, index) => slotOf(index) === slot);
-    return useLive<WireTask>(
-      id === undefined ? null : path('topics', topic, 'tasks', id),
-      id === lastTasks.at(-1) ? 0 : 30_000,
-    );
-  });
-  const runs = lastTasks.map((id, index) => ({ id, live: slots[slotOf(index)]! }));
-  const last = runs.at(-1)?.live;
-  const info = useLive<TopicInfo>(path('topics', topic), 60_000).data;
+  const { topic, fired, lastFiredFor, lastRuns } = of;
   return (
     <>
       <div class="runs">
-        {runs.map(({ id, live }) => (
-          <Run key={id} topic={topic} live={live} />
+        {lastRuns.map((run) => (
+          <RunBox key={run.task} topic={topic} run={run} isLast={run === lastRuns.at(-1)} />
         ))}
-        {last !== undefined && isGone(last) && <Badge tone="neutral">Last run: outcome unknown</Badge>}
       </div>
       <small>
         {counted(fired, 'run')}, the last <Ago at={lastFiredFor!} />
         <Missed of={of} />
-        {last === undefined && '. It went to another topic.'}
+        {lastRuns.length === 0 && '. It went to another topic.'}
       </small>
-      {info !== null && runs.some(({ live }) => isGone(live)) && <Retention info={info} />}
     </>
   );
 }
 
-/** Explains the empty boxes, and offers to keep later runs longer. */
-function Retention({ info }: { readonly info: TopicInfo }) {
-  const { retentionMs } = info.settings;
-  const ask = (
-    <p>
-      Keep all tasks of <b>{info.topic}</b> for a week after they have ended? They take room in the store meanwhile.
-      Runs that are gone do not come back.
-    </p>
-  );
-  return (
-    <>
-      <small class="below">
-        An empty box may have succeeded or not: completed, expired and cancelled runs are kept for {brief(retentionMs)}.
-      </small>
-      {retentionMs < WEEK_MS && (
-        <Action run={() => changeSettings(info, { retentionMs: WEEK_MS })} ask={ask}>
-          Keep runs for a week…
-        </Action>
-      )}
-    </>
-  );
-}
-
-function Run({ topic, live }: { readonly topic: string; readonly live: Live<WireTask> }) {
-  if (live.data === null) {
-    const [label, mark] = isGone(live) ? ['no longer kept', ''] : [live.error?.message ?? 'not read yet', '?'];
+/** Shows the state of a run's task while the topic keeps it, and afterwards the outcome that the schedule has recorded. */
+function RunBox({ topic, run, isLast }: { readonly topic: string; readonly run: Run; readonly isLast: boolean }) {
+  const live = useLive<WireTask>(path('topics', topic, 'tasks', run.task), isLast ? 0 : 30_000);
+  if (live.data !== null) {
+    const { id, state, enqueuedAt } = live.data;
+    const label = `${state}, ${new Date(enqueuedAt).toLocaleString()}`;
     return (
-      <span class="unknown" role="img" title={label} aria-label={label}>
-        {mark}
-      </span>
+      <a class={state} href={toTask(topic, id)} title={label} aria-label={label}>
+        <Icon of={RUN_ICONS[state]} />
+      </a>
     );
   }
-  const { id, state, enqueuedAt } = live.data;
-  const label = `${state}, ${new Date(enqueuedAt).toLocaleString()}`;
+  if (!isGone(live)) return <Box tone="unknown" label={live.error?.message ?? 'not read yet'} mark="?" />;
+  const { outcome } = run;
+  if (outcome !== null)
+    return <Box tone={outcome} label={`${outcome}, no longer kept`} mark={<Icon of={RUN_ICONS[outcome]} />} />;
   return (
-    <a class={state} href={toTask(topic, id)} title={label} aria-label={label}>
-      <Icon of={RUN_ICONS[state]} />
-    </a>
+    <>
+      <Box tone="unknown" label="deleted before its outcome was recorded" />
+      {isLast && <Badge tone="neutral">Last run: outcome unknown</Badge>}
+    </>
   );
 }
+
+const Box = ({
+  tone,
+  label,
+  mark,
+}: {
+  readonly tone: string;
+  readonly label: string;
+  readonly mark?: ComponentChild;
+}) => (
+  <span class={tone} role="img" title={label} aria-label={label}>
+    {mark}
+  </span>
+);
 
 /** Shows the next three runs when it is opened. */
 function Next({ name, at }: { readonly name: string; readonly at: number }) {

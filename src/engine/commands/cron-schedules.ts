@@ -27,7 +27,9 @@ import {
   dueFirings,
   firingId,
   firingMetadata,
+  formatRuns,
   isAhead,
+  parseRuns,
   type ScheduleDefinition,
   type ScheduleRow,
   type ScheduleState,
@@ -174,13 +176,14 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
       const same = unchanged(engine, row);
       if (same === null) return null;
       const enqueued = results.flatMap(({ id }, index) => (id === null ? [] : [{ at: due.times[index]!, id }]));
+      const runs = [...parseRuns(row.lastTasks), ...enqueued.map(({ id }) => ({ task: id, outcome: null }))];
       state.put('schedule', same, {
         ...row,
         version: row.version + 1,
         firedUpTo: due.times.at(-1)!,
         nextAt: due.nextAt,
         lastFiredFor: enqueued.at(-1)?.at ?? row.lastFiredFor,
-        lastTasks: [...lastTasksOf(row), ...enqueued.map(({ id }) => id)].slice(-RUNS_KEPT).join(' '),
+        lastTasks: formatRuns(runs.slice(-RUNS_KEPT)),
         fired: row.fired + enqueued.length,
         missed: row.missed + missed,
         refusal: refused?.detail ?? null,
@@ -276,12 +279,11 @@ function summaryOf(row: ScheduleRow): ScheduleSummary {
     payload: _payload,
     metadata: _metadata,
     paused,
+    lastTasks,
     ...summary
   } = row;
-  return { ...summary, paused: paused === 1, lastTasks: lastTasksOf(row) };
+  return { ...summary, paused: paused === 1, lastRuns: parseRuns(lastTasks) };
 }
-
-const lastTasksOf = ({ lastTasks }: ScheduleRow): string[] => (lastTasks === '' ? [] : lastTasks.split(' '));
 
 const isSame = (row: ScheduleRow, definition: ScheduleDefinition): boolean =>
   isDeepStrictEqual({ ...row, ...definition }, { ...row });

@@ -1,5 +1,6 @@
 /** The list of the engine's services, each with its budget. A server runs them for the shards that it owns. */
 
+import { RECORD_RUNS_MS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fire } from '../commands/cron-schedules.ts';
@@ -19,6 +20,7 @@ import { PeriodicJob } from './periodic-job.ts';
 import { refreshPrefixes } from './prefix-refresher.ts';
 import { walkPrefix } from './prefix-walker.ts';
 import { Rescuer } from './rescuer.ts';
+import { recordRuns } from './run-recorder.ts';
 import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
 
@@ -88,6 +90,9 @@ export function createServices(context: ServiceContext) {
   const recorder = new HistoryRecorder(context);
   const periodic = {
     historyRecorder: env.recordsHistory ? every(INTERVAL_MS, 'record the history', () => recorder.step()) : null,
+    runRecorder: env.recordsHistory
+      ? every(RECORD_RUNS_MS, 'record the runs of schedules', () => recordRuns(context))
+      : null,
     completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescue),
     prefixRefresher:
       store.shards > 1

@@ -611,7 +611,7 @@ describe('a schedule that fires', () => {
     firedUpTo: MADE_AT,
     nextAt: null,
     lastFiredFor: null,
-    lastTasks: [],
+    lastRuns: [],
     fired: 0,
     missed: 0,
     refusal: null,

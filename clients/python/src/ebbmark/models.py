@@ -544,6 +544,16 @@ class DiscardResult(Model):
 
 
 @dataclass(frozen=True, kw_only=True)
+class ScheduleSummaryLastRun(Model):
+    task: str
+    """The id of its task."""
+    outcome: Literal["done", "dead", "expired", "cancelled"] | None
+    """How the task has ended. The server records that every 4 minutes, and it outlasts the task. None: no end is
+    recorded.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class ScheduleSummary(Model):
     name: str
     topic: str
@@ -568,8 +578,8 @@ class ScheduleSummary(Model):
     """The time of the next run. None: there is none."""
     last_fired_for: datetime | None
     """The time of the last run. None: there was none yet."""
-    last_tasks: list[str]
-    """The task ids of the last 6 runs, the oldest first. A change of the topic empties the list."""
+    last_runs: list[ScheduleSummaryLastRun]
+    """The last 6 runs, the oldest first. A change of the topic empties the list."""
     fired: int
     """The number of runs that enqueued a task."""
     missed: int
@@ -610,8 +620,8 @@ class ScheduleInfo(Model):
     """The time of the next run. None: there is none."""
     last_fired_for: datetime | None
     """The time of the last run. None: there was none yet."""
-    last_tasks: list[str]
-    """The task ids of the last 6 runs, the oldest first. A change of the topic empties the list."""
+    last_runs: list[ScheduleSummaryLastRun]
+    """The last 6 runs, the oldest first. A change of the topic empties the list."""
     fired: int
     """The number of runs that enqueued a task."""
     missed: int
@@ -813,7 +823,7 @@ class Slowdown(Model):
     measure: Literal["runMs", "waitMs"]
     percentile: int
     """95, or 50 if only the median has risen."""
-    ms: int
+    recent: timedelta
     yesterday: timedelta
 
 

@@ -1,0 +1,52 @@
+/**
+ * The run recorder copies the outcomes of a schedule's last runs into the schedule's row. A topic deletes a settled task
+ * after an hour by default, but an operator looks at a nightly schedule in the morning.
+ *
+ * It polls, because another server may own the topic. It makes one call at a time, however many schedules exist (Q10).
+ */
+import { QueueError } from '../../core/errors.ts';
+import { formatRuns, parseRuns, type Run, type ScheduleRow } from '../../core/schedule.ts';
+import { pagesOf } from '../../storage/store.ts';
+import { getTask } from '../queries/get-task.ts';
+import { changed } from '../state/task-row.ts';
+import type { ServiceContext } from './service.ts';
+
+export async function recordRuns(context: ServiceContext): Promise<void> {
+  const { engine, run } = context;
+  if (!engine.owns('schedule', {})) return;
+  const pages = pagesOf(engine.store, 'schedule');
+  for (let page = await run(() => pages.next()); !page.done; page = await run(() => pages.next())) {
+    for (const row of page.value) await recordRunsOf(context, row);
+    await engine.topicScan.pause();
+  }
+}
+
+async function recordRunsOf(context: ServiceContext, row: ScheduleRow): Promise<void> {
+  const { engine, run } = context;
+  const runs: Run[] = [];
+  for (const one of parseRuns(row.lastTasks)) runs.push(await withOutcome(context, row.topic, one));
+  const lastTasks = formatRuns(runs);
+  if (lastTasks === row.lastTasks) return;
+  const record = (): void => {
+    const stored = engine.owns('schedule', {}) ? engine.state.get('schedule', { name: row.name }) : null;
+    // A change of the row during a firing would make the firing repeat its enqueue. The next pass catches up.
+    const isFiring = stored?.nextAt != null && stored.nextAt <= engine.env.now();
+    if (stored?.lastTasks === row.lastTasks && !isFiring)
+      engine.state.put('schedule', stored, changed(stored, { lastTasks }));
+  };
+  await run(() => engine.execute(record));
+}
+
+/** Returns a run with the present outcome of its task. The run stays as it is if the task is gone or unavailable. */
+async function withOutcome({ engine, run }: ServiceContext, topic: string, known: Run): Promise<Run> {
+  // Only a dead letter can go back to work.
+  if (known.outcome !== null && known.outcome !== 'dead') return known;
+  try {
+    const { task } = known;
+    const { state } = await (engine.env.cluster?.task(topic, task) ?? run(() => getTask(engine, topic, task)));
+    return { task, outcome: state === 'ready' || state === 'delayed' || state === 'leased' ? null : state };
+  } catch (error) {
+    if (error instanceof QueueError) return known;
+    throw error;
+  }
+}
