@@ -49,7 +49,7 @@ const period = (description: string) =>
 export const Slowdown = Strict({
   measure: OneOf(['runMs', 'waitMs']),
   percentile: Count('95, or 50 if only the median has risen.'),
-  ms: Count(),
+  recentMs: Count(),
   yesterdayMs: Count(),
 });
 

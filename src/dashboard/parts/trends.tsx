@@ -23,7 +23,7 @@ type Change = ReturnType<typeof slowdownsOf>[number];
 const slowdownsOf = (trends: readonly Trend[]) =>
   trends
     .flatMap((trend) =>
-      trend.slowdowns.map((one) => ({ ...trend, ...one, factor: one.ms / Math.max(1, one.yesterdayMs) })),
+      trend.slowdowns.map((one) => ({ ...trend, ...one, factor: one.recentMs / Math.max(1, one.yesterdayMs) })),
     )
     // Running times come first. One slow handler makes the tasks of all topics wait that share its workers. Among equal
     // changes, the narrowest scope is the likely cause. A prefix still keeps its row: it also covers unrecorded topics.
@@ -74,7 +74,7 @@ export function Slower() {
 }
 
 function Row({ of }: { readonly of: Change }) {
-  const { scope, baseline, recent, yesterday, measure, percentile, ms, yesterdayMs, factor } = of;
+  const { scope, baseline, recent, yesterday, measure, percentile, recentMs, yesterdayMs, factor } = of;
   const isOwn = hasOwnPast(of);
   return (
     <tr>
@@ -103,7 +103,7 @@ function Row({ of }: { readonly of: Change }) {
         {MEASURES[measure]} <small class="below">{percentile === 50 ? 'Median' : `${percentile}th percentile`}</small>
       </td>
       <NumberCell label="Yesterday" of={isOwn ? duration(yesterdayMs) : null} />
-      <NumberCell label="Today" of={duration(ms)} />
+      <NumberCell label="Today" of={duration(recentMs)} />
       <td class="number">
         {isOwn ? (
           <Badge tone="leased">{factor > MAX_FACTOR ? `over ${MAX_FACTOR}` : rate(factor)}×</Badge>

@@ -37,7 +37,7 @@ export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Sl
         const isSlow = Math.min(now.atLeast, estimate(latest.recent[name], rank)?.atMost ?? 0) >= slowMs;
         // Yesterday's percentile is uncertain too. Its upper bound suffices for a few attempts, but one outlier raises it.
         if (isSlow && (now.atLeast >= above(before.atMost) || zScore(recent[name], yesterday[name], slowMs) >= Z_SCORE))
-          return { measure, percentile: rank, ms: now.ms, yesterdayMs: before.ms };
+          return { measure, percentile: rank, recentMs: now.ms, yesterdayMs: before.ms };
       }
     }
     return [];
