@@ -71,6 +71,7 @@ export type RecentEvents = Infer<typeof S.RecentEvents>;
 export type Backlogs = Infer<typeof S.Backlogs>;
 
 export type ScheduleInput = Infer<typeof S.ScheduleInput>;
+export type ScheduleRun = Infer<typeof S.ScheduleRun>;
 export type ScheduleSummary = Infer<typeof S.ScheduleSummary>;
 export type ScheduleInfo = Infer<typeof S.ScheduleInfo>;
 export type SchedulePage = Infer<typeof S.SchedulePage>;

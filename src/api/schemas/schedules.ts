@@ -67,7 +67,7 @@ export const ScheduleInput = Strict(
   },
 );
 
-const Run = Component(
+export const ScheduleRun = Component(
   'ScheduleRun',
   Strict({
     task: Text('The id of its task.'),
@@ -95,7 +95,7 @@ const summary = {
   firedUpTo: Time('All runs up to this time have enqueued their task, or count as missed.'),
   nextAt: Nullable(Time('The time of the next run. Null: there is none.')),
   lastFiredFor: Nullable(Time('The time of the last run. Null: there was none yet.')),
-  lastRuns: List(Run, `The last ${RUNS_KEPT} runs, the oldest first. A change of the topic empties the list.`),
+  lastRuns: List(ScheduleRun, `The last ${RUNS_KEPT} runs, the oldest first. A change of the topic empties the list.`),
   fired: Count('The number of runs that enqueued a task.'),
   missed: Count(
     'The number of runs that the topic refused, or that were skipped after downtime: at most 100 for each outage.',

@@ -544,7 +544,7 @@ class DiscardResult(Model):
 
 
 @dataclass(frozen=True, kw_only=True)
-class ScheduleSummaryLastRun(Model):
+class ScheduleRun(Model):
     task: str
     """The id of its task."""
     outcome: Literal["done", "dead", "expired", "cancelled"] | None
@@ -578,7 +578,7 @@ class ScheduleSummary(Model):
     """The time of the next run. None: there is none."""
     last_fired_for: datetime | None
     """The time of the last run. None: there was none yet."""
-    last_runs: list[ScheduleSummaryLastRun]
+    last_runs: list[ScheduleRun]
     """The last 6 runs, the oldest first. A change of the topic empties the list."""
     fired: int
     """The number of runs that enqueued a task."""
@@ -620,7 +620,7 @@ class ScheduleInfo(Model):
     """The time of the next run. None: there is none."""
     last_fired_for: datetime | None
     """The time of the last run. None: there was none yet."""
-    last_runs: list[ScheduleSummaryLastRun]
+    last_runs: list[ScheduleRun]
     """The last 6 runs, the oldest first. A change of the topic empties the list."""
     fired: int
     """The number of runs that enqueued a task."""
