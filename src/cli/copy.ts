@@ -28,7 +28,7 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
   const origin = readAddress('FROM', { ...flags, store: from }, env);
   const address = readAddress('TO', { ...flags, store: to }, env);
   const isSameFile =
-    address.kind === 'sqlite' && origin.kind === 'sqlite' && resolve(address.path) === resolve(origin.path);
+    address.kind === 'sqlite' && origin.kind === 'sqlite' && fileId(address.path) === fileId(origin.path);
   const isSameKeyspace = address.kind === 'cassandra' && to.split('?')[0] === from.split('?')[0];
   if (isSameKeyspace || isSameFile || (address.kind === 'sqlite' && address.path === ':memory:')) {
     throw usage(`${word(to)} cannot take the copy. Name a new file or keyspace, such as sqlite:./copy.db`);
@@ -72,6 +72,13 @@ export async function unseal(flags: Flags, env: Environment): Promise<void> {
     const outcome = (await unsealStore(store)) ? 'is unsealed: servers can use it again' : 'was not sealed';
     print({}, null, () => `${store.description} ${outcome}.`);
   });
+}
+
+/** Identifies a file also through a link. A missing file is identified by its absolute path. */
+function fileId(path: string): string {
+  if (!existsSync(path)) return resolve(path);
+  const { dev, ino } = statSync(path, { bigint: true });
+  return `${dev}:${ino}`;
 }
 
 const isEmptyFile = (path: string): boolean => existsSync(path) && statSync(path).isFile() && statSync(path).size === 0;

@@ -51,6 +51,7 @@ const SUMS_PER_COMMIT = 1_000;
  * @returns the audit of the target. The audit's findings do not stop the copy, because the source has the same faults
  * @throws StoreSealedError if a store belongs to another copy, or the source has already moved
  * @throws QueueError `invalid-input` if the target is not empty
+ * @throws FencedError if another process has opened a keyspace meanwhile
  * @throws StoreDamagedError if the comparison finds a difference. Both stores then stay sealed
  */
 export async function copyStore(
@@ -60,7 +61,8 @@ export async function copyStore(
 ): Promise<AuditReport> {
   const [from, to] = [await Seal.of(source), await Seal.of(target)];
   await sealBoth(from, to);
-  await fill(source, to, options);
+  // Only a commit detects that another process has taken the source. That process may have changed the copied rows.
+  await fill(source, to, options).finally(() => source.commit([], []));
   // Audits the target while it is still sealed. Waiting servers would open it as soon as the seal is gone.
   const report = await auditStore(target, { progress: (rows) => options.progress?.('audited', rows) });
   if (!options.keep) await from.markMoved();
@@ -89,7 +91,8 @@ async function sealBoth(from: Seal, to: Seal): Promise<void> {
   if (from.row?.state === 'target') throw from.error();
   if (to.row !== null) {
     if (to.row.state === 'target' && to.row.id === from.row?.id) return;
-    throw to.row.state === 'target' ? unusable(target, 'has a part of another copy') : unusable(target, 'is not empty');
+    const part = 'has a part of another copy, or of a copy whose source was unsealed';
+    throw unusable(target, to.row.state === 'target' ? part : 'is not empty');
   }
   // Refuses a source that has already moved, even if it moved to this target's address. The store at that address may
   // have been deleted and recreated since.

@@ -1,5 +1,6 @@
 /** Copies between SQLite and the Cassandra store on a database in memory. test/slow/cassandra/copy.test.ts kills real ones. */
 
+import { symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
@@ -20,6 +21,7 @@ import type { AuditableStore } from '../../src/storage/auditable-store.ts';
 import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
 import { takeKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
+import { FencedError } from '../../src/storage/store.ts';
 import { TABLES } from '../../src/storage/tables.ts';
 import { memoryKeyspace } from '../cassandra/memory-keyspace.ts';
 import { tasksOf } from '../support/queue.ts';
@@ -141,9 +143,18 @@ test('a backup that was killed between its last two steps says what is left to d
   await expect(copyStore(source, target, { keep: true })).rejects.toThrow('only the source is left to unseal');
 });
 
+test('a backup stays sealed if another process has taken its source meanwhile', async () => {
+  const [source, target] = [fileStore(await smallStore()), fileStore(newPath())];
+  const progress = () => vi.spyOn(source, 'commit').mockRejectedValue(new FencedError('fenced'));
+  await expect(copyStore(source, target, { keep: true, progress })).rejects.toThrow(FencedError);
+  expect((await Seal.of(target)).row).toMatchObject({ state: 'target' });
+});
+
 test('the command refuses a target that cannot keep the queue', async () => {
-  const from = `sqlite:${await smallStore()}`;
-  for (const to of ['sqlite::memory:', from, from.replace(/\/([^/]+)$/, '/./$1')]) {
+  const [path, link] = [await smallStore(), newPath()];
+  symlinkSync(path, link);
+  const from = `sqlite:${path}`;
+  for (const to of ['sqlite::memory:', from, `sqlite:${link}`, from.replace(/\/([^/]+)$/, '/./$1')]) {
     await expect(copyCommand(from, to, {}, {})).rejects.toThrow('cannot take the copy');
   }
 });
