@@ -88,7 +88,7 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
                     <code title="The message of the newest one">{group.last.reason}</code>
                   )}
                 </th>
-                <NumberCell label="Tasks" of={group.count} />
+                <NumberCell label="Tasks" of={isSample ? `≥ ${count(group.count)}` : group.count} />
                 <td class="share">
                   <progress
                     class="dead"
@@ -185,7 +185,7 @@ function Buttons(props: { readonly prefix: string; readonly group: DeadLetterGro
         icon={Trash2}
         kind="danger"
         typed={typed}
-        ask={ask(`Discard ${letters}? They do not come back. Their messages may differ from the one shown.`)}
+        ask={ask(`Discard ${letters}? They do not come back. The messages within a group can differ.`)}
       >
         Discard…
       </Action>

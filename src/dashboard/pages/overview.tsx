@@ -92,7 +92,7 @@ const Stuck = ({ topics, sample }: { readonly topics: readonly RankedTopic[]; re
           {blocker?.detail ??
             (counts.leased > 0
               ? 'Its workers are busy, hang or have gone.'
-              : 'No worker asks for it. Any that subscribe to it are busy.')}
+              : 'No worker asks for it. None runs, or all are busy.')}
         </b>
       </p>
     ))}

@@ -182,7 +182,7 @@ function RunNow({ name }: { readonly name: string }) {
     const { topic, pattern: _p, timeZone: _z, catchUpMs: _c, ifUpdatedAt: _u, ...task } = await inputOf(name);
     const metadata = { ...task.metadata, ...firingMetadata(name, serverNow()) };
     await call('POST', path('topics', topic, 'tasks'), { tasks: [{ ...task, metadata }] });
-    return `Put a task of ${name} into ${topic}.`;
+    return `Put a task of ${name} into ${topic}. It does not count as a run.`;
   };
   return (
     <Action run={run} roles={['produce']} icon={Zap}>

@@ -74,7 +74,7 @@ export function Search({ query }: { readonly query: URLSearchParams }) {
       {text === '' ? (
         <Card>
           <Empty icon={SearchIcon} title="Find a task or a topic">
-            Type a task id, a message id, a part of a topic's name, or a text from a payload or an error.
+            Type a task id, a message id, a part of a topic's name, or a text from a payload or an error's message.
           </Empty>
         </Card>
       ) : found === null ? (
