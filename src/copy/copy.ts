@@ -61,8 +61,7 @@ export async function copyStore(
 ): Promise<AuditReport> {
   const [from, to] = [await Seal.of(source), await Seal.of(target)];
   await sealBoth(from, to);
-  // Only a commit detects that another process has taken the source. That process may have changed the copied rows.
-  await fill(source, to, options).finally(() => source.commit([], []));
+  await fill(source, to, options);
   // Audits the target while it is still sealed. Waiting servers would open it as soon as the seal is gone.
   const report = await auditStore(target, { progress: (rows) => options.progress?.('audited', rows) });
   if (!options.keep) await from.markMoved();
@@ -131,7 +130,11 @@ async function fill(source: AuditableStore, seal: Seal, { progress }: StoreCopyO
   while (at.step !== 'complete') {
     const { step } = at;
     for await (const { rows, position } of batchesOf(itemsOf(route, at.position))) {
-      if (step === 'compared') await compare(target, rows);
+      if (step === 'compared') {
+        // Only a commit detects that another process has taken the source, and may have changed these rows.
+        await source.commit([], []);
+        await compare(target, rows);
+      }
       await advance({ ...at, position, rows: at.rows + rows.length }, step === 'copied' ? insertsOf(target, rows) : []);
       progress?.(step, at.rows, at.total);
     }
