@@ -549,8 +549,9 @@ it('shows the last runs of a schedule, in whichever log they lie', async () => {
 it('draws a log to scale, also with more open tasks than the server lists', async () => {
   const enqueued = await queue.enqueue('wide', tasksOf(400));
   const lease = async () => (await queue.lease({ topics: ['wide'], max: 100 })).map(({ leaseId }) => ({ leaseId }));
-  for (const _ of [1, 2]) await queue.settle({ nack: (await lease()).map((one) => ({ ...one, delayMs: HOUR / 2 })) });
-  await queue.settle({ ack: await lease() });
+  const [waiting, due, done] = [await lease(), await lease(), await lease()];
+  await queue.settle({ nack: waiting.map((one) => ({ ...one, delayMs: HOUR / 2 })) });
+  await queue.settle({ nack: due.map((one) => ({ ...one, delayMs: 0 })), ack: done });
   await Promise.all(enqueued.slice(-60).map(({ id }) => queue.cancel('wide', id!)));
   const page = await open('#/topics/wide');
   await page.getByText('100 later tasks ended or moved').waitFor();

@@ -206,6 +206,7 @@ export const PriorityCursors = Strict({
   trimmed: Count('All tasks below this id were deleted after their retention.'),
   lag: Count('`scanCursor` − `completionCursor`.'),
   ready: Count(),
+  readyAhead: Count('The ready tasks from the scan cursor on. The other ready tasks are retries that are due.'),
   inFlight: Count(),
   oldestReadyMs: OldestReadyMs,
   segments: Count('The number of segments of the log that contain tasks.'),

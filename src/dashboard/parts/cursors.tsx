@@ -82,7 +82,7 @@ const overtaken = ({ lag, openCount }: PriorityCursors): number => lag - openCou
  * @param scale the number of ids that fills the whole width
  */
 function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: number }) {
-  const { trimmed, completionCursor, scanCursor, nextId, ready, open, openCount } = of;
+  const { trimmed, completionCursor, scanCursor, nextId, readyAhead, open, openCount } = of;
   const unlisted = (open.at(-1) ?? 0) + 1;
   // Neighbours share a rectangle, because many that are narrower than a pixel look pale.
   const starts = open.filter((id, index) => open[index - 1] !== id - 1);
@@ -95,7 +95,7 @@ function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: numb
   return (
     <svg class="picture marked" aria-hidden="true">
       {part('neutral', trimmed, nextId)}
-      {part('ready', scanCursor, Math.min(nextId, scanCursor + ready))}
+      {part('ready', scanCursor, scanCursor + readyAhead)}
       {starts.map((id, index) => part('leased', id, ends[index]! + 1))}
       {open.map((id) => (
         <line key={id} x1={percent(id + 0.5 - trimmed)} x2={percent(id + 0.5 - trimmed)} y1="3" y2="7" />

@@ -145,7 +145,8 @@ export function cursors(engine: Engine, name: string): Omit<TopicCursors, 'scann
 const rankOf = ({ tier }: Log): number => (tier === DEAD_TIER ? -1 : tier);
 
 function cursorsOf(engine: Engine, log: Log): PriorityCursors {
-  const { nextId, scanCursor, completionCursor, trimmed, ready, leased } = log;
+  const { nextId, scanCursor, completionCursor, trimmed, ready, delayed, leased } = log;
+  const openCount = log.open?.size ?? 0;
   const front = frontOf(log);
   const since = front && waitingSince(front, (key) => engine.state.get('task', key));
   const now = engine.env.now();
@@ -159,6 +160,7 @@ function cursorsOf(engine: Engine, log: Log): PriorityCursors {
     trimmed,
     lag: scanCursor - completionCursor,
     ready,
+    readyAhead: ready + delayed + leased - openCount,
     inFlight: leased,
     oldestReadyMs: since === null ? null : Math.max(0, now - since),
     segments: engine.scheduler.retention.segmentsOf(log),
@@ -166,7 +168,7 @@ function cursorsOf(engine: Engine, log: Log): PriorityCursors {
       oldestOpen === null
         ? null
         : { entry: completionCursor, task: taskIdOf(oldestOpen), leaseUntil: oldestOpen.leaseUntil },
-    openCount: log.open?.size ?? 0,
+    openCount,
     open: [...first(log.open ?? [], OPEN_SORTED)].sort((a, b) => a - b).slice(0, OPEN_SHOWN),
   };
 }

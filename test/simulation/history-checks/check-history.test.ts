@@ -153,6 +153,7 @@ const info = (index: number, state: TaskInfo['state'], changed: Partial<TaskInfo
 
 const cursor = (changed: Partial<PriorityCursors>): PriorityCursors => ({
   priority: 5,
+  readyAhead: 0,
   openCount: 0,
   open: [],
   nextId: 9,

@@ -244,6 +244,8 @@ class PriorityCursors(Model):
     lag: int
     """`scan_cursor` − `completion_cursor`."""
     ready: int
+    ready_ahead: int
+    """The ready tasks from the scan cursor on. The other ready tasks are retries that are due."""
     in_flight: int
     oldest_ready: timedelta | None
     """How long the oldest ready task has waited. None: no task is ready."""
