@@ -16,7 +16,8 @@ const COMMON_STATUS = /^(?:40[0-589]|41[035]|42[129]|45[0-2]|50[0-4]|55[0-4])/;
 /** Matches the text before an id, as in `order 404`, `#404`, `id=404` or `/orders/404`, or before an amount of money. */
 const BEFORE_ID = /(?:[a-z] |[#/$€£¥-]|id\W{1,4})$/i;
 /** Matches the rest of a phone number or of a street address, as in `(415) 555-0100` or `404 Main Street`. */
-const REST_OF_ADDRESS = /^(?:(?:\) ?|-)\d{3}| (?:[A-Z]\w+ ){1,2}(?:Ave|Avenue|Drive|Lane|Rd|Road|St|Street)\b)/;
+const REST_OF_ADDRESS =
+  /^(?:(?:(?:\) ?|-)\d{3}[- ]|-)\d{4}\b| (?:[A-Z]\w+ ){1,2}(?:Ave|Avenue|Drive|Lane|Rd|Road|St|Street)\b)/;
 /** Matches the words that announce a status code, as in `HTTP 404`, `status=503` or `responded with a 404`. */
 const BEFORE_STATUS =
   /(?:http(?:\/\S+)?|smtp|api|status|code|error|response|\bgot|\bwith|answered|failed|received|refused|rejected|replied|responded|returned|sent|gave|threw)(?: is| was| of| an?)?[ :=(]+$/i;

@@ -110,6 +110,8 @@ test.each([
   ['invoice 450: upstream 502 Bad Gateway', undefined, 'invoice …: upstream 502 Bad Gateway'],
   ['Cannot deliver to Ada Lee, 404 Main Street', thrownAt('h (/app/a.js:1:1)'), 'Error at /app/a.js:1'],
   ['No text message for (415) 550-0100', thrownAt('h (/app/a.js:1:1)'), 'Error at /app/a.js:1'],
+  ['failed (503) 250ms', thrownAt('h (/app/a.js:1:1)'), 'Error 503 at /app/a.js:1'],
+  ['error 503-001', thrownAt('h (/app/a.js:1:1)'), 'Error 503 at /app/a.js:1'],
   ['timed out, 503', thrownAt('h (/app/a.js:1:1)'), 'Error 503 at /app/a.js:1'],
   ['the gateway sent 429', thrownAt('h (/app/a.js:1:1)'), 'Error 429 at /app/a.js:1'],
   ['Zoe exceeded 412 calls', thrownAt('h (/app/a.js:1:1)'), 'Error at /app/a.js:1'],
