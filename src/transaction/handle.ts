@@ -39,13 +39,16 @@ const CONTROL_WORD = /\b(?:BEGIN|START|COMMIT|END|ABORT|ROLLBACK|PREPARE)\b/i;
  */
 const NO_KEYWORDS =
   /--[^\r\n]*|\/\*[\s\S]*?(?:\*\/|$)|"[^"]*"?|\bE'[^'\\]*(?:(?:\\[\s\S]|'')[^'\\]*)*'?|'[^']*'?|(?<![\w$])(\$(?:[a-z_]\w*)?\$)[\s\S]*?(?:\1|$)/gi;
+/** Matches the start of a trigger or a function whose body has statements. */
+const BODY = /\bBEGIN\s+(?:ATOMIC|DELETE|INSERT|REPLACE|SELECT|UPDATE|WITH)\b/i;
 const CONTROL = /(?:^|;)\s*(?:BEGIN|START|COMMIT|ABORT|PREPARE\s+TRANSACTION|ROLLBACK(?!\s+(?:\w+\s+)?TO\b))\b/i;
 
 function controlsTransaction(sql: string): boolean {
   if (!CONTROL_WORD.test(sql)) return false;
-  const code = sql.replace(NO_KEYWORDS, ' ');
-  // END means COMMIT, unless it closes the body of a trigger or a function.
-  return CONTROL.test(code) || (/(?:^|;)\s*END\b/i.test(code) && !/\bBEGIN\b/i.test(code));
+  // PostgreSQL nests comments. The end of an outer comment is left over, and a statement can follow it.
+  const code = sql.replace(NO_KEYWORDS, ' ').replaceAll('*/', ';');
+  // END means COMMIT, unless it closes a body.
+  return CONTROL.test(code) || (/(?:^|;)\s*END\b/i.test(code) && !BODY.test(code));
 }
 
 /**

@@ -88,6 +88,9 @@ class WriteLock {
   }
 }
 
+const isNamedParameters = (value: unknown): value is object =>
+  typeof value === 'object' && value !== null && !ArrayBuffer.isView(value);
+
 /**
  * Runs user code with a handle of the open transaction. The handle and its statements end when the code has returned or thrown,
  * or after `timeoutMs`.
@@ -121,7 +124,7 @@ export function lend<D extends SqliteDatabase, A>(
     if (method !== 'prepare') return call(...args);
     return intercepted(call(...args) as SqliteStatement, (action, values, run) => {
       enter();
-      for (const value of values) checkText(value?.constructor === Object ? Object.values(value) : value);
+      for (const value of values) checkText(isNamedParameters(value) ? Object.values(value) : value);
       const result = run(...values);
       if (action === 'iterate') iterators.add(result as Iterator<unknown>);
       return result;

@@ -199,6 +199,15 @@ test('SQLite changes no text in a column whose type does not ask for a number', 
   expect(database.prepare('SELECT * FROM t').all()).toEqual([{ code: 1234, n: 7 }]);
 });
 
+test('a JSON column of SQLite keeps a text apart from a number', async () => {
+  const database = new Database(join(directory, 'json.db'));
+  database.exec('CREATE TABLE t (value JSON)');
+  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: false });
+  onTestFinished(() => void [table.close(), database.close()]);
+  table.write([{ value: '123' }, { value: 123 }, { value: true }], database);
+  expect(database.prepare('SELECT * FROM t').pluck().all()).toEqual(['"123"', 123, 'true']);
+});
+
 test('the settings of the documentation are valid, and wrong ones are refused with an example', async () => {
   const examples = blocksOf(readPage('docs/ingest-command.md')).filter(({ language }) => language === 'yaml');
   expect(examples).toHaveLength(2);

@@ -10,6 +10,8 @@ test.each([
   String.raw`SELECT 'C:\'; ROLLBACK`,
   'SELECT $1, $2; ABORT',
   "PREPARE TRANSACTION 'a'",
+  '/* a /* b */ c */ COMMIT',
+  'SELECT 1 AS begin; END',
 ])('refuses %j', (sql) => {
   expect(() => checkStatement(sql)).toThrow('is not allowed');
 });
@@ -20,6 +22,7 @@ test.each([
   String.raw`SELECT E'it\'s; commit', "a; end" -- ; commit`,
   'DO $body$ BEGIN PERFORM $$a$$; BEGIN NULL; END; END $body$',
   'CREATE TRIGGER t AFTER INSERT ON a BEGIN SELECT 1; END',
+  'CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1; END',
   'PREPARE a AS SELECT 1',
 ])('allows %j', (sql) => {
   expect(() => checkStatement(sql)).not.toThrow();

@@ -75,12 +75,13 @@ const NUMBER_TYPE = /INT|REAL|FLOA|DOUB|NUM|DEC|BOOL|MONEY/i;
  */
 function sqliteValue(value: unknown, type: string, isCsv: boolean): unknown {
   if (value === null || value instanceof Uint8Array) return value;
+  const isNumber = value instanceof JsonNumber || typeof value === 'number';
+  if (/JSON/i.test(type) && !isCsv && !isNumber) return jsonOf(value);
   const text = textOf(value);
   if (/CHAR|CLOB|TEXT/i.test(type)) return text;
   const isNumeric = !/^(?:ANY)?$|BLOB/i.test(type);
   if (typeof value === 'boolean') return BigInt(value);
   if (isCsv && isNumeric && text === '') return null;
-  const isNumber = value instanceof JsonNumber || typeof value === 'number';
   // SQLite ignores white space around a number.
   if (!isNumber && !(isNumeric && NUMBER.test(text.trim()))) return text;
   if (!isNumber && !NUMBER_TYPE.test(type) && String(numberOf(text, type)) !== text) {
