@@ -3,7 +3,7 @@ import { UnrecoverableError } from '../client/errors.ts';
 import { type ActiveInput, closeReader, type InputOutcome, positionOf, type Requester } from './active-input.ts';
 import { BatchReader, isBad, type ReadBatch } from './batch-reader.ts';
 import { type Committed, Committer } from './committer.ts';
-import { type Context, ownerOf, pauseMs, sleep } from './context.ts';
+import { type Context, ownerOf, pauseMs, type Settings, sleep } from './context.ts';
 import {
   type Input,
   type InputState,
@@ -185,6 +185,11 @@ export class Worker<R, T> {
 
   /** Reads an input and commits it batch by batch. It may resolve before the last batch is committed. */
   async #readInput(work: ActiveInput<R>): Promise<void> {
+    if (work.standing.is === 'new' && hasFailed(work, this.#context)) {
+      const committed = await this.#committer.commit({ ...ROW_ONLY, work });
+      if (committed.is !== 'committed') return this.#after(work, NOTHING, 'reading', committed);
+      work.standing = { is: 'mine', position: null };
+    }
     work.reader ??= new BatchReader(this.#context, work.input, positionOf(work), this.#stopping.signal);
     for (;;) {
       const filled = await work.reader.fill(work.maxRecords);
@@ -197,14 +202,16 @@ export class Worker<R, T> {
     }
   }
 
-  /**
-   * Ends an input that no longer exists. A new input gets no `done` row, so that it is read if the object reappears.
-   */
+  /** Ends an input that no longer exists. An unread input gets no `done` row, so that it is read if it reappears. */
   #skip(work: ActiveInput<R>, err: unknown): void {
     const { log, name } = this.#context;
     log.warn({ err, pipeline: name, input: work.input.name }, 'skipped a missing input');
-    if (work.standing.is === 'new') this.#end(work, { is: 'done' });
-    else this.#finish(work, NOTHING, 'done');
+    const isUnread = work.standing.is === 'new' || (positionOf(work) === null && !work.isRevived);
+    const state = isUnread ? 'waiting' : 'done';
+    void this.#commit(work, NOTHING, state, false).then((committed) => {
+      if (isUnread && committed.is === 'committed') this.#end(work, { is: 'done' });
+      else this.#after(work, NOTHING, state, committed);
+    });
   }
 
   #stateAfter(filled: ReadBatch<R>): InputState {
@@ -310,5 +317,22 @@ export class Worker<R, T> {
 }
 
 const NOTHING: ReadBatch<never> = { steps: [], bytes: 0, after: 'more' };
+
+/**
+ * Stores the row of a new input that has failed. The guard refuses a new input once younger inputs have been pruned. That
+ * can happen during the retries, and the input would then start over without end.
+ */
+const ROW_ONLY = {
+  records: [],
+  rejects: [],
+  bytes: 0,
+  to: null,
+  state: 'reading',
+  error: null,
+  isVerdict: false,
+} as const;
+
+const hasFailed = ({ failures, maxRecords }: ActiveInput, { batch }: Settings): boolean =>
+  failures > 0 || maxRecords < batch.records;
 
 const errorOf = ({ after }: ReadBatch<unknown>): unknown => (typeof after === 'object' ? after.error : null);

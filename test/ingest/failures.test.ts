@@ -6,6 +6,7 @@ import type Database from 'better-sqlite3';
 import { describe, expect, test } from 'vitest';
 import { copyOf } from '../../src/ingest/copies.ts';
 import { files, ndjson, type QueuePort, type Reader, topic, UnrecoverableError } from '../../src/ingest/index.ts';
+import { SkippedError } from '../../src/ingest/ports.ts';
 import { rejectOf } from '../../src/ingest/rejects.ts';
 import { eventually } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
@@ -43,6 +44,14 @@ describe('one bad record among good ones', () => {
     'has half an emoji': [
       '',
       (texts, transaction) => texts.map((text) => insert(transaction, text === 'a 5' ? '\ud83d' : text)),
+    ],
+    'has half an emoji in a named parameter': [
+      '',
+      (texts, transaction) =>
+        texts.map((text) => {
+          const named = Object.assign(Object.create(null), { text: text === 'a 5' ? '\ud83d' : text });
+          return transaction.prepare('INSERT INTO texts VALUES (@text)').run(named);
+        }),
     ],
     'makes write commit': [
       '',
@@ -205,6 +214,39 @@ test('large messages fill neither a batch nor the memory', async () => {
   await eventually(() => pipeline.counts.done === 200);
   expect(Math.max(...batches)).toBeLessThanOrEqual(5);
   expect(Math.max(...held)).toBeLessThan(64);
+});
+
+test('a failing input is marked as dead, although younger inputs are pruned during its retries', async () => {
+  const { pipeline: make, publish, database } = await startWorld();
+  const pipeline = make({
+    environment,
+    retryMs: 20_000,
+    write: () => {
+      // Does what a prune does, outside the transaction that is about to be rolled back.
+      if (pipeline.counts.failedCommits > 0) setImmediate(() => forget.run(Date.now()));
+      throw new Error('no');
+    },
+  });
+  await pipeline.inputs();
+  const forget = database.prepare('UPDATE ebbmark_pipelines SET forgotten_to = ?');
+  await publish('a');
+  void pipeline.run();
+  await eventually(() => pipeline.counts.dead === 1);
+});
+
+test('an input that fails, and then is missing, is read when it comes back', async () => {
+  const { pipeline: make, publish, texts } = await startWorld();
+  const errors = [new Error('busy'), new SkippedError('gone')];
+  const read = counting(1, () => {
+    if (errors.length > 0) throw errors.shift();
+  });
+  const pipeline = make({ environment, messages: named, read });
+  void pipeline.run();
+  await publish('a');
+  await eventually(() => pipeline.counts.acknowledged === 1);
+  await publish('a');
+  await eventually(() => pipeline.counts.acknowledged === 2);
+  expect(texts()).toEqual(['a 0']);
 });
 
 test('a missing table rejects no record while the pipeline retries', async () => {
