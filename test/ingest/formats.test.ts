@@ -366,6 +366,15 @@ describe('encodings and compressions', () => {
     }
   });
 
+  test('half an emoji in UTF-16 spoils only its own record', async () => {
+    const bytes = Buffer.from('\ufeffa\n😀\n\ud83d\n\ude00\nü\nx', 'utf16le');
+    for (const stored of [bytes, Buffer.from(bytes).swap16()]) {
+      const cut = stored.subarray(0, -1);
+      expect((await readEverywhere(csv(), cut)).records).toEqual([{ a: '😀' }, BAD, BAD, { a: 'ü' }, BAD]);
+      expect((await readEverywhere(lines(), stored)).records).toEqual(['a', '😀', BAD, BAD, 'ü', 'x']);
+    }
+  });
+
   test('latin1 reads Windows-1252, and keeps all bytes apart', async () => {
     const bytes = Buffer.from('a\n\x80 O\x92Neil \x9f\xe9', 'latin1');
     expect((await read(csv({ encoding: 'latin1' }), bytes)).records).toEqual([{ a: '€ O’Neil Ÿé' }]);

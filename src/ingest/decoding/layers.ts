@@ -46,23 +46,41 @@ export async function unwrapped(source: ByteReader): Promise<ByteReader> {
     }
     if (isGzip(head)) bytes = new ByteReader(gunzip(bytes));
     else if (isZstd(head)) bytes = new ByteReader(unzstd(bytes));
-    else if (/^(?:fffe|feff)/.test(hex))
-      bytes = new ByteReader(toUtf8(bytes, head[0] === 0xff ? 'utf-16le' : 'utf-16be'));
+    else if (/^(?:fffe|feff)/.test(hex)) bytes = new ByteReader(toUtf8(bytes, head[0] === 0xfe));
     else return bytes;
   }
   throw new UnrecoverableError(`The data is compressed more than ${MAX_LAYERS} times.`);
 }
 
-/** Converts UTF-16 to UTF-8. It converts the byte order mark too, so that the format ignores its `encoding` option. */
-async function* toUtf8(source: ByteReader, encoding: string): AsyncGenerator<Buffer, void> {
-  const decoder = new TextDecoder(encoding, { fatal: true, ignoreBOM: true });
-  const decode = (chunk?: Buffer): Buffer => {
-    try {
-      return Buffer.from(decoder.decode(chunk, { stream: chunk !== undefined }));
-    } catch (cause) {
-      throw new UnrecoverableError('The text begins as UTF-16, but is not valid UTF-16.', { cause });
-    }
+const LONE_SURROGATE = /(\p{Surrogate})/u;
+/** Stands for the half of a code unit at the end of a file. UTF-8 never has this byte. */
+const INVALID_BYTE = 0xff;
+
+/**
+ * Converts UTF-16 to UTF-8. It converts the byte order mark too, so that the format ignores its `encoding` option. Invalid
+ * UTF-16 becomes invalid UTF-8, and so spoils only its own record.
+ */
+async function* toUtf8(source: ByteReader, isBigEndian: boolean): AsyncGenerator<Buffer, void> {
+  let oddByte = Buffer.alloc(0);
+  /** A high surrogate at the end of a chunk. */
+  let half = '';
+  for await (const chunk of source.rest()) {
+    const bytes = Buffer.concat([oddByte, chunk]);
+    const units = bytes.subarray(0, bytes.length & ~1);
+    const text = half + (isBigEndian ? units.swap16() : units).toString('utf16le');
+    oddByte = bytes.subarray(units.length);
+    half = /[\ud800-\udbff]/.test(text.slice(-1)) ? text.slice(-1) : '';
+    yield toWtf8(text.slice(0, text.length - half.length));
+  }
+  yield Buffer.concat([toWtf8(half), Buffer.alloc(oddByte.length, INVALID_BYTE)]);
+}
+
+/** WTF-8 is UTF-8 that encodes a lone surrogate like any other code point. `Buffer.from` would replace it. */
+function toWtf8(text: string): Buffer {
+  const encode = (part: string, index: number): Buffer => {
+    if (index % 2 === 0) return Buffer.from(part);
+    const unit = part.charCodeAt(0);
+    return Buffer.of(0xe0 | (unit >> 12), 0x80 | ((unit >> 6) & 0x3f), 0x80 | (unit & 0x3f));
   };
-  for await (const chunk of source.rest()) yield decode(chunk);
-  yield decode();
+  return Buffer.concat(text.split(LONE_SURROGATE).map(encode));
 }
