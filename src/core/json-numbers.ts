@@ -13,12 +13,15 @@ export function* numbersIn(json: string): Generator<{ readonly number: string; r
   const token = /"|-?\d[\d.eE+-]*/g;
   for (let match = token.exec(json); match !== null; match = token.exec(json)) {
     if (match[0] !== '"') yield { number: match[0], at: match.index };
-    else {
-      let at = token.lastIndex;
-      while (at < json.length && json[at] !== '"') at += json[at] === '\\' ? 2 : 1;
-      token.lastIndex = at + 1;
-    }
+    else token.lastIndex = endOfString(json, token.lastIndex) + 1;
   }
+}
+
+/** The index of the quote that closes a string. @param from the index after its opening quote */
+export function endOfString(json: string, from: number): number {
+  let at = from;
+  while (at < json.length && json[at] !== '"') at += json[at] === '\\' ? 2 : 1;
+  return at;
 }
 
 /**

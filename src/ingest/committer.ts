@@ -1,5 +1,6 @@
 import type { ActiveInput } from './active-input.ts';
 import { type Context, pauseMs, sleep } from './context.ts';
+import { freshRecord } from './copies.ts';
 import { type BadStep, type InputState, type Move, type Owner, type Standing, type Step, WriteError } from './ports.ts';
 import { committing } from './tracing.ts';
 
@@ -155,12 +156,7 @@ export class Committer<R, T> {
       sink.commit(this.#owner, moves, (transaction, keys) => {
         const records = group.flatMap((batch) => (keys.has(batch.work.key) ? batch.records : []));
         attempt.hasWritten = records.length > 0;
-        return attempt.hasWritten
-          ? write(
-              records.map(({ record }) => record),
-              transaction,
-            )
-          : undefined;
+        return attempt.hasWritten ? write(records.map(freshRecord), transaction) : undefined;
       }),
     );
     metrics.committed((environment.monotonic() - startedAt) / 1000);

@@ -2,8 +2,28 @@
  * Copies records for `write`. A failed commit is repeated with the same records, so a `write` that changes them in place, such as
  * `order.price *= 100`, would otherwise change them again.
  */
+import type { Step } from './ports.ts';
 
 type Fields = Record<string, unknown>;
+
+/** A step that keeps its record as bytes, and parses them at each access. */
+export class LazyStep<R> implements Step<R> {
+  declare readonly record: R;
+  readonly data: Buffer;
+  readonly next: string;
+  readonly bytes: number;
+
+  constructor(data: Buffer, next: string, parse: (data: Buffer) => R | undefined) {
+    this.data = data;
+    this.next = next;
+    this.bytes = data.length;
+    // An own property survives `{ ...step }` in a reader that wraps a format.
+    Object.defineProperty(this, 'record', { enumerable: true, get: () => parse(data) });
+  }
+}
+
+/** Returns a record that shares nothing with its step. */
+export const freshRecord = <R>(step: Step<R>): R => (step instanceof LazyStep ? step.record : copyOf(step.record));
 
 /**
  * Copies the arrays, plain objects, dates and bytes in a value. It shares instances of other classes, which `structuredClone`

@@ -4,7 +4,6 @@ import { integer } from '../core/numbers.ts';
 import { throttledWarnings } from '../core/throttled-warnings.ts';
 import type { QueueLogger } from '../open.ts';
 import { type BadRecords, type Context, type IngestEnvironment, type Limits, systemEnvironment } from './context.ts';
-import { copyOf } from './copies.ts';
 import { textLogger } from './log-lines.ts';
 import { inline } from './messages/inline.ts';
 import { rawUri } from './messages/raw-uri.ts';
@@ -166,7 +165,7 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     badRecords: checkBadRecords(badRecords, 'options/badRecords'),
     reader: read ?? payloads<R>(),
     sink: into,
-    write: (records, transaction) => options.write(copyOf(records), transaction),
+    write: (records, transaction) => options.write(records, transaction),
     commitTimeoutMs,
     callTimeoutMs: 2 * commitTimeoutMs,
     batch: {

@@ -10,11 +10,13 @@ const ERROR_CHARACTERS = 2_000;
 export const storedError = (error: unknown): string => textOfError(error).slice(0, ERROR_CHARACTERS);
 
 /** Makes a reject of a record that `write` has refused. */
-export const rejectOf = ({ record, data, next }: Step<unknown>, error: unknown): BadStep => ({
+export const rejectOf = (step: Step<unknown>, error: unknown): BadStep => ({
   error: storedError(error),
-  data: data ?? (record instanceof Uint8Array ? record : Buffer.from(textOf(record))),
-  next,
+  data: step.data ?? bytesOf(step.record),
+  next: step.next,
 });
+
+const bytesOf = (record: unknown): Uint8Array => (record instanceof Uint8Array ? record : Buffer.from(textOf(record)));
 
 /** Serializes a record as JSON. Falls back to `util.inspect` if JSON would lose a part, such as a Map or a bigint. */
 function textOf(record: unknown): string {

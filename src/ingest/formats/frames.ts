@@ -1,6 +1,7 @@
 /**
  * A frame is the bytes of one line or one JSON value. The frames are the same however the content is split into chunks.
  */
+import { LazyStep } from '../copies.ts';
 import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
 import { BadRecord, BrokenSyntax, checkRest, markLength, RECORD_BYTES, stepOf, withRest } from './format.ts';
@@ -9,9 +10,9 @@ import { BadRecord, BrokenSyntax, checkRest, markLength, RECORD_BYTES, stepOf, w
 const KEPT_BYTES = 65_536;
 /**
  * A record above this size waits for its commit as bytes. Parsed, it can take 20 times as much memory, and each
- * concurrent reader can hold one.
+ * concurrent reader can hold a batch of them.
  */
-const LARGE_BYTES = 256 * 1024;
+const LARGE_BYTES = 512;
 
 export interface Framing<R> {
   /** Scans a chunk from `from` on. @returns the index after the end of the current frame, or -1 if it goes on in the next chunk */
@@ -58,7 +59,7 @@ export async function* framed<R>(
     try {
       const step = stepOf(content, { bytes, at, end: at + length }, parse);
       if (step !== undefined)
-        steps.push('record' in step && length > LARGE_BYTES ? lazyStep(bytes, step.next, recordOf) : step);
+        steps.push('record' in step && length > LARGE_BYTES ? new LazyStep(bytes, step.next, recordOf) : step);
       [at, parts, length] = [at + length, [], 0];
     } catch (error) {
       if (!(error instanceof BrokenSyntax)) throw error;
@@ -93,13 +94,3 @@ export async function* framed<R>(
   }
   yield steps;
 }
-
-/** Makes a step that parses its record at each access. */
-const lazyStep = <R>(data: Buffer, next: string, recordOf: (frame: Buffer) => R | undefined): Step<R> => ({
-  get record() {
-    return recordOf(data) as R;
-  },
-  next,
-  bytes: data.length,
-  data,
-});

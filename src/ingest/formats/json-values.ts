@@ -1,6 +1,7 @@
 /** Parses JSON without changing a number. */
+import { getHeapStatistics } from 'node:v8';
 import { invalid, show, textOfError } from '../../core/errors.ts';
-import { fitsFloat, isInteger, mayRound, numbersIn } from '../../core/json-numbers.ts';
+import { endOfString, fitsFloat, isInteger, mayRound, numbersIn } from '../../core/json-numbers.ts';
 import { BadRecord } from './format.ts';
 
 export interface NumberOptions {
@@ -17,6 +18,11 @@ const NUMBER = /[\d.eE+-]+/y;
 const PIECES = 4_096;
 /** Longer integers stay strings, because converting text to a bigint takes more than linear time. */
 const BIGINT_DIGITS = 1_000;
+/**
+ * The limit of commas, colons and opening brackets in one record. Each stands for a value or a container in memory, so
+ * 16 MiB of `[{},{},…]` would exhaust a heap of 512 MB, and again after each restart.
+ */
+const MAX_VALUES = Math.floor(getHeapStatistics().heap_size_limit / 160);
 
 const isSafe = (text: string): boolean => (isInteger(text) ? Number.isSafeInteger(Number(text)) : fitsFloat(text));
 
@@ -38,6 +44,7 @@ export function jsonParser({ parseNumber }: NumberOptions): (json: string) => un
     return number;
   };
   return (json) => {
+    checkValueCount(json);
     try {
       if (parseNumber === undefined && !hasUnsafeNumber(json)) return JSON.parse(json);
       // Validates the original, because a broken number would become a valid index.
@@ -53,6 +60,21 @@ export function jsonParser({ parseNumber }: NumberOptions): (json: string) => un
       throw new BadRecord(`${textOfError(error)}: ${show(json.slice(0, 100))}${hint}`);
     }
   };
+}
+
+/** @throws BadRecord if the parsed record might not fit into memory */
+export function checkValueCount(json: string): void {
+  if (json.length <= MAX_VALUES) return;
+  let values = 0;
+  for (let at = 0; at < json.length; at++) {
+    const character = json[at];
+    if (character === '"') at = endOfString(json, at + 1);
+    else if (character === ',' || character === ':' || character === '[' || character === '{') values++;
+  }
+  if (values <= MAX_VALUES) return;
+  throw new BadRecord(
+    `it has ${values} commas, colons and opening brackets, and the heap allows ${MAX_VALUES}; raise it with NODE_OPTIONS=--max-old-space-size=4096`,
+  );
 }
 
 function hasUnsafeNumber(json: string): boolean {

@@ -4,7 +4,7 @@ import { checkFields } from '../../core/fields.ts';
 import { BrokenSyntax, checkUtf8, type Format, unreadable } from './format.ts';
 import { type Framing, framed } from './frames.ts';
 import { byteSet, isWellFormed, OPENING, PUNCTUATION, Scanner, SPACE } from './json-scanner.ts';
-import { jsonParser, type NumberOptions } from './json-values.ts';
+import { checkValueCount, jsonParser, type NumberOptions } from './json-values.ts';
 
 export interface JsonOptions extends NumberOptions {
   /**
@@ -137,6 +137,7 @@ class Elements<R> implements Framing<R> {
         return this.#name === this.#field ? '[' : 'a value';
       case 'a value':
         // Validates the skipped value. If its brackets are unbalanced, it may have swallowed records.
+        checkValueCount(token);
         JSON.parse(token);
         return ', or }';
       case ', or }':

@@ -8,20 +8,20 @@ import { expect, onTestFinished, test } from 'vitest';
 import { serverForTest } from '../../http/support/server.ts';
 import { tempDir } from '../../support/temp.ts';
 
-test('ebbmark ingest stores two records of three million numbers with a heap of 512 MB', async () => {
+test('with a heap of 512 MB, ebbmark ingest stores three million numbers, and rejects five million objects', async () => {
   const [directory, { queue, url }] = [tempDir(), await serverForTest()];
   const database = new Database(join(directory, 'series.db'));
   onTestFinished(() => void database.close());
   database.exec('CREATE TABLE series (points TEXT)');
   const points = JSON.stringify(Array.from({ length: 3_000_000 }, (_, at) => at % 1_000));
   for (const name of 'ab') {
-    writeFileSync(join(directory, name), `{"points":${points}}\n`);
+    writeFileSync(join(directory, name), `{"points":[${'{},'.repeat(5_000_000)}0]}\n{"points":${points}}\n`);
     await queue.enqueue('files', [{ payload: join(directory, name) }]);
   }
   const settings = join(directory, 'series.yaml');
   const into = { database: `sqlite:${database.name}`, table: 'series' };
   const source = { from: { topics: ['files'] }, messages: 'raw-uri', read: 'files', format: 'ndjson' };
-  writeFileSync(settings, JSON.stringify({ name: 'series', ...source, into }));
+  writeFileSync(settings, JSON.stringify({ name: 'series', ...source, into, badRecords: 'reject' }));
 
   const child = execFile(process.execPath, [
     '--max-old-space-size=512',
@@ -37,4 +37,5 @@ test('ebbmark ingest stores two records of three million numbers with a heap of 
   };
   await Promise.race([once(child, 'exit'), drained()]);
   expect(database.prepare('SELECT count(*) FROM series WHERE points = ?').pluck().get(points)).toBe(2);
+  expect(database.prepare('SELECT count(*) FROM ebbmark_rejects').pluck().get()).toBe(2);
 }, 240_000);
