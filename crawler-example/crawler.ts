@@ -104,6 +104,10 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     // First the links, then the page, then the acknowledgement. A crash in between repeats the task and loses nothing.
     const sitemaps = depth === 0 && page.location === null ? scope.sitemapsOf(link, robots.sitemaps) : [];
     await Promise.all([...sitemaps, ...scope.linksOf(link, page)].map(add));
+    // The queue has dropped the target of a loop as a duplicate, so the page would be missing without a failure.
+    if (results.redirectsOf(page.location).some((target) => target === url || link.via.includes(target))) {
+      throw new PageError('redirects in a loop; the site may want cookies', 'none');
+    }
     results.save({ ...page, depth, bytes: page.body.length }, warcRecord(url, page));
     log(`${page.status} ${url}${page.error === null ? '' : ` is incomplete: ${page.error}`}`);
     if (page.error !== null) await task.fail(new UnrecoverableError(page.error));

@@ -1,4 +1,4 @@
-/** Finds the links of a response: in HTML, in a style sheet, or in a sitemap (sitemaps.org). */
+/** Finds the links of a response: in HTML or SVG, in a style sheet, or in a sitemap (sitemaps.org). */
 import { constants, gunzipSync } from 'node:zlib';
 import { decodeXML } from 'entities';
 import { decode, encodeQuery, escapeBytes } from './encoding.ts';
@@ -48,7 +48,7 @@ export function readLinks(
   let parsed: Parsed = { hrefs: [] };
   if (isSitemap) parsed = { hrefs: readSitemap(bytes.toString()) };
   else if (/^text\/css/i.test(type)) parsed = readText(bytes, type, (css) => ({ hrefs: cssLinks(css) }));
-  else if (/^(text\/html|application\/xhtml\+xml)/i.test(type)) {
+  else if (/^(text\/html|application\/xhtml\+xml|image\/svg\+xml)/i.test(type)) {
     parsed = readText(bytes, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
   } else if (isNamedSitemap && start.trim() !== '') parsed = { hrefs: [], error: 'not a sitemap in UTF-8' };
 

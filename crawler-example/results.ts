@@ -12,6 +12,8 @@ export interface PageRow {
   readonly status?: number | null;
   readonly title?: string | null;
   readonly bytes?: number | null;
+  /** The target of a redirect. */
+  readonly location?: string | null;
   /** Why the last attempt failed. Null: it succeeded. */
   readonly error: string | null;
 }
@@ -33,7 +35,7 @@ export class Results {
       PRAGMA journal_mode = WAL;
       PRAGMA synchronous = FULL;
       CREATE TABLE IF NOT EXISTS pages (
-        url TEXT PRIMARY KEY, depth INT, status INT, title TEXT, bytes INT, error TEXT, warcOffset INT);
+        url TEXT PRIMARY KEY, depth INT, status INT, title TEXT, bytes INT, location TEXT, error TEXT, warcOffset INT);
       CREATE TABLE IF NOT EXISTS robots (origin TEXT PRIMARY KEY, text TEXT, expiresAt INT);
       CREATE TABLE IF NOT EXISTS archive AS SELECT ${fstatSync(this.#archive).size} AS bytes`);
     this.#db.transaction(() => this.#rollBackArchive()).immediate();
@@ -43,6 +45,13 @@ export class Results {
     return this.#db.prepare<string, PageRow>('SELECT * FROM pages WHERE url = ?').get(url);
   }
 
+  /** A URL, and the URLs to which its stored redirects lead. */
+  redirectsOf(url: string | null): readonly string[] {
+    const urls = new Set<string>();
+    for (let next = url; next !== null && !urls.has(next); next = this.find(next)?.location ?? null) urls.add(next);
+    return [...urls];
+  }
+
   /** The start pages at which redirects have ended. */
   startPages(): readonly PageRow[] {
     const sql = 'SELECT * FROM pages WHERE depth = 0 AND (status IS NULL OR status NOT BETWEEN 300 AND 399)';
@@ -50,11 +59,11 @@ export class Results {
   }
 
   /** Stores a row, and appends the page's record to the archive. Both are on disk when this returns. */
-  save({ url, depth, status, title, bytes, error }: PageRow, record?: Buffer): void {
+  save({ url, depth, status, title, bytes, location, error }: PageRow, record?: Buffer): void {
     const write = (): void => {
       const offset = record && this.#append(record);
-      const replace = this.#db.prepare('REPLACE INTO pages VALUES (?, ?, ?, ?, ?, ?, ?)');
-      replace.run(url, depth, status, title, bytes, error, offset);
+      const replace = this.#db.prepare('REPLACE INTO pages VALUES (?, ?, ?, ?, ?, ?, ?, ?)');
+      replace.run(url, depth, status, title, bytes, location, error, offset);
     };
     // The database's write lock also guards the archive against other processes.
     this.#db.transaction(write).immediate();

@@ -46,9 +46,9 @@ export class Scope {
     const { depth, site } = from;
     const via = [...from.via, from.url];
     const step = isSitemap ? { depth: Math.max(1, depth), via } : { depth: depth + 1, via: [] };
-    // An index on a foreign host, such as a CDN, has its sitemaps there too. Only one level counts, or they would not end.
-    const isNamed = (url: string): boolean =>
-      isIndex && (this.#hasHost(url, site) || (from.namedBy === 'robots' && hostOf(url) === hostOf(from.url)));
+    // An index can have its sitemaps on a foreign host, such as a CDN. Only one level there counts, or they would not end.
+    const mayLeaveSite = from.namedBy === 'robots' || this.#hasHost(from.url, site);
+    const isNamed = (url: string): boolean => isIndex && (mayLeaveSite || this.#hasHost(url, site));
     const next: Link[] = links.map((url) => ({ url, ...step, site, ...(isNamed(url) && { namedBy: 'index' }) }));
     if (location !== null) next.push({ ...from, url: location, via, site: depth === 0 ? hostOf(location) : site });
     return next.filter(

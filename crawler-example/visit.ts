@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { type Answer, type Get, PageError } from './fetch.ts';
 import { type PageLinks, readLinks } from './links.ts';
 import type { Link } from './scope.ts';
+import { isTrap } from './url.ts';
 
 /** A response with its links. `error` says why it is incomplete. */
 export interface Page extends Answer, PageLinks {
@@ -22,15 +23,14 @@ const MISSING = [404, 410];
 
 /** @throws PageError */
 export async function visit(link: Link, get: Get, onPage: PageHook | undefined, lost: AbortSignal): Promise<Page> {
-  const { url, via, namedBy } = link;
+  const { url, namedBy } = link;
   const answer = await get(url, { signal: lost });
   if (answer.status >= 400 && !MISSING.includes(answer.status)) throw new PageError(`status ${answer.status}`, 'none');
   if (answer.status >= 300 && answer.status < 400 && !hasTarget(answer, url)) {
     throw new PageError(`status ${answer.status} without a valid Location`, 'none');
   }
-  // The queue would drop the target as a duplicate, and the page would be missing without a failure.
-  if (answer.location !== null && [url, ...via].includes(answer.location)) {
-    throw new PageError('redirects in a loop; the site may want cookies', 'none');
+  if (answer.location !== null && isTrap(answer.location)) {
+    throw new PageError('redirects to a path that repeats itself', 'none');
   }
   try {
     const found = readLinks(url, answer, namedBy !== undefined);

@@ -114,6 +114,36 @@ describe('a crawl', () => {
     });
   });
 
+  it('counts a loop as failed if both of its pages are linked, or if its path grows', async () => {
+    const { run } = await newCrawl(
+      site({
+        '/': links('/docs', '/docs/', '/en/en/en/'),
+        '/docs': moved('/docs/'),
+        '/docs/': moved('/docs'),
+        '/en/en/en/': moved('en/'),
+      }),
+    );
+    expect(await run()).toEqual({
+      '/': 200,
+      '/docs': 302,
+      '/docs/': 'redirects in a loop; the site may want cookies',
+      '/en/en/en/': 'redirects to a path that repeats itself',
+    });
+  });
+
+  it('reads the sitemaps of an index on another host, and the links of an SVG', async () => {
+    const cdn = await serve(site({ '/map.txt': () => ({ body: `${web.origin}/plan.svg\n` }) }));
+    const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
+      site({
+        '/robots.txt': { body: 'Sitemap: /index.xml' },
+        '/': links(),
+        '/index.xml': { body: `<sitemapindex><loc>${cdn.origin}/map.txt</loc></sitemapindex>` },
+        '/plan.svg': { headers: { 'content-type': 'image/svg+xml' }, body: '<svg><a href="/room"/></svg>' },
+      }),
+    );
+    expect(await web.run()).toMatchObject({ '/plan.svg': 200, '/room': 404 });
+  });
+
   it('reads a sitemap of lines that robots.txt names, also behind a redirect to another host', async () => {
     const other = await serve(site({ '/map.txt': () => ({ body: `${web.origin}/listed\n` }) }));
     const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
@@ -170,10 +200,9 @@ describe('a crawl', () => {
     const cdn: Web = await serve(
       site({
         '/robots.txt': { body: 'Sitemap: /foreign.xml' },
-        '/index.xml': () =>
-          sitemap('sitemapindex', `${web.origin}/pages.xml`, '/more.txt', '/nested.xml', 'http://elsewhere.invalid/'),
+        '/index.xml': () => sitemap('sitemapindex', `${web.origin}/pages.xml`, '/more.txt', '/nested.xml'),
         '/more.txt': () => ({ body: `${web.origin}/listed\n${cdn.origin}/no` }),
-        '/nested.xml': sitemap('sitemapindex', '/no'),
+        '/nested.xml': sitemap('sitemapindex', '/no', 'http://elsewhere.invalid/'),
       }),
     );
     const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
