@@ -44,6 +44,10 @@ def hang(word):
     while os.path.exists("hang"):
         time.sleep(0.01)
 
+@app.task(rate_limit="30/m")
+def limited(word):
+    note(word)
+
 @app.task(bind=True)
 def header(self):
     note(repr(self.request.headers["mine"]))
@@ -312,6 +316,19 @@ def test_a_wait_ends_also_if_a_signal_handler_outlasts_its_timeout() -> None:
         "with contextlib.suppress(TimeoutError):",
         "    connection.drain_events(timeout=0.3)",
     )
+
+
+def test_a_task_that_waits_for_its_rate_limit_can_be_revoked(server: Server, topic: str) -> None:
+    with working("tasks", topic, "--pool", "threads", "--concurrency", "4"):
+        publish(
+            "import os, time",
+            f"app.conf.task_default_queue = '{topic}'",
+            "results = [limited.delay(word) for word in ('first', 'second', 'revoked', 'last')]",
+            "while not os.path.exists(f'{results[2].id}.received'): time.sleep(0.01)",
+            "results[2].revoke()",
+        )
+        eventually(lambda: {task["state"] for task in server.tasks(topic)} == {"done"})
+    assert [word for _, _, word in notes()] == ["first", "second", "last"]
 
 
 def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:

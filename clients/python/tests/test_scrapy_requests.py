@@ -106,6 +106,7 @@ VALUES: list[Any] = [
     *(datetime.now(timezone.utc), datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))),
     *(Decimal("1.10"), uuid4(), Path("a/b")),
     *(Book(title="a", parts=[Book()]), Price(Decimal(1)), Stock(1), Seller(since=date.min), Point(1.0), Color.RED),
+    *(datetime(2026, 10, 25, 2, 30, fold=1), datetime(2026, 3, 29, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))),
     *(Offer(3), Fee(cents=3), Sizes([1]), time(9, tzinfo=ZoneInfo("Asia/Tokyo"))),
 ]
 

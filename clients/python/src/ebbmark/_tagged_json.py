@@ -13,12 +13,14 @@ from collections import Counter, OrderedDict, deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 _LARGEST_INTEGER = 2**53 - 1
+_FOLD = "fold"
 _REFUSED_KEYS = ("__proto__", "constructor")
 
 _Convert = Callable[[Any], Any]
@@ -34,19 +36,14 @@ def _sorted(values: Any) -> list[Any]:
 
 
 def _write_moment(value: datetime | time) -> str:
+    """Writes ISO 8601, then the name of the time zone, then a mark for the second of two equal local times."""
     zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
-    return f"{value.isoformat()} {zone}" if zone else value.isoformat()
+    return " ".join(filter(None, [value.isoformat(), zone, _FOLD if value.fold else None]))
 
 
-def _read_datetime(text: str) -> datetime:
-    moment, _, zone = text.partition(" ")
-    value = datetime.fromisoformat(moment)
-    return value.astimezone(ZoneInfo(zone)) if zone else value
-
-
-def _read_time(text: str) -> time:
-    moment, _, zone = text.partition(" ")
-    value = time.fromisoformat(moment)
+def _read_moment(kind: type[datetime] | type[time], text: str) -> datetime | time:
+    moment, _, zone = text.removesuffix(f" {_FOLD}").partition(" ")
+    value = kind.fromisoformat(moment).replace(fold=int(text.endswith(f" {_FOLD}")))
     return value.replace(tzinfo=ZoneInfo(zone)) if zone else value
 
 
@@ -62,9 +59,9 @@ _TYPES: dict[type, tuple[str, _Convert, _Convert]] = {
     set: ("$set", _sorted, set),
     frozenset: ("$frozenset", _sorted, frozenset),
     deque: ("$deque", lambda value: [list(value), value.maxlen], lambda parts: deque[Any](*parts)),
-    datetime: ("$datetime", _write_moment, _read_datetime),
+    datetime: ("$datetime", _write_moment, partial(_read_moment, datetime)),
     date: ("$date", date.isoformat, date.fromisoformat),
-    time: ("$time", _write_moment, _read_time),
+    time: ("$time", _write_moment, partial(_read_moment, time)),
     timedelta: ("$timedelta", lambda v: [v.days, v.seconds, v.microseconds], lambda parts: timedelta(*parts)),
     Decimal: ("$Decimal", str, Decimal),
     UUID: ("$UUID", str, UUID),

@@ -15,6 +15,7 @@ from importlib import import_module
 from threading import Timer
 from typing import Any
 
+from .._errors import EbbmarkError
 from .._failure import error_fields
 from .._lease import Lease
 from .._log import log
@@ -69,7 +70,18 @@ class _Attempt:
         request.on_success = partial(self._on_success, request.on_success)
         request.on_failure = partial(self._on_failure, request.on_failure)
         request.on_timeout = partial(self._on_timeout, request.on_timeout)
+        if request.task.rate_limit:
+            request.execute_using_pool = partial(self._after_rate_limit, request.execute_using_pool)
         self._lease.signal._on_abort(lambda: request.request_dict.update({_HAS_ENDED: True}))
+
+    def _after_rate_limit(self, proceed: Callable[..., object], *arguments: object, **options: object) -> object:
+        """The task has waited in the worker, and may have been revoked meanwhile."""
+        message = self._request.message
+        try:
+            message.channel.connection.revocations.apply(message)
+        except EbbmarkError as error:
+            log.warning("failed to look up whether task %s is revoked: %s", self._request.humaninfo(), error)
+        return proceed(*arguments, **options)
 
     # ── the task ends first ─────────────────────────────────────────────────────────────────────────────────────────
 

@@ -1,7 +1,8 @@
 """Celery's `revoke`, without broadcasts.
 
 A revocation is a task in a topic of its own, and its message id is Celery's task id. It is delayed until it expires, so
-no worker leases it. A worker looks up the id of each task before it passes the task to Celery.
+no worker leases it. A worker looks up the id of each task before it passes the task to Celery, and again after the task
+has waited for its `rate_limit`.
 """
 # kombu has no types.
 # pyright: basic
