@@ -226,7 +226,8 @@ export class Engine {
         const missingBytes = loader.largeBytesOf(answer.requests);
         if (missingBytes > 0 && loadedBytes >= maxBytes)
           throw new DecisionTooLargeError(`a decision needs more than ${maxBytes} bytes of large rows`);
-        const neededBytes = missingBytes === 0 ? 0 : Math.min(maxBytes, loadedBytes + missingBytes);
+        const rowBytes = missingBytes === 0 ? 0 : Math.min(maxBytes, loadedBytes + missingBytes);
+        const neededBytes = rowBytes + loader.topicBytesOf(answer.requests);
         if (neededBytes >= KNOBS.leastReservedBytes && neededBytes > reservedBytes) {
           // Releases the pin and the reservation before waiting for more memory. Holding the reservation could deadlock
           // two calls. Holding the pin would stop eviction meanwhile.

@@ -32,6 +32,9 @@ import { UNRECORDED } from './util/deadlines.ts';
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
 
+/** The estimated memory of a topic during its load, with its reads and eight prefixes. One call can name a thousand. */
+const LOADING_TOPIC_BYTES = 8 * 1024;
+
 /** The tasks of a range of ids. The next range begins at `to`. */
 interface TaskRange {
   readonly rows: readonly TaskRow[];
@@ -129,6 +132,11 @@ export class Loader {
       else if ('table' in request) for (const key of request.keys) bytes += this.#largeBytesOfKey(request.table, key);
     }
     return bytes;
+  }
+
+  /** The estimated memory of the topics that these requests will load. */
+  topicBytesOf(requests: readonly LoadRequest[]): number {
+    return requests.filter((request) => 'topic' in request).length * LOADING_TOPIC_BYTES;
   }
 
   #largeBytesOfKey(table: CachedTable, key: object): number {

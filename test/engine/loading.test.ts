@@ -36,6 +36,18 @@ test('settlements and a redrive', async () => {
   expect(server.queue.status()).toMatchObject({ deadLettered: 0, dead: 0, ready: TASKS });
 });
 
+test('calls that each name a thousand unknown topics take turns to load them', async () => {
+  const server = new Server();
+  await server.start();
+  server.store.holdRanges();
+  const reads = vi.spyOn(server.store, 'readRange');
+  for (let call = 0; call < 20; call++)
+    void server.queue.enqueueMany(Array.from({ length: TASKS }, (_, n) => ({ topic: `t/${call}/${n}`, payload: n })));
+  await server.pass(100);
+  expect(reads.mock.calls.length).toBeGreaterThanOrEqual(TASKS);
+  expect(reads.mock.calls.length).toBeLessThanOrEqual(5 * TASKS);
+});
+
 test('replacements', async () => {
   const server = await filled();
   await takesFewDecisions(server, () => server.queue.enqueue('a', tasksWith({ onDuplicate: 'replace' })));

@@ -20,7 +20,7 @@ export class ReadBudget {
   readonly searches = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the pages that list queries build up over several reads. */
   readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
-  /** The pool for the rows that decisions, services and lists read. */
+  /** The pool for the rows that decisions, services and lists read, and for the topics that decisions load. */
   readonly rows = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new FairSemaphore(KNOBS.readPoolBytes);
