@@ -9,6 +9,7 @@ import { checkTimeZone, inTimeZone } from './time-zones.ts';
 /** How far to search for a firing. Any date, even February 29, recurs on the same weekday within 40 years. */
 const HORIZON_YEARS = 40;
 const HORIZON_MS = HORIZON_YEARS * 366 * 86_400_000;
+const CACHED_SEARCHES = 8;
 const OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard', paused: true } as const;
 
 /** A cache of timetables, by time zone and pattern. It is small, because the parser keeps 10,000 numbers for each. */
@@ -53,8 +54,23 @@ function parse(pattern: unknown, timezone: string): Timetable {
   const timetable = new CronPattern(pattern, undefined, OPTIONS).isFixedTime
     ? timetableFrom(new Cron(pattern, { ...OPTIONS, timezone }))
     : inTimeZone(timetableFrom(local), timezone, HORIZON_MS);
-  if (hasMatchingDay(pattern) && timetable.next(Date.now()) !== null) return timetable;
+  if (hasMatchingDay(pattern) && timetable.next(Date.now()) !== null) return cachingNext(timetable);
   throw notAPattern(pattern, `there is no such day within ${HORIZON_YEARS} years`);
+}
+
+/** Caches the latest results of `next`. A search for a rare day takes milliseconds, and each read of a schedule has three. */
+function cachingNext({ next, previous }: Timetable): Timetable {
+  const searches: { readonly after: number; readonly found: number | null }[] = [];
+  return {
+    previous,
+    next(after) {
+      const known = searches.find((one) => one.after === after || (one.after < after && after < (one.found ?? after)));
+      if (known !== undefined) return known.found;
+      const found = next(after);
+      if (searches.push({ after, found }) > CACHED_SEARCHES) searches.shift();
+      return found;
+    },
+  };
 }
 
 const timetableFrom = (cron: Cron): Timetable => ({

@@ -1,7 +1,16 @@
 /** Timetables around changes of the UTC offset. `test/queue/schedules.test.ts` has the cases that users read about. */
 import { Cron } from 'croner';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { timetableOf } from '../../src/api/cron.ts';
+
+it('searches only once for the next time of a rare pattern', () => {
+  const { next } = timetableOf('0 2 29 2 +1', 'Europe/Berlin');
+  const first = next(Date.parse('2027-01-01'))!;
+  const search = vi.spyOn(Cron.prototype, 'nextRun');
+  onTestFinished(() => search.mockRestore());
+  expect([next(first - 1), search.mock.calls.length]).toEqual([first, 0]);
+  expect(next(first)).toBeGreaterThan(first);
+});
 
 it.each([
   ['Europe/Berlin', '2027-03-28T01:00Z'],
