@@ -36,6 +36,18 @@ test('a task waits at most maxDelayMs, and then keeps its turn', async () => {
   expect(payloads(await leaseAll(world))).toEqual([4, 'later']);
 });
 
+test('a publish does not shorten the back-off of a failed task', async () => {
+  const world = await testQueue();
+  await debounce(world, 1);
+  const [task] = await leaseAll(world);
+  await world.queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 60_000 }] });
+  await debounce(world, 2, { delayMs: 100, maxDelayMs: 1_000 });
+  await world.env.advance(59_000);
+  expect(await leaseAll(world)).toEqual([]);
+  await world.env.advance(2_000);
+  expect(payloads(await leaseAll(world))).toEqual([2]);
+});
+
 describe('a task that is published while it runs', () => {
   const endings = {
     'is completed': ({ queue }: TestQueue, running: readonly LeasedTask[]) => ackAll(queue, running),

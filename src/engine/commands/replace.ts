@@ -52,11 +52,13 @@ export function replace(
 
 /**
  * Returns the due time of a task after its replacement. Null: at once, because it has no delay or has waited for
- * `maxDelayMs`.
+ * `maxDelayMs`. A debounce never shortens a back-off, or frequent publishes would use up all attempts within seconds.
  */
 function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedTask, now: number): number | null {
   const current = isHeld(known) ? message.heldDueAt : known.dueAt;
-  const dueAt = dueWithin(task.dueAt ?? current, known.enqueuedAt, task.maxDelayMs);
+  const wanted = dueWithin(task.dueAt ?? current, known.enqueuedAt, task.maxDelayMs);
+  const keepsBackoff = task.onDuplicate === 'debounce' && known.attempt > 0 && current !== null;
+  const dueAt = keepsBackoff ? Math.max(current, wanted ?? current) : wanted;
   return task.maxDelayMs !== null && dueAt !== null && dueAt <= now ? null : dueAt;
 }
 
