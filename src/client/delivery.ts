@@ -28,6 +28,8 @@ import { withoutUnits } from './with-units.ts';
 
 /** How long a handler has to stop after its signal is aborted. */
 export const ABORT_GRACE_MS = 1_000;
+/** A task's time-out starts with its lease. The task may wait behind blocking handlers for this share of it, or `ms`. */
+const WAIT_FOR_START = { share: 0.25, ms: 100 } as const;
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 /** The parts of a subscriber that a delivery uses. */
@@ -125,6 +127,12 @@ export class Delivery implements Task, LeaseListener {
   /** How long user code has had the task, until it settled it. */
   get ranMs(): number {
     return this.#begunAt === null ? 0 : Math.round((this.#settledAt ?? performance.now()) - this.#begunAt);
+  }
+
+  /** Whether so much of the task's time-out has passed that its handler should not begin. */
+  get hasWaitedTooLong(): boolean {
+    const limitMs = Math.max(WAIT_FOR_START.ms, (this.maxRunMs ?? Number.POSITIVE_INFINITY) * WAIT_FOR_START.share);
+    return performance.now() - this.#lease.arrivedAt > limitMs;
   }
 
   get hasEnded(): boolean {

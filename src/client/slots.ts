@@ -58,7 +58,10 @@ export class Slots {
           const preparing = prepare(task);
           if (preparing !== null) await preparing;
         }
-        for (let turn = fetcher.nextTurn(); turn !== null; turn = fetcher.nextTurn()) await turn;
+        for (let turn = fetcher.nextTurn(); turn !== null; turn = fetcher.nextTurn()) {
+          await turn;
+          for (const task of taken) if (task.hasWaitedTooLong) void task.giveBack();
+        }
         const tasks = taken.filter(({ isOpen }) => isOpen);
         if (tasks.length === 0) continue;
         const begunAt = performance.now();

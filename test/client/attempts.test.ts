@@ -295,3 +295,13 @@ it('a wait for a result tells the error, also of a thrown value that has no JSON
 it('a retry takes a duration, or a delay with a fraction', () => {
   expect([new RetryAfterError('5m').ms, new RetryAfterError(1_500.5).ms]).toEqual([300_000, 1_501]);
 });
+
+it('gives a task back that has waited behind blocking handlers for much of its time-out', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(10, { maxAttempts: 1, maxRunMs: 2_000 }));
+  void connect()
+    .subscriber('t')
+    .run(() => compute(250), { concurrency: 10 });
+  await queue.drained('t');
+  expect((await queue.tasks('t', {})).tasks.map(({ state }) => state)).toEqual(Array(10).fill('done'));
+});

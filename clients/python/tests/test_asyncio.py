@@ -105,6 +105,22 @@ def test_a_handler_that_blocks_the_event_loop_keeps_its_lease(server: Server, to
     run(server, body)
 
 
+def test_a_task_that_waits_behind_blocking_handlers_goes_back_before_its_time_out(server: Server, topic: str) -> None:
+    async def handle(task: AsyncTask) -> int:
+        time.sleep(0.25)
+        return task.attempt
+
+    async def body(client: AsyncClient) -> None:
+        await client.configure(topic, max_run=2, max_attempts=1)
+        tasks = [await client.publisher().publish(topic, n) for n in range(10)]
+        working = asyncio.create_task(client.subscriber(topic).run(handle, 10))
+        assert [await task.result() for task in tasks] == [1] * 10
+        client.start_draining()
+        await working
+
+    run(server, body)
+
+
 def test_plain_handlers_and_draining_inside_one(server: Server, topic: str) -> None:
     async def body(client: AsyncClient) -> None:
         published = await client.publisher().publish(topic, 1)

@@ -56,6 +56,11 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
     is_cancelled = False
 
     async def handle() -> Sequence[object]:
+        core = worker.leasing.core
+        if any(lease.has_waited_too_long(core.loop.time()) for lease in leases):
+            for lease in leases:
+                core.engine.submit(worker.leasing.release, lease)
+            raise asyncio.CancelledError
         worker.enter_handler()
         try:
             return outcomes_of(await handler(tuple(tasks)), len(tasks))

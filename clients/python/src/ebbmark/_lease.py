@@ -16,6 +16,10 @@ from ._json import Duration, encode
 if TYPE_CHECKING:
     from . import _wire as wire
 
+_WAIT_FOR_START_SHARE = 0.25
+"""A task may wait behind handlers that block the event loop for this share of its time-out, or for these seconds."""
+_WAIT_FOR_START_SECONDS = 0.1
+
 
 class AbortSignal:
     """Aborts when the attempt ends without the handler: by a time-out, a cancel, a purge, a drain or a lost lease."""
@@ -78,6 +82,11 @@ class Lease:
     @property
     def is_last_attempt(self) -> bool:
         return self.task["attempt"] >= self.task["maxAttempts"]
+
+    def has_waited_too_long(self, now: float) -> bool:
+        """Whether so much of the time-out has passed that a handler should not begin."""
+        since = self.started_at or self.leased_at
+        return now - since > max(_WAIT_FOR_START_SECONDS, (self.times_out_at - since) * _WAIT_FOR_START_SHARE)
 
     @property
     def is_open(self) -> bool:
