@@ -13,6 +13,7 @@ export interface PostgresClient {
 
 /** The methods that Ebbmark needs of a pool of `pg`. */
 export interface PostgresPool<C extends PostgresClient> {
+  readonly options?: { connectionTimeoutMillis?: number | undefined };
   connect(): Promise<C>;
   on(event: 'error', listener: () => void): unknown;
   listenerCount(event: 'error'): number;
@@ -39,6 +40,10 @@ const begin = (isolation: string, timeoutMs: number): string => `
   SET LOCAL idle_in_transaction_session_timeout = ${timeoutMs};
   SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`;
 
+const CONNECT_MS = 30_000;
+/** A statement that fails, and so aborts the transaction up to its latest savepoint. */
+const ABORT = 'SELECT 1 / 0';
+
 export class Postgres<C extends PostgresClient> {
   readonly #pool: PostgresPool<C>;
   readonly #isolation: string;
@@ -49,6 +54,8 @@ export class Postgres<C extends PostgresClient> {
     this.#isolation = isolation === undefined ? '' : `ISOLATION LEVEL ${isolation}`;
     // Without a listener, a broken idle connection would end the process. The pool replaces it by itself.
     if (pool.listenerCount('error') === 0) pool.on('error', () => {});
+    // Only the pool can end an attempt to connect. Without a time-out, silent attempts would take all its slots for good.
+    if (pool.options !== undefined) pool.options.connectionTimeoutMillis ||= CONNECT_MS;
   }
 
   /**
@@ -135,18 +142,25 @@ async function lend<C extends PostgresClient, A>(
   const query = (args: readonly unknown[], call: (...args: unknown[]) => unknown): unknown => {
     const config = args[0] as { text?: string; values?: unknown; submit?: unknown } | undefined;
     const check = (): void => {
-      checkOpen();
       checkStatement(config?.text ?? config);
       checkText(Array.isArray(args[1]) ? args[1] : config?.values);
     };
     // A cursor or a COPY stream reports through its own events.
     if (config?.submit !== undefined) {
+      checkOpen();
       check();
       return call(...args);
     }
     const callback = args.at(-1);
     const answer = (async () => {
-      check();
+      checkOpen();
+      try {
+        check();
+      } catch (refusal) {
+        // Fails the transaction, as an error of PostgreSQL would. The function may never look at this promise.
+        await client.query(ABORT).catch(() => {});
+        throw refusal;
+      }
       return call(...args.filter((arg) => typeof arg !== 'function'));
     })();
     running++;

@@ -100,15 +100,23 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
     expect(await ingest(write)).toEqual(NUMBERS.filter((n) => n !== 5));
   });
 
-  test('a statement with a callback gets its result or its error', async () => {
-    const answers = new Postgres<pg.PoolClient>(pool).transaction(60_000, (_, lend) =>
+  test('a pool gets a time-out for connecting, unless it has one', () => {
+    const pools = [new pg.Pool(), new pg.Pool({ connectionTimeoutMillis: 5 })];
+    for (const one of pools) postgres(one);
+    expect(pools.map(({ options }) => options.connectionTimeoutMillis)).toEqual([30_000, 5]);
+  });
+
+  test('a statement with a callback gets its result or its error, and a refused one fails the transaction', async () => {
+    const answers: unknown[] = [];
+    const committing = new Postgres<pg.PoolClient>(pool).transaction(60_000, (_, lend) =>
       lend(async (handle) => {
         const ask = (text: string) =>
           new Promise((resolve) => handle.query(text, [], (error, result) => resolve(error?.message ?? result.rows)));
-        return [await ask('SELECT 1 AS n'), await ask('END')];
+        answers.push(await ask('SELECT 1 AS n'), await ask('END'));
       }),
     );
-    expect(await answers).toEqual([[{ n: 1 }], expect.stringContaining('is not allowed')]);
+    await expect(committing).rejects.toThrow('a statement failed, and the function ignored its error');
+    expect(answers).toEqual([[{ n: 1 }], expect.stringContaining('is not allowed')]);
   });
 
   test('a database that cannot hold every character is refused at the start', async () => {
