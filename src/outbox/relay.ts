@@ -186,7 +186,9 @@ export class Relay {
     const retry = { forMs: LEAD_MS, signal: NEVER, backoffSignal: this.#signal };
     try {
       return await this.#connection.call(() => this.#backend.enqueue(topic, tasks), retry);
-    } catch (error) {
+    } catch (thrown) {
+      // JSON.stringify overflows the stack for a row that is nested thousands of levels deep.
+      const error = thrown instanceof RangeError ? new QueueError('invalid-input', textOfError(thrown)) : thrown;
       if (!(error instanceof QueueError)) throw error;
       if (items.length > 1 && SPLITTABLE_CODES.has(error.code)) return null;
       const { code, detail } = error;

@@ -23,6 +23,8 @@ interface Stored extends PlainOptions {
   readonly bytes?: string;
 }
 
+/** PostgreSQL's `encode` breaks lines. */
+const BASE64 = /^[\w+/\s-]*={0,2}$/;
 const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => field !== 'payload'));
 
 /**
@@ -66,6 +68,8 @@ export function readTask(row: Waiting): TaskInput {
   const { topic, bytes, payload = null, messageId, ...options } = JSON.parse(row.task) as Stored;
   if (topic !== row.topic) throw invalid('/topic', topic, 'the name of a topic', '"mail/welcome"');
   checkRepeatable(options);
+  if (bytes !== undefined && (payload !== null || !BASE64.test(bytes)))
+    throw invalid('/bytes', bytes, 'base64, in place of a payload', '"AP8="');
   for (const { number } of mayRound(row.task) ? numbersIn(row.task) : []) {
     if (!fitsFloat(number))
       throw invalid('/payload', number, 'a number that a 64-bit float holds', 'the same digits as a string');

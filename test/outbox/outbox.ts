@@ -212,6 +212,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
       '"payload":{"id":1780921717355446273}',
       '"payload":12345678901234.56789',
       '"payload":1,"onDuplicate":"again"',
+      '"bytes":"no base64!"',
     ];
     await transaction(async (open) => {
       for (const fields of refused) await database.add(open, `{"topic":"odd",${fields}}`);
@@ -219,10 +220,10 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
       await database.add(open, '{"topic":"odd","payload":"last","messageId":null}');
     });
     // The relay has only some of the large tasks in memory at once.
-    expect(await database.waiting(10, [])).toHaveLength(5);
+    expect(await database.waiting(10, [])).toHaveLength(6);
     const { errors } = relay(outbox, client);
     expect(await take(queue, 1)).toMatchObject([{ payload: 'last' }]);
-    expect(errors.filter((error) => String(error).includes('stays in ebbmark_outbox'))).toHaveLength(5);
+    expect(errors.filter((error) => String(error).includes('stays in ebbmark_outbox'))).toHaveLength(6);
   });
 
   test('the callbacks of a failed handler store nothing', async () => {

@@ -4,6 +4,7 @@ import { Kysely, sql as ofKysely, PostgresDialect } from 'kysely';
 import type { Pool } from 'pg';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Outbox, postgres, taskText } from '../../src/outbox/index.ts';
+import { serverForTest } from '../http/support/server.ts';
 import { noPostgres, type PostgresServer, startPostgres } from '../support/postgres.ts';
 import { outboxTests } from './outbox.ts';
 
@@ -42,6 +43,20 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
       note: (transaction, word) => transaction.query('INSERT INTO notes VALUES ($1)', [word]),
       notes: async () => (await pool.query('SELECT word FROM notes')).rows.map(({ word }) => word),
     };
+  });
+
+  test('a task that is nested thousands of levels deep stays in the outbox, and holds up no other', async () => {
+    const [outbox, { queue, url }] = [new Outbox(postgres(pool)), await serverForTest()];
+    await outbox.prepare();
+    await pool.query('DELETE FROM ebbmark_outbox');
+    for (const payload of ['['.repeat(6_000) + ']'.repeat(6_000), '"next"'])
+      await pool.query('SELECT ebbmark_publish($1)', [`{"topic":"deep","payload":${payload}}`]);
+    const stop = new AbortController();
+    const relaying = outbox.relay(url, { signal: stop.signal, onError() {} });
+    expect(await queue.lease({ topics: ['deep'], waitMs: 20_000 })).toMatchObject([{ payload: 'next' }]);
+    stop.abort();
+    await relaying;
+    expect((await pool.query('SELECT error FROM ebbmark_outbox')).rows).toEqual([{ error: expect.any(String) }]);
   });
 
   test('query builders publish with the SQL function', async () => {
