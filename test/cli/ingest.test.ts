@@ -199,6 +199,25 @@ test('SQLite changes no text in a column whose type does not ask for a number', 
   expect(database.prepare('SELECT * FROM t').all()).toEqual([{ code: 1234, n: 7 }]);
 });
 
+test.each([
+  ['ANY', '01234'],
+  ['ENUM', '01234'],
+  ['POINT_TEXT', '01234'],
+  ['INTEGER', '12\0abc'],
+])('a column of the type %s refuses %j, which only ANY in a STRICT table keeps', async (type, value) => {
+  const database = new Database(join(directory, `${type}.db`));
+  database.exec(`CREATE TABLE loose (value ${type}); CREATE TABLE strict (value ANY) STRICT`);
+  onTestFinished(() => void database.close());
+  const write = async (name: string) => {
+    const table = await openTable(`sqlite:${database.name}`, { table: name, columns: null, isCsv: false });
+    onTestFinished(() => void table.close());
+    table.write([{ value }], database);
+  };
+  await expect(write('loose')).rejects.toThrow('use the type TEXT');
+  await write('strict');
+  expect(database.prepare('SELECT * FROM strict').pluck().all()).toEqual([value]);
+});
+
 test('a JSON column of SQLite keeps a text apart from a number', async () => {
   const database = new Database(join(directory, 'json.db'));
   database.exec('CREATE TABLE t (value JSON)');

@@ -38,7 +38,13 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
   const database = new (await import('better-sqlite3')).default(path);
   database.pragma('journal_mode = WAL');
   database.pragma('synchronous = FULL');
-  const columns = database.prepare<[string], [string, string]>('SELECT name, type FROM pragma_table_info(?)').raw();
+  // In a STRICT table, ANY converts no value, like a column without a type. Elsewhere it converts like NUMERIC.
+  const columns = database
+    .prepare<[string], [string, string]>(
+      `SELECT c.name, iif(t.strict AND c.type = 'ANY', '', c.type)
+       FROM pragma_table_list(?) t JOIN pragma_table_info(t.name, t.schema) c`,
+    )
+    .raw();
   const describe = () => {
     const types = new Map(columns.all(layout.table));
     return { types, rowOf: rowMaker(layout, [...types.keys()]) };
@@ -67,7 +73,16 @@ const NUMBER = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?$/;
  * Column types that are meant for numbers. SQLite also turns numeric text into a number for unknown types, such as
  * STRING or UUID. For those, `sqliteValue` refuses text that this would change, such as `007`.
  */
-const NUMBER_TYPE = /INT|REAL|FLOA|DOUB|NUM|DEC|BOOL|MONEY/i;
+const NUMBER_TYPE =
+  /\b(?:(?:U|TINY|SMALL|MEDIUM|BIG)?INT(?:EGER)?|REAL|FLOAT|DOUBLE|NUM(?:ERIC|BER)?|DEC(?:IMAL)?|BOOL(?:EAN)?|MONEY)\d*\b/i;
+
+/** The affinity of a declared type (https://sqlite.org/datatype3.html, 3.1). INTEGER converts like NUMERIC. */
+function affinityOf(type: string): 'NUMERIC' | 'TEXT' | 'BLOB' | 'REAL' {
+  if (/INT/i.test(type)) return 'NUMERIC';
+  if (/CHAR|CLOB|TEXT/i.test(type)) return 'TEXT';
+  if (/^$|BLOB/i.test(type)) return 'BLOB';
+  return /REAL|FLOA|DOUB/i.test(type) ? 'REAL' : 'NUMERIC';
+}
 
 /**
  * Converts a value for a column. By SQLite's type affinity, a numeric column turns even numeric text into a number,
@@ -78,13 +93,14 @@ function sqliteValue(value: unknown, type: string, isCsv: boolean): unknown {
   const isNumber = value instanceof JsonNumber || typeof value === 'number';
   if (/JSON/i.test(type) && !isCsv && !isNumber) return jsonOf(value);
   const text = textOf(value);
-  if (/CHAR|CLOB|TEXT/i.test(type)) return text;
-  const isNumeric = !/^(?:ANY)?$|BLOB/i.test(type);
+  const affinity = affinityOf(type);
+  if (affinity === 'TEXT') return text;
+  const isNumeric = affinity !== 'BLOB';
   if (typeof value === 'boolean') return BigInt(value);
   if (isCsv && isNumeric && text === '') return null;
-  // SQLite ignores white space around a number.
-  if (!isNumber && !(isNumeric && NUMBER.test(text.trim()))) return text;
-  if (!isNumber && !NUMBER_TYPE.test(type) && String(numberOf(text, type)) !== text) {
+  // SQLite ignores white space around a number, and all that follows a NUL.
+  if (!isNumber && !(isNumeric && NUMBER.test(text.split('\0', 1)[0]!.trim()))) return text;
+  if (text.includes('\0') || (!isNumber && !NUMBER_TYPE.test(type) && String(numberOf(text, type)) !== text)) {
     throw new UnrecoverableError(`SQLite would make a number of ${show(text)}; use the type TEXT, not ${type}`);
   }
   return numberOf(text, type);
@@ -92,7 +108,7 @@ function sqliteValue(value: unknown, type: string, isCsv: boolean): unknown {
 
 function numberOf(text: string, type: string): bigint | number {
   const number = text.trim();
-  const isReal = /REAL|FLOA|DOUB/i.test(type);
+  const isReal = affinityOf(type) === 'REAL';
   if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
     return BigInt(number);
   const float = Number(number);
@@ -104,11 +120,11 @@ function numberOf(text: string, type: string): bigint | number {
 
 /** PostgreSQL's limit of parameters in one statement. */
 const PARAMETERS = 65_535;
-const CONNECT_MS = 30_000;
+const DESCRIBE_MS = 30_000;
 
 async function postgresTable(connectionString: string, layout: Layout): Promise<Table<PoolClient>> {
   const { Pool } = (await optional('pg', import('pg'))).default;
-  const pool = new Pool({ connectionString, connectionTimeoutMillis: CONNECT_MS, allowExitOnIdle: true });
+  const pool = new Pool({ connectionString, allowExitOnIdle: true });
   const into = postgres(pool);
   const table = layout.table.split('.').map(quoted).join('.');
   // pg accepts `query_timeout` for a single query, but its types do not know that.
@@ -118,7 +134,7 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
       FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_type element ON element.oid = t.typelem
       WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum`,
     values: [table],
-    query_timeout: CONNECT_MS,
+    query_timeout: DESCRIBE_MS,
   };
   const describe = async (connection: Pick<PoolClient, 'query'>) => {
     const columns = new Map((await connection.query<Column>({ ...query })).rows.map((column) => [column.name, column]));
@@ -148,7 +164,7 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
 
 interface Column {
   readonly name: string;
-  /** `S` for strings, `A` for arrays. */
+  /** `S` for strings, `A` for arrays, `U` for `bytea` and others. */
   readonly category: string;
   /**
    * Whether the column holds JSON, or an array of JSON. The query checks the type's output function, so that it also
@@ -166,5 +182,6 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
     return value.map((item) => postgresValue(item, element, isCsv));
   }
   if (column.isJson && !(isCsv && typeof value === 'string')) return jsonOf(value);
-  return value instanceof Uint8Array ? value : textOf(value);
+  // pg sends bytes in binary form, so a column for numbers would take them as its internal representation.
+  return value instanceof Uint8Array && 'US'.includes(column.category) ? value : textOf(value);
 }
