@@ -1,6 +1,7 @@
 /** Tests the readers of files and web pages. formats.test.ts tests what they read. */
+import { once } from 'node:events';
 import { appendFile, writeFile } from 'node:fs/promises';
-import { createServer, type Server } from 'node:http';
+import { createServer, type IncomingMessage, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { brotliCompressSync } from 'node:zlib';
@@ -101,6 +102,18 @@ describe('http', () => {
     url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   });
   afterAll(() => new Promise((resolve) => server.close(resolve)));
+
+  it('sends its headers to no other origin', async () => {
+    const keys: unknown[] = [];
+    const note = (request: IncomingMessage) => void keys.push(request.headers['x-api-key']);
+    const other = createServer((_, response) => response.writeHead(302, { location: `${url}/data` }).end());
+    for (const one of [other, server]) one.on('request', note);
+    onTestFinished(() => void [other.close(), server.off('request', note)]);
+    await once(other.listen(0, '127.0.0.1'), 'listening');
+    const reader = http({ format: lines(), headers: { 'x-api-key': 'secret' } });
+    expect(await read(reader, `http://127.0.0.1:${(other.address() as AddressInfo).port}/`)).toHaveLength(3);
+    expect(keys).toEqual(['secret', undefined]);
+  });
 
   it.each([true, false])('resumes from any position, where the server sends parts: %s', async (sendsParts) => {
     isRanged = sendsParts;

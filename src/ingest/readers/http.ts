@@ -1,35 +1,41 @@
-import { Agent, type Dispatcher, interceptors, request } from 'undici';
+import { Agent, type Dispatcher, request } from 'undici';
 import { UnrecoverableError } from '../../client/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import type { Reader } from '../ports.ts';
 import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by-location.ts';
 
 export interface HttpOptions<R> extends ReaderOptions<R> {
-  /** Sent with each request, for example `{ authorization: 'Bearer …' }`. */
+  /** Sent with each request, for example `{ authorization: 'Bearer …' }`, but not after a redirect to another origin. */
   readonly headers?: Readonly<Record<string, string>>;
 }
+
+const REDIRECTS = [300, 301, 302, 303, 307, 308];
+const MAX_REDIRECTS = 5;
 
 /**
  * Reads http and https addresses. The messages contain these addresses, so accept messages only from trusted senders.
  */
 export function http<R>(options: HttpOptions<R>): Reader<R> {
   checkFields(options, '', 'options of http', new Set([...READER_OPTIONS, 'headers']), '{"format": ndjson()}');
-  const dispatcher = new Agent().compose(interceptors.redirect({ maxRedirections: 5 }));
+  const dispatcher = new Agent();
   return readerOf(options, ({ uri }, signal) => async (offset, tag) => {
     if (!/^https?:/i.test(uri) || !URL.canParse(uri)) {
       throw new UnrecoverableError(`${uri} is not an http address; for example: https://example.org/a.csv`);
     }
-    const get = (from: number): Promise<Dispatcher.ResponseData> =>
-      request(uri, {
-        dispatcher,
-        signal,
-        headers: {
-          ...options.headers,
-          // Offsets count stored bytes, so the server must not compress the response.
-          'accept-encoding': 'identity',
-          ...(from > 0 && { range: `bytes=${from}-` }),
-        },
-      });
+    const get = async (from: number, url = new URL(uri), redirects = 0): Promise<Dispatcher.ResponseData> => {
+      const headers = {
+        // Any header may hold a secret. undici's own redirects would keep all but `authorization` and `cookie`.
+        ...(url.origin === new URL(uri).origin && options.headers),
+        // Offsets count stored bytes, so the server must not compress the response.
+        'accept-encoding': 'identity',
+        ...(from > 0 && { range: `bytes=${from}-` }),
+      };
+      const answer = await request(url, { dispatcher, signal, headers });
+      const [location] = [answer.headers.location].flat();
+      if (!REDIRECTS.includes(answer.statusCode) || !location || redirects === MAX_REDIRECTS) return answer;
+      await answer.body.dump();
+      return get(from, new URL(location, url), redirects + 1);
+    };
     // Starts one byte early, because a server refuses a range that begins exactly at the end of the content.
     const start = Math.max(0, offset - 1);
     let answer = await get(start);
