@@ -366,6 +366,19 @@ describe('encodings and compressions', () => {
     }
   });
 
+  test('many small members of gzip let timers run', async () => {
+    let turns = 0;
+    const timer = setInterval(() => turns++);
+    await read(lines(), Buffer.concat(Array(5_000).fill(gzipSync(''))), null, 2 ** 20);
+    clearInterval(timer);
+    expect(turns).toBeGreaterThan(0);
+  });
+
+  test('a row with too many fields is a bad record', async () => {
+    const { records, errors } = await read(csv({ columns: false }), `a\n${','.repeat(200_000)}\nb`);
+    expect([records, errors]).toEqual([[['a'], BAD, ['b']], [expect.stringContaining('more than 100000 fields')]]);
+  });
+
   test('half an emoji in UTF-16 spoils only its own record', async () => {
     const bytes = Buffer.from('\ufeffa\n😀\n\ud83d\n\ude00\nü\nx', 'utf16le');
     for (const stored of [bytes, Buffer.from(bytes).swap16()]) {

@@ -5,10 +5,12 @@
  */
 import type { Transform } from 'node:stream';
 import zlib from 'node:zlib';
+import { eventLoopYielder } from '../../api/event-loop-yielder.ts';
 import { UnrecoverableError } from '../../client/errors.ts';
 import type { ByteReader } from './byte-reader.ts';
 
 const CHUNK_BYTES = 65_536;
+const yieldToEventLoop = eventLoopYielder();
 
 const damaged = (format: string, reason: string): Error =>
   new UnrecoverableError(`The ${format} data is damaged: ${reason}.`);
@@ -73,6 +75,8 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
 
 /** Decompresses the data of one member, and leaves the bytes after it in `source`. */
 async function* inflate(source: ByteReader): AsyncGenerator<Buffer, void> {
+  // Small members need no I/O, so millions of them would starve timers and signals.
+  await yieldToEventLoop();
   const small = inflateSmall(await source.peek(1));
   if (small !== null) {
     await source.take(small.engine.bytesWritten);

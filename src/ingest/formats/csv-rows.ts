@@ -25,6 +25,8 @@ export type Dialect = Options & {
 };
 
 const TOO_LONG = `it has more than ${RECORD_BYTES} bytes`;
+/** The limit of fields in a row. Millions of them fit into 16 MiB, and would exhaust the heap. */
+const MAX_FIELDS = 100_000;
 /** An error of the parser quotes the whole field. */
 const ERROR_CHARACTERS = 300;
 
@@ -83,12 +85,14 @@ class RowSplitter {
       // Allows all line ends, because detection could choose another one when reading resumes in the middle of a file.
       record_delimiter: ['\r\n', '\n', '\r'],
       relax_column_count: true,
+      // Leaves the rest of a row in one field. Its types do not know that the option takes a number.
+      ignore_last_delimiters: (MAX_FIELDS + 1) as never,
       comment_no_infix: dialect.comment !== undefined,
       on_record: (fields: string[], { bytes }: InfoRecord) => {
         const length = storedLength(this.#pending, dialect.encoding, bytes - parsedBytes);
         parsedBytes = bytes;
         if (length > RECORD_BYTES) throw new Error(TOO_LONG);
-        this.#emit(fields, length);
+        this.#emit(fields.length > MAX_FIELDS ? { error: `it has more than ${MAX_FIELDS} fields` } : fields, length);
         // Null drops the row from the parser's own output.
         return null;
       },

@@ -1,3 +1,5 @@
+import { checkValueCount } from './json-values.ts';
+
 const [QUOTE, BACKSLASH] = [0x22, 0x5c];
 export const byteSet = (characters: string): ReadonlySet<number> => new Set(Buffer.from(characters));
 export const [SPACE, OPENING, PUNCTUATION] = [byteSet(' \t\r\n'), byteSet('[{'), byteSet('[]{}:,')];
@@ -59,16 +61,20 @@ function endOfWord(chunk: Buffer, from: number): number {
   return -1;
 }
 
-/** Whether the brackets, quotes, colons and commas of a value are in place. It may still have a `NaN`, or a wrong escape. */
+/**
+ * Whether the brackets, quotes, colons and commas of a value are in place. It may still have a `NaN`, or a wrong escape.
+ * False also for a value that is too large to check.
+ */
 export function isWellFormed(value: Buffer): boolean {
-  const skeleton = value
-    .toString('latin1')
-    .replace(/\\[\s\S]/g, '_')
-    .replace(/"[^"]*"|[^ \t\r\n"[\]{}:,]+/g, (scalar) => (scalar[0] === '"' ? '""' : '0'));
+  const text = value.toString('latin1');
   try {
-    JSON.parse(skeleton);
+    checkValueCount(text);
+    JSON.parse(skeletonOf(text));
     return true;
   } catch {
     return false;
   }
 }
+
+const skeletonOf = (json: string): string =>
+  json.replace(/\\[\s\S]/g, '_').replace(/"[^"]*"|[^ \t\r\n"[\]{}:,]+/g, (scalar) => (scalar[0] === '"' ? '""' : '0'));
