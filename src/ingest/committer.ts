@@ -3,6 +3,7 @@ import { type Context, pauseMs, sleep } from './context.ts';
 import { freshRecord } from './copies.ts';
 import { type BadStep, type InputState, type Move, type Owner, type Standing, type Step, WriteError } from './ports.ts';
 import { committing } from './tracing.ts';
+import { versionAdvice } from './versions.ts';
 
 /** The changes of one input in the next commit. */
 export interface Batch<R> {
@@ -166,7 +167,7 @@ export class Committer<R, T> {
       metrics.count('rejected', rejects.length);
       for (const { error: reason } of rejects) {
         warnThrottled(
-          { pipeline: name, input: work.input.name, reason },
+          { pipeline: name, input: work.input.name, reason, ...versionAdvice(this.#context) },
           'failed to ingest a record, and stored it in ebbmark_rejects',
         );
       }

@@ -55,6 +55,8 @@ export interface Settings {
   readonly batch: Limits;
   readonly concurrency: number;
   readonly prefetch: number;
+  /** No further input is taken while the held payloads have this size. `prefetch` alone would allow 2,000 of 1 MiB. */
+  readonly heldBytes: number;
   readonly retryMs: number;
   readonly keep: Keep;
   readonly log: QueueLogger;

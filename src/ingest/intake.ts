@@ -6,8 +6,6 @@ import type { InputRequest, Worker } from './worker.ts';
 
 /** The maximum number of log lines about malformed messages in one minute. */
 const MALFORMED_LINES = 10;
-/** The intake pauses while the held messages have this size. `prefetch` alone would allow 2,000 messages of 1 MiB. */
-const HELD_BYTES = 64 * 1024 * 1024;
 
 type Reading = Pick<Worker<never, never>, 'take' | 'changed' | 'busy' | 'at'>;
 
@@ -30,13 +28,12 @@ export class Intake {
 
   /** Receives until the signal is aborted. Resolves when the worker has all received inputs. */
   async run(stopping: AbortSignal): Promise<void> {
-    const { environment, log, name, prefetch, batch } = this.#context;
-    const maxBytes = Math.max(HELD_BYTES, 2 * batch.bytes);
+    const { environment, log, name, prefetch, heldBytes } = this.#context;
     for (let failures = 0; !stopping.aborted; ) {
       // Receives only when a quarter of `prefetch` is free, because a few large calls are cheaper than many small ones.
       const busy = this.#worker.busy + this.#slow.size;
       const room = Math.min(prefetch - busy, MAX_DELIVERIES_FACTOR * prefetch - this.#deliveries.size);
-      if (room < prefetch / 4 || this.#deliveries.bytes >= maxBytes) {
+      if (room < prefetch / 4 || this.#deliveries.bytes >= heldBytes) {
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
           void this.#worker.changed().then(resolve);

@@ -154,6 +154,7 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     batch[field] === undefined ? absent : integer(batch[field], `options/batch/${field}`, min, max);
   const concurrency = number('concurrency');
   const commitTimeoutMs = number('commitTimeoutMs');
+  const batchBytes = limit('bytes', 1, 2 ** 30, 5 * 2 ** 20);
   const leastMs = KEPT_TIMEOUTS * commitTimeoutMs;
   return {
     name,
@@ -170,11 +171,12 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     callTimeoutMs: 2 * commitTimeoutMs,
     batch: {
       records: limit('records', 1, 100_000, 1_000),
-      bytes: limit('bytes', 1, 2 ** 30, 5 * 2 ** 20),
+      bytes: batchBytes,
       ms: limit('ms', 1, 600_000, 250),
     },
     concurrency,
     prefetch: options.prefetch === undefined ? (isInline ? 2_000 : 4 * concurrency) : number('prefetch'),
+    heldBytes: Math.max(64 * 2 ** 20, 2 * batchBytes),
     retryMs: number('retryMs'),
     keep: {
       keepMs: Math.max(leastMs, number('keepMs')),

@@ -5,6 +5,7 @@ import { integer } from '../core/numbers.ts';
 import type { Requester } from './active-input.ts';
 import { type BadRecords, type Context, sleep } from './context.ts';
 import { Intake } from './intake.ts';
+import { sizeOf } from './messages/json.ts';
 import type { IngestCounts } from './metrics.ts';
 import { checkBadRecords, contextOf, type PipelineOptions } from './options.ts';
 import { INPUT_STATES, type InputInfo, type InputState, type Listed, type Reader } from './ports.ts';
@@ -174,17 +175,26 @@ export class Pipeline<R = any, T = unknown, Q = never> {
     revive: boolean,
   ): Promise<Ingested> {
     const ingested = { done: 0, dead: 0, open: 0 };
-    const requester: Requester = { isGone: false, metadata: {}, ended: ({ is }) => void ingested[is]++ };
+    let heldBytes = 0;
+    const requesterOf = ({ source }: Listed): Requester => {
+      const bytes = sizeOf(source ?? null);
+      heldBytes += bytes;
+      const ended: Requester['ended'] = ({ is }) => {
+        ingested[is]++;
+        heldBytes -= bytes;
+      };
+      return { isGone: false, metadata: {}, ended };
+    };
+    const isFull = ({ size }: Worker<R, T>): boolean => size >= settings.prefetch || heldBytes >= settings.heldBytes;
     await this.#work(settings, async (context, worker, stopping) => {
       for await (const listed of pages(context, list(context, stopping), stopping)) {
         const inputs = revive ? listed : listed.filter((input) => context.filter(input));
-        // Each input needs its own requester, because a list may name an input twice.
         await worker.take(
-          inputs.map((input) => ({ input, requester: { ...requester }, since: input.createdAt })),
+          inputs.map((input) => ({ input, requester: requesterOf(input), since: input.createdAt })),
           worker.at,
           revive,
         );
-        while (worker.size >= context.prefetch && !stopping.aborted) await worker.changed();
+        while (isFull(worker) && !stopping.aborted) await worker.changed();
       }
       await worker.idle();
     });

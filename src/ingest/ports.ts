@@ -284,7 +284,7 @@ export interface SinkPort<T> {
   list(pipeline: string, request: ListInputs): Promise<readonly InputInfo[]>;
   /**
    * Lists up to 1,000 partly stored inputs with one of these names: some records are committed, others are unread or
-   * rejected.
+   * rejected. A dead input counts even without records, because a redrive would store them.
    */
   partlyStored(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]>;
 }

@@ -1,10 +1,14 @@
 /** Loops over many inputs: the pages of a listing, the unfinished inputs, and the pruning of finished ones. */
 import { type Context, type Settings, sleep } from './context.ts';
+import { sizeOf } from './messages/json.ts';
 import type { Listed } from './ports.ts';
 import { bounded } from './time-outs.ts';
 
 export const PAGE = 1_000;
 
+/** An inline input holds its payload. So pages of inputs start small, and grow while they stay below `PAGE_BYTES`. */
+const FIRST_PAGE = 4;
+const PAGE_BYTES = 8 * 1024 * 1024;
 const PRUNE_MS = 60_000;
 const PRUNE_INPUTS = 10_000;
 
@@ -36,10 +40,13 @@ export async function* unfinished<R, T>(
 ): AsyncGenerator<readonly Listed[]> {
   // Lists `reading` first: inputs that a redrive takes over become `reading`, and would be listed twice.
   for (const state of ['reading', 'waiting', 'dead'] as const) {
-    for (let after: string | undefined, isMore = true; isMore; ) {
-      const page = await sink.list(name, { state, after, limit: PAGE });
+    for (let after: string | undefined, limit = FIRST_PAGE, isMore = true; isMore; ) {
+      const page = await sink.list(name, { state, after, limit });
       after = page.at(-1)?.id;
-      isMore = page.length === PAGE;
+      isMore = page.length === limit;
+      // The ids are hashes, so one page is a random sample of the sizes.
+      const bytes = page.reduce((sum, { input }) => sum + sizeOf(input?.source ?? null), 0);
+      limit = Math.min(PAGE, 2 * limit, Math.ceil((limit * PAGE_BYTES) / bytes));
       yield page.flatMap(({ id, input }) => (input !== null && (wanted?.has(id) ?? true) ? [input] : []));
     }
   }

@@ -1,6 +1,6 @@
 import type { ActiveInput } from './active-input.ts';
 import type { Settings } from './context.ts';
-import type { SinkPort } from './ports.ts';
+import type { InputInfo, SinkPort } from './ports.ts';
 
 /**
  * Warns of new inputs that have the name of a partly stored one. Such an input is often a corrected file, whose good
@@ -13,23 +13,46 @@ export async function warnOfEarlierVersions(
   if (inputs.length === 0) return;
   const keys = new Set(inputs.map(({ key }) => key));
   try {
-    for (const { id, name, state, records } of await sink.partlyStored(
+    for (const earlier of await sink.partlyStored(
       pipeline,
       inputs.map(({ input }) => input.name),
     )) {
-      if (keys.has(id)) continue;
-      const reason =
-        state === 'done'
-          ? `${records} records of an earlier version are stored, all but its rejects. If the new version repeats them, delete them once. ` +
-            `Then delete the rows of ebbmark_rejects with the input_id '${id}'. Send corrected records in a file of their own`
-          : `the first ${records} records of an earlier version are stored. If the new version repeats them, delete them once. ` +
-            `Then delete the row '${id}' of ebbmark_inputs. To pass a bad record without a new version, redrive with badRecords: 'reject'`;
-      log.warn({ pipeline, input: name, reason }, 'reading a new version of a partly stored input from its start');
+      if (keys.has(earlier.id)) continue;
+      const fields = { pipeline, input: earlier.name, reason: adviceFor(earlier) };
+      log.warn(fields, 'reading a new version of a partly stored input from its start');
     }
   } catch (error) {
     log.warn({ err: error, pipeline }, 'failed to look for partly stored versions of new inputs');
   }
 }
+
+function adviceFor({ id, state, records }: InputInfo): string {
+  if (state === 'done') {
+    return (
+      `${records} records of an earlier version are stored, all but its rejects. If the new version repeats them, delete them once. ` +
+      `Then delete the rows of ebbmark_rejects with the input_id '${id}'. Send corrected records in a file of their own`
+    );
+  }
+  if (records === 0)
+    return `an earlier version is dead, and a redrive would store its records too. To prevent that, delete the row '${id}' of ebbmark_inputs`;
+  return (
+    `the first ${records} records of an earlier version are stored. If the new version repeats them, delete them once. ` +
+    `Then delete the row '${id}' of ebbmark_inputs. To pass a bad record without a new version, redrive with badRecords: 'reject'`
+  );
+}
+
+/**
+ * The advice in the log line of an input that dies, or has a reject. Its corrected version may have been taken before, when
+ * `warnOfEarlierVersions` had nothing to find.
+ */
+export const versionAdvice = ({ hasVersions }: Settings): { readonly advice?: string } =>
+  hasVersions
+    ? {
+        advice:
+          'A corrected version, also one that was sent already, stores the good records again. Then delete them once, ' +
+          'and do not redrive this version',
+      }
+    : {};
 
 /**
  * Warns that dead inputs were skipped. This can surprise users: an object that is uploaded again with the same

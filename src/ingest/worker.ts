@@ -15,7 +15,7 @@ import {
 } from './ports.ts';
 import { rejectOf, storedError } from './rejects.ts';
 import { decideToReject, isFinal, noteProgress } from './verdicts.ts';
-import { warnOfDeadInputs, warnOfEarlierVersions } from './versions.ts';
+import { versionAdvice, warnOfDeadInputs, warnOfEarlierVersions } from './versions.ts';
 
 /** An input, and the message or call that asked for it. */
 export interface InputRequest {
@@ -257,7 +257,7 @@ export class Worker<R, T> {
     } else if (state === 'dead') {
       metrics.count('dead');
       const message = 'failed to ingest an input, and marked it as dead; redrive it to continue';
-      log.error({ ...fields, err: errorOf(filled), id: work.key }, message);
+      log.error({ ...fields, err: errorOf(filled), id: work.key, ...versionAdvice(this.#context) }, message);
       this.#end(work, { is: 'dead' });
     } else if (filled.after === 'stalled') {
       log.warn(

@@ -234,6 +234,24 @@ test('a failing input is marked as dead, although younger inputs are pruned duri
   await eventually(() => pipeline.counts.dead === 1);
 });
 
+test('a redrive holds only some large payloads at once', async () => {
+  const { pipeline: make, publish, database } = await startWorld();
+  for (let at = 0; at < 100; at++) await publish('x'.repeat(1_000_000));
+  let mostOpen: number | null = null;
+  const reading = () => database.prepare(`SELECT count(*) FROM ebbmark_inputs WHERE state = 'reading'`).pluck().get();
+  const pipeline = make({
+    write: () => {
+      if (mostOpen === null) throw new UnrecoverableError('not yet');
+      mostOpen = Math.max(mostOpen, Number(reading()));
+    },
+  });
+  void pipeline.run();
+  await eventually(() => pipeline.counts.dead === 100);
+  mostOpen = 0;
+  expect(await pipeline.redrive()).toMatchObject({ done: 100 });
+  expect(mostOpen).toBeLessThan(80);
+});
+
 test('an input that fails, and then is missing, is read when it comes back', async () => {
   const { pipeline: make, publish, texts } = await startWorld();
   const errors = [new Error('busy'), new SkippedError('gone')];
@@ -399,10 +417,10 @@ test('a reader that passes on its arguments is cancelled', async () => {
 });
 
 describe('a file with a bad line', () => {
-  async function deadFile(name: string) {
+  async function deadFile(name: string, text = '"a"\n"b\n"c"\n') {
     const world = await startWorld();
     const path = join(directory, name);
-    await writeFile(path, '"a"\n"b\n"c"\n');
+    await writeFile(path, text);
     await world.publish(path);
     const pipeline = world.pipeline({ messages: 'raw-uri', read: files({ format: ndjson() }) });
     void pipeline.run();
@@ -425,6 +443,14 @@ describe('a file with a bad line', () => {
     await publish(path);
     await eventually(() => pipeline.counts.done === 1);
     expect(warnings.at(-1)).toMatch(/the first 1 records of an earlier version are stored.*delete them once/);
+  });
+
+  test('gets a warning also if its first line is bad, because a redrive would store the others again', async () => {
+    const { path, publish, pipeline, warnings } = await deadFile('first line', '"a\n"b"\n');
+    await writeFile(path, '"a"\n"b"\n');
+    await publish(path);
+    await eventually(() => pipeline.counts.done === 1);
+    expect(warnings.at(-1)).toMatch(/an earlier version is dead, and a redrive would store its records too/);
   });
 
   test('gets that warning also if its bad line was rejected', async () => {

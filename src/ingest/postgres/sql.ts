@@ -103,7 +103,7 @@ export const SQL = {
   list: `SELECT ${COLUMNS} FROM ebbmark_inputs
     WHERE pipeline = $1 AND id > $2 AND ($3::text IS NULL OR state = $3) ORDER BY id LIMIT $4`,
   partlyStored: `SELECT ${COLUMNS} FROM ebbmark_inputs
-    WHERE pipeline = $1 AND name = ANY ($2) AND state <> 'done' AND records > 0
+    WHERE pipeline = $1 AND name = ANY ($2) AND state <> 'done' AND (records > 0 OR state = 'dead')
     UNION ALL SELECT ${COLUMNS} FROM ebbmark_inputs WHERE pipeline = $1 AND state = 'done' AND records > 0
       AND id = ANY (ARRAY(SELECT DISTINCT input_id FROM ebbmark_rejects WHERE pipeline = $1 AND left(name, 500) = ANY (
         ARRAY(SELECT left(name, 500) FROM unnest($2::text[]) name)) AND name = ANY ($2)))

@@ -69,7 +69,8 @@ export function statementsOf(database: SqliteDatabase) {
     reject: sql(`INSERT INTO ebbmark_rejects (pipeline, input_id, name, position, error, data, rejected_at)
       VALUES (?, ?, ?, ?, ?, ?, ?)`),
     partlyStored: sql(`SELECT ${COLUMNS} FROM ebbmark_inputs INDEXED BY ebbmark_inputs_name
-      WHERE pipeline = ? AND name IN (SELECT value FROM json_each(?)) AND state <> 'done' AND records > 0
+      WHERE pipeline = ? AND name IN (SELECT value FROM json_each(?)) AND state <> 'done'
+        AND (records > 0 OR state = 'dead')
       UNION ALL SELECT ${COLUMNS} FROM ebbmark_inputs WHERE pipeline = ? AND +state = 'done' AND records > 0 AND id IN (
         SELECT input_id FROM ebbmark_rejects WHERE pipeline = ? AND name IN (SELECT value FROM json_each(?)))
       LIMIT 1000`),

@@ -259,7 +259,8 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
       const cases = [
         [long, 'dead', 1],
         ['done', 'done', 1],
-        ['empty', 'dead', 0],
+        ['empty', 'waiting', 0],
+        ['unread', 'dead', 0],
         ['other', 'dead', 1],
       ] as const;
       for (const [name, state, records] of cases) {
@@ -274,6 +275,7 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
       expect(await under.sink.partlyStored(pipeline, [long, 'done', 'empty'])).toMatchObject([
         { name: long, records: 1 },
       ]);
+      expect(await under.sink.partlyStored(pipeline, ['unread'])).toMatchObject([{ state: 'dead', records: 0 }]);
       expect(await under.sink.partlyStored(pipeline, [rejected.name])).toMatchObject([{ state: 'done', records: 2 }]);
     });
 
