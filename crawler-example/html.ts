@@ -2,7 +2,12 @@
 import { Parser } from 'htmlparser2';
 import { PRODUCT } from './fetch.ts';
 
+/** The limit of a sitemap. More links on one page are noise or a trap. */
+export const MAX_LINKS = 50_000;
 const TITLE_CHARS = 300;
+/** Other malformed pages have quadratic costs too. So the parser gets a page in slices, for a limited time. */
+const SLICE_CHARS = 16_384;
+const MAX_PARSE_MS = 10_000;
 /** The parser's time grows with the square of the nesting. A page of open `<b>` could block the crawler for minutes. */
 const MAX_NESTING = 5_000;
 /** The parser searches all open elements at each end tag. So a page with many end tags gets a lower limit. */
@@ -10,7 +15,7 @@ const MAX_NESTING_TIMES_END_TAGS = 500_000_000;
 
 /** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
 const URL_ATTRIBUTES = ['src', 'lowsrc', 'poster', 'background', 'xlink:href'];
-const LINK_ELEMENTS = ['a', 'area', 'link', 'image', 'use'];
+const LINK_ELEMENTS = ['a', 'area', 'link', 'embed', 'image', 'use'];
 /** `preconnect` and `dns-prefetch` name a host, not a page. */
 const NOT_FOLLOWED = /\b(nofollow|preconnect|dns-prefetch)\b/i;
 /** A candidate is a URL, which can contain commas, and an optional descriptor such as `2x`. */
@@ -42,8 +47,8 @@ export interface Parsed {
   readonly error?: string | undefined;
 }
 
-export function parseHtml(html: string, robotsTags: readonly string[]): Parsed {
-  const hrefs: string[][] = [];
+export function parseHtml(html: string, robotsTags: readonly string[], maxMs = MAX_PARSE_MS): Parsed {
+  const hrefs = new Set<string>();
   let directives = robotsTags.filter(appliesToThisCrawler).join();
   let base: string | undefined;
   let error: string | undefined;
@@ -62,8 +67,7 @@ export function parseHtml(html: string, robotsTags: readonly string[]): Parsed {
       inside = tag === 'style' || (tag === 'title' && title === '') ? tag : null;
       if (tag === 'base') base ??= href;
       if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
-      const found = elementLinks(tag, attributes);
-      if (found.length > 0) hrefs.push(found);
+      if (hrefs.size <= MAX_LINKS) for (const link of elementLinks(tag, attributes)) hrefs.add(link);
     },
     ontext(text) {
       if (inside === 'title') title += text;
@@ -75,12 +79,18 @@ export function parseHtml(html: string, robotsTags: readonly string[]): Parsed {
     },
   });
   // Browsers accept `--!>` and `</script/>` as ends. The parser would miss them, and skip the rest of the page.
-  parser.end(html.replaceAll('--!>', '-->').replace(/(<\/[a-z]+)\/>/gi, '$1>'));
+  const text = html.replaceAll('--!>', '-->').replace(/(<\/[a-z]+)\/>/gi, '$1>');
+  const deadline = performance.now() + maxMs;
+  for (let at = 0; at < text.length && error === undefined; at += SLICE_CHARS) {
+    if (performance.now() < deadline) parser.write(text.slice(at, at + SLICE_CHARS));
+    else error = `parsing took more than ${maxMs} ms`;
+  }
+  if (error === undefined) parser.end();
 
   // A limit, such as `max-image-preview: none`, forbids neither.
   const words = directives.toLowerCase().replace(/(preview|snippet)\s*:\s*none/g, '');
   return {
-    hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs.flat(), ...cssLinks(styles)],
+    hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs, ...cssLinks(styles)],
     title: /\b(noindex|none)\b/.test(words) ? null : title.replace(/\s+/g, ' ').trim().slice(0, TITLE_CHARS) || null,
     base,
     error,
@@ -111,7 +121,7 @@ function elementLinks(tag: string, attributes: Readonly<Record<string, string>>)
   const names = [...(LINK_ELEMENTS.includes(tag) ? ['href'] : tag === 'object' ? ['data'] : []), ...URL_ATTRIBUTES];
   return [
     ...names.flatMap((name) => attributes[name] || []),
-    ...Array.from(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1]!),
+    ...firstLinks(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1]),
     ...cssLinks(style),
     ...(tag === 'meta' && header.toLowerCase() === 'refresh' ? refreshLinks(content) : []),
   ];
@@ -123,9 +133,20 @@ export function cssLinks(css: string): string[] {
   const plain = css
     .replace(/(?<![\w/-])type\([^()]*\)/gi, '')
     .replace(/image-set\([^()]*/gi, (set) => set.replace(/"[^"]*"|'[^']*'/g, 'url($&)'));
-  return Array.from(plain.matchAll(CSS_TOKEN))
-    .flatMap(([, double, single, bare]) => double || single || bare || [])
-    .map(unescapeCss);
+  return firstLinks(plain.matchAll(CSS_TOKEN), ([, double, single, bare]) => double || single || bare).map(unescapeCss);
+}
+
+/** Collects distinct links, up to one more than `MAX_LINKS`. It keeps no match, because a page can have millions. */
+export function firstLinks(
+  matches: Iterable<RegExpMatchArray>,
+  linkOf: (match: RegExpMatchArray) => string | undefined,
+): string[] {
+  const links = new Set<string>();
+  for (const match of matches) {
+    const link = linkOf(match);
+    if (link && links.add(link).size > MAX_LINKS) break;
+  }
+  return [...links];
 }
 
 const unescapeCss = (text: string): string =>

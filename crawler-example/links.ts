@@ -3,11 +3,9 @@ import { constants, gunzipSync } from 'node:zlib';
 import { decodeXML } from 'entities';
 import { decode, encodeQuery, escapeBytes } from './encoding.ts';
 import type { Answer } from './fetch.ts';
-import { cssLinks, type Parsed, parseHtml, refreshLinks } from './html.ts';
+import { cssLinks, firstLinks, MAX_LINKS, type Parsed, parseHtml, refreshLinks } from './html.ts';
 import { normaliseUrl } from './url.ts';
 
-/** The limits of a sitemap. More links on one page are noise or a trap. */
-const MAX_LINKS = 50_000;
 const MAX_SITEMAP_BYTES = 50 * 1024 * 1024;
 const SNIFFED_BYTES = 1024;
 /** Comments, such as a licence, can come before the root element. */
@@ -46,7 +44,7 @@ export function readLinks(
   const isSitemap = readSitemap !== null;
   const bytes = isSitemap && unzipped ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;
   let parsed: Parsed = { hrefs: [] };
-  if (isSitemap) parsed = { hrefs: readSitemap(bytes.toString()) };
+  if (isSitemap) parsed = readSitemap(bytes.toString());
   else if (/^text\/css/i.test(type)) parsed = readText(bytes, type, (css) => ({ hrefs: cssLinks(css) }));
   else if (/^(text\/html|application\/xhtml\+xml|image\/svg\+xml)/i.test(type)) {
     parsed = readText(bytes, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
@@ -80,17 +78,28 @@ function unzipStart(body: Buffer): Buffer | null {
 }
 
 /** Chooses among the formats of a sitemap: XML, RSS or Atom, and a URL on each line. Null: the text begins as none of them. */
-function sitemapReader(start: string, isNamed: boolean): ((text: string) => string[]) | null {
-  const prefix = SITEMAP_ROOT.exec(start)?.[1];
-  if (prefix !== undefined) return (xml) => textsOf(`${prefix}loc`, xml);
+function sitemapReader(start: string, isNamed: boolean): ((text: string) => Parsed) | null {
+  const [, prefix, root] = SITEMAP_ROOT.exec(start) ?? [];
+  if (prefix !== undefined) {
+    return (xml) => {
+      const isClosed = xml.includes(`</${prefix}${root}`) || new RegExp(`<${prefix}${root}[^<>]*/>`).test(xml);
+      return { hrefs: textsOf(`${prefix}loc`, xml), error: isClosed ? undefined : 'the sitemap ends too early' };
+    };
+  }
   if (!isNamed) return null;
-  if (FEED_ROOT.test(start)) return (xml) => [...textsOf('link', xml), ...parseHtml(xml, []).hrefs];
-  return /^(\xef\xbb\xbf)?\s*https?:/i.test(start) ? (text) => text.match(/https?:.*/gi) ?? [] : null;
+  if (FEED_ROOT.test(start)) {
+    return (xml) => {
+      const { hrefs, error } = parseHtml(xml, []);
+      return { hrefs: [...textsOf('link', xml), ...hrefs], error };
+    };
+  }
+  if (!/^(\xef\xbb\xbf)?\s*https?:/i.test(start)) return null;
+  return (text) => ({ hrefs: firstLinks(text.matchAll(/https?:.*/gi), ([url]) => url) });
 }
 
 function textsOf(element: string, xml: string): string[] {
   const locations = xml.matchAll(
     new RegExp(String.raw`<${element}(?:\s[^<>]*)?>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))`, 'g'),
   );
-  return Array.from(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim()).filter(Boolean);
+  return firstLinks(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim());
 }

@@ -1,5 +1,6 @@
 import { gzipSync } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
+import { parseHtml } from '../../crawler-example/html.ts';
 import { readLinks } from '../../crawler-example/links.ts';
 
 const URL_ = 'http://docs.test/a/page.html';
@@ -172,6 +173,12 @@ describe('readLinks', () => {
     expect(parse(Buffer.from('\uFEFF<a href="?ä">', 'utf16le')).links).toEqual([`${URL_}?%C3%A4`]);
   });
 
+  it('reports a cut sitemap, and a page that takes too long to parse', () => {
+    expect(parse('<urlset><url><loc>/a</loc></url><url><lo').error).toBe('the sitemap ends too early');
+    expect(parse('<urlset xmlns="x"/>').error).toBeNull();
+    expect(parseHtml('<p><svg></p>'.repeat(1_000_000), [], 50).error).toBe('parsing took more than 50 ms');
+  });
+
   it('survives malformed and hostile pages', () => {
     for (const html of ['', '<', '<a href', '<a href="', '<title', '</p></p>', '\0\0\0', '<a href="http://[">']) {
       expect(parse(html).links).toEqual([]);
@@ -206,7 +213,7 @@ describe('readLinks', () => {
     ]) {
       const text = unit.repeat(100_000);
       const html = `<img srcset='${text}' style='${text}'><meta http-equiv=refresh content='${text}'>`;
-      for (const body of [html, `<urlset>${text}`]) expect(parse(body).error).toBeNull();
+      for (const body of [html, `<urlset>${text}</urlset>`]) expect(parse(body).error).toBeNull();
     }
   });
 });
