@@ -353,6 +353,7 @@ def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
         {**model, "content-type": "application/x-python-serialize", "content-encoding": "binary"},
         {**model, "headers": {"task": "tasks.work"}},
         {**model, "headers": {**model["headers"], "compression": "application/x-gzip"}},
+        {**model, "headers": {**model["headers"], "timelimit": ["30", None]}},
     ]
     server.call("POST", path, {"tasks": [{"payload": payload, "priority": 9} for payload in foreign]})
     Path("tasks.py").write_text(
@@ -366,6 +367,26 @@ def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
     assert [word for _, _, word in notes()] == ["model", "[1152921504606846977, 1.0, datetime.date(1, 1, 1)]"]
     dead = [task["reason"] for task in server.tasks(topic) if task["state"] == "dead"]
     assert len(dead) == len(foreign) and all("no message of Celery" in reason for reason in dead)
+
+
+def test_a_state_that_cannot_be_stored_fails_its_task_and_not_the_worker(server: Server, topic: str) -> None:
+    publish(
+        f"app.conf.task_default_queue = '{topic}'",
+        "work.apply_async(['revoked'], reply_to='no*topic').revoke()",
+        "work.delay('next')",
+    )
+    with working("tasks", topic, "--pool", "solo") as worker:
+        eventually(
+            lambda: (
+                worker.poll()
+                or (
+                    notes()
+                    and any(one["outcome"] == "nack" for task in server.tasks(topic) for one in task["attempts"])
+                )
+            )
+        )
+        assert worker.poll() is None
+    assert [word for _, _, word in notes()] == ["next"]
 
 
 def test_calls_that_need_broadcasts_raise(server: Server) -> None:
@@ -390,7 +411,8 @@ def test_a_task_for_an_exchange_reaches_its_queue_or_raises(server: Server, topi
     with import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app:
         app.conf.task_queues = [kombu.Queue(topic, kombu.Exchange("media", "topic"), routing_key="video.#")]
         # A worker publishes a retry in the same way: with an exchange and a routing key, but without a queue.
-        app.send_task("work", exchange="media", routing_key="video.cut")
+        with ThreadPoolExecutor() as threads:  # Celery's `current_app` is another one there.
+            threads.submit(app.send_task, "work", exchange="media", routing_key="video.cut").result()
         assert len(server.tasks(topic)) == 1
         with pytest.raises(ValueError, match="no queue is bound to the exchange media"):
             app.send_task("work", exchange="media", routing_key="audio.cut")

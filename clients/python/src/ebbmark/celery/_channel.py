@@ -34,6 +34,8 @@ _UNLIMITED = 10
 """Messages that a consumer without a `prefetch_count` gets ahead."""
 _IDLE_SECONDS = 0.1
 """A consumer of results stops leasing this long after its last wait. `get()` pauses for less between its waits."""
+_MALFORMED = (LookupError, TypeError, ValueError, AttributeError)
+"""The errors that Celery raises for a message with missing or wrong fields."""
 
 
 Leased: TypeAlias = tuple[Leasing, Lease]
@@ -85,7 +87,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return message
 
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **options: Any) -> Any:
-        check_protocol(message)
+        check_protocol(message, self)
         if exchange and "task" in message["headers"]:
             bind_task_queues(self, exchange, routing_key)
         return super().basic_publish(message, exchange, routing_key, **options)
@@ -234,12 +236,22 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self.connection.revocations.apply(message)
         try:
             consumer(message)
-        except (LookupError, TypeError, ValueError, AttributeError) as error:
-            # Celery trusts the fields of a message. The error would end this worker, and then each other one.
-            if isinstance(error, EbbmarkError) or message.delivery_tag not in self._held:
-                raise
-            self.qos.ack(message.delivery_tag)
-            self._give_up(self._held.pop(message.delivery_tag), error)
+        except self.connection.connection_errors:
+            raise
+        except Exception as error:
+            # The error would end this worker, and then each other one.
+            self._fail(message, error)
+
+    def _fail(self, message: Any, error: Exception) -> None:
+        """Celery trusts the fields of a message. It also stores the state of a revoked task here, which can fail."""
+        leased = self._held.pop(message.delivery_tag, None)
+        self.qos.ack(message.delivery_tag)
+        if leased and isinstance(error, _MALFORMED) and not isinstance(error, EbbmarkError):
+            self._give_up(leased, error)
+            return
+        log.error("failed to pass a task to Celery: %s", error)
+        if leased:
+            self._settle(leased, "nack", failure_fields(error))
 
     def _give_up(self, leased: Leased, error: Exception) -> None:
         reason = f"the payload is no message of Celery: {type(error).__name__}: {error!s:.900}"

@@ -44,7 +44,7 @@ def message_id_of(fields: dict[str, Any], channel: Any) -> str | None:
         # Kombu repeats a publish after an error, with the same task id.
         number = latest.number if latest.task_id == headers["id"] else latest.number + 1
     _latest.set(_Member(group, id, headers["id"], number))
-    return f"{id}:{number}" if number else id
+    return f"{id}:group-member-{number}" if number else id
 
 
 def _last_options(message: Any) -> Any:

@@ -16,6 +16,7 @@ from kombu.transport import virtual
 from .._json import encode_fields
 from .._lease import Lease
 from .._tagged_json import TaggedJson
+from ._routing import apps_of
 
 _JSON = TaggedJson()
 _LONGEST_TTL_SECONDS = 365 * 86_400
@@ -40,11 +41,10 @@ class Message(virtual.Message):  # type: ignore[misc]
             raise
 
 
-def check_protocol(message: dict[str, Any]) -> None:
+def check_protocol(message: dict[str, Any], channel: Any) -> None:
     """Refuses Celery's protocol 1. Delays, revocations and message ids need the headers of protocol 2."""
-    celery = sys.modules.get("celery")
     may_be_old = "task" not in message["headers"] and "reply_to" in message["properties"]
-    if may_be_old and celery and celery.current_app.conf.task_protocol == 1:
+    if may_be_old and any(app.conf.task_protocol == 1 for app in apps_of(channel)):
         raise NotImplementedError("Ebbmark does not support task_protocol = 1; use 2, Celery's default")
 
 
@@ -92,6 +92,9 @@ def message_of(task: Mapping[str, Any], channel: Any) -> Any:
     fields["properties"]["delivery_info"]["redelivered"] = task["attempt"] > 1
     # The message is due. With its time, Celery would wait for its own timer as well, which can take a second.
     fields["headers"].pop("eta", None)
+    # Celery's pool would end the worker when it compares such a limit with the time.
+    if not all(limit is None or isinstance(limit, (int, float)) for limit in fields["headers"].get("timelimit") or ()):
+        raise TypeError(f"the time limits {fields['headers']['timelimit']!r:.80} are no numbers of seconds")
     message = channel.Message(fields, channel=channel)
     # Celery would acknowledge a body that it cannot decompress, and so lose it.
     if message.errors:

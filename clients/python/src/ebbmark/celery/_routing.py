@@ -13,10 +13,18 @@ from typing import Any
 from kombu.common import maybe_declare
 
 
+def apps_of(channel: Any) -> list[Any]:
+    """The apps that publish to the channel's server. `current_app` would be wrong: Celery sets it for one thread."""
+    state = sys.modules.get("celery._state")
+    apps = [app for app in list(state._get_active_apps()) if app.configured] if state else []
+    address = channel.connection.client.hostname
+    # A publisher can also pass a connection of its own.
+    return [app for app in apps if app.connection_for_write().hostname == address] or apps
+
+
 def bind_task_queues(channel: Any, exchange: str, routing_key: str) -> None:
     """Binds the app's `task_queues` to the exchange. Raises ValueError if no queue would get the task."""
-    celery = sys.modules.get("celery")
-    for queue in list(celery.current_app.amqp.queues.values()) if celery else ():
+    for queue in [queue for app in apps_of(channel) for queue in list(app.amqp.queues.values())]:
         if any(binding.exchange and binding.exchange.name == exchange for binding in (queue, *queue.bindings)):
             maybe_declare(queue, channel)
     if not channel._lookup(exchange, routing_key):
