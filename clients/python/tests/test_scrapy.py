@@ -213,6 +213,19 @@ def test_a_resumed_crawl_continues_its_table(server: Server, topic: str) -> None
         assert Path("items.csv").read_text() == 'url,title\nold,"two\nlines"\n' + f"{site.url},/\n" * 2
 
 
+OWN_EXPORTER = "\nfrom scrapy.exporters import CsvItemExporter\nclass Own(CsvItemExporter): ...\n"
+
+
+def test_a_retry_keeps_no_setting_of_its_crawler(server: Server, topic: str) -> None:
+    with site_of({"/": []}) as site:
+        site.detours = [(503, "/")]
+        with crawling(topic, "DOWNLOAD_DELAY=0", "USER_AGENT=banned", "DOWNLOAD_TIMEOUT=77") as crawler:
+            log_of(crawler)
+    payloads = [str(task["payload"]) for task in server.tasks(f"{topic}/127.0.0.1")]
+    assert sum("retry_times" in payload for payload in payloads) == 1
+    assert not any("banned" in payload or "download_timeout" in payload for payload in payloads)
+
+
 FAILING = """
         if response.url.endswith("/callback"):
             raise KeyError("in the callback")
@@ -305,7 +318,12 @@ def test_a_page_that_scrapy_ignores_after_a_failure_becomes_a_dead_letter(topic:
 
 @pytest.mark.parametrize(
     ("feed", "advice"),
-    [("ftp://127.0.0.1:1/items.jsonl", "give each run its own file"), ("items.json", "another file")],
+    [
+        ("ftp://127.0.0.1:1/items.jsonl", "give each run its own file"),
+        ("items.json", "another file"),
+        ('items.json:csv -s FEED_EXPORTERS={"csv":"quotes.Own"}', "set FEED_EXPORT_FIELDS"),
+        ("items.jsonl -o nowhere://items.jsonl", "has turned off the feeds"),
+    ],
 )
 def test_a_resumed_crawl_refuses_a_feed_that_would_spoil_earlier_items(
     server: Server, topic: str, feed: str, advice: str
@@ -314,6 +332,7 @@ def test_a_resumed_crawl_refuses_a_feed_that_would_spoil_earlier_items(
         path = f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks"
         server.call("POST", path, {"tasks": [{"payload": {"url": site.url}}]})
         Path("items.json").write_text("[1]")
+        Path("quotes.py").write_text(Path("quotes.py").read_text() + OWN_EXPORTER)
         with crawling(topic, run=f"quotes.py -o {feed}") as crawler:
             log = crawler.communicate(timeout=PATIENCE)[1]
     assert advice in log and "Error storing" not in log
@@ -326,6 +345,7 @@ def test_a_resumed_crawl_refuses_a_feed_that_would_spoil_earlier_items(
         (", meta=dict(a=object())", "", "request_refused"),
         (", meta=dict(a='x' * 1_100_000)", "", "request_refused"),
         ("", "-o /dev/full:jsonlines", "feed_failed"),
+        ("", "-o %(unknown)s.jsonl", "feed_failed"),
         # An item that is larger than the file's buffer fails in `write`, and not in `flush`.
         ("", "-o /dev/full:jsonlines -a padding=1000000", "feed_failed"),
     ],
@@ -342,7 +362,7 @@ def test_a_request_or_item_that_cannot_be_kept_stops_the_crawler_and_keeps_the_p
     tasks = server.tasks(f"{topic}/127.0.0.1")
     assert {task["state"] for task in tasks} <= {"ready", "delayed"}
     errors = [attempt["error"] for task in tasks for attempt in task["attempts"]]
-    if feed:
+    if "/dev/full" in feed:
         assert errors[0]["code"] == "ENOSPC" and "in _store_item" in errors[0]["stack"]
 
 

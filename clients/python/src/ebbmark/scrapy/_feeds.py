@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlparse
 
 from scrapy import Spider, signals
+from scrapy.exporters import CsvItemExporter
 from scrapy.extensions.feedexport import FeedExporter
 from w3lib.url import file_uri_to_path
 
@@ -21,6 +22,7 @@ from .._log import log
 if TYPE_CHECKING:
     from scrapy.crawler import Crawler
 
+_EXTENSION = "scrapy.extensions.feedexport.FeedExporter"
 _JSON_LINES = ("jsonlines", "jsonl", "jl")
 _PARAMETER = re.compile(r"%\((\w+)\)[-\d.]*[a-z]")
 """A parameter in the address of a feed, such as `%(name)s`."""
@@ -34,24 +36,31 @@ class Feeds:
 
     def __init__(self, crawler: Crawler, spider: Spider) -> None:
         self._spider = spider
+        self._settings = crawler.settings
         extensions = crawler.extensions.middlewares if crawler.extensions else ()
         self._exporters = [extension for extension in extensions if isinstance(extension, FeedExporter)]
         for exporter in self._exporters:
             crawler.signals.disconnect(exporter.item_scraped, signals.item_scraped)
 
     def prepare(self, is_resumed: bool) -> None:
-        """Raises ValueError if a feed would overwrite or spoil the items of an earlier run of this crawl."""
+        """Raises ValueError if a feed cannot work, or would spoil the items of an earlier run of this crawl."""
+        is_enabled = self._settings.getwithbase("EXTENSIONS").get(_EXTENSION) is not None
+        if is_enabled and self._settings["FEEDS"] and not self._exporters:
+            raise ValueError("Scrapy has turned off the feeds, so the items would be lost; its log above says why")
         for exporter in self._exporters:
             feeds: dict[str, dict[str, Any]] = exporter.feeds  # pyright: ignore[reportUnknownMemberType]
             for uri, options in feeds.items():
                 if is_resumed:
                     _check_upload(uri, options)
                 parameters = exporter._get_uri_params(self._spider, options["uri_params"]) if "%(" in uri else {}
-                _prepare(_PARAMETER.sub(partial(_fill, parameters), uri), options, is_resumed)
+                is_stock_csv = exporter.exporters.get("csv") is CsvItemExporter
+                _prepare(_PARAMETER.sub(partial(_fill, parameters), uri), options, is_resumed, is_stock_csv)
 
     def export(self, item: object) -> None:
         """Passes an item to the operating system. Raises OSError, or another error if a format cannot hold the item."""
         for exporter in self._exporters:
+            if len(exporter.slots) < len(exporter.feeds):  # pyright: ignore[reportUnknownMemberType, reportUnknownArgumentType]
+                raise OSError("Scrapy could not open the feed; its log above says why")
             exporter.item_scraped(item, self._spider)
             for slot in exporter.slots:
                 if slot.file is not None and "postprocessing" not in slot.feed_options:
@@ -74,7 +83,7 @@ def _check_upload(template: str, options: dict[str, Any]) -> None:
         )
 
 
-def _prepare(uri: str, options: dict[str, Any], is_resumed: bool) -> None:
+def _prepare(uri: str, options: dict[str, Any], is_resumed: bool, is_stock_csv: bool) -> None:
     scheme = urlparse(uri).scheme
     # A single letter is a drive of Windows.
     path = Path(file_uri_to_path(uri) if scheme == "file" else uri) if scheme == "file" or len(scheme) < 2 else None
@@ -91,6 +100,11 @@ def _prepare(uri: str, options: dict[str, Any], is_resumed: bool) -> None:
         name = uri if path else f"to {scheme}"
         log.warning("the feed %s is complete only after a clean stop; to survive a crash, use -o items.jsonl", name)
     elif has_items and path is not None:
+        if is_table and not is_stock_csv and not options["fields"]:
+            raise ValueError(
+                f"the columns of {uri} are unknown, because it has an exporter of its own; "
+                "set FEED_EXPORT_FIELDS, or name another file with -o"
+            )
         if is_table:
             _continue_table(path, options)
         else:

@@ -24,6 +24,7 @@ from .._client import Client
 from .._errors import ClientClosedError
 from .._frontier import PATIENCE, Frontier, limits_for
 from .._log import log
+from ._defaults import drop_defaults
 from ._duplicates import Duplicates
 from ._failures import Failures
 from ._feeds import Feeds
@@ -140,6 +141,7 @@ class Scheduler(BaseScheduler):
             self._count("dupefilter/filtered")
             return False
         drop_inherited_slot(request)
+        drop_defaults(request, self.crawler)
         try:
             payload = self._codec.write(request)
             answer = self._frontier.add(

@@ -1,0 +1,41 @@
+"""Keeps the crawler's settings out of the queue, so that a later run with other settings applies its own.
+
+A retry or a redirect is a copy of a request to which the downloader has added its user agent, time-out and proxy.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from scrapy import Request
+from scrapy.downloadermiddlewares.defaultheaders import DefaultHeadersMiddleware
+from scrapy.downloadermiddlewares.downloadtimeout import DownloadTimeoutMiddleware
+from scrapy.downloadermiddlewares.useragent import UserAgentMiddleware
+
+if TYPE_CHECKING:
+    from scrapy.crawler import Crawler
+
+_ADDING_DEFAULTS = (DefaultHeadersMiddleware, DownloadTimeoutMiddleware, UserAgentMiddleware)
+
+
+def drop_defaults(request: Request, crawler: Crawler) -> None:
+    """Removes the values that Scrapy's middlewares will add again."""
+    if "retry_times" not in request.meta and "redirect_times" not in request.meta:
+        return
+    assert crawler.engine is not None
+    defaults: Any = Request(request.url)
+    middlewares: Any = crawler.engine.downloader.middleware.middlewares
+    for middleware in middlewares:
+        if type(middleware) in _ADDING_DEFAULTS:
+            middleware.process_request(defaults)
+    for name in defaults.headers:
+        if request.headers.getlist(name) == defaults.headers.getlist(name):
+            del request.headers[name]
+    for name, value in defaults.meta.items():
+        if request.meta.get(name) == value:
+            del request.meta[name]
+    # Scrapy marks a proxy that comes from the environment.
+    if request.meta.pop("_scheme_proxy", None):
+        request.meta.pop("proxy", None)
+        request.meta.pop("_auth_proxy", None)
+        request.headers.pop("Proxy-Authorization", None)
