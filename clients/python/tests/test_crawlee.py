@@ -186,6 +186,11 @@ def test_a_data_set_that_a_restart_would_empty_is_refused() -> None:
         asyncio.run(start())
 
 
+def test_a_client_that_does_not_get_the_data_set_warns(caplog: pytest.LogCaptureFixture) -> None:
+    asyncio.run(EbbmarkStorageClient().create_rq_client(name="alone"))
+    assert "a restart will empty the default data set" in caplog.text
+
+
 def test_a_further_queue_that_a_restart_would_empty_is_refused() -> None:
     async def start() -> None:
         storage = EbbmarkStorageClient()

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
+from crawlee import service_locator
 from crawlee.configuration import Configuration
 from crawlee.storage_clients import FileSystemStorageClient, StorageClient
 from crawlee.storage_clients._base import DatasetClient, KeyValueStoreClient
@@ -9,6 +10,7 @@ from crawlee.storage_clients._base import DatasetClient, KeyValueStoreClient
 from .._async_client import AsyncClient
 from .._engine import awaited
 from .._frontier import PATIENCE, Frontier, limits_for
+from .._log import log
 from .._publishing import Duration
 from ._request_queue import EbbmarkRequestQueueClient
 
@@ -87,6 +89,13 @@ class EbbmarkStorageClient(StorageClient):
             raise RuntimeError(
                 f"each start of a crawler would empty the queue {alias}, but go on with the named queue; "
                 "give it a name too, or replace a ThrottlingRequestManager with EbbmarkStorageClient(delay=0.5)"
+            )
+        # `get_storage_client()` would set Crawlee's default client for good.
+        if name is not None and configuration.purge_on_start and service_locator._storage_client is not self:
+            log.warning(
+                "a restart will empty the default data set, but go on with the queue %s; to keep the results, "
+                "call service_locator.set_storage_client() with this client, or use a data set with a name",
+                name,
             )
         self._has_queue = True
         self._has_named_queue |= name is not None
