@@ -206,8 +206,8 @@ const IDLE_TOO_LONG = '25P03';
  */
 const TRANSIENT_SQLSTATE = /^(?:(?:08(?!P01)|40|53|55|58)[\dA-Z]{3}|57P[\dA-Z]{2})$/;
 /**
- * SQLSTATEs of a bad value, a broken constraint, or a value that is too large for its index. A foreign key violation (23503) is excluded, because the referenced
- * row may still arrive.
+ * SQLSTATEs of a bad value, a broken constraint, or a value that is too large for its index. A foreign key violation
+ * (23503) is excluded, because the referenced row may still arrive.
  */
 const BAD_DATA_SQLSTATE = /^(?:(?:22|23(?!503))[\dA-Z]{3}|54000)$/;
 /** SQLSTATEs with which a deferred constraint or trigger refuses a COMMIT. */

@@ -60,7 +60,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
         if any(lease.has_waited_too_long(core.loop.time()) for lease in leases):
             for lease in leases:
                 core.engine.submit(worker.leasing.release, lease)
-            raise asyncio.CancelledError
+            raise asyncio.CancelledError  # A cancelled handler has no outcomes to settle.
         worker.enter_handler()
         try:
             return outcomes_of(await handler(tuple(tasks)), len(tasks))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from scrapy import Request
 from scrapy.downloadermiddlewares.defaultheaders import DefaultHeadersMiddleware
 from scrapy.downloadermiddlewares.downloadtimeout import DownloadTimeoutMiddleware
+from scrapy.downloadermiddlewares.httpproxy import HttpProxyMiddleware
 from scrapy.downloadermiddlewares.useragent import UserAgentMiddleware
 
 if TYPE_CHECKING:
@@ -34,8 +35,9 @@ def drop_defaults(request: Request, crawler: Crawler) -> None:
     for name, value in defaults.meta.items():
         if request.meta.get(name) == value:
             del request.meta[name]
-    # Scrapy marks a proxy that comes from the environment.
-    if request.meta.pop("_scheme_proxy", None):
-        request.meta.pop("proxy", None)
-        request.meta.pop("_auth_proxy", None)
+    # Scrapy marks a proxy that comes from the environment. The mark stays if a middleware chooses another one.
+    proxies = [url for one in middlewares if type(one) is HttpProxyMiddleware for _, url in one.proxies.values()]
+    if request.meta.get("_scheme_proxy") and request.meta.get("proxy") in proxies:
+        for name in ("proxy", "_scheme_proxy", "_auth_proxy"):
+            request.meta.pop(name, None)
         request.headers.pop("Proxy-Authorization", None)
