@@ -4,13 +4,14 @@
  * after the first zstd frame, and in a truncated zstd frame.
  */
 import type { Transform } from 'node:stream';
+import { setImmediate } from 'node:timers/promises';
 import zlib from 'node:zlib';
-import { eventLoopYielder } from '../../api/event-loop-yielder.ts';
 import { UnrecoverableError } from '../../client/errors.ts';
 import type { ByteReader } from './byte-reader.ts';
 
 const CHUNK_BYTES = 65_536;
-const yieldToEventLoop = eventLoopYielder();
+/** Small members of gzip need no I/O. Without a turn of the event loop, millions of them would starve timers and signals. */
+const MEMBERS_PER_TURN = 100;
 
 const damaged = (format: string, reason: string): Error =>
   new UnrecoverableError(`The ${format} data is damaged: ${reason}.`);
@@ -60,7 +61,9 @@ export const isGzip = (head: Buffer): boolean => head[0] === 0x1f && head[1] ===
 
 /** Reads all members of a gzip file (RFC 1952). Zeros between and after them are padding. */
 export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> {
+  let members = 0;
   do {
+    if (++members % MEMBERS_PER_TURN === 0) await setImmediate();
     await skipGzipHeader(source);
     let [crc, size] = [0, 0];
     for await (const chunk of inflate(source)) {
@@ -75,8 +78,6 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
 
 /** Decompresses the data of one member, and leaves the bytes after it in `source`. */
 async function* inflate(source: ByteReader): AsyncGenerator<Buffer, void> {
-  // Small members need no I/O, so millions of them would starve timers and signals.
-  await yieldToEventLoop();
   const small = inflateSmall(await source.peek(1));
   if (small !== null) {
     await source.take(small.engine.bytesWritten);
