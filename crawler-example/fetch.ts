@@ -8,6 +8,8 @@ import { normaliseUrl } from './url.ts';
 
 /** The name of the crawler in its user agent and in robots.txt. */
 export const PRODUCT = 'ebbmark-crawler';
+/** As in wget. */
+const HEADER_BYTES = 64 * 1024;
 const MAX_RETRY_AFTER_MS = 3_600_000;
 /** Errors of a connection that an outage of the host or of the network causes. An unknown name is not among them. */
 const OUTAGE_CODE = /^(ECONN|E(HOST|NET)(UNREACH|DOWN)|ETIMEDOUT|EPIPE|EAI_AGAIN|UND_ERR_(SOCKET|CONNECT_TIMEOUT))/;
@@ -64,7 +66,10 @@ export class PageError extends Error {
 }
 
 export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: limit = 5 << 20 }: FetchOptions): Get {
-  const dispatcher = new Agent({ connect: reportingResets(guardedConnector(allowPrivate)) });
+  const dispatcher = new Agent({
+    connect: reportingResets(guardedConnector(allowPrivate)),
+    maxHeaderSize: HEADER_BYTES,
+  });
   const agent = `${PRODUCT}/0.1${contact ? ` (+${contact})` : ''}`;
   // Some firewalls refuse a request without `accept`.
   const sent = { 'user-agent': agent, accept: '*/*', 'accept-encoding': 'gzip' };

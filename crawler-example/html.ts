@@ -57,17 +57,20 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
   let inside: 'title' | 'style' | null = null;
   let nesting = 0;
   const maxNesting = Math.min(MAX_NESTING, Math.floor(MAX_NESTING_TIMES_END_TAGS / countEndTags(html)));
+  const deadline = performance.now() + maxMs;
   const parser = new Parser({
     onopentag(tag, attributes) {
       if (++nesting > maxNesting) {
         error = `elements are nested more than ${maxNesting} deep`;
         parser.pause();
       }
-      const { href, name = '', content } = attributes;
+      const { href, name = '', content, srcdoc } = attributes;
       inside = tag === 'style' || (tag === 'title' && title === '') ? tag : null;
       if (tag === 'base') base ??= href;
       if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
-      if (hrefs.size <= MAX_LINKS) for (const link of elementLinks(tag, attributes)) hrefs.add(link);
+      if (hrefs.size > MAX_LINKS) return;
+      const framed = srcdoc === undefined ? [] : parseHtml(srcdoc, [], deadline - performance.now()).hrefs;
+      for (const link of [...elementLinks(tag, attributes), ...framed]) hrefs.add(link);
     },
     ontext(text) {
       if (inside === 'title') title += text;
@@ -78,9 +81,11 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
       inside = null;
     },
   });
-  // Browsers accept `--!>` and `</script/>` as ends. The parser would miss them, and skip the rest of the page.
-  const text = html.replaceAll('--!>', '-->').replace(/(<\/[a-z]+)\/>/gi, '$1>');
-  const deadline = performance.now() + maxMs;
+  // Browsers accept `--!>` and `</script/>` as ends, and end CDATA at the first `>`. The parser would skip the rest of the page.
+  const text = html
+    .replaceAll('--!>', '-->')
+    .replaceAll('<![CDATA[', '<![')
+    .replace(/(<\/[a-z]+)\/>/gi, '$1>');
   for (let at = 0; at < text.length && error === undefined; at += SLICE_CHARS) {
     if (performance.now() < deadline) parser.write(text.slice(at, at + SLICE_CHARS));
     else error = `parsing took more than ${maxMs} ms`;

@@ -173,6 +173,13 @@ describe('readLinks', () => {
     expect(parse(Buffer.from('\uFEFF<a href="?ä">', 'utf16le')).links).toEqual([`${URL_}?%C3%A4`]);
   });
 
+  it('finds links in srcdoc, and after CDATA without an end', () => {
+    expect(parse(`<iframe srcdoc="<img src='/a'>"></iframe><![CDATA[ x ><a href="/b">`).links).toEqual([
+      'http://docs.test/a',
+      'http://docs.test/b',
+    ]);
+  });
+
   it('reports a cut sitemap, and a page that takes too long to parse', () => {
     expect(parse('<urlset><url><loc>/a</loc></url><url><lo').error).toBe('the sitemap ends too early');
     expect(parse('<urlset xmlns="x"/>').error).toBeNull();
