@@ -61,9 +61,11 @@ class Feeds:
         for exporter in self._exporters:
             if len(exporter.slots) < len(exporter.feeds):  # pyright: ignore[reportUnknownMemberType, reportUnknownArgumentType]
                 raise OSError("Scrapy could not open the feed; its log above says why")
+            # The item that fills a batch replaces its slot. Before 2.18, Scrapy closes that file only at the end.
+            slots = list(exporter.slots)
             exporter.item_scraped(item, self._spider)
-            for slot in exporter.slots:
-                if slot.file is not None and "postprocessing" not in slot.feed_options:
+            for slot in slots:
+                if slot.file is not None and "postprocessing" not in slot.feed_options and not slot.file.closed:
                     slot.file.flush()
 
 
@@ -92,6 +94,8 @@ def _prepare(uri: str, options: dict[str, Any], is_resumed: bool, is_stock_csv: 
         raise ValueError(f"{uri} has the items of pages that this crawl will not fetch again; append with -o, not -O")
     if has_items and options["format"] in _DOCUMENTS:
         raise ValueError(f"{uri} is a complete document, and appending would spoil it; name another file with -o")
+    if has_items and options["format"] == "csv" and options["batch_item_count"]:
+        raise ValueError(f"{uri} would get a second header; give each run its own files, with %(batch_time)s")
     is_stream = (path is not None or scheme == "stdout") and "postprocessing" not in options
     # The files of batches share their options, so a single one cannot go without a header.
     is_table = options["format"] == "csv" and not options["batch_item_count"]
