@@ -80,6 +80,11 @@ def retry(self, word):
     raise self.retry(exc=OSError("busy"), countdown=0)
 
 @app.task
+def throw(name):
+    note(name)
+    raise {"exit": SystemExit(1), "cancel": asyncio.CancelledError(), "memory": MemoryError()}[name]
+
+@app.task
 def ignore(word):
     raise Ignore
 
@@ -170,6 +175,14 @@ def test_a_task_that_kills_its_worker(server: Server, topic: str, is_long: bool)
     with working("tasks", topic, "--concurrency", "1"):
         eventually(lambda: [task["state"] for task in server.tasks(topic)] == ["dead"])
     assert len(notes()) == 5
+
+
+def test_a_task_that_raises_no_ordinary_error_frees_its_lease_and_its_slot(server: Server, topic: str) -> None:
+    server.call("PUT", f"/v1/topics/{topic.replace('/', '%2F')}", {"maxAttempts": 2})
+    publish(f"for name in ('exit', 'cancel', 'memory'): throw.apply_async([name], queue='{topic}')")
+    with working("tasks", topic, "--pool", "threads", "--concurrency", "1"):
+        eventually(lambda: [task["state"] for task in server.tasks(topic)] == ["dead"] * 3)
+    assert Counter(word for _, _, word in notes()) == {"exit": 2, "cancel": 2, "memory": 1}
 
 
 def test_a_killed_worker_loses_no_task(topic: str, is_long: bool, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -85,12 +85,15 @@ class _Attempt:
 
     # ── the task ends first ─────────────────────────────────────────────────────────────────────────────────────────
 
-    def _on_success(self, proceed: Callable[..., None], *arguments: object, **options: object) -> None:
+    def _on_success(self, proceed: Callable[..., None], outcome: Any, **options: object) -> None:
         """The pool also calls this for a task that has raised. Celery then calls `on_failure`."""
         if self._lease.signal.aborted:
             self._discard()
+        elif hasattr(outcome, "exception"):
+            # The pools without processes pass a task's `BaseException` in a form that Celery cannot unpack.
+            self._request.on_failure(outcome)
         else:
-            proceed(*arguments, **options)
+            proceed(outcome, **options)
 
     def _on_failure(self, proceed: Callable[..., None], einfo: Any, *arguments: object, **options: object) -> None:
         if self._lease.signal.aborted:
@@ -103,11 +106,25 @@ class _Attempt:
             task = self._request.task
             # With these settings, Celery acknowledges a lost task only if it has a result or a retry.
             recovers = task.reject_on_worker_lost or getattr(task, "retry_on_worker_lost", False)
-            is_lost = isinstance(error, (self._errors.WorkerLostError, SystemExit, KeyboardInterrupt))
+            has_exited = isinstance(error, (SystemExit, KeyboardInterrupt))
             self._request.message.failure = getattr(einfo, "ebbmark_failure", None) or error_fields(error)
-            if not (is_lost and recovers):
+            if not (recovers and (has_exited or isinstance(error, self._errors.WorkerLostError))):
                 self._reject_instead_of_acknowledging()
-        proceed(einfo, *arguments, **options)
+            if has_exited:
+                einfo = self._as_lost_worker(error)
+        try:
+            proceed(einfo, *arguments, **options)
+        except Exception as unhandled:
+            # Celery raises a task's MemoryError again, without settling the task. Its lease would last for ever.
+            log.error("failed to handle the failure of task %s: %r", self._request.humaninfo(), unhandled)
+            self._request.reject()
+
+    def _as_lost_worker(self, error: BaseException) -> Any:
+        """Before 5.7, Celery takes the exit of a task's process for an ordinary failure, and acknowledges the task."""
+        try:
+            raise self._errors.WorkerLostError(f"the task ended its process: {error!r}")
+        except self._errors.WorkerLostError:
+            return import_module("billiard.einfo").ExceptionInfo()
 
     def _on_timeout(self, proceed: Callable[..., None], soft: bool, timeout: float) -> None:
         if not soft:
