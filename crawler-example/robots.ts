@@ -29,6 +29,19 @@ const robotsParser = robotsParserModule as unknown as (
   text: string,
 ) => { isAllowed(url: string, agent: string): boolean | undefined; getCrawlDelay(agent: string): number | undefined };
 
+/**
+ * Rules and URLs must have one encoding (§2.2.2). The parser encodes a rule with `encodeURI`, and takes a URL as it is. A
+ * `*` or `$` in a URL is no special character (§2.2.3).
+ */
+const RAW_IN_RULE = /'|\$(?!$)/g;
+const RAW_IN_URL = /['$*[\]{}|^`\\]/g;
+const percentEncode = (character: string): string => `%${character.charCodeAt(0).toString(16).toUpperCase()}`;
+
+function comparable(url: string): string {
+  const { origin } = new URL(url);
+  return origin + url.slice(origin.length).replace(RAW_IN_URL, percentEncode);
+}
+
 export function parseRobots(origin: string, text: string): RobotsRules {
   const lines: string[] = [];
   const sitemaps: string[] = [];
@@ -42,7 +55,7 @@ export function parseRobots(origin: string, text: string): RobotsRules {
     if (key === 'user-agent') lines.push(`user-agent: ${/^(?:\*|[a-z_-]+)/i.exec(value)?.[0] ?? value}`);
     else if (key === 'allow' || key === 'disallow') {
       // Paths are compared after decoding unreserved characters (§2.2.2). url.ts does the same for URLs.
-      lines.push(`${key}: ${normaliseEscapes(value)}`);
+      lines.push(`${key}: ${normaliseEscapes(value).replace(RAW_IN_RULE, percentEncode)}`);
       if (value.includes('*')) wildcards += value.length;
     } else if (key === 'crawl-delay') lines.push(`${key}: ${value}`);
     else if (key === 'sitemap' && value !== '') sitemaps.push(value);
@@ -53,7 +66,7 @@ export function parseRobots(origin: string, text: string): RobotsRules {
     // If the patterns are too long to match, nothing is allowed. That is the safe choice.
     allows: (url) =>
       wildcards <= WILDCARD_CHARS &&
-      (new URL(url).pathname === '/robots.txt' || parsed.isAllowed(url, PRODUCT) !== false),
+      (new URL(url).pathname === '/robots.txt' || parsed.isAllowed(comparable(url), PRODUCT) !== false),
     crawlDelayMs: delay === undefined || !(delay > 0) ? null : Math.min(Math.ceil(delay * 1000), CRAWL_DELAY_MS),
     sitemaps: sitemaps.flatMap((url) => normaliseUrl(url, origin) ?? []),
   };

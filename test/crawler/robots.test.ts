@@ -13,6 +13,11 @@ describe('parseRobots', () => {
     ['User-agent: *\nDisallow:', '/x', true],
     ['User-agent: *\nDisallow: /x', '/xy', false],
     ['User-agent: *\nDisallow: /x', '/y/x', true],
+    ['User-agent: *\nDisallow: /*?f[', '/x?f[0]=a', false],
+    ['User-agent: *\nDisallow: /*|', '/x?a|b', false],
+    ["User-agent: *\nDisallow: /*?q='", "/x?q='a", false],
+    ['User-agent: *\nDisallow: /a%2A', '/a*', false],
+    ['User-agent: *\nDisallow: /a$b', '/a$b', false],
     // The longest match wins. At equal lengths, Allow wins.
     ['User-agent: *\nDisallow: /x\nAllow: /x/y', '/x/y/z', true],
     ['User-agent: *\nAllow: /x\nDisallow: /x/y', '/x/y/z', false],
