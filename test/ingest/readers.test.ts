@@ -76,10 +76,12 @@ describe('http', () => {
   let isRanged = true;
   let rangeBytes = Infinity;
   let exports = 0;
+  let latest = 0;
   let body = Buffer.from('1\n2\n3\n');
   beforeAll(async () => {
     server = createServer((request, response) => {
       if (request.url === '/moved') return void response.writeHead(302, { location: '/data' }).end();
+      if (request.url === '/latest') return void response.writeHead(302, { location: `/data-${++latest}` }).end();
       if (request.url!.startsWith('/bucket/brotli')) {
         return void response.writeHead(200, { 'content-encoding': 'br' }).end(brotliCompressSync('1\n'));
       }
@@ -103,6 +105,11 @@ describe('http', () => {
   });
   afterAll(() => new Promise((resolve) => server.close(resolve)));
 
+  it('resumes no other target of a redirect, even with the same ETag', async () => {
+    const [first] = await read(http({ format: lines() }), `${url}/latest`);
+    await expect(read(http({ format: lines() }), `${url}/latest`, first!.next)).rejects.toThrow('has changed');
+  });
+
   it('sends its headers to no other origin', async () => {
     const keys: unknown[] = [];
     const note = (request: IncomingMessage) => void keys.push(request.headers['x-api-key']);
@@ -120,7 +127,7 @@ describe('http', () => {
     const steps = await read(http({ format: lines() }), `${url}/moved`);
     expect(steps.map(({ record }) => record)).toEqual(['1', '2', '3']);
     for (const [i, { next }] of steps.entries()) {
-      expect(await read(http({ format: lines() }), `${url}/data`, next)).toEqual(steps.slice(i + 1));
+      expect(await read(http({ format: lines() }), `${url}/moved`, next)).toEqual(steps.slice(i + 1));
     }
   });
 

@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto';
 import { Agent, type Dispatcher, request } from 'undici';
 import { UnrecoverableError } from '../../client/errors.ts';
 import { checkFields } from '../../core/fields.ts';
@@ -7,6 +8,11 @@ import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by
 export interface HttpOptions<R> extends ReaderOptions<R> {
   /** Sent with each request, for example `{ authorization: 'Bearer …' }`, but not after a redirect to another origin. */
   readonly headers?: Readonly<Record<string, string>>;
+}
+
+interface Answer extends Dispatcher.ResponseData {
+  /** The path at which the redirects have ended. Null: there was no redirect. */
+  readonly target: string | null;
 }
 
 const REDIRECTS = [300, 301, 302, 303, 307, 308];
@@ -22,7 +28,7 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
     if (!/^https?:/i.test(uri) || !URL.canParse(uri)) {
       throw new UnrecoverableError(`${uri} is not an http address; for example: https://example.org/a.csv`);
     }
-    const get = async (from: number, url = new URL(uri), redirects = 0): Promise<Dispatcher.ResponseData> => {
+    const get = async (from: number, url = new URL(uri), redirects = 0): Promise<Answer> => {
       const headers = {
         // Any header may hold a secret. undici's own redirects would keep all but `authorization` and `cookie`.
         ...(url.origin === new URL(uri).origin && options.headers),
@@ -32,7 +38,8 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
       };
       const answer = await request(url, { dispatcher, signal, headers });
       const [location] = [answer.headers.location].flat();
-      if (!REDIRECTS.includes(answer.statusCode) || !location || redirects === MAX_REDIRECTS) return answer;
+      if (!REDIRECTS.includes(answer.statusCode) || !location || redirects === MAX_REDIRECTS)
+        return { ...answer, target: redirects === 0 ? null : url.pathname };
       await answer.body.dump();
       return get(from, new URL(location, url), redirects + 1);
     };
@@ -79,9 +86,11 @@ function errorOf(uri: string, answer: Dispatcher.ResponseData, start: number, is
 }
 
 /** The version of a page, URL-encoded. Empty if the server sends neither an ETag nor a usable Last-Modified. */
-function versionOf({ headers }: Dispatcher.ResponseData): string {
+function versionOf({ headers, target }: Answer): string {
   // Ignores Last-Modified under `no-store`. Such a page is usually generated, and the header is just the time of the
   // request.
   const isGenerated = /\bno-store\b/i.test(String(headers['cache-control']));
-  return encodeURIComponent(String(headers.etag ?? (isGenerated ? '' : (headers['last-modified'] ?? ''))));
+  const version = encodeURIComponent(String(headers.etag ?? (isGenerated ? '' : (headers['last-modified'] ?? ''))));
+  // Two targets can have the same ETag. Their hosts and queries do not count, because mirrors and signatures vary.
+  return version === '' || target === null ? version : `${version}-${hash('sha1', target, 'base64url')}`;
 }
