@@ -46,7 +46,7 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
     )
     .raw();
   const describe = () => {
-    const types = new Map(columns.all(layout.table));
+    const types = new Map(columns.all(layout.table).map(([name, type]) => [name, sqliteType(type)]));
     return { types, rowOf: rowMaker(layout, [...types.keys()]) };
   };
   // Refuses a wrong table or column at the start.
@@ -76,8 +76,23 @@ const NUMBER = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?$/;
 const NUMBER_TYPE =
   /\b(?:(?:U|TINY|SMALL|MEDIUM|BIG)?INT(?:EGER)?|REAL|FLOAT|DOUBLE|NUM(?:ERIC|BER)?|DEC(?:IMAL)?|BOOL(?:EAN)?|MONEY)\d*\b/i;
 
+/** The declared type of a column, and what follows from it. */
+interface SqliteType {
+  readonly name: string;
+  readonly affinity: 'NUMERIC' | 'TEXT' | 'BLOB' | 'REAL';
+  readonly isJson: boolean;
+  readonly isForNumbers: boolean;
+}
+
+const sqliteType = (name: string): SqliteType => ({
+  name,
+  affinity: affinityOf(name),
+  isJson: /JSON/i.test(name),
+  isForNumbers: NUMBER_TYPE.test(name),
+});
+
 /** The affinity of a declared type (https://sqlite.org/datatype3.html, 3.1). INTEGER converts like NUMERIC. */
-function affinityOf(type: string): 'NUMERIC' | 'TEXT' | 'BLOB' | 'REAL' {
+function affinityOf(type: string): SqliteType['affinity'] {
   if (/INT/i.test(type)) return 'NUMERIC';
   if (/CHAR|CLOB|TEXT/i.test(type)) return 'TEXT';
   if (/^$|BLOB/i.test(type)) return 'BLOB';
@@ -88,27 +103,26 @@ function affinityOf(type: string): 'NUMERIC' | 'TEXT' | 'BLOB' | 'REAL' {
  * Converts a value for a column. By SQLite's type affinity, a numeric column turns even numeric text into a number,
  * which may round it.
  */
-function sqliteValue(value: unknown, type: string, isCsv: boolean): unknown {
+function sqliteValue(value: unknown, type: SqliteType, isCsv: boolean): unknown {
   if (value === null || value instanceof Uint8Array) return value;
   const isNumber = value instanceof JsonNumber || typeof value === 'number';
-  if (/JSON/i.test(type) && !isCsv && !isNumber) return jsonOf(value);
+  if (type.isJson && !isCsv && !isNumber) return jsonOf(value);
   const text = textOf(value);
-  const affinity = affinityOf(type);
-  if (affinity === 'TEXT') return text;
-  const isNumeric = affinity !== 'BLOB';
+  if (type.affinity === 'TEXT') return text;
+  const isNumeric = type.affinity !== 'BLOB';
   if (typeof value === 'boolean') return BigInt(value);
   if (isCsv && isNumeric && text === '') return null;
   // SQLite ignores white space around a number, and all that follows a NUL.
   if (!isNumber && !(isNumeric && NUMBER.test(text.split('\0', 1)[0]!.trim()))) return text;
-  if (text.includes('\0') || (!isNumber && !NUMBER_TYPE.test(type) && String(numberOf(text, type)) !== text)) {
-    throw new UnrecoverableError(`SQLite would make a number of ${show(text)}; use the type TEXT, not ${type}`);
+  if (text.includes('\0') || (!isNumber && !type.isForNumbers && String(numberOf(text, type)) !== text)) {
+    throw new UnrecoverableError(`SQLite would make a number of ${show(text)}; use the type TEXT, not ${type.name}`);
   }
   return numberOf(text, type);
 }
 
-function numberOf(text: string, type: string): bigint | number {
+function numberOf(text: string, type: SqliteType): bigint | number {
   const number = text.trim();
-  const isReal = affinityOf(type) === 'REAL';
+  const isReal = type.affinity === 'REAL';
   if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
     return BigInt(number);
   const float = Number(number);
