@@ -17,6 +17,7 @@ import {
   WAIT_MS,
   WORKER_BYTES,
 } from '../core/bounds.ts';
+import { checkDue } from '../core/due.ts';
 import { type ErrorCode, invalid, QueueError, show } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText, type Payload } from '../core/json.ts';
@@ -83,20 +84,6 @@ export const dueWithin = (dueAt: number | null, enqueuedAt: number, maxDelayMs: 
 /** The error for a task that would expire before it is due. */
 export const ttlTooShort = (path: string, ttlMs: number, delayMs: number): QueueError =>
   invalid(`${path}/ttlMs`, ttlMs, `longer than the delay (${delayMs} ms)`, String(delayMs + 60_000));
-
-/** When a task is due, from `delayMs` or `runAt`. Null: neither is set. */
-export function checkDue(
-  input: { readonly delayMs?: number | undefined; readonly runAt?: number | undefined },
-  now: number,
-  path: string,
-): number | null {
-  const delayMs = optionalInteger(input.delayMs, `${path}/delayMs`, 0, DELAY_MS.max);
-  const runAt = optionalInteger(input.runAt, `${path}/runAt`, 0, now + DELAY_MS.max);
-  if (delayMs !== null && runAt !== null) {
-    throw refused(`${path}/runAt`, 'runAt and delayMs cannot be combined; for example: {"delayMs": 60000}');
-  }
-  return delayMs !== null ? now + delayMs : runAt;
-}
 
 function checkOnDuplicate(value: unknown, path: string): OnDuplicate {
   if (value === undefined) return 'keep';

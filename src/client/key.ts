@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { keyIdOf } from '../core/api-key.ts';
-import { QueueError } from '../core/errors.ts';
+import { refused } from '../core/errors.ts';
 
 /**
  * Reads the API key from EBBMARK_KEY, or from the file that EBBMARK_KEY_FILE names.
@@ -29,6 +29,3 @@ function contentOf(path: string): string {
     throw refused('EBBMARK_KEY_FILE', `${JSON.stringify(path)} cannot be read: ${(error as Error).message}`);
   }
 }
-
-const refused = (path: string, message: string): QueueError =>
-  new QueueError('invalid-input', `${path}: ${message}`, [{ path, message }]);

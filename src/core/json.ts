@@ -1,4 +1,4 @@
-import { QueueError, show, textOfError } from './errors.ts';
+import { refused, show, textOfError } from './errors.ts';
 
 /**
  * Returns the JSON text of a value. Throws if JSON would lose data: `JSON.stringify` writes NaN as null and a Map as {}, and
@@ -18,18 +18,15 @@ export function jsonText(value: unknown, path: string): string {
     const [message = ''] = textOfError(error).split('\n');
     // Finds the path of the BigInt. `faultOf` visits values in the order of JSON.stringify, so it stops before any cycle.
     if (message.includes('BigInt')) fault = faultOf(value);
-    if (fault === null) throw refusal(path, `it cannot be written as JSON: ${message}; for example: {"n": 1}`);
+    if (fault === null) throw refused(path, `it cannot be written as JSON: ${message}; for example: {"n": 1}`);
   }
   if (fault !== null) {
-    throw refusal(path + fault.path, `${fault.what} is not a JSON value; for example: ${fault.instead}`);
+    throw refused(path + fault.path, `${fault.what} is not a JSON value; for example: ${fault.instead}`);
   }
   if (text === undefined)
-    throw refusal(path, 'undefined is not a JSON value; for example: {"n": 1}, or null for nothing');
+    throw refused(path, 'undefined is not a JSON value; for example: {"n": 1}, or null for nothing');
   return text;
 }
-
-const refusal = (path: string, message: string): QueueError =>
-  new QueueError('invalid-input', `${path}: ${message}`, [{ path, message }]);
 
 /** A value that JSON cannot hold. */
 interface Fault {

@@ -3,6 +3,7 @@ import { trace } from '@opentelemetry/api';
 import type { TaskInput, TaskPayload } from '../api/queue.ts';
 import { type WithUnits, withoutUnits } from '../client/with-units.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
+import { checkDue } from '../core/due.ts';
 import { invalid, QueueError } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
@@ -47,12 +48,13 @@ export function taskText(topic: string, payload: TaskPayload, options: OutboxOpt
   if (size > max)
     throw new QueueError('payload-too-large', `the payload has ${size} bytes; at most ${max} are allowed`);
   const { delayMs, ...others } = withoutUnits<PlainOptions>(options);
+  const runAt = checkDue({ ...others, delayMs }, Date.now(), '');
   const span = trace.getActiveSpan();
   const [carried] = span === undefined ? [others] : carrying([others], metadataOf(span.spanContext()));
   const stored: Stored = {
     topic,
     ...carried,
-    ...(delayMs === undefined ? {} : { runAt: Date.now() + delayMs }),
+    ...(runAt !== null && { runAt }),
     ...(isBytes ? { bytes: Buffer.from(payload).toString('base64') } : { payload }),
   };
   return jsonText(stored, '');

@@ -7,6 +7,8 @@ test('an invalid task is refused before the transaction commits', () => {
   for (const onDuplicate of ['again', 'debounce', 'replace'] as const) {
     expect(() => taskText('mail', 1, { messageId: 'a', onDuplicate })).toThrow('the relay may repeat a call');
   }
+  expect(() => taskText('mail', 1, { delayMs: 1, runAt: 7 })).toThrow('cannot be combined');
+  expect(() => taskText('mail', 1, { delayMs: -1 })).toThrow('/delayMs');
   expect(() => taskText('mail', 1, { prio: 1 } as never)).toThrow('"prio" is not');
   expect(() => taskText('mail', 'x'.repeat(17 * 2 ** 20))).toThrow('payload-too-large');
 });

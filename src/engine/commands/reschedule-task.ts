@@ -1,7 +1,7 @@
 /** Changes the priority or the due time of a waiting task. */
 
 import type { Queue, TaskInfo } from '../../api/queue.ts';
-import { checkDue } from '../../api/validate.ts';
+import { checkDue } from '../../core/due.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { messageIdKey } from '../../core/message-keys.ts';
 import { priorityFault } from '../../core/priority.ts';
