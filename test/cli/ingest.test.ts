@@ -117,11 +117,15 @@ test.skipIf(noPostgres !== null)(
     expect(rows.map(({ data }) => data).sort()).toEqual(['{"id":"x"}', '{"id":3,"by":{"name":"\\u0000"}}'].sort());
     // A column that is added while the command runs takes its field. JSON keeps its types in a domain and in an array.
     const table = await openTable(settings.into.database, { table: 'Logs.events', columns: null, isCsv: false });
-    await pool.query('CREATE DOMAIN doc AS jsonb; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[]');
+    await pool.query(
+      'CREATE DOMAIN doc AS jsonb; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[], ADD raw bytea',
+    );
     const added = { note: '12', notes: ['12', [1], { a: 2 }] };
-    await table.write([{ id: 4, ...added }], pool);
+    await table.write([{ id: 4, ...added, raw: '\\x41' }], pool);
     await table.close();
-    expect((await pool.query('SELECT note, notes FROM "Logs".events WHERE id = 4')).rows).toEqual([added]);
+    expect((await pool.query('SELECT note, notes, raw FROM "Logs".events WHERE id = 4')).rows).toEqual([
+      { ...added, raw: Buffer.from('\\x41') },
+    ]);
   },
   90_000,
 );

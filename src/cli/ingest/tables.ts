@@ -7,6 +7,7 @@ import { fitsFloat, isInteger } from '../../core/json-numbers.ts';
 import { type SinkPort, UnrecoverableError } from '../../ingest/index.ts';
 import { postgres } from '../../ingest/postgres/index.ts';
 import { sqlite } from '../../ingest/sqlite/index.ts';
+import { checkText } from '../../transaction/handle.ts';
 import { CommandError, usage } from '../failure.ts';
 import { JsonNumber, jsonOf, type Layout, quoted, rowMaker, textOf } from './rows.ts';
 
@@ -144,7 +145,8 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
   // pg accepts `query_timeout` for a single query, but its types do not know that.
   const query = {
     text: `SELECT attname AS name, t.typcategory AS category,
-        coalesce(element.typoutput, t.typoutput)::text IN ('json_out', 'jsonb_out') AS "isJson"
+        coalesce(element.typoutput, t.typoutput)::text IN ('json_out', 'jsonb_out') AS "isJson",
+        coalesce(element.typoutput, t.typoutput)::text = 'byteaout' AS "isBytes"
       FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_type element ON element.oid = t.typelem
       WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum`,
     values: [table],
@@ -178,13 +180,15 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
 
 interface Column {
   readonly name: string;
-  /** `S` for strings, `A` for arrays, `U` for `bytea` and others. */
+  /** `S` for strings, `A` for arrays, `U` for JSON and others. */
   readonly category: string;
   /**
    * Whether the column holds JSON, or an array of JSON. The query checks the type's output function, so that it also
    * recognises domains over JSON.
    */
   readonly isJson: boolean;
+  /** The same for `bytea`. */
+  readonly isBytes: boolean;
 }
 
 /** Converts a value to the text that PostgreSQL parses as the type of its column. */
@@ -196,6 +200,11 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
     return value.map((item) => postgresValue(item, element, isCsv));
   }
   if (column.isJson && !(isCsv && typeof value === 'string')) return jsonOf(value);
-  // pg sends bytes in binary form, so a column for numbers would take them as its internal representation.
-  return value instanceof Uint8Array && 'US'.includes(column.category) ? value : textOf(value);
+  // pg sends bytes in binary form, so a column of another type would take them as its internal representation.
+  if (value instanceof Uint8Array && (column.isBytes || column.category === 'S')) return value;
+  const text = textOf(value);
+  if (!column.isBytes) return text;
+  // As a text for `bytea`, a backslash would begin an escape.
+  checkText(text);
+  return Buffer.from(text);
 }
