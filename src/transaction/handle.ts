@@ -9,14 +9,18 @@ import { show } from '../core/errors.ts';
 
 type Method = (...args: unknown[]) => unknown;
 
-/** Routes each method call of `target` through `intercept`. A method that returns `target` returns the proxy instead. */
+/**
+ * Routes each method call of `target` through `intercept`. A method that returns `target` returns the proxy instead.
+ * @param fields replace the target's fields of the same names
+ */
 export function intercepted<T extends object>(
   target: T,
   intercept: (method: string | symbol, args: readonly unknown[], call: Method) => unknown,
+  fields: object = {},
 ): T {
   const proxy = new Proxy(target, {
     get(_, name) {
-      const member: unknown = Reflect.get(target, name);
+      const member: unknown = Reflect.get(Object.hasOwn(fields, name) ? fields : target, name);
       if (typeof member !== 'function' || name === 'constructor') return member;
       return (...args: unknown[]) => {
         const answer = intercept(name, args, (member as Method).bind(target));

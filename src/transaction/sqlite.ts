@@ -118,17 +118,22 @@ export function lend<D extends SqliteDatabase, A>(
     if (!isLent || !database.inTransaction) throw transactionEnded();
     lock.openBriefly();
   };
-  const handle = intercepted(database, (method, args, call) => {
+  const lendStatement = (statement: SqliteStatement): SqliteStatement =>
+    intercepted(
+      statement,
+      (action, values, run) => {
+        enter();
+        for (const value of values) checkText(isNamedParameters(value) ? Object.values(value) : value);
+        const result = run(...values);
+        if (action === 'iterate') iterators.add(result as Iterator<unknown>);
+        return result;
+      },
+      { database: handle },
+    );
+  const handle: D = intercepted(database, (method, args, call) => {
     enter();
     checkStatement(args[0]);
-    if (method !== 'prepare') return call(...args);
-    return intercepted(call(...args) as SqliteStatement, (action, values, run) => {
-      enter();
-      for (const value of values) checkText(isNamedParameters(value) ? Object.values(value) : value);
-      const result = run(...values);
-      if (action === 'iterate') iterators.add(result as Iterator<unknown>);
-      return result;
-    });
+    return method === 'prepare' ? lendStatement(call(...args) as SqliteStatement) : call(...args);
   });
   const end = (answer: A): A => {
     takeBack();

@@ -58,6 +58,13 @@ describe('one bad record among good ones', () => {
       (texts, transaction) =>
         texts.map((text) => (text === 'a 5' ? transaction.exec('COMMIT') : insert(transaction, text))),
     ],
+    'makes write commit through the database of a statement': [
+      '',
+      (texts, transaction) =>
+        texts.map((text) =>
+          text === 'a 5' ? transaction.prepare('SELECT 1').database.exec('COMMIT') : insert(transaction, text),
+        ),
+    ],
     'makes write commit after another statement': [
       '',
       (texts, transaction) =>
