@@ -85,6 +85,8 @@ describe('http', () => {
       if (request.url!.startsWith('/bucket/brotli')) {
         return void response.writeHead(200, { 'content-encoding': 'br' }).end(brotliCompressSync('1\n'));
       }
+      if (request.url === '/raw') return void request.socket.end('HTTP/1.1 302 Found\r\nlocation: /日\r\n\r\n');
+      if (request.url === '/%E6%97%A5') return void response.end('day');
       if (request.url === '/cut') return void request.socket.end('HTTP/1.0 200 OK\r\n\r\n1\n2');
       if (request.url!.startsWith('/bucket/damaged')) {
         return void response.writeHead(200, { 'x-amz-checksum-crc32': 'AAAAAA==' }).end('1\n');
@@ -108,6 +110,10 @@ describe('http', () => {
   it('resumes no other target of a redirect, even with the same ETag', async () => {
     const [first] = await read(http({ format: lines() }), `${url}/latest`);
     await expect(read(http({ format: lines() }), `${url}/latest`, first!.next)).rejects.toThrow('has changed');
+  });
+
+  it('follows a Location header in raw UTF-8', async () => {
+    expect(await read(http({ format: lines() }), `${url}/raw`)).toMatchObject([{ record: 'day' }]);
   });
 
   it('sends its headers to no other origin', async () => {

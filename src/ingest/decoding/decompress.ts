@@ -16,6 +16,9 @@ const MEMBERS_PER_TURN = 100;
 const damaged = (format: string, reason: string): Error =>
   new UnrecoverableError(`The ${format} data is damaged: ${reason}.`);
 
+const windowTooLarge = (): Error =>
+  new UnrecoverableError('The zstd data needs a window above 128 MiB; compress it without --long.');
+
 async function takeAll(source: ByteReader, count: number, format: string): Promise<Buffer> {
   const bytes = await source.take(count);
   if (bytes.length < count) throw damaged(format, 'it ends too early');
@@ -51,7 +54,8 @@ async function* decode(
   try {
     yield* decoder as AsyncIterable<Buffer>;
   } catch (error) {
-    failures.push(damaged(format, (error as Error).message));
+    const { code, message } = error as NodeJS.ErrnoException;
+    failures.push(code === 'ZSTD_error_frameParameter_windowTooLarge' ? windowTooLarge() : damaged(format, message));
   }
   if (failures.length > 0) throw failures[0];
   return last.subarray(last.length - (written - decoder.bytesWritten));

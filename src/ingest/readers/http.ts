@@ -41,7 +41,8 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
       if (!REDIRECTS.includes(answer.statusCode) || !location || redirects === MAX_REDIRECTS)
         return { ...answer, target: redirects === 0 ? null : url.pathname };
       await answer.body.dump();
-      return get(from, new URL(location, url), redirects + 1);
+      // undici decodes headers as Latin-1, but servers send raw UTF-8.
+      return get(from, new URL(Buffer.from(location, 'latin1').toString(), url), redirects + 1);
     };
     // Starts one byte early, because a server refuses a range that begins exactly at the end of the content.
     const start = Math.max(0, offset - 1);
