@@ -69,8 +69,9 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
       if (tag === 'base') base ??= href;
       if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
       if (hrefs.size > MAX_LINKS) return;
-      const framed = srcdoc === undefined ? [] : parseHtml(srcdoc, [], deadline - performance.now()).hrefs;
-      for (const link of [...elementLinks(tag, attributes), ...framed]) hrefs.add(link);
+      const framed = srcdoc === undefined ? null : parseHtml(srcdoc, [], deadline - performance.now());
+      error ??= framed?.error;
+      for (const link of [...elementLinks(tag, attributes), ...(framed?.hrefs ?? [])]) hrefs.add(link);
     },
     ontext(text) {
       if (inside === 'title') title += text;
@@ -137,7 +138,9 @@ export function cssLinks(css: string): string[] {
   // In `image-set()`, a string is a URL, unless it is the argument of `type()`.
   const plain = css
     .replace(/(?<![\w/-])type\([^()]*\)/gi, '')
-    .replace(/image-set\([^()]*/gi, (set) => set.replace(/"[^"]*"|'[^']*'/g, 'url($&)'));
+    .replace(/image-set\([^()]*(?:\([^()]*\)[^()]*){0,16}/gi, (set) =>
+      set.replace(/(?:url\(\s*)?("[^"]*"|'[^']*')/gi, 'url($1)'),
+    );
   return firstLinks(plain.matchAll(CSS_TOKEN), ([, double, single, bare]) => double || single || bare).map(unescapeCss);
 }
 
@@ -162,6 +165,7 @@ const unescapeCss = (text: string): string =>
 
 /** The target of a Refresh header, such as `5; url=next.html`, if it has one. */
 export function refreshLinks(value: string): string[] {
-  const target = /^\s*[\d.]+[\s;,]+(?:url\s*=\s*)?["']?([^"']*)/i.exec(value)?.[1];
+  const [, quote, rest] = /^\s*[\d.]+[\s;,]+(?:url\s*=\s*)?(["']?)([\s\S]*)/i.exec(value) ?? [];
+  const target = quote ? rest!.split(quote, 1)[0] : rest;
   return target ? [target] : [];
 }

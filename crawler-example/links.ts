@@ -39,7 +39,9 @@ export function readLinks(
   // Browsers also take a response without a type as HTML, if it begins with a tag.
   const type = [headers['content-type']].flat().at(-1) || (/^(\xef\xbb\xbf)?\s*</.test(start) ? 'text/html' : '');
   // Servers send sitemaps with all kinds of names and content types, so the root element decides.
-  const sniffed = start.replace(/<!--[\s\S]*?(?:-->|$)|<html[\s>][\s\S]*/gi, '').slice(0, SNIFFED_BYTES);
+  const sniffed = start
+    .replace(/<!--[\s\S]*?(?:-->|$)|<(?:html|!doctype html|head|body|script)[\s>][\s\S]*/gi, '')
+    .slice(0, SNIFFED_BYTES);
   const readSitemap = sitemapReader(sniffed, isNamedSitemap);
   const isSitemap = readSitemap !== null;
   const bytes = isSitemap && unzipped ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;

@@ -20,7 +20,8 @@ export function warcRecord(url: string, { status, headers, body, isTruncated }: 
     `WARC-Record-ID: <urn:uuid:${randomUUID()}>`,
     `WARC-Date: ${new Date().toISOString()}`,
     `WARC-Target-URI: ${url}`,
-    ...(isTruncated ? ['WARC-Truncated: length'] : []),
+    // The crawler reads no body of a redirect or an error.
+    ...(isTruncated || status >= 300 ? [`WARC-Truncated: ${isTruncated ? 'length' : 'unspecified'}`] : []),
     'Content-Type: application/http; msgtype=response',
     `Content-Length: ${http.length + body.length}`,
   ]);

@@ -30,6 +30,9 @@ describe('readLinks', () => {
 
   it.each([
     '<html><meta name=description content="The <urlset> element"><a href=x>',
+    '<!doctype html><script>"<urlset "</script><a href=x>',
+    `<p style='background: image-set(url("data:,") 1x, "x" 2x)'>`,
+    `<p style='background: image-set("data:," 1x, url("x") 2x)'>`,
     '<urlset><url><loc >x</loc></url></urlset>',
     '<area href=x>',
     '<frameset><frame src=x></frameset>',
@@ -180,6 +183,10 @@ describe('readLinks', () => {
     ]);
   });
 
+  it('ends the target of a refresh only at the quote that began it', () => {
+    expect(parse(`<meta http-equiv=refresh content="0;url=/it's">`).links).toEqual(["http://docs.test/it's"]);
+  });
+
   it('reports a cut sitemap, and a page that takes too long to parse', () => {
     expect(parse('<urlset><url><loc>/a</loc></url><url><lo').error).toBe('the sitemap ends too early');
     expect(parse('<urlset xmlns="x"/>').error).toBeNull();
@@ -197,6 +204,7 @@ describe('readLinks', () => {
     });
     // Each end tag that matches no element costs a search through all open elements.
     expect(parse('<b>'.repeat(4_999) + '</i>'.repeat(1_000_000)).error).toBe('elements are nested more than 500 deep');
+    expect(parse(`<iframe srcdoc="${'<b>'.repeat(6_000)}"></iframe>`).error).toMatch('nested');
     const many = parse(Array.from({ length: 50_001 }, (_, i) => `<a href="${i}"></a>`).join(''));
     expect([many.links.length, many.error]).toEqual([50_000, 'more than 50000 links']);
     // A regular expression that backtracks would never get through these.
@@ -204,6 +212,7 @@ describe('readLinks', () => {
       '/*',
       '<!--',
       'image-set(',
+      'image-set(url( ',
       'type(',
       'url(',
       'url( ',
