@@ -156,6 +156,11 @@ def test_the_text_of_a_link_is_a_plain_text() -> None:
     assert CODEC.read(CODEC.write(Request(link.url, meta={"link_text": link.text}))).meta == {"link_text": "text"}
 
 
+def test_the_text_of_a_link_without_an_end_is_cut() -> None:
+    request = Request("http://a/", meta={"rule": 0, "link_text": "x" * 2_000_000})
+    assert CODEC.read(CODEC.write(request)).meta == {"rule": 0, "link_text": "x" * 10_000}
+
+
 def test_requests_that_would_not_come_back_are_refused() -> None:
     class Local(Item): ...
 

@@ -32,11 +32,11 @@ def limits_for(delay: float, most: int | None) -> Limits:
     """What all crawlers together may do to a host.
 
     delay: seconds from the end of one request to the next. Then there is never more than one at the same time.
-    most: how many requests there may be at the same time, if there is no delay.
+    most: how many requests there may be at the same time, if there is no delay. 0 or None: any number.
     """
     milliseconds = round(delay * 1000)
     return {
-        "maxInFlight": 1 if milliseconds > 0 else most,
+        "maxInFlight": 1 if milliseconds > 0 else most or None,
         "cooldownMs": milliseconds or None,
         # A page that was crawled is never crawled again.
         "dedupWindowMs": None,

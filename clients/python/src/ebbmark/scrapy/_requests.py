@@ -17,6 +17,8 @@ from .._tagged_json import TaggedJson
 
 _PLAIN = Request("data:,")
 _PLAIN_FIELDS = frozenset(dir(_PLAIN))
+_LONGEST_LINK_TEXT = 10_000
+"""`CrawlSpider` puts the text of a link into `meta`. After an `<a>` without an end, that is the rest of the page."""
 
 
 class RequestCodec(TaggedJson):
@@ -37,6 +39,8 @@ class RequestCodec(TaggedJson):
         for name in ("callback", "errback"):
             if callable(value := values.get(name)):
                 values[name] = self._name_of(request, name, value)
+        if isinstance(text := request.meta.get("link_text"), str) and len(text) > _LONGEST_LINK_TEXT:
+            values["meta"] = {**request.meta, "link_text": text[:_LONGEST_LINK_TEXT]}
         if "headers" in values:
             values["headers"] = dict(request.headers)
         if type(request) is not Request:
