@@ -145,6 +145,8 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
   }
 
   async taskByMessageId(topic: string, messageId: string): Promise<TaskInfo> {
+    // Without the filter, the server would list any task.
+    if (typeof messageId !== 'string') throw invalid('/messageId', messageId, 'a string', '"order-17"');
     const [task] = (await this.#call('tasks', [topic, { messageId }])).tasks;
     if (task === undefined) throw new QueueError('task-not-found');
     return task;

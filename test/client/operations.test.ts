@@ -24,6 +24,7 @@ onBoth('operations', (start) => {
     const client = connect();
     const { id } = await client.publisher().publish('mail/a', { to: 'ada' }, { messageId: 'm' });
     expect((await client.taskByMessageId('mail/a', 'm')).payload.to).toBe('ada');
+    await expect(client.taskByMessageId('mail/a', undefined as never)).rejects.toMatchObject({ code: 'invalid-input' });
     await queue.settle({ nack: (await queue.lease()).map(({ leaseId }) => ({ leaseId, dead: true })) });
     expect(await client.redrive('mail/*')).toMatchObject({ redriven: 1 });
     await queue.settle({ ack: (await queue.lease()).map(({ leaseId }) => ({ leaseId, result: 7 })) });

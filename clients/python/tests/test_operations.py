@@ -52,6 +52,8 @@ def test_the_life_of_a_task(client: Client, topic: str) -> None:
     client.purge(topic, forget=True)
     with pytest.raises(QueueError, match="not-found"):
         client.task_by_message_id(topic, "other")
+    with pytest.raises(QueueError, match="None is not a text"):
+        client.task_by_message_id(topic, None)  # type: ignore[arg-type]
 
 
 def test_schedules(client: Client, topic: str) -> None:

@@ -9,7 +9,15 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._call import Call
 from ._convert import from_json
-from ._errors import ClientClosedError, QueueError, ResultTimeoutError, TaskFailedError, may_have_been_done, queue_error
+from ._errors import (
+    ClientClosedError,
+    QueueError,
+    ResultTimeoutError,
+    TaskFailedError,
+    invalid,
+    may_have_been_done,
+    queue_error,
+)
 from ._link import pause_after, rest
 from ._topic import AnyTopic, Topic
 from .models import TaskInfo, TaskPage
@@ -42,6 +50,9 @@ class Calls:
         return value
 
     async def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
+        if not isinstance(message_id, str):
+            # Without the filter, the server would list any task.
+            raise invalid("message_id", repr(message_id), "a text", '"order-17"')
         page = await self.perform(Call("GET", "/v1/topics/{}/tasks", [topic], {"messageId": message_id}), TaskPage)
         if not page.tasks:
             raise queue_error("task-not-found", f"The topic has no task with the message id {message_id!r}")
