@@ -39,6 +39,20 @@ def test_draining_ends_a_worker_after_the_task_in_hand(client: Client, server: S
     assert len(server.tasks(f"{topic}/next")) == 1
 
 
+def test_a_drain_runs_the_task_whose_result_a_handler_waits_for(client: Client, server: Server, topic: str) -> None:
+    def handle(task: Task) -> object:
+        if task.topic.endswith("child"):
+            return "answer"
+        client.start_draining(timeout=PATIENCE)
+        client.publisher().publish(f"{topic}/unwanted", None)
+        return client.publisher().publish(f"{topic}/child", None).result()
+
+    client.publisher().publish(f"{topic}/parent", None)
+    client.subscriber(f"{topic}/*").run(handle, concurrency=2)
+    assert [task.get("result") for task in server.tasks(f"{topic}/parent")] == ["answer"]
+    assert [task["state"] for task in server.tasks(f"{topic}/unwanted")] == ["ready"]
+
+
 def test_a_waiting_worker_ends_at_once(client: Client, topic: str) -> None:
     ended = threading.Event()
 

@@ -123,7 +123,12 @@ class BaseClient:
 
     def _result(self, topic: AnyTopic, id: str, timeout: Duration | None) -> Future[Any]:
         limit = None if timeout is None else seconds(timeout, "timeout")
-        return self._start(lambda calls: calls.result(as_topic(topic), id, limit))
+        wait = self._start(lambda calls: calls.result(as_topic(topic), id, limit))
+        if self in handling.get():
+            waits = self._use().result_waits
+            waits[wait] = as_topic(topic).name
+            wait.add_done_callback(waits.pop)
+        return wait
 
     def _drained(self, topic: AnyTopic, timeout: Duration | None) -> Future[bool]:
         limit = None if timeout is None else seconds(timeout, "timeout")
@@ -205,7 +210,6 @@ class BaseSubscriber(Generic[Payload, Result]):
         self._typed = sorted(typed, key=lambda topic: (topic.name.endswith("*"), -len(topic.name)))
         lease_seconds = seconds(lease_time, "lease_time")
         fields = encode_fields(
-            topics=[topic.name for topic in given],
             leaseMs=milliseconds(lease_seconds, "lease_time"),
             maxPerTopic=max_per_topic,
             priorities=None if priorities is None else list(priorities),
@@ -220,7 +224,7 @@ class BaseSubscriber(Generic[Payload, Result]):
         if return_after_ms is not None and not 100 <= return_after_ms <= 12 * 3_600_000:
             raise invalid("return_after", repr(return_after), "from 0.1 seconds to 12 hours", "5")
         prefetch = count_in(prefetch, "prefetch", 0, MOST_TASKS)
-        self._options = LeaseOptions(fields, times, prefetch, worker, return_after_ms)
+        self._options = LeaseOptions(given, fields, times, prefetch, worker, return_after_ms)
         self._leasing: Leasing | None = None
 
     def health(self) -> Health:

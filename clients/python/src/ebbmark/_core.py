@@ -55,6 +55,8 @@ class Core:
         self.settlements: Batcher[wire.Settled] = Batcher(self.loop, self._settle)
         self.watcher = LeaseWatcher(self)
         self.subscribers: weakref.WeakSet[Leasing] = weakref.WeakSet()
+        self.result_waits: dict[object, str] = {}
+        """For each result that a handler waits for, the topic of its task. Any thread may use this."""
         self.is_draining = is_draining
         self.is_closed = is_closed
         self.retry_for = options.retry_for

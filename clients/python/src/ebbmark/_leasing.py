@@ -6,8 +6,9 @@ import asyncio
 import math
 import random
 from collections import deque
+from collections.abc import Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._errors import AttemptEndedError, ClientClosedError, ClientDrainingError, QueueError, is_refusal
 from ._json import encode_fields
@@ -20,8 +21,11 @@ from ._presence import Presence
 if TYPE_CHECKING:
     from . import _wire as wire
     from ._core import Core
+    from ._topic import Topic
 
 _WAIT_SECONDS = 20.0
+_MOST_TOPICS = 1000
+"""In one lease call."""
 _EARLY_SECONDS = 10.0
 """An empty answer that comes sooner is that of a server that stops."""
 _PREFETCH_SECONDS = 1.0
@@ -34,8 +38,9 @@ _BATCH_WAIT_SHARE = 0.1
 
 
 class LeaseOptions(NamedTuple):
+    topics: Sequence[Topic[Any, Any]]
     fields: bytes
-    """Of each lease call: all but `worker`, `max`, `ahead` and `waitMs`, as JSON, each followed by a comma."""
+    """Of each lease call: all but `topics`, `worker`, `max`, `ahead` and `waitMs`, as JSON, each before a comma."""
     times: LeaseTimes
     prefetch: int
     worker: str | None
@@ -51,7 +56,9 @@ class Leasing(LeaseKeeper):
     def __init__(self, core: Core, options: LeaseOptions) -> None:
         super().__init__(core, options.times)
         self.presence = Presence(core, options.worker, options.return_after_ms)
-        self._fields = options.fields + encode_fields(worker=self.presence.worker)
+        self._topics = options.topics
+        self._common_fields = options.fields + encode_fields(worker=self.presence.worker)
+        self._fields = encode_fields(topics=[topic.name for topic in options.topics]) + self._common_fields
         self._max_prefetch = options.prefetch
         self._prefetch = options.prefetch
         """Follows the number of tasks that the worker starts within `_PREFETCH_SECONDS`."""
@@ -84,6 +91,27 @@ class Leasing(LeaseKeeper):
             self._prefetch = min(self._max_prefetch, max(1, self._prefetch * 2))
         self._lease_soon()
         self._end_takers()
+
+    def awaited_topics(self) -> list[str]:
+        """This subscriber's topics with a task whose result a handler waits for. Any thread may call this."""
+        names = set[str]() if self._is_shut_down else set(self.core.result_waits.copy().values())
+        return [name for name in names if any(topic.matches(name) for topic in self._topics)][:_MOST_TOPICS]
+
+    async def take_awaited(self, most: int) -> list[Lease]:
+        """Leases from `awaited_topics` although the client drains. Raises ClientDrainingError if it gets no task."""
+        if not (topics := self.awaited_topics()):
+            raise ClientDrainingError
+        body = b'{%s"max":%d,"waitMs":0}' % (encode_fields(topics=topics) + self._common_fields, most)
+        try:
+            leases = [self._hold(task) for task in (await self.core.request("POST", "/v1/leases", body))["tasks"]]
+        except Exception as failure:
+            log.warning("failed to lease tasks: %s; will retry", failure)
+            raise ClientDrainingError from None
+        if leases and not (self._is_shut_down or self.core.is_closed):
+            return leases
+        for lease in leases:
+            self.release(lease)
+        raise ClientDrainingError
 
     def leave(self) -> None:
         """A caller waits no longer. If it was the last one, the lease call ends."""

@@ -95,6 +95,8 @@ class Worker:
 
     def take(self) -> Future[list[Lease]]:
         """The future fails with ClientDrainingError or ClientClosedError once no task will come."""
+        if self.leasing.is_stopped and self.leasing.awaited_topics():
+            return self._engine.start(self.leasing.take_awaited(self._size))
         batch: Future[list[Lease]] = answer_to_come()
         self._engine.submit(take_batch, self.leasing, self._size, self._wait, batch)
         return batch
@@ -129,10 +131,13 @@ class Worker:
             self._find_hung()
             hung = sum(slot.is_hung for slot in self._slots)
             active = len(self._slots) - hung
+            free = self._concurrency - active if hung < self._concurrency + _SPARE_SLOTS else 0
             if self.leasing.is_stopped:
-                return [] if active else None
-            may_add = hung < self._concurrency + _SPARE_SLOTS
-            added = [Slot() for _ in range(self._concurrency - active)] if may_add else []
+                if not active:
+                    return None
+                # During a drain, a handler may wait for the result of a task that only this worker can run.
+                free = min(free, 1 if self.leasing.awaited_topics() else 0)
+            added = [Slot() for _ in range(free)]
             if added:
                 self._slots = [*self._slots, *added]
                 self._engine.submit(self.leasing.core.count_slots, len(added))
