@@ -15,6 +15,8 @@ import type { PageHook } from './visit.ts';
 
 /** The exit code of a crawl that gave up pages. */
 const INCOMPLETE = 2;
+/** How long a hook's remaining work may go on after the crawl. */
+const EXIT_MS = 5_000;
 
 const atLeast = (min: number) => (text: string) => {
   if (/^\d{1,9}$/.test(text) && Number(text) >= min) return Number(text);
@@ -75,6 +77,7 @@ function faultOf(results: Results, row: PageRow | undefined): string | null | un
   if (!row?.status) return row?.error;
   if (row.status < 300) return null;
   if (row.status >= 400) return `status ${row.status}`;
+  if (row.error !== null) return row.error;
   const faults = results.startPages().map((target) => faultOf(results, target));
   return faults.every(Boolean) ? faults[0] : null;
 }
@@ -109,3 +112,5 @@ await new Command('npm run crawl --')
     console.error(`failed to crawl: ${error.message}`);
     process.exitCode = 1;
   });
+// A hook may keep a connection open, which would keep the process alive.
+setTimeout(() => process.exit(), EXIT_MS).unref();

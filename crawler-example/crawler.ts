@@ -5,9 +5,10 @@
 import { Client, QueueError, type Task, UnrecoverableError } from '../src/client/index.ts';
 import type { Queue } from '../src/index.ts';
 import { type Get, PageError } from './fetch.ts';
+import { loopError, reopenLoops } from './loops.ts';
 import type { Results } from './results.ts';
 import { fetchRobots, parseRobots, type RobotsRules } from './robots.ts';
-import { hostOf, type Link, leadsFurther, Scope, type ScopeOptions } from './scope.ts';
+import { type Link, leadsFurther, Scope, type ScopeOptions, topicOf } from './scope.ts';
 import { type PageHook, visit } from './visit.ts';
 import { warcRecord } from './warc.ts';
 
@@ -48,12 +49,12 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
   const client = new Client(queue, { onError: (error) => log(String(error)) });
   const publisher = client.publisher();
   const subscriber = client.subscriber(ALL_HOSTS, { leaseMs, prefetch: 0 });
-  const scope = new Scope(options);
+  const scope = new Scope(options, (seed) => results.redirectsOf(seed).at(-1)!);
   let fetches = 0;
   let fatal: unknown;
 
   async function add(link: Link): Promise<void> {
-    const topic = `crawl/${hostOf(link.url)}`;
+    const topic = topicOf(link.url);
     const common = { messageId: link.url, priority: Math.max(0, 9 - link.depth) };
     const { deduplicated } = await publisher.publish(topic, link, common);
     if (!deduplicated || (options.maxDepth === undefined && !link.namedBy)) return;
@@ -104,13 +105,10 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     // First the links, then the page, then the acknowledgement. A crash in between repeats the task and loses nothing.
     const sitemaps = depth === 0 && page.location === null ? scope.sitemapsOf(link, robots.sitemaps) : [];
     await Promise.all([...sitemaps, ...scope.linksOf(link, page)].map(add));
-    // The queue has dropped the target of a loop as a duplicate, so the page would be missing without a failure.
-    if (results.redirectsOf(page.location).some((target) => target === url || link.via.includes(target))) {
-      throw new PageError('redirects in a loop; the site may want cookies', 'none');
-    }
-    results.save({ ...page, depth, bytes: page.body.length }, warcRecord(url, page));
-    log(`${page.status} ${url}${page.error === null ? '' : ` is incomplete: ${page.error}`}`);
-    if (page.error !== null) await task.fail(new UnrecoverableError(page.error));
+    const error = loopError(results, link, page.location) ?? page.error;
+    results.save({ ...page, depth, bytes: page.body.length, error }, warcRecord(url, page));
+    log(`${page.status} ${url}${error === null ? '' : ` is incomplete: ${error}`}`);
+    if (error !== null) await task.fail(new UnrecoverableError(error));
   }
 
   /** The queue tries the page again after a backoff, or makes it a dead letter. */
@@ -142,7 +140,10 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
   }
 
   try {
-    if (options.retryFailed || options.seeds.every((url) => results.find(url)?.error)) await queue.redrive(ALL_HOSTS);
+    if (options.retryFailed || options.seeds.every((url) => results.find(url)?.error)) {
+      await reopenLoops(queue, results);
+      await queue.redrive(ALL_HOSTS);
+    }
     await Promise.all(scope.seeds.map(add));
     subscriber.run(work, { concurrency }).catch((error) => (fatal ??= error));
     options.signal?.addEventListener('abort', () => subscriber.startDraining());

@@ -78,8 +78,8 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
     const signal = AbortSignal.any(lost ? [timeout, lost] : [timeout]);
     try {
       const { statusCode: status, headers, body } = await request(url, { dispatcher, headers: sent, signal });
-      const isSuccess = status < 300;
-      if (!isSuccess) await body.dump();
+      const hasContent = status < 300 && headers['content-length'] !== '0';
+      if (!hasContent) await body.dump();
       if (status >= 500 || status === 429 || status === 408) {
         const waitMs = parseRetryAfter(String(headers['retry-after']), Date.now());
         throw new PageError(
@@ -90,9 +90,9 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
       }
       // A server and its proxy may both send the header.
       const [target] = [headers.location].flat();
-      const location = !isSuccess && status < 400 && target ? normaliseUrl(escapeBytes(target), url) : null;
+      const location = status >= 300 && status < 400 && target ? normaliseUrl(escapeBytes(target), url) : null;
       const encoding = String(headers['content-encoding'] || 'identity').toLowerCase();
-      const bytes = isSuccess ? await read(body, encoding, maxBytes + 1) : Buffer.alloc(0);
+      const bytes = hasContent ? await read(body, encoding, maxBytes + 1) : Buffer.alloc(0);
       return { status, headers, location, body: bytes.subarray(0, maxBytes), isTruncated: bytes.length > maxBytes };
     } catch (error) {
       lost?.throwIfAborted();

@@ -1,6 +1,7 @@
 /** Finds the title and the links of an HTML page. Obeys `noindex` and `nofollow`, in the page and in X-Robots-Tag. */
 import { Parser } from 'htmlparser2';
 import { PRODUCT } from './fetch.ts';
+import { LINK_CHARS } from './url.ts';
 
 /** The limit of a sitemap. More links on one page are noise or a trap. */
 export const MAX_LINKS = 50_000;
@@ -36,6 +37,9 @@ const CSS_TOKEN = new RegExp(
   'gi',
 );
 
+/** The start of an `image-set()`, with its inner functions. The bounds limit the cost of a set without an end. */
+const IMAGE_SET = /image-set\([^()]{0,4096}(?:\([^()]{0,4096}\)[^()]{0,4096}){0,16}/gi;
+
 /** What a parser has found in a document. */
 export interface Parsed {
   /** The links as the document spells them. */
@@ -53,7 +57,7 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
   let base: string | undefined;
   let error: string | undefined;
   let title = '';
-  let styles = '';
+  const styles: string[] = [];
   let inside: 'title' | 'style' | null = null;
   let nesting = 0;
   const maxNesting = Math.min(MAX_NESTING, Math.floor(MAX_NESTING_TIMES_END_TAGS / countEndTags(html)));
@@ -66,6 +70,7 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
       }
       const { href, name = '', content, srcdoc } = attributes;
       inside = tag === 'style' || (tag === 'title' && title === '') ? tag : null;
+      if (tag === 'style') styles.push('');
       if (tag === 'base') base ??= href;
       if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
       if (hrefs.size > MAX_LINKS) return;
@@ -74,8 +79,8 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
       for (const link of [...elementLinks(tag, attributes), ...(framed?.hrefs ?? [])]) hrefs.add(link);
     },
     ontext(text) {
-      if (inside === 'title') title += text;
-      if (inside === 'style') styles += text;
+      if (inside === 'title' && title.length < SLICE_CHARS) title += text;
+      if (inside === 'style') styles[styles.length - 1] += text;
     },
     onclosetag() {
       nesting--;
@@ -96,7 +101,7 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
   // A limit, such as `max-image-preview: none`, forbids neither.
   const words = directives.toLowerCase().replace(/(preview|snippet)\s*:\s*none/g, '');
   return {
-    hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs, ...cssLinks(styles)],
+    hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs, ...styles.flatMap(cssLinks)],
     title: /\b(noindex|none)\b/.test(words) ? null : title.replace(/\s+/g, ' ').trim().slice(0, TITLE_CHARS) || null,
     base,
     error,
@@ -138,9 +143,7 @@ export function cssLinks(css: string): string[] {
   // In `image-set()`, a string is a URL, unless it is the argument of `type()`.
   const plain = css
     .replace(/(?<![\w/-])type\([^()]*\)/gi, '')
-    .replace(/image-set\([^()]*(?:\([^()]*\)[^()]*){0,16}/gi, (set) =>
-      set.replace(/(?:url\(\s*)?("[^"]*"|'[^']*')/gi, 'url($1)'),
-    );
+    .replace(IMAGE_SET, (set) => set.replace(/(?:url\(\s*)?("[^"]*"|'[^']*')/gi, 'url($1)'));
   return firstLinks(plain.matchAll(CSS_TOKEN), ([, double, single, bare]) => double || single || bare).map(unescapeCss);
 }
 
@@ -151,7 +154,7 @@ export function firstLinks(
 ): string[] {
   const links = new Set<string>();
   for (const match of matches) {
-    const link = linkOf(match);
+    const link = match[0].length <= LINK_CHARS && linkOf(match);
     if (link && links.add(link).size > MAX_LINKS) break;
   }
   return [...links];

@@ -4,9 +4,11 @@ import { decodeXML } from 'entities';
 import { decode, encodeQuery, escapeBytes } from './encoding.ts';
 import type { Answer } from './fetch.ts';
 import { cssLinks, firstLinks, MAX_LINKS, type Parsed, parseHtml, refreshLinks } from './html.ts';
-import { normaliseUrl } from './url.ts';
+import { LINK_CHARS, normaliseUrl } from './url.ts';
 
 const MAX_SITEMAP_BYTES = 50 * 1024 * 1024;
+/** Parsing HTML or CSS can take many times its size in memory. Googlebot reads about as much. */
+const MAX_PARSED_BYTES = 16 * 1024 * 1024;
 const SNIFFED_BYTES = 1024;
 /** Comments, such as a licence, can come before the root element. */
 const PROLOG_BYTES = 16 * 1024;
@@ -64,9 +66,16 @@ export function readLinks(
 }
 
 function readText(body: Buffer, type: string, parse: (text: string) => Parsed): Parsed {
-  const { text, encoding } = decode(body, type);
+  const { text, encoding } = decode(body.subarray(0, MAX_PARSED_BYTES), type);
   const parsed = parse(text);
-  return { ...parsed, hrefs: parsed.hrefs.map((href) => encodeQuery(href, encoding)) };
+  return {
+    ...parsed,
+    hrefs: parsed.hrefs.filter(({ length }) => length <= LINK_CHARS).map((href) => encodeQuery(href, encoding)),
+    error:
+      body.length > MAX_PARSED_BYTES
+        ? `only its first ${MAX_PARSED_BYTES} bytes were searched for links`
+        : parsed.error,
+  };
 }
 
 /** The beginning of a gzip file's content. Null: the body is no such file. */

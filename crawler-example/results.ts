@@ -52,9 +52,13 @@ export class Results {
     return [...urls];
   }
 
+  failedWith(error: string): readonly string[] {
+    return this.#db.prepare<string, string>('SELECT url FROM pages WHERE error = ?').pluck().all(error);
+  }
+
   /** The start pages at which redirects have ended. */
   startPages(): readonly PageRow[] {
-    const sql = 'SELECT * FROM pages WHERE depth = 0 AND (status IS NULL OR status NOT BETWEEN 300 AND 399)';
+    const sql = 'SELECT * FROM pages WHERE depth = 0 AND (error NOT NULL OR status NOT BETWEEN 300 AND 399)';
     return this.#db.prepare<[], PageRow>(sql).all();
   }
 

@@ -10,10 +10,10 @@ const REDIRECTS = 5;
 /** The longest Crawl-delay. A larger one is probably in the wrong unit. */
 const CRAWL_DELAY_MS = 3_600_000;
 /**
- * The most characters in patterns with wildcards. The time to match them grows with their length times the length of
+ * The most characters in rules with wildcards. The time to match them grows with their length times the length of
  * the path.
  */
-const WILDCARD_CHARS = 64 * 1024;
+const WILDCARD_CHARS = 128 * 1024;
 
 export interface RobotsRules {
   allows(url: string): boolean;
@@ -42,34 +42,49 @@ function comparable(url: string): string {
   return origin + url.slice(origin.length).replace(RAW_IN_URL, percentEncode);
 }
 
+/** @throws PageError if the rules are too costly to match */
 export function parseRobots(origin: string, text: string): RobotsRules {
-  const lines: string[] = [];
+  const { rules, sitemaps } = readRecords(text);
+  if (rules.filter((rule) => rule.includes('*')).join('').length > WILDCARD_CHARS) {
+    throw new PageError(`robots.txt: its rules with wildcards have more than ${WILDCARD_CHARS} characters`, 'none');
+  }
+  const parsed = robotsParser(`${origin}/robots.txt`, ['user-agent: *', ...rules].join('\n'));
+  const delay = parsed.getCrawlDelay(PRODUCT);
+  return {
+    allows: (url) => new URL(url).pathname === '/robots.txt' || parsed.isAllowed(comparable(url), PRODUCT) !== false,
+    crawlDelayMs: delay === undefined || !(delay > 0) ? null : Math.min(Math.ceil(delay * 1000), CRAWL_DELAY_MS),
+    sitemaps: sitemaps.flatMap((url) => normaliseUrl(url, origin) ?? []),
+  };
+}
+
+/**
+ * Selects the rules for this crawler (§2.2.1). The parser would copy each rule for each user agent of its group, which
+ * has quadratic costs. It would also end a list of user agents at other records, against §2.2.4.
+ */
+function readRecords(text: string): { readonly rules: readonly string[]; readonly sitemaps: readonly string[] } {
+  const rulesByAgent = new Map<string, string[]>();
   const sitemaps: string[] = [];
-  let wildcards = 0;
+  const agents = new Set<string>();
+  let hasRules = false;
   for (const line of text.replace(/^\uFEFF/, '').split(/\r\n|\r|\n/)) {
     const match = /^\s*([a-z-]+)\s*:\s*([^#]*)/i.exec(line);
     const key = match?.[1]?.toLowerCase();
     const value = (match?.[2] ?? '').trim();
-    // The parser ends a group of user agents at other records. RFC 9309 does not allow that (§2.2.4), so they are
-    // removed.
-    if (key === 'user-agent') lines.push(`user-agent: ${/^(?:\*|[a-z_-]+)/i.exec(value)?.[0] ?? value}`);
-    else if (key === 'allow' || key === 'disallow') {
+    if (key === 'user-agent') {
+      if (hasRules) agents.clear();
+      hasRules = false;
+      const agent = /^(?:\*|[a-z_-]+)/.exec(value.toLowerCase())?.[0];
+      if (agent !== '*' && agent !== PRODUCT) continue;
+      agents.add(agent);
+      rulesByAgent.set(agent, rulesByAgent.get(agent) ?? []);
+    } else if (key === 'allow' || key === 'disallow' || key === 'crawl-delay') {
+      hasRules = true;
       // Paths are compared after decoding unreserved characters (§2.2.2). url.ts does the same for URLs.
-      lines.push(`${key}: ${normaliseEscapes(value).replace(RAW_IN_RULE, percentEncode)}`);
-      if (value.includes('*')) wildcards += value.length;
-    } else if (key === 'crawl-delay') lines.push(`${key}: ${value}`);
-    else if (key === 'sitemap' && value !== '') sitemaps.push(value);
+      const rule = `${key}: ${normaliseEscapes(value).replace(RAW_IN_RULE, percentEncode)}`;
+      for (const agent of agents) rulesByAgent.get(agent)!.push(rule);
+    } else if (key === 'sitemap' && value !== '') sitemaps.push(value);
   }
-  const parsed = robotsParser(`${origin}/robots.txt`, lines.join('\n'));
-  const delay = parsed.getCrawlDelay(PRODUCT);
-  return {
-    // If the patterns are too long to match, nothing is allowed. That is the safe choice.
-    allows: (url) =>
-      wildcards <= WILDCARD_CHARS &&
-      (new URL(url).pathname === '/robots.txt' || parsed.isAllowed(comparable(url), PRODUCT) !== false),
-    crawlDelayMs: delay === undefined || !(delay > 0) ? null : Math.min(Math.ceil(delay * 1000), CRAWL_DELAY_MS),
-    sitemaps: sitemaps.flatMap((url) => normaliseUrl(url, origin) ?? []),
-  };
+  return { rules: rulesByAgent.get(PRODUCT) ?? rulesByAgent.get('*') ?? [], sitemaps };
 }
 
 /**

@@ -25,6 +25,7 @@ export interface ScopeOptions {
 }
 
 export const hostOf = (url: string): string => new URL(url).host;
+export const topicOf = (url: string): string => `crawl/${hostOf(url)}`;
 
 /** Whether a second link to a page can reveal more pages than the first. */
 export const leadsFurther = (link: Link, known: Link): boolean =>
@@ -33,9 +34,13 @@ export const leadsFurther = (link: Link, known: Link): boolean =>
 export class Scope {
   readonly seeds: readonly Link[];
   readonly #hosts: ReadonlySet<string> | null;
+  /** For each start page, the host at which its redirects have ended so far. */
+  readonly #targets: Map<string, string>;
   readonly #maxDepth: number;
 
-  constructor({ seeds, anyHost, maxDepth = Infinity }: ScopeOptions) {
+  /** @param targetOf the end of a start page's stored redirects */
+  constructor({ seeds, anyHost, maxDepth = Infinity }: ScopeOptions, targetOf: (seed: string) => string) {
+    this.#targets = new Map(seeds.map((url) => [url, hostOf(targetOf(url))]));
     this.seeds = seeds.map((url) => ({ url, depth: 0, via: [], site: hostOf(url) }));
     this.#hosts = anyHost ? null : new Set(seeds.map(hostOf));
     this.#maxDepth = maxDepth;
@@ -45,6 +50,7 @@ export class Scope {
   linksOf(from: Link, { links, location, isSitemap, isIndex }: Answer & PageLinks): Link[] {
     const { depth, site } = from;
     const via = [...from.via, from.url];
+    if (depth === 0 && location !== null) this.#targets.set(via[0]!, hostOf(location));
     const step = isSitemap ? { depth: Math.max(1, depth), via } : { depth: depth + 1, via: [] };
     // An index can have its sitemaps on a foreign host, such as a CDN. Only one level there counts, or they would not end.
     const mayLeaveSite = from.namedBy === 'robots' || this.#hasHost(from.url, site);
@@ -68,6 +74,6 @@ export class Scope {
 
   #hasHost(url: string, site: string): boolean {
     const host = hostOf(url);
-    return this.#hosts === null || host === site || this.#hosts.has(host);
+    return this.#hosts === null || host === site || this.#hosts.has(host) || [...this.#targets.values()].includes(host);
   }
 }

@@ -9,6 +9,8 @@
 
 /** The longest message id. Longer URLs are usually traps. */
 const URL_BYTES = 2048;
+/** The longest link before it is normalised. */
+export const LINK_CHARS = 4 * URL_BYTES;
 /** The longest host name. A topic has 255 bytes, and needs room for a port and a prefix. The DNS would allow 253. */
 const HOST_CHARS = 230;
 /** The most segments in a path. The crawler Heritrix allows 20, but some documentation is deeper. */
@@ -27,7 +29,7 @@ const UNRESERVED = /[A-Za-z0-9\-._~]/;
  * @param base the base of relative links
  */
 export function normaliseUrl(raw: string, base?: string): string | null {
-  if (raw.length > 4 * URL_BYTES) return null;
+  if (raw.length > LINK_CHARS) return null;
   let url: URL;
   try {
     // The URL parser does much of the work. It changes scheme and host to lower case, drops default ports, and resolves

@@ -47,6 +47,11 @@ it.each([
   await expect(get(origin)).rejects.toThrow(message);
 });
 
+it('takes an empty body as it is, whatever its encoding', async () => {
+  const { origin } = await serve(site({ '/': { headers: { ...GZIP, 'content-length': '0' } } }));
+  expect((await get(origin)).body).toHaveLength(0);
+});
+
 it('stops a compression bomb at the limit', async () => {
   const { origin } = await serve(site({ '/': { headers: GZIP, body: gzipSync(Buffer.alloc(128 * MiB)) } }));
   const before = process.memoryUsage().arrayBuffers;

@@ -55,6 +55,7 @@ describe('readLinks', () => {
     String.raw`<style>a{content:'\'url(no)\\'}b{background:url(x)}</style>`,
     String.raw`<style>.it\'s,.a\/*{background:url(x)}</style>`,
     String.raw`<style>a{background:url(data:,\'\)\ffffff),url(x)}</style>`,
+    '<style>/* no end</style><style>a{background:url(x)}</style>',
     '<!-- a comment --!><a href=x>',
     '<script></script/><a href=x>',
     '<style>@import "x"; /* url(no) */ a { content: "url(no)" }</style>',
@@ -191,6 +192,14 @@ describe('readLinks', () => {
     expect(parse('<urlset><url><loc>/a</loc></url><url><lo').error).toBe('the sitemap ends too early');
     expect(parse('<urlset xmlns="x"/>').error).toBeNull();
     expect(parseHtml('<p><svg></p>'.repeat(1_000_000), [], 50).error).toBe('parsing took more than 50 ms');
+  });
+
+  it('searches only the beginning of a huge document', () => {
+    const css = `a{background:url(/a)} b{background:image-set(${'""'.repeat(24_500_000)}`;
+    expect(parse(css, { 'content-type': 'text/css' })).toMatchObject({
+      links: ['http://docs.test/a'],
+      error: expect.stringContaining('only its first'),
+    });
   });
 
   it('survives malformed and hostile pages', () => {

@@ -55,8 +55,14 @@ describe('parseRobots', () => {
     expect(parseRobots('http://a.org', 'User-agent: b\nCrawl-delay: 9').crawlDelayMs).toBeNull();
   });
 
-  it('disallows everything if the rules are too costly to evaluate', () => {
-    expect(allows(`User-agent: *\n${'Disallow: /*a*b*c*d*e*f\n'.repeat(10_000)}`, '/x')).toBe(false);
+  it('fails if its own rules are too costly to evaluate', () => {
+    const rules = 'Disallow: /*a*b*c*d*e*f\n'.repeat(10_000);
+    expect(() => allows(`User-agent: *\n${rules}`, '/x')).toThrow('rules with wildcards');
+    expect(allows(`User-agent: otherbot\n${rules}`, '/x')).toBe(true);
+  });
+
+  it('keeps a rule once, however many user agents its group has', () => {
+    expect(allows('User-agent: *\n'.repeat(18_000) + 'Disallow: /x\n'.repeat(18_000), '/x')).toBe(false);
   });
 });
 

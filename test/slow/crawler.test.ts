@@ -131,6 +131,30 @@ describe('a crawl', () => {
     });
   });
 
+  it('fetches all pages of a loop again on request', async () => {
+    let page = moved('/login');
+    const { run, queue } = await newCrawl(
+      site({ '/': links('/a'), '/a': () => page, '/login': moved('/check'), '/check': moved('/a') }),
+    );
+    for (const retryFailed of [false, true]) {
+      expect(Object.values(await run({ retryFailed }))).toContain('redirects in a loop; the site may want cookies');
+      expect((await queue.topic('crawl/*')).counts.dead).toBe(1);
+    }
+    page = links('/b');
+    expect(await run({ retryFailed: true })).toEqual({ '/': 200, '/a': 200, '/b': 404, '/login': 302, '/check': 302 });
+    expect((await queue.topic('crawl/*')).counts.dead).toBe(0);
+  });
+
+  it('follows a link to a host that has moved, also from the site of another start page', async () => {
+    const www = await serve(site({ '/': links() }));
+    const other: Web = await serve(site({ '/': () => links(`${origin}/x`) }));
+    const { run, origin }: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(({ url }, r) =>
+      send(r, url === '/robots.txt' ? {} : moved(www.origin + url)),
+    );
+    await run({ seeds: [`${origin}/`, `${other.origin}/`] });
+    expect(www.count('/x')).toBe(1);
+  });
+
   it('reads the sitemaps of an index on another host, and the links of an SVG', async () => {
     const cdn = await serve(site({ '/map.txt': () => ({ body: `${web.origin}/plan.svg\n` }) }));
     const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
@@ -323,8 +347,8 @@ describe('the command', () => {
   it('calls a hook, and shows its progress, its dashboard and its cursors', async () => {
     const { origin, port } = await serve(site({ '/': links() }));
     const dir = tempDir();
-    // The hook holds the page until the test closes the crawler's input.
-    const hook = `export default ({ title }) => new Promise((end) => process.stdin.on('end', end).resume()).then(() => console.log(title))`;
+    // The hook holds the page until the test closes the crawler's input. Its timer must not keep the process alive.
+    const hook = `setInterval(() => {}, 1000); export default ({ title }) => new Promise((end) => process.stdin.on('end', end).resume()).then(() => console.log(title))`;
     writeFileSync(join(dir, 'hook.mjs'), hook);
     const crawler = startCrawler([
       origin,
