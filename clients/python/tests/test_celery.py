@@ -118,7 +118,8 @@ def working(app: str, queues: str, *options: str) -> Iterator[subprocess.Popen[b
     try:
         yield worker
     finally:
-        os.killpg(worker.pid, 9)
+        with suppress(ProcessLookupError):
+            os.killpg(worker.pid, 9)
         worker.wait()
 
 
@@ -472,12 +473,40 @@ def test_a_group_with_a_message_id_stores_each_of_its_tasks_once(
 
 def test_a_chord_with_a_message_id_is_refused(server: Server, topic: str) -> None:
     celery = import_module("celery")
-    with celery.Celery(broker=server.url, backend="cache+memory://") as app:
+    # With this backend, a task polls for the end of a chord.
+    with celery.Celery(broker=server.url, backend=f"file://{Path.cwd()}") as app:
         app.conf.update(broker_transport="ebbmark.celery:Transport", task_default_queue=topic)
         work = app.signature("work")
+        work.delay()
         for member in (work, work | work):
             with pytest.raises(ValueError, match="not allowed in a chord"):
                 celery.chord([member, member], work, app=app).apply_async(message_id="batch")
+        assert len(server.tasks(topic)) == 1
+        with pytest.raises(ValueError, match="not allowed in a chord"):
+            celery.chord([work.clone().set(message_id="own")], work, app=app).delay()
+
+
+def test_a_chord_with_an_expired_member_fails(topic: str) -> None:
+    settings = f"app.conf.task_default_queue = '{topic}'"
+    Path("reports.py").write_text(Path("reports.py").read_text().replace("rpc://", f"file://{Path.cwd()}") + settings)
+    chord = "celery.chord([work.si('late').set(expires=0.001)], work.si('end').on_error(work.si('failed')))"
+    publish("import celery", f"{chord}.delay()")
+    with working("tasks", topic, "--pool", "solo"):
+        eventually(notes)
+    assert [note[2] for note in notes()] == ["failed"]
+
+
+def test_sigterm_stops_a_worker_that_has_a_backlog(topic: str) -> None:
+    Path("tasks.py").write_text(TASKS + "app.conf.worker_prefetch_multiplier = 10")
+    Path("hang").touch()
+    publish(f"for number in range(30): hang.apply_async([number], queue='{topic}')")
+    with working("tasks", topic, "--pool", "solo") as worker:
+        eventually(notes)
+        worker.terminate()
+        Path("hang").unlink()
+        worker.wait(PATIENCE)
+    # Celery's loop takes one more message after it has seen the signal.
+    assert len(notes()) <= 2
 
 
 def test_an_eta_without_a_time_zone_is_in_utc(server: Server, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:

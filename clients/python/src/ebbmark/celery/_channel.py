@@ -198,17 +198,19 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._core.engine.submit(lambda: [leasing.take(taker) for taker in takers])
 
     def deliver(self) -> None:
-        """Calls the consumers of all messages that are here."""
-        while self._ready:
+        """Calls the consumer of one message. Celery notices SIGTERM only between two of these calls."""
+        try:
             leased = self._ready.popleft()
-            if isinstance(leased, BaseException):
-                raise leased
-            topic = leased[1].task["topic"]
-            name = next((name for name in self._consumers_by_queue if matches(name, topic)), None)
-            if name is None:
-                self._settle(leased, "release")
-            elif message := self._open(leased, name in self._unacknowledged):
-                self._consume(self._consumers_by_queue[name], message)
+        except IndexError:
+            return  # It was given back meanwhile.
+        if isinstance(leased, BaseException):
+            raise leased
+        topic = leased[1].task["topic"]
+        name = next((name for name in self._consumers_by_queue if matches(name, topic)), None)
+        if name is None:
+            self._settle(leased, "release")
+        elif message := self._open(leased, name in self._unacknowledged):
+            self._consume(self._consumers_by_queue[name], message)
 
     @property
     def has_unsettled(self) -> bool:
@@ -285,18 +287,19 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             if isinstance(error, (ClientClosedError, ClientDrainingError)):
                 return
             if not self._arriving:
-                # The messages of one answer are delivered together.
+                # The messages of one answer arrive together.
                 self._core.loop.call_soon(self._arrive)
             self._arriving.append((leasing, taker.result()) if error is None else error)
 
     def _arrive(self) -> None:
         with self._changing:
-            self._ready.extend(self._arriving)
-            self._arriving = []
+            arriving, self._arriving = self._arriving, []
+            self._ready.extend(arriving)
         if self.closed:
             self._give_back()
         else:
-            self._arrived.put(self)
+            for _ in arriving:
+                self._arrived.put(self)
 
     # ── settling ────────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -28,14 +28,16 @@ def message_id_of(fields: dict[str, Any], channel: Any) -> str | None:
     """Raises ValueError for a task of a chord that has a message id."""
     id: str | None = fields["properties"].get("message_id")
     headers = fields["headers"]
+    if headers.get("task") == "celery.chord_unlock":
+        # Celery publishes this task before the members. It would poll for ever if only they were refused.
+        (_, callback, *_), _, _ = _body_of(fields, channel)
+        if (inherited := callback["options"].get("message_id")) is not None:
+            raise _refusal_in_chord(inherited)
     if id is None or "task" not in headers:
         return id
-    last = _last_options(channel.Message(fields, channel=channel))
+    last = _last_options(_body_of(fields, channel))
     if last.get("chord"):
-        raise ValueError(
-            f"message_id {id!r} is not allowed in a chord, which would wait for ever for a duplicate; "
-            f"let a task start the chord: start_chord.apply_async(message_id={id!r})"
-        )
+        raise _refusal_in_chord(id)
     group = headers.get("group") or last.get("group_id")
     if group is None:
         return id
@@ -47,9 +49,20 @@ def message_id_of(fields: dict[str, Any], channel: Any) -> str | None:
     return f"{id}:group-member-{number}" if number else id
 
 
-def _last_options(message: Any) -> Any:
+def _refusal_in_chord(id: str) -> ValueError:
+    return ValueError(
+        f"message_id {id!r} is not allowed in a chord, which would wait for ever for a duplicate; "
+        f"let a task start the chord: start_chord.apply_async(message_id={id!r})"
+    )
+
+
+def _body_of(fields: dict[str, Any], channel: Any) -> Any:
+    message = channel.Message(fields, channel=channel)
+    return loads(message.body, message.content_type, message.content_encoding, force=True)
+
+
+def _last_options(body: Any) -> Any:
     """The options of the last task in a message's chain. Only that task knows the group or the chord of the chain."""
-    body: Any = loads(message.body, message.content_type, message.content_encoding, force=True)
     embedded = body[2] or {}
     if not embedded.get("chain"):
         return embedded

@@ -59,8 +59,8 @@ def timing_of(queue: str, message: dict[str, Any]) -> dict[str, Any]:
     run_at = _parse_eta(eta) if eta else None
     delay = 0.0 if run_at is None else max(0.0, run_at.timestamp() - time.time())
     ttl = _result_ttl(queue, message) if expiration is None else max(1, int(expiration)) / 1000
-    # The server refuses a task that expires before it is due. Celery's worker discards such a task.
-    is_valid = ttl is not None and (delay + 1 if delay else 0) < ttl <= _LONGEST_TTL_SECONDS
+    # An expired task must reach a worker, which stores its state and fails its chord.
+    is_valid = ttl is not None and "task" not in message["headers"] and delay < ttl <= _LONGEST_TTL_SECONDS
     return {"run_at": run_at if delay else None, "ttl": ttl if is_valid else None}
 
 
