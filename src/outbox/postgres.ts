@@ -44,7 +44,8 @@ const TABLES = /* sql */ `
 const LOCK_TABLES = 'SELECT pg_advisory_xact_lock(4914190332)';
 
 const SQL = {
-  isPrepared: `SELECT to_regproc('ebbmark_publish') IS NOT NULL AS yes`,
+  isPrepared: `SELECT num_nulls(to_regproc('ebbmark_publish'), to_regclass('ebbmark_outbox'),
+    to_regclass('ebbmark_done'), to_regclass('ebbmark_relay')) = 0 AS yes`,
   add: 'SELECT ebbmark_publish($1)',
   lead: `INSERT INTO ebbmark_relay AS r (name, until) VALUES ($1, clock_timestamp() + $2 * interval '1 ms')
     ON CONFLICT (id) DO UPDATE SET name = excluded.name, until = excluded.until

@@ -45,7 +45,7 @@ const SQL = {
  * The outbox in a SQLite database. Outside of a transaction, a task is published at once.
  *
  * A handler of `once` may be async, but should not wait for anything slow. A SQLite connection has only one transaction, so
- * other code that writes meanwhile gets the error SQLITE_READONLY. Give the worker its own connection.
+ * other code that writes meanwhile gets the error SQLITE_READONLY. On another connection, it would block the event loop.
  */
 export function sqlite<D extends SqliteDatabase>(database: D): OutboxDatabase<D, void> {
   return new SqliteOutbox(database);

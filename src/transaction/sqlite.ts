@@ -16,16 +16,30 @@ export interface SqliteDatabase {
   prepare(sql: string): SqliteStatement;
 }
 
-/** The latest call on each connection. Pipelines and outboxes may share a connection. */
-const lastCalls = new WeakMap<SqliteDatabase, Promise<unknown>>();
+/** The latest unfinished call on each database file, or on a connection without a file. */
+const lastCalls = new Map<string | SqliteDatabase, Promise<unknown>>();
+const files = new WeakMap<SqliteDatabase, string>();
 
-/** Runs `call` after all earlier calls on the connection. Otherwise it could join their open transaction. */
-export function serialized<R>(database: SqliteDatabase, call: () => R | Promise<R>): Promise<R> {
-  const answer = (lastCalls.get(database) ?? Promise.resolve()).then(call);
-  lastCalls.set(
-    database,
-    answer.catch(() => {}),
-  );
+/** The path of a connection's database. Empty if it is in memory. */
+export function fileOf(database: SqliteDatabase): string {
+  if (!files.has(database)) {
+    const [main] = database.prepare('PRAGMA database_list').all() as { readonly file: string | null }[];
+    files.set(database, main?.file ?? '');
+  }
+  return files.get(database)!;
+}
+
+/**
+ * Runs `call` after all earlier calls of this process on the same database. Otherwise it could join their open
+ * transaction. On another connection, it would block the event loop with a wait for their lock.
+ */
+export async function serialized<R>(database: SqliteDatabase, call: () => R | Promise<R>): Promise<R> {
+  const key = fileOf(database) || database;
+  const answer = (lastCalls.get(key) ?? Promise.resolve()).then(call);
+  const ended: Promise<unknown> = answer
+    .catch(() => {})
+    .then(() => lastCalls.get(key) === ended && lastCalls.delete(key));
+  lastCalls.set(key, ended);
   return answer;
 }
 

@@ -1,8 +1,10 @@
+import { join } from 'node:path';
 import { setTimeout as latency, setImmediate as nextTurn } from 'node:timers/promises';
 import Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { openQueue } from '../../src/index.ts';
 import { Outbox, sqlite } from '../../src/outbox/index.ts';
+import { tempDir } from '../support/temp.ts';
 import { outboxTests } from './outbox.ts';
 
 describe('SQLite', () => {
@@ -36,6 +38,20 @@ async function start() {
   await outbox.prepare();
   return { database, outbox };
 }
+
+test('a relay on another connection waits for a handler without blocking the process', async () => {
+  const path = join(tempDir(), 'shop.db');
+  const [ofWorker, ofRelay] = [new Database(path), new Database(path, { timeout: 0 })];
+  onTestFinished(() => void [ofWorker.close(), ofRelay.close()]);
+  const outbox = new Outbox(sqlite(ofWorker));
+  await outbox.prepare();
+  let leading: Promise<boolean> | undefined;
+  await outbox.once(async () => {
+    leading = sqlite(ofRelay).lead('relay', 1_000);
+    await nextTurn();
+  })({ topic: 'orders', id: '1' });
+  expect(await leading).toBe(true);
+});
 
 test.each([true, false])(
   'other code cannot write into the transaction of a waiting handler; it fails: %s',
