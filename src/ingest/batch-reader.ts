@@ -61,12 +61,14 @@ export class BatchReader<R> {
     try {
       for (;;) {
         for (; this.#at < this.#chunk.length; this.#at++) {
-          if (steps.length >= max || bytes >= batch.bytes) return { steps, bytes, after: 'more' };
           const step = this.#chunk[this.#at]!;
+          const size = isBad(step) ? step.data.length : (step.bytes ?? 0);
+          if (steps.length >= max || (steps.length > 0 && bytes + size > batch.bytes))
+            return { steps, bytes, after: 'more' };
           if (isBad(step) && badRecords === 'dead') throw new UnrecoverableError(step.error);
           this.#last = checkNext(step, this.#last);
           steps.push(step);
-          bytes += isBad(step) ? step.data.length : (step.bytes ?? 0);
+          bytes += size;
         }
         if (this.#ending !== null) return { steps, bytes, after: this.#ending };
         if (steps.length > 0) until ??= environment.monotonic() + batch.ms;

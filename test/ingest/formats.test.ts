@@ -473,6 +473,7 @@ test('CSV takes a dialect and names, and refuses options that it does not know',
     { x: '1', y: '2' },
   ]);
   expect(() => csv({ cast: true } as object)).toThrow('/cast');
+  expect(() => csv({ quote: '~~', relaxQuotes: true })).toThrow('/quote');
   expect(() => csv({ delimiter: '' })).toThrow('/delimiter');
 });
 

@@ -63,7 +63,7 @@ async function* decode(
 
 export const isGzip = (head: Buffer): boolean => head[0] === 0x1f && head[1] === 0x8b;
 
-/** Reads all members of a gzip file (RFC 1952). Zeros between and after them are padding. */
+/** Reads all members of a gzip file (RFC 1952). It skips zeros and line ends between and after them, as Firehose may add. */
 export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> {
   let members = 0;
   do {
@@ -77,7 +77,7 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
     const trailer = await takeAll(source, 8, 'gzip');
     if (trailer.readUInt32LE(0) !== crc || trailer.readUInt32LE(4) !== size % 2 ** 32)
       throw damaged('gzip', 'a checksum is wrong, so records that are already stored may be wrong too');
-  } while (await skipUntil(source, (byte) => byte !== 0));
+  } while (await skipUntil(source, (byte) => byte !== 0 && byte !== 10 && byte !== 13));
 }
 
 /** Decompresses the data of one member, and leaves the bytes after it in `source`. */

@@ -83,6 +83,9 @@ function dialectOf(options: CsvOptions): Dialect {
       throw invalid(`/${name}`, options[name], 'true or false', 'true');
   }
   const { delimiter = ',', quote = '"', comment, trim = false, relaxQuotes = false } = options;
+  // The parser would drop a part of a longer quote from the value.
+  if (relaxQuotes && Buffer.byteLength(quote || '') > 1)
+    throw invalid('/quote', quote, 'one character of ASCII, which relaxQuotes needs', `"'"`);
   return {
     delimiter,
     quote,

@@ -23,6 +23,10 @@ const BIGINT_DIGITS = 1_000;
  * 16 MiB of `[{},{},…]` would exhaust a heap of 512 MB, and again after each restart.
  */
 const MAX_VALUES = Math.floor(getHeapStatistics().heap_size_limit / 160);
+/** A name such as `"34"` counts as so many values, because V8 gives its object an array of that length. */
+const INDEX_VALUES = 8;
+/** Matches at the start of a name of digits, also of escaped ones. */
+const INDEX_NAME = /"(?:\d|\\u003\d){1,10}"\s*:/y;
 
 const isSafe = (text: string): boolean => (isInteger(text) ? Number.isSafeInteger(Number(text)) : fitsFloat(text));
 
@@ -64,16 +68,19 @@ export function jsonParser({ parseNumber }: NumberOptions): (json: string) => un
 
 /** @throws BadRecord if the parsed record might not fit into memory */
 export function checkValueCount(json: string): void {
-  if (json.length <= MAX_VALUES) return;
+  if (json.length <= MAX_VALUES / 2) return;
   let values = 0;
   for (let at = 0; at < json.length; at++) {
     const character = json[at];
-    if (character === '"') at = endOfString(json, at + 1);
-    else if (character === ',' || character === ':' || character === '[' || character === '{') values++;
+    if (character === '"') {
+      INDEX_NAME.lastIndex = at;
+      if (INDEX_NAME.test(json)) values += INDEX_VALUES;
+      at = endOfString(json, at + 1);
+    } else if (character === ',' || character === ':' || character === '[' || character === '{') values++;
   }
   if (values <= MAX_VALUES) return;
   throw new BadRecord(
-    `it has ${values} commas, colons and opening brackets, and the heap allows ${MAX_VALUES}; raise it with NODE_OPTIONS=--max-old-space-size=4096`,
+    `it takes the memory of ${values} values, and the heap allows ${MAX_VALUES}; raise it with NODE_OPTIONS=--max-old-space-size=4096`,
   );
 }
 

@@ -89,7 +89,7 @@ export const STORAGES: Readonly<Record<string, (text: string) => Buffer>> = {
   },
   'UTF-16BE in gzip': (text) => gzipSync(Buffer.from(`\ufeff${text}`, 'utf16le').swap16()),
   'padded gzip members': (text) =>
-    Buffer.concat(halves(Buffer.from(text)).flatMap((half) => [gzipSync(half), Buffer.alloc(5)])),
+    Buffer.concat(halves(Buffer.from(text)).flatMap((half) => [gzipSync(half), Buffer.from('\0\0\r\n\0')])),
   'double gzip': (text) => gzipSync(Buffer.concat(halves(Buffer.from(text)).map((half) => gzipSync(half)))),
   ...(zstdCompressSync && {
     'zstd frames': (text: string) => {

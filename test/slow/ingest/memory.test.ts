@@ -8,14 +8,18 @@ import { expect, onTestFinished, test } from 'vitest';
 import { serverForTest } from '../../http/support/server.ts';
 import { tempDir } from '../../support/temp.ts';
 
-test('with a heap of 512 MB, ebbmark ingest stores three million numbers, and rejects five million objects', async () => {
+test('with a heap of 512 MB, ebbmark ingest stores three million numbers, and rejects records that would not fit', async () => {
   const [directory, { queue, url }] = [tempDir(), await serverForTest()];
   const database = new Database(join(directory, 'series.db'));
   onTestFinished(() => void database.close());
   database.exec('CREATE TABLE series (points TEXT)');
   const points = JSON.stringify(Array.from({ length: 3_000_000 }, (_, at) => at % 1_000));
+  const indexed = `${'{"34":'.repeat(10)}1${'}'.repeat(10)},`.repeat(140_000);
   for (const name of 'ab') {
-    writeFileSync(join(directory, name), `{"points":[${'{},'.repeat(5_000_000)}0]}\n{"points":${points}}\n`);
+    writeFileSync(
+      join(directory, name),
+      `{"points":[${'{},'.repeat(5_000_000)}0]}\n{"points":[${indexed}0]}\n{"points":${points}}\n`,
+    );
     await queue.enqueue('files', [{ payload: join(directory, name) }]);
   }
   const settings = join(directory, 'series.yaml');
@@ -37,5 +41,5 @@ test('with a heap of 512 MB, ebbmark ingest stores three million numbers, and re
   };
   await Promise.race([once(child, 'exit'), drained()]);
   expect(database.prepare('SELECT count(*) FROM series WHERE points = ?').pluck().get(points)).toBe(2);
-  expect(database.prepare('SELECT count(*) FROM ebbmark_rejects').pluck().get()).toBe(2);
+  expect(database.prepare('SELECT count(*) FROM ebbmark_rejects').pluck().get()).toBe(4);
 }, 240_000);
