@@ -253,6 +253,9 @@ export interface SinkPort<T> {
    * Returns the state of inputs. If the owner of an unfinished input is stale or has given it up, the caller becomes
    * its owner. For inputs that the caller already owns, the call is a heartbeat.
    *
+   * A finished input counts as finished now, if its end is more than two commit time-outs ago. Its source may have been
+   * written again, and `Listed.createdAt` would then pass the guard once the row is pruned.
+   *
    * @param revive also takes over dead inputs
    */
   open(owner: Owner, keys: readonly string[], revive: boolean): Promise<Opened>;

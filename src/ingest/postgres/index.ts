@@ -64,6 +64,8 @@ class PostgresSink implements SinkPort<PoolClient> {
         if (state !== 'reading' || by === token || staleInMs <= 0) toTake.push(id);
       }
     }
+    const toRenew = rows.filter(({ state, staleInMs }) => state === 'done' && staleInMs <= 0).map(({ id }) => id);
+    if (toRenew.length > 0) await this.#query(SQL.renew, [pipeline, toRenew], timeoutMs);
     if (toTake.length > 0) {
       const values = [pipeline, token, toTake, revive, staleMs];
       const taken = await this.#query<{ readonly id: string; readonly position: string | null }>(

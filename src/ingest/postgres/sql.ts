@@ -69,6 +69,8 @@ export const SQL = {
   take: `UPDATE ebbmark_inputs i SET state = 'reading', owner = $2, error = NULL, updated_at = clock_timestamp()
     FROM (SELECT id FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY ($3) AND ${MAY_TAKE} ORDER BY id FOR UPDATE) l
     WHERE i.pipeline = $1 AND i.id = l.id RETURNING i.id, i.position`,
+  renew: `UPDATE ebbmark_inputs SET updated_at = clock_timestamp() WHERE pipeline = $1 AND id = ANY (ARRAY(
+    SELECT id FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY ($2) AND state = 'done' FOR UPDATE SKIP LOCKED))`,
   insert: `INSERT INTO ebbmark_inputs
       (pipeline, id, name, state, owner, position, records, error, input, opened_at, updated_at)
     SELECT $1, m.id, m.name, m.state, $2, m.position, m.records, m.error, m.input, clock_timestamp(), clock_timestamp()

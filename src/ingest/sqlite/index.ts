@@ -1,6 +1,6 @@
 /** `ebbmark/ingest/sqlite` stores records and positions in the user's SQLite database. */
 import { UnrecoverableError } from '../../client/errors.ts';
-import { lend, type SqliteDatabase, serialized, transaction } from '../../transaction/sqlite.ts';
+import { fileOf, lend, type SqliteDatabase, serialized, transaction } from '../../transaction/sqlite.ts';
 import {
   type Input,
   type InputInfo,
@@ -124,13 +124,19 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     mayWrite: boolean,
   ): ReadonlyMap<string, Standing> | null {
     const standings = new Map<string, Standing>();
-    const { get, take } = this.#sql;
+    const { get, take, renew } = this.#sql;
     for (const key of keys) {
       const row = get.get(pipeline, key) as Row | undefined;
       if (row === undefined) standings.set(key, { is: 'new' });
-      else if (row.state === 'done' || (row.state === 'dead' && !revive)) standings.set(key, { is: row.state });
+      else if (row.state === 'dead' && !revive) standings.set(key, { is: 'dead' });
       else {
         const staleInMs = row.updatedAt + 2 * commitTimeoutMs - now;
+        if (row.state === 'done') {
+          if (staleInMs <= 0 && !mayWrite) return null;
+          if (staleInMs <= 0) renew.run(now, pipeline, key);
+          standings.set(key, { is: 'done' });
+          continue;
+        }
         if (row.state === 'reading' && row.owner !== token && staleInMs > 0) {
           standings.set(key, { is: 'taken', staleInMs });
           continue;
@@ -166,10 +172,10 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
   /** Warns unless commits are synced. In WAL mode, better-sqlite3 defaults to `synchronous = NORMAL`. */
   #checkDurability(): void {
     const { synchronous } = this.#database.prepare('PRAGMA synchronous').get() as { readonly synchronous: number };
-    const [main] = this.#database.prepare('PRAGMA database_list').all() as { readonly file: string | null }[];
-    if (synchronous >= FULL || !main?.file) return;
+    const file = fileOf(this.#database);
+    if (synchronous >= FULL || file === '') return;
     process.emitWarning(
-      `${main.file}: a power failure can lose acknowledged records. Use: PRAGMA synchronous = FULL`,
+      `${file}: a power failure can lose acknowledged records. Use: PRAGMA synchronous = FULL`,
       'EbbmarkIngestWarning',
     );
   }

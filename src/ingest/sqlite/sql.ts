@@ -54,6 +54,7 @@ export function statementsOf(database: SqliteDatabase) {
     ),
     take: sql(`UPDATE ebbmark_inputs SET state = 'reading', owner = ?, error = NULL, updated_at = ?
       WHERE pipeline = ? AND id = ?`),
+    renew: sql('UPDATE ebbmark_inputs SET updated_at = ? WHERE pipeline = ? AND id = ?'),
     insert: sql(`INSERT INTO ebbmark_inputs
         (pipeline, id, name, state, owner, position, records, error, input, opened_at, updated_at)
       VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING`),

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import {
   type Input,
   type Keep,
@@ -335,6 +335,18 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
       const late = { ...send(input, from, '1', 'done', numbers) };
       late.move = { ...late.move, since: asked + 3 * HOUR_MS };
       expect(await commit(away, [late])).toEqual(['a']);
+    });
+
+    test('an input that is named again is remembered from then on', async () => {
+      const { pipeline, owner, standing, readable, commit } = await setUp();
+      const [by, input] = [owner('one'), inputOf('a')];
+      await commit(by, [send(input, await readable(by, input), '1', 'done', [])]);
+      const updatedAt = async () => (await under.sink.list(pipeline, { limit: 1 }))[0]!.updatedAt;
+      const endedAt = await updatedAt();
+      await vi.waitFor(async () => {
+        expect(await standing(owner('two', 0), input)).toEqual({ is: 'done' });
+        expect(await updatedAt()).toBeGreaterThan(endedAt);
+      });
     });
 
     test('inputs are listed by state, a page at a time', async () => {
