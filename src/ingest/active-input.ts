@@ -14,6 +14,8 @@ export type InputOutcome =
 export interface Requester {
   /** True if the queue may have redelivered the message to another worker. */
   readonly isGone: boolean;
+  /** True if the worker holds so many messages that this one should wait for its retry in the queue. */
+  readonly isCrowded: boolean;
   /** The metadata of the message, including its trace context. */
   readonly metadata: Readonly<Record<string, string>>;
   /** Reports the outcome of an input. The worker calls this once for each requested input. */

@@ -1,3 +1,5 @@
+import { types } from 'node:util';
+import { isError } from '../client/nack.ts';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { integer } from '../core/numbers.ts';
@@ -129,8 +131,8 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     'topic(queue, "uploads/*")',
   );
   checkCalls(into, 'options/into', ['prepare', 'open', 'commit', 'prune', 'list', 'partlyStored'], 'postgres(pool)');
-  if (typeof write !== 'function') {
-    throw invalid('options/write', write, 'a function', 'async write(records, transaction) { … }');
+  if (typeof write !== 'function' || types.isGeneratorFunction(write)) {
+    throw invalid('options/write', write, 'a plain or async function', 'async write(records, transaction) { … }');
   }
   if (typeof filter !== 'function') {
     throw invalid('options/filter', filter, 'a function', "({ name }) => name.endsWith('.csv')");
@@ -166,7 +168,7 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     badRecords: checkBadRecords(badRecords, 'options/badRecords'),
     reader: read ?? payloads<R>(),
     sink: into,
-    write: (records, transaction) => options.write(records, transaction),
+    write: (records, transaction) => outcomeOf(options.write(records, transaction)),
     commitTimeoutMs,
     callTimeoutMs: 2 * commitTimeoutMs,
     batch: {
@@ -212,6 +214,18 @@ const NUMBERS = {
 function checkChoice(choice: unknown): boolean {
   if (choice !== undefined && !(choice instanceof Promise)) return Boolean(choice);
   throw invalid('the result of filter', String(choice), 'true or false', "({ name }) => name.endsWith('.csv')");
+}
+
+/**
+ * Handles two results of `write` that would commit without their records: it throws an Error, and it waits for the
+ * promises of `records.map(async …)`. A synchronous `write` stays synchronous.
+ */
+function outcomeOf(result: unknown): unknown {
+  if (result instanceof Promise) return result.then(outcomeOf);
+  if (isError(result)) throw result;
+  return Array.isArray(result) && result.some((item) => typeof item?.then === 'function')
+    ? Promise.all(result)
+    : result;
 }
 
 function checkCalls(value: unknown, path: string, calls: readonly string[], example: string): void {

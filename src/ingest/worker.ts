@@ -14,7 +14,7 @@ import {
   type WriteError,
 } from './ports.ts';
 import { rejectOf, storedError } from './rejects.ts';
-import { decideToReject, isFinal, noteProgress } from './verdicts.ts';
+import { decideToReject, FailureTimes, isFinal, noteProgress } from './verdicts.ts';
 import { versionAdvice, warnOfDeadInputs, warnOfEarlierVersions } from './versions.ts';
 
 /** An input, and the message or call that asked for it. */
@@ -37,6 +37,7 @@ export class Worker<R, T> {
   readonly #inputs = new Map<string, ActiveInput<R>>();
   readonly #ready: ActiveInput<R>[] = [];
   readonly #stopping = new AbortController();
+  readonly #failureTimes = new FailureTimes();
   #readers = 0;
   #pausing = 0;
   #onChange: (() => void)[] = [];
@@ -149,6 +150,7 @@ export class Worker<R, T> {
     else if (standing.is === 'taken') this.#end(work, { is: 'open', afterMs: standing.staleInMs });
     else if (standing.is === 'new' || standing.is === 'mine') {
       work.standing = standing;
+      this.#failureTimes.restore(work);
       this.#ready.push(work);
       this.#read();
     } else this.#end(work, standing);
@@ -280,21 +282,36 @@ export class Worker<R, T> {
       work.maxRecords = filled.steps.length >> 1;
       work.reader!.unread(filled);
       this.#resume(work);
-    } else if (this.#context.badRecords === 'dead' || step === undefined || isBad(step)) this.#fail(work, error.cause);
+    } else if (this.#context.badRecords === 'dead' || step === undefined || isBad(step))
+      this.#fail(work, error.cause, error.isBadData);
     else if (!decideToReject(this.#context, work, error)) this.#retry(work, error.cause);
     else this.#finish(work, { ...NOTHING, steps: [rejectOf(step, error.cause)] }, 'reading', true);
   }
 
   /** Retries an input after a back-off, or marks it as dead. */
-  #fail(work: ActiveInput<R>, error: unknown): void {
-    if (isFinal(this.#context, work, error)) this.#finish(work, { ...NOTHING, after: { error } }, 'dead', true);
+  #fail(work: ActiveInput<R>, error: unknown, isBadData = false): void {
+    if (isBadData || isFinal(this.#context, work, error))
+      this.#finish(work, { ...NOTHING, after: { error } }, 'dead', true);
     else this.#retry(work, error);
   }
 
   #retry(work: ActiveInput<R>, err: unknown): void {
     const { log, name } = this.#context;
     log.warn({ err, pipeline: name, input: work.input.name }, 'failed to ingest an input; will retry');
-    this.#pause(work);
+    if (work.failures >= QUICK_RETRIES && [...work.requesters].every(({ isCrowded }) => isCrowded))
+      this.#giveBack(work);
+    else this.#pause(work);
+  }
+
+  /** Lets a failing input wait in the queue until its verdict is due. Otherwise many such inputs would block all others. */
+  #giveBack(work: ActiveInput<R>): void {
+    const { environment, retryMs } = this.#context;
+    const afterMs = Math.max(0, Math.min(MAX_RELEASE_MS, work.failingSince! + retryMs - environment.monotonic()));
+    this.#failureTimes.save(work);
+    void this.#commit(work, NOTHING, 'waiting', false).then((committed) => {
+      if (committed.is === 'committed') this.#end(work, { is: 'open', afterMs });
+      else this.#after(work, NOTHING, 'waiting', committed);
+    });
   }
 
   #pause(work: ActiveInput<R>): void {
@@ -315,6 +332,10 @@ export class Worker<R, T> {
     this.#read();
   }
 }
+
+/** The retries of an input before a crowded worker gives it back, and the longest time until it returns. */
+const QUICK_RETRIES = 3;
+const MAX_RELEASE_MS = 600_000;
 
 const NOTHING: ReadBatch<never> = { steps: [], bytes: 0, after: 'more' };
 

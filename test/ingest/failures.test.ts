@@ -79,6 +79,16 @@ describe('one bad record among good ones', () => {
           throw new Error('no');
         }),
     ],
+    'makes write return an error': [
+      '',
+      (texts, transaction) =>
+        texts.includes('a 5') ? new Error('no') : texts.map((text) => insert(transaction, text)),
+    ],
+    'throws in one of the promises that write returns': [
+      '',
+      async (texts, transaction) =>
+        texts.map(async (text) => (text === 'a 5' ? Promise.reject(new Error('no')) : insert(transaction, text))),
+    ],
     'makes write hang': [
       '',
       (texts, transaction) => (texts.includes('a 5') ? never() : texts.map((text) => insert(transaction, text))),
@@ -116,6 +126,47 @@ test('a value that the database refuses is rejected at once, without opening the
   await eventually(() => hasCounted(pipeline, { done: 1, rejected: 10 }));
   expect(texts()).toEqual(range('a', 100).filter((text) => !text.endsWith('7')));
   expect(reads).toBe(100);
+});
+
+test('a value that the database refuses marks its input as dead at once', async () => {
+  const { database, publish, pipeline: make } = await startWorld();
+  database.exec(`CREATE TRIGGER no BEFORE INSERT ON texts BEGIN SELECT RAISE(ABORT, 'no'); END`);
+  await publish('a');
+  const pipeline = make();
+  void pipeline.run();
+  await eventually(() => hasCounted(pipeline, { dead: 1 }));
+});
+
+test('many failing inputs wait in the queue, hold up no other, and still get their verdict', async () => {
+  const { queue, texts, publish, pipeline: make } = await startWorld();
+  await publish(...range('bad', 30), 'good');
+  let skippedMs = 0;
+  const retryMs = 3_600_000;
+  const port = topic(queue, 'texts/*');
+  const release = port.release.bind(port);
+  const released: string[] = [];
+  port.release = async (receipts) => void released.push(...receipts);
+  const pipeline = make({
+    from: port,
+    prefetch: 1,
+    retryMs,
+    commitTimeoutMs: 600_000,
+    environment: { ...environment, monotonic: () => environment.monotonic() + skippedMs },
+    write(all, transaction) {
+      for (const text of all) {
+        if (text !== 'good') throw new TypeError(`${text} is bad`);
+        insert(transaction, text);
+      }
+    },
+  });
+  void pipeline.run();
+  await eventually(() => texts().length === 1 && released.length > 0);
+  expect(pipeline.counts.dead).toBe(0);
+  skippedMs = retryMs;
+  await eventually(async () => {
+    await release(released.splice(0), 0);
+    return pipeline.counts.dead === 30;
+  });
 });
 
 test('only the first of many records with the same fault is retried', async () => {
