@@ -84,6 +84,13 @@ def throw(name):
     note(name)
     raise {"exit": SystemExit(1), "cancel": asyncio.CancelledError(), "memory": MemoryError()}[name]
 
+def no_mail(*_):
+    raise OSError("no mail")
+
+@app.task(on_failure=no_mail, after_return=no_mail)
+def hooked(word):
+    fail.run(word)
+
 @app.task
 def ignore(word):
     raise Ignore
@@ -184,6 +191,13 @@ def test_a_task_that_raises_no_ordinary_error_frees_its_lease_and_its_slot(serve
     with working("tasks", topic, "--pool", "threads", "--concurrency", "1"):
         eventually(lambda: [task["state"] for task in server.tasks(topic)] == ["dead"] * 3)
     assert Counter(word for _, _, word in notes()) == {"exit": 2, "cancel": 2, "memory": 1}
+
+
+@pytest.mark.parametrize("pool", ["threads", "gevent"])
+def test_an_error_outside_of_a_task_frees_its_lease_and_its_slot(server: Server, topic: str, pool: str) -> None:
+    publish(f"for number in range(2): hooked.apply_async([number], queue='{topic}')")
+    with working("tasks", topic, "--pool", pool, "--concurrency", "1"):
+        eventually(lambda: [task["state"] for task in server.tasks(topic)] == ["dead"] * 2)
 
 
 def test_a_killed_worker_loses_no_task(topic: str, is_long: bool, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -364,6 +378,7 @@ def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
         "text",
         {**model, "body": "{"},
         {**model, "body": "[1]"},
+        {**model, "body": '[["php"], [], {}]'},
         {**model, "content-type": "application/x-python-serialize", "content-encoding": "binary"},
         {**model, "headers": {"task": "tasks.work"}},
         {**model, "headers": {**model["headers"], "compression": "application/x-gzip"}},

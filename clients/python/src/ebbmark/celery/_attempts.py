@@ -41,7 +41,30 @@ def follow_attempts() -> None:
 
 def _on_received(sender: Any, request: Any, **_: object) -> None:
     if isinstance(request.message, Message) and request.message.lease is not None:
+        _report_tracer_errors(sender.pool)
         _Attempt(request, request.message.lease, sender.pool).attach()
+
+
+def _report_tracer_errors(pool: Any) -> None:
+    """A pool of threads or greenlets calls no callback if a hook or the backend raises. The lease would never end."""
+    if pool.is_green or isinstance(pool, import_module("celery.concurrency.thread").TaskPool):
+        on_apply = type(pool).on_apply
+        pool.on_apply = lambda trace, *others, **options: on_apply(pool, partial(_trace, trace), *others, **options)
+
+
+def _trace(trace: Callable[..., object], *arguments: object, **options: object) -> object:
+    try:
+        return trace(*arguments, **options)
+    except Exception as error:
+        return _info_of(error)
+
+
+def _info_of(error: Exception) -> Any:
+    """The form in which a pool reports an error."""
+    try:
+        raise error
+    except Exception:
+        return import_module("billiard.einfo").ExceptionInfo()
 
 
 def _skip_if_ended(task: Any, **_: object) -> None:
@@ -92,6 +115,10 @@ class _Attempt:
         elif hasattr(outcome, "exception"):
             # The pools without processes pass a task's `BaseException` in a form that Celery cannot unpack.
             self._request.on_failure(outcome)
+        elif not outcome[0] and not hasattr(self._request.kwargs, "items"):
+            # Celery does not run such a task, but reports a success.
+            reason = f"the payload is no message of Celery: its kwargs {self._request.kwargs!r:.80} are no mapping"
+            self._request.on_failure(_info_of(self._errors.InvalidTaskError(reason)))
         else:
             proceed(outcome, **options)
 
@@ -111,20 +138,14 @@ class _Attempt:
             if not (recovers and (has_exited or isinstance(error, self._errors.WorkerLostError))):
                 self._reject_instead_of_acknowledging()
             if has_exited:
-                einfo = self._as_lost_worker(error)
+                # Before 5.7, Celery takes the exit of a task's process for an ordinary failure, and acknowledges it.
+                einfo = _info_of(self._errors.WorkerLostError(f"the task ended its process: {error!r}"))
         try:
             proceed(einfo, *arguments, **options)
         except Exception as unhandled:
             # Celery raises a task's MemoryError again, without settling the task. Its lease would last for ever.
             log.error("failed to handle the failure of task %s: %r", self._request.humaninfo(), unhandled)
             self._request.reject()
-
-    def _as_lost_worker(self, error: BaseException) -> Any:
-        """Before 5.7, Celery takes the exit of a task's process for an ordinary failure, and acknowledges the task."""
-        try:
-            raise self._errors.WorkerLostError(f"the task ended its process: {error!r}")
-        except self._errors.WorkerLostError:
-            return import_module("billiard.einfo").ExceptionInfo()
 
     def _on_timeout(self, proceed: Callable[..., None], soft: bool, timeout: float) -> None:
         if not soft:

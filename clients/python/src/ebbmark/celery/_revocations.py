@@ -47,6 +47,8 @@ class Revocations:
             raise NotImplementedError("revoke() needs a topic in the transport option revocations")
         publisher = self._client.publisher()
         for id in maybe_list(arguments["task_id"]) or ():
+            if len(str(id)) > _LONGEST_ID:
+                raise ValueError(f"revoke() takes task ids of at most {_LONGEST_ID} characters, and not {id!r:.80}")
             publisher.publish(self._topic, None, message_id=str(id), delay=_KEPT, ttl=_KEPT + timedelta(milliseconds=1))
 
     def apply(self, message: Any) -> None:
