@@ -91,7 +91,7 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     const row = results.find(url);
     // A crash came between the row and the acknowledgement. A sitemap's row may stem from a plain link to it.
     if (row?.error === null && row.depth <= depth && !link.namedBy) return;
-    if (link.via.length > MAX_HOPS) throw new PageError(`more than ${MAX_HOPS} redirects in a row`, 'none');
+    if (link.hops > MAX_HOPS) throw new PageError(`more than ${MAX_HOPS} redirects in a row`, 'none');
     const { origin } = new URL(url);
     const text = results.robots(origin);
     if (text === undefined) return readRobots(task, link, origin);

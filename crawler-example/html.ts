@@ -8,7 +8,7 @@ export const MAX_LINKS = 50_000;
 const TITLE_CHARS = 300;
 /** Other malformed pages have quadratic costs too. So the parser gets a page in slices, for a limited time. */
 const SLICE_CHARS = 16_384;
-const MAX_PARSE_MS = 10_000;
+export const MAX_PARSE_MS = 10_000;
 /** The parser's time grows with the square of the nesting. A page of open `<b>` could block the crawler for minutes. */
 const MAX_NESTING = 5_000;
 /** The parser searches all open elements at each end tag. So a page with many end tags gets a lower limit. */
@@ -16,7 +16,7 @@ const MAX_NESTING_TIMES_END_TAGS = 500_000_000;
 
 /** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
 const URL_ATTRIBUTES = ['src', 'lowsrc', 'poster', 'background', 'xlink:href'];
-const LINK_ELEMENTS = ['a', 'area', 'link', 'embed', 'image', 'use'];
+const LINK_ELEMENTS = ['a', 'area', 'link', 'embed', 'image', 'use', 'script'];
 /** `preconnect` and `dns-prefetch` name a host, not a page. */
 const NOT_FOLLOWED = /\b(nofollow|preconnect|dns-prefetch)\b/i;
 /** A candidate is a URL, which can contain commas, and an optional descriptor such as `2x`. */

@@ -3,18 +3,21 @@ import { constants, gunzipSync } from 'node:zlib';
 import { decodeXML } from 'entities';
 import { decode, encodeQuery, escapeBytes } from './encoding.ts';
 import type { Answer } from './fetch.ts';
-import { cssLinks, firstLinks, MAX_LINKS, type Parsed, parseHtml, refreshLinks } from './html.ts';
+import { cssLinks, firstLinks, MAX_LINKS, MAX_PARSE_MS, type Parsed, parseHtml, refreshLinks } from './html.ts';
 import { LINK_CHARS, normaliseUrl } from './url.ts';
 
 const MAX_SITEMAP_BYTES = 50 * 1024 * 1024;
 /** Parsing HTML or CSS can take many times its size in memory. Googlebot reads about as much. */
 const MAX_PARSED_BYTES = 16 * 1024 * 1024;
+/** All links of a page together. A long base makes each short link a long task. */
+const MAX_LINK_BYTES = 16 * 1024 * 1024;
 const SNIFFED_BYTES = 1024;
 /** Comments, such as a licence, can come before the root element. */
 const PROLOG_BYTES = 16 * 1024;
 /** The groups are the prefix of the sitemap's namespace, and the name of its root element. */
 const SITEMAP_ROOT = /<((?:\w+:)?)(urlset|sitemapindex)[\s/>]/;
-const FEED_ROOT = /<(?:rss|feed)[\s>]/;
+const FEED_ROOT = /<(rss|feed)[\s>]/;
+const CUT = 'the sitemap ends too early';
 
 export interface PageLinks {
   readonly title: string | null;
@@ -46,23 +49,51 @@ export function readLinks(
     .slice(0, SNIFFED_BYTES);
   const readSitemap = sitemapReader(sniffed, isNamedSitemap);
   const isSitemap = readSitemap !== null;
-  const bytes = isSitemap && unzipped ? gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES }) : body;
   let parsed: Parsed = { hrefs: [] };
-  if (isSitemap) parsed = readSitemap(bytes.toString());
-  else if (/^text\/css/i.test(type)) parsed = readText(bytes, type, (css) => ({ hrefs: cssLinks(css) }));
+  if (isSitemap) parsed = unzipped ? readZipped(body, readSitemap) : readSitemap(decode(body, '').text);
+  else if (/^text\/css/i.test(type)) parsed = readText(body, type, (css) => ({ hrefs: cssLinks(css) }));
   else if (/^(text\/html|application\/xhtml\+xml|image\/svg\+xml)/i.test(type)) {
-    parsed = readText(bytes, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
+    parsed = readText(body, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
   } else if (isNamedSitemap && start.trim() !== '') parsed = { hrefs: [], error: 'not a sitemap in UTF-8' };
 
   const hrefs = [...new Set([...refreshLinks(escapeBytes(String(headers.refresh))), ...parsed.hrefs])];
-  const base = normaliseUrl(parsed.base ?? url, url) ?? url;
+  const { links, error } = normalise(hrefs, normaliseUrl(parsed.base ?? url, url) ?? url);
   return {
     title: parsed.title ?? null,
-    links: [...new Set(hrefs.slice(0, MAX_LINKS).flatMap((href) => normaliseUrl(href, base) ?? []))],
+    links,
     isSitemap,
     isIndex: SITEMAP_ROOT.exec(sniffed)?.[2] === 'sitemapindex',
-    error: parsed.error ?? (hrefs.length > MAX_LINKS ? `more than ${MAX_LINKS} links` : null),
+    error: parsed.error ?? error,
   };
+}
+
+/** Normalises links, up to the limits of one page. */
+function normalise(hrefs: readonly string[], base: string): Pick<PageLinks, 'links' | 'error'> {
+  const links = new Set<string>();
+  const end = (error: string | null) => ({ links: [...links], error });
+  const deadline = performance.now() + MAX_PARSE_MS;
+  let characters = 0;
+  for (const href of hrefs.slice(0, MAX_LINKS)) {
+    const link = normaliseUrl(href, base);
+    if (link !== null && !links.has(link)) {
+      characters += link.length;
+      links.add(link);
+    }
+    if (characters > MAX_LINK_BYTES) return end(`more than ${MAX_LINK_BYTES} bytes of links`);
+    if (performance.now() > deadline) return end(`its links took more than ${MAX_PARSE_MS} ms`);
+  }
+  return end(hrefs.length > MAX_LINKS ? `more than ${MAX_LINKS} links` : null);
+}
+
+function readZipped(body: Buffer, readSitemap: (text: string) => Parsed): Parsed {
+  const read = (finishFlush: number): Parsed =>
+    readSitemap(decode(gunzipSync(body, { maxOutputLength: MAX_SITEMAP_BYTES, finishFlush }), '').text);
+  try {
+    return read(constants.Z_FINISH);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'Z_BUF_ERROR') throw error;
+    return { ...read(constants.Z_SYNC_FLUSH), error: CUT };
+  }
 }
 
 function readText(body: Buffer, type: string, parse: (text: string) => Parsed): Parsed {
@@ -91,22 +122,23 @@ function unzipStart(body: Buffer): Buffer | null {
 /** Chooses among the formats of a sitemap: XML, RSS or Atom, and a URL on each line. Null: the text begins as none of them. */
 function sitemapReader(start: string, isNamed: boolean): ((text: string) => Parsed) | null {
   const [, prefix, root] = SITEMAP_ROOT.exec(start) ?? [];
-  if (prefix !== undefined) {
-    return (xml) => {
-      const isClosed = xml.includes(`</${prefix}${root}`) || new RegExp(`<${prefix}${root}[^<>]*/>`).test(xml);
-      return { hrefs: textsOf(`${prefix}loc`, xml), error: isClosed ? undefined : 'the sitemap ends too early' };
-    };
-  }
+  // Another prefix marks an extension, such as `image:loc`.
+  if (prefix !== undefined)
+    return (xml) => ({ hrefs: textsOf(`(?:${prefix})?loc`, xml), error: errorOfEnd(prefix + root, xml) });
   if (!isNamed) return null;
-  if (FEED_ROOT.test(start)) {
+  const feed = FEED_ROOT.exec(start)?.[1];
+  if (feed !== undefined) {
     return (xml) => {
       const { hrefs, error } = parseHtml(xml, []);
-      return { hrefs: [...textsOf('link', xml), ...hrefs], error };
+      return { hrefs: [...textsOf('link', xml), ...hrefs], error: error ?? errorOfEnd(feed, xml) };
     };
   }
   if (!/^(\xef\xbb\xbf)?\s*https?:/i.test(start)) return null;
   return (text) => ({ hrefs: firstLinks(text.matchAll(/https?:.*/gi), ([url]) => url) });
 }
+
+const errorOfEnd = (root: string, xml: string): string | undefined =>
+  xml.includes(`</${root}`) || new RegExp(`<${root}[^<>]*/>`).test(xml) ? undefined : CUT;
 
 function textsOf(element: string, xml: string): string[] {
   const locations = xml.matchAll(

@@ -9,7 +9,9 @@ export type Link = {
   readonly url: string;
   /** The number of links from a start page. A sitemap and its entries count as one link. */
   readonly depth: number;
-  /** The redirects and sitemaps in a row that led here. */
+  /** The number of redirects and sitemaps in a row that led here. */
+  readonly hops: number;
+  /** The redirects in a row that led here. */
   readonly via: readonly string[];
   /** The file that names this URL as a sitemap. Such a sitemap can also be a text or a feed. */
   readonly namedBy?: 'robots' | 'index';
@@ -41,7 +43,7 @@ export class Scope {
   /** @param targetOf the end of a start page's stored redirects */
   constructor({ seeds, anyHost, maxDepth = Infinity }: ScopeOptions, targetOf: (seed: string) => string) {
     this.#targets = new Map(seeds.map((url) => [url, hostOf(targetOf(url))]));
-    this.seeds = seeds.map((url) => ({ url, depth: 0, via: [], site: hostOf(url) }));
+    this.seeds = seeds.map((url) => ({ url, depth: 0, hops: 0, via: [], site: hostOf(url) }));
     this.#hosts = anyHost ? null : new Set(seeds.map(hostOf));
     this.#maxDepth = maxDepth;
   }
@@ -49,14 +51,22 @@ export class Scope {
   /** The links of a page that belong to the crawl. A redirect is a link, so that robots.txt and the pause apply to it. */
   linksOf(from: Link, { links, location, isSitemap, isIndex }: Answer & PageLinks): Link[] {
     const { depth, site } = from;
+    const hops = from.hops + 1;
     const via = [...from.via, from.url];
     if (depth === 0 && location !== null) this.#targets.set(via[0]!, hostOf(location));
-    const step = isSitemap ? { depth: Math.max(1, depth), via } : { depth: depth + 1, via: [] };
+    const step = isSitemap ? { depth: Math.max(1, depth), hops } : { depth: depth + 1, hops: 0 };
     // An index can have its sitemaps on a foreign host, such as a CDN. Only one level there counts, or they would not end.
     const mayLeaveSite = from.namedBy === 'robots' || this.#hasHost(from.url, site);
     const isNamed = (url: string): boolean => isIndex && (mayLeaveSite || this.#hasHost(url, site));
-    const next: Link[] = links.map((url) => ({ url, ...step, site, ...(isNamed(url) && { namedBy: 'index' }) }));
-    if (location !== null) next.push({ ...from, url: location, via, site: depth === 0 ? hostOf(location) : site });
+    const next: Link[] = links.map((url) => ({
+      url,
+      ...step,
+      via: [],
+      site,
+      ...(isNamed(url) && { namedBy: 'index' }),
+    }));
+    if (location !== null)
+      next.push({ ...from, url: location, hops, via, site: depth === 0 ? hostOf(location) : site });
     return next.filter(
       (link) =>
         link.depth <= this.#maxDepth && !isTrap(link.url) && (link.namedBy || this.#hasHost(link.url, link.site)),
@@ -69,7 +79,7 @@ export class Scope {
    */
   sitemapsOf(link: Link, urls: readonly string[]): Link[] {
     if (this.#maxDepth < 1 || !this.#hasHost(link.url, link.site)) return [];
-    return urls.map((url) => ({ url, depth: 1, via: [], namedBy: 'robots', site: link.site }));
+    return urls.map((url) => ({ url, depth: 1, hops: 0, via: [], namedBy: 'robots', site: link.site }));
   }
 
   #hasHost(url: string, site: string): boolean {

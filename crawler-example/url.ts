@@ -20,6 +20,8 @@ const REPEATS = 3;
 
 const TRACKING =
   /^(?:utm_[a-z_]+|gclid|dclid|gbraid|wbraid|fbclid|msclkid|yclid|mc_cid|mc_eid|_ga|_gl|phpsessid|jsessionid)(?:=|$)/i;
+/** The URL parser's time grows with the square of an international name's length. */
+const LONG_HOST = /^[^!-\uffff]*(?:[a-z][a-z\d+.-]*:|[/\\]{2})[/\\]*[^/\\?#]{300}/i;
 const UNRESERVED = /[A-Za-z0-9\-._~]/;
 
 /**
@@ -29,7 +31,7 @@ const UNRESERVED = /[A-Za-z0-9\-._~]/;
  * @param base the base of relative links
  */
 export function normaliseUrl(raw: string, base?: string): string | null {
-  if (raw.length > LINK_CHARS) return null;
+  if (raw.length > LINK_CHARS || LONG_HOST.test(raw.replace(/[\t\n\r]/g, ''))) return null;
   let url: URL;
   try {
     // The URL parser does much of the work. It changes scheme and host to lower case, drops default ports, and resolves

@@ -26,7 +26,8 @@ export async function visit(link: Link, get: Get, onPage: PageHook | undefined, 
   const { url, namedBy } = link;
   const answer = await get(url, { signal: lost });
   if (answer.status >= 400 && !MISSING.includes(answer.status)) throw new PageError(`status ${answer.status}`, 'none');
-  if (answer.status >= 300 && answer.status < 400 && !hasTarget(answer, url)) {
+  if (answer.status === 206) throw new PageError('status 206, a part of the page', 'retry');
+  if (answer.status >= 300 && answer.status < 400 && !hasTarget(answer)) {
     throw new PageError(`status ${answer.status} without a valid Location`, 'none');
   }
   if (answer.location !== null && isTrap(answer.location)) {
@@ -45,8 +46,8 @@ export async function visit(link: Link, get: Get, onPage: PageHook | undefined, 
 }
 
 /** Whether a redirect leads anywhere. The crawler need not follow it: the target can be a `mailto:` address. */
-const hasTarget = ({ location, headers }: Answer, url: string): boolean =>
-  location !== null || (Boolean(headers.location) && URL.canParse(String(headers.location), url));
+const hasTarget = ({ location, headers }: Answer): boolean =>
+  location !== null || /^(?!https?:)[a-z][a-z\d+.-]*:/i.test(String(headers.location));
 
 async function callHook(onPage: PageHook, page: Page, lost: AbortSignal): Promise<void> {
   const timeout = new AbortController();

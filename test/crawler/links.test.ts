@@ -81,6 +81,7 @@ describe('readLinks', () => {
 
   it.each([
     ['a prefix', '<s:urlset xmlns:s="x"><s:loc>/1</s:loc></s:urlset>', true],
+    ['a prefix only for its root', '<s:urlset xmlns:s="x" xmlns="x"><loc>/1</loc></s:urlset>', true],
     ['a long comment', `<!-- ${'licence '.repeat(500)} --><urlset><loc>/1</loc></urlset>`, true],
     ['lines', '\uFEFFhttp://docs.test/1\r\n\r\n', false],
     ['RSS', '<rss version="2.0"><item><link>/1</link></item></rss>', false],
@@ -97,6 +98,25 @@ describe('readLinks', () => {
     ['googlebot: noindex, ebbmark-crawler: nofollow', 0],
   ])('X-Robots-Tag: %s leaves %d links', (header, count) => {
     expect(parse('<a href="b"></a>', { 'x-robots-tag': header }).links).toHaveLength(count);
+  });
+
+  it.each([
+    Buffer.from('<rss><item><link>/1</link></item><item><li'),
+    Buffer.from('<feed><entry><link href="/1"/></entry><en'),
+    gzipSync('http://docs.test/1\n').subarray(0, -4),
+  ])('follows the links of a cut sitemap, and reports it: %#', (body) => {
+    expect(readLinks(URL_, { headers: {}, body }, true)).toMatchObject({
+      links: ['http://docs.test/1'],
+      error: 'the sitemap ends too early',
+    });
+  });
+
+  it('bounds the cost of long hosts, and the size of all links', () => {
+    const many = (count: number, href: (at: number) => string): string =>
+      Array.from({ length: count }, (_, at) => `<a href="${href(at)}"></a>`).join('');
+    const host = String.fromCodePoint(...Array.from({ length: 8_000 }, (_, at) => 0x4e00 + at));
+    expect(parse(many(500, (at) => `//${host}${at}`))).toMatchObject({ links: [], error: null });
+    expect(parse(`<base href="/${'x'.repeat(2_000)}/">${many(9_000, String)}`).error).toContain('bytes of links');
   });
 
   it('does not unpack a compressed file that is no sitemap', () => {

@@ -89,7 +89,8 @@ describe('a crawl', () => {
     const { run } = await newCrawl(
       site({
         '/robots.txt': { body: 'User-agent: *\nDisallow: /no' },
-        '/': links('/old', '/ping', '/out', '/twice', '/choices', '/broken', '/mail'),
+        '/': links('/old', '/ping', '/out', '/twice', '/choices', '/broken', '/mail', '/long'),
+        '/long': moved(`/${'x'.repeat(3_000)}`),
         '/twice': { status: 302, headers: { location: ['/old', '/old'] } },
         '/choices': { status: 300 },
         '/broken': moved('http://['),
@@ -111,6 +112,7 @@ describe('a crawl', () => {
       '/choices': 'status 300 without a valid Location',
       '/broken': 'status 302 without a valid Location',
       '/mail': 302,
+      '/long': 'status 302 without a valid Location',
     });
   });
 
