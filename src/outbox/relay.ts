@@ -32,7 +32,7 @@ const RETRY_MS = 1_000;
 /** The limit on the set of blocked topics. Above it, the relay clears the set and tries all topics again. */
 const MAX_BLOCKED = 100_000;
 /**
- * While topics are blocked, each read must scan past their rows. To limit that load, an idle relay pauses this many
+ * Each read must scan past rejected rows, and those of blocked topics. To limit that load, an idle relay pauses this many
  * times as long as its last read took.
  */
 const REST_FACTOR = 4;
@@ -124,7 +124,7 @@ export class Relay {
     if (skipped.length > 0 && this.#blocked.size === skipped.length) {
       this.#unblockAt = Math.min(this.#unblockAt, performance.now() + RETRY_MS);
     }
-    if (rows.length === 0) await this.#pause(skipped.length === 0 ? POLL_MS : idleMs(readMs));
+    if (rows.length === 0) await this.#pause(idleMs(readMs));
   }
 
   async #relay(rows: readonly Waiting[]): Promise<void> {

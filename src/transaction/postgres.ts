@@ -41,6 +41,8 @@ const begin = (isolation: string, timeoutMs: number): string => `
   SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`;
 
 const CONNECT_MS = 30_000;
+/** The SQLSTATE of a write on a standby. */
+const READ_ONLY = '25006';
 /** A statement that fails, and so aborts the transaction up to its latest savepoint. */
 const ABORT = 'SELECT 1 / 0';
 
@@ -119,6 +121,8 @@ export class Postgres<C extends PostgresClient> {
     try {
       return await within(ms, 'the transaction on PostgreSQL', working);
     } catch (error) {
+      // After a failover, only a new connection reaches the new primary.
+      if ([error, Object(error).cause].some((one) => Object(one).code === READ_ONLY)) broken ??= error as Error;
       throw broken ?? error;
     } finally {
       isConnected = false;

@@ -2,7 +2,7 @@ import { sql as ofDrizzle } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { Kysely, sql as ofKysely, PostgresDialect } from 'kysely';
 import type { Pool } from 'pg';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { Outbox, postgres, taskText } from '../../src/outbox/index.ts';
 import { serverForTest } from '../http/support/server.ts';
 import { noPostgres, type PostgresServer, startPostgres } from '../support/postgres.ts';
@@ -57,6 +57,16 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
     stop.abort();
     await relaying;
     expect((await pool.query('SELECT error FROM ebbmark_outbox')).rows).toEqual([{ error: expect.any(String) }]);
+  });
+
+  test('a connection that only reads is replaced, as after a failover', async () => {
+    const single = server.pool();
+    onTestFinished(() => single.end());
+    const database = postgres(single);
+    await database.prepare();
+    await single.query('SET default_transaction_read_only = on');
+    await expect(database.remove([])).rejects.toThrow('read-only');
+    await database.remove([]);
   });
 
   test('query builders publish with the SQL function', async () => {
