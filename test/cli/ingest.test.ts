@@ -118,7 +118,7 @@ test.skipIf(noPostgres !== null)(
     // A column that is added while the command runs takes its field. JSON keeps its types in a domain and in an array.
     const table = await openTable(settings.into.database, { table: 'Logs.events', columns: null, isCsv: false });
     await pool.query(
-      'CREATE DOMAIN doc AS jsonb; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[], ADD raw bytea',
+      'CREATE DOMAIN doc AS jsonb; CREATE DOMAIN docs AS jsonb[]; ALTER TABLE "Logs".events ADD note doc, ADD notes docs, ADD raw bytea',
     );
     const added = { note: '12', notes: ['12', [1], { a: 2 }] };
     await table.write([{ id: 4, ...added, raw: '\\x41' }], pool);

@@ -366,6 +366,13 @@ describe('encodings and compressions', () => {
     }
   });
 
+  test('layers that unpack to nothing are refused, and long content is not', async () => {
+    const padded = gzipSync(Buffer.concat([gzipSync('1\n'), Buffer.alloc(17 * 2 ** 20), gzipSync('2\n')]));
+    expect((await read(lines(), padded, null, 2 ** 20)).refusal).toContain('have no content');
+    const long = gzipSync(gzipSync(`${'x'.repeat(2 ** 20)}\n`.repeat(17), { level: 0 }));
+    expect((await read(lines(), long, null, 2 ** 20)).records).toHaveLength(17);
+  });
+
   test('many small members of gzip let timers run', async () => {
     let turns = 0;
     const timer = setInterval(() => turns++);

@@ -100,7 +100,9 @@ describe('http', () => {
       if (start >= body.length) return void response.writeHead(416).end();
       const end = start > 0 ? Math.min(body.length, start + rangeBytes) : body.length;
       if (start > 0) response.setHeader('content-range', `bytes ${start}-${end - 1}/${body.length}`);
-      response.writeHead(start > 0 ? 206 : 200, etag === '' ? {} : { etag }).end(body.subarray(start, end));
+      response
+        .writeHead(start > 0 && request.url !== '/data-200' ? 206 : 200, etag === '' ? {} : { etag })
+        .end(body.subarray(start, end));
     }).listen(0, '127.0.0.1');
     await new Promise((resolve) => server.once('listening', resolve));
     url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
@@ -114,6 +116,11 @@ describe('http', () => {
 
   it('follows a Location header in raw UTF-8', async () => {
     expect(await read(http({ format: lines() }), `${url}/raw`)).toMatchObject([{ record: 'day' }]);
+  });
+
+  it('resumes at the right byte if a range comes with the status 200', async () => {
+    const [first, ...rest] = await read(http({ format: lines() }), `${url}/data-200`);
+    expect(await read(http({ format: lines() }), `${url}/data-200`, first!.next)).toEqual(rest);
   });
 
   it('sends its headers to no other origin', async () => {

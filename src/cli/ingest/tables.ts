@@ -147,7 +147,10 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
     text: `SELECT attname AS name, t.typcategory AS category,
         coalesce(element.typoutput, t.typoutput)::text IN ('json_out', 'jsonb_out') AS "isJson",
         coalesce(element.typoutput, t.typoutput)::text = 'byteaout' AS "isBytes"
-      FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_type element ON element.oid = t.typelem
+      FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_type element ON element.oid = (
+        WITH RECURSIVE base AS (SELECT t.typbasetype, t.typelem
+          UNION SELECT p.typbasetype, p.typelem FROM pg_type p JOIN base ON p.oid = base.typbasetype)
+        SELECT max(typelem) FROM base)
       WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum`,
     values: [table],
     query_timeout: DESCRIBE_MS,

@@ -10,6 +10,8 @@ const MAGIC_BYTES = 262;
  * bomb.
  */
 const MAX_LAYERS = 4;
+/** The most bytes that outer layers may unpack without a byte of content. Such a bomb would keep a reader busy for days. */
+const MAX_IDLE_BYTES = 4 * 1024 * 1024;
 
 /**
  * The first bytes, in hex, of file types that cannot be read. Without this check, a format would parse them as text:
@@ -31,10 +33,22 @@ const UNREADABLE: Readonly<Record<string, RegExp>> = {
 
 /**
  * Removes all layers. Their first bytes identify them, because file names and headers are often wrong.
+ * @param signal stops a read that has no output yet, which closing its iterator cannot do
  * @returns `source` itself if it has no layer
  */
-export async function unwrapped(source: ByteReader): Promise<ByteReader> {
+export async function unwrapped(source: ByteReader, signal?: AbortSignal): Promise<ByteReader> {
   let bytes = source;
+  let innermost: number | null = null;
+  let idleBytes = 0;
+  async function* metered(layer: number, chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void> {
+    for await (const chunk of chunks) {
+      signal?.throwIfAborted();
+      idleBytes = layer === innermost && chunk.length > 0 ? 0 : idleBytes + chunk.length;
+      if (idleBytes > MAX_IDLE_BYTES)
+        throw new UnrecoverableError(`The data unpacks to more than ${MAX_IDLE_BYTES} bytes that have no content.`);
+      yield chunk;
+    }
+  }
   for (let layers = 0; layers <= MAX_LAYERS; layers++) {
     const head = await bytes.peek(MAGIC_BYTES);
     const hex = head.toString('hex', 0, MAGIC_BYTES);
@@ -44,10 +58,12 @@ export async function unwrapped(source: ByteReader): Promise<ByteReader> {
         `The data is ${unreadable}; only text such as UTF-8 can be read, plain or compressed with gzip or zstd.`,
       );
     }
-    if (isGzip(head)) bytes = new ByteReader(gunzip(bytes));
-    else if (isZstd(head)) bytes = new ByteReader(unzstd(bytes));
-    else if (/^(?:fffe|feff)/.test(hex)) bytes = new ByteReader(toUtf8(bytes, head[0] === 0xfe));
-    else return bytes;
+    const unwrap = isGzip(head) ? gunzip : isZstd(head) ? unzstd : /^(?:fffe|feff)/.test(hex) ? toUtf8 : null;
+    if (unwrap === null) {
+      innermost = layers - 1;
+      return bytes;
+    }
+    bytes = new ByteReader(metered(layers, unwrap(bytes)));
   }
   throw new UnrecoverableError(`The data is compressed more than ${MAX_LAYERS} times.`);
 }
@@ -60,7 +76,8 @@ const INVALID_BYTE = 0xff;
  * Converts UTF-16 to UTF-8. It converts the byte order mark too, so that the format ignores its `encoding` option. Invalid
  * UTF-16 becomes invalid UTF-8, and so spoils only its own record.
  */
-async function* toUtf8(source: ByteReader, isBigEndian: boolean): AsyncGenerator<Buffer, void> {
+async function* toUtf8(source: ByteReader): AsyncGenerator<Buffer, void> {
+  const isBigEndian = (await source.peek(1))[0] === 0xfe;
   let oddByte = Buffer.alloc(0);
   /** A high surrogate at the end of a chunk. */
   let half = '';

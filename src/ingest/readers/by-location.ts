@@ -45,7 +45,7 @@ export function readerOf<R>(
     },
     async *read(input, from, signal) {
       const location = input.source as unknown as Location;
-      const content = new Content(open(location, signal), from, location.tag);
+      const content = new Content(open(location, signal), from, location.tag, signal);
       try {
         yield* format(content);
       } catch (error) {

@@ -38,6 +38,7 @@ export class Content {
   /** The offset at which reading begins. */
   readonly from: number;
   readonly #open: Open;
+  readonly #signal: AbortSignal | undefined;
   #isPlain: boolean;
   #tag: string;
   /** The checksum of the bytes before `from`, if the position has one. */
@@ -48,8 +49,9 @@ export class Content {
    * @param position an earlier result of the method `position`. Null means the start
    * @param version the expected tag at the start. Default: any
    */
-  constructor(open: Open, position: string | null, version = '') {
+  constructor(open: Open, position: string | null, version = '', signal?: AbortSignal) {
     this.#open = open;
+    this.#signal = signal;
     const [offset = '0', storage, tag = version, checksum] = position?.split(' ') ?? [];
     this.from = Number(offset);
     this.#isPlain = storage === 'plain';
@@ -80,7 +82,7 @@ export class Content {
       this.#tag = tag;
       this.#checksum = start === 0 && (tag === '' || expected !== undefined) ? new PrefixChecksum() : null;
       const stored = new ByteReader(stream);
-      const bytes = start === 0 ? await unwrapped(stored) : stored;
+      const bytes = start === 0 ? await unwrapped(stored, this.#signal) : stored;
       this.#isPlain = bytes === stored;
       let skip = from - start;
       for await (const chunk of bytes.rest()) {

@@ -47,15 +47,14 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
     // Starts one byte early, because a server refuses a range that begins exactly at the end of the content.
     const start = Math.max(0, offset - 1);
     let answer = await get(start);
-    // Some servers return only a part of the range, which would look like the end of the content. Fetches everything
-    // then.
-    if (answer.statusCode === 206 && !isRest(answer, start)) {
+    // Some servers return only a part of the range, which would look like the end of the content. Status 200 can mean
+    // the whole content or the range. Fetches everything in both cases.
+    if (answer.statusCode === 206 ? !isRest(answer, start) : answer.statusCode === 200 && start > 0) {
       await answer.body.dump();
       answer = await get(0);
     }
     const found = versionOf(answer);
     const error = errorOf(uri, answer, start, tag !== '' && tag !== found);
-    // A server may ignore the range, and send the whole content with status 200.
     if (error === null) {
       const encoding = answer.headers['content-encoding']?.toString();
       return { stream: answer.body, start: answer.statusCode === 206 ? start : 0, tag: found, encoding };
@@ -77,6 +76,8 @@ function errorOf(uri: string, answer: Dispatcher.ResponseData, start: number, is
   if (status === 416) return new MissingError(`${uri} has become shorter since reading began.`);
   if (status !== 200 && !(status === 206 && isRest(answer, start)))
     return new Error(`${uri} answers ${status}; 200 was expected.`);
+  if (status === 200 && 'content-range' in answer.headers && !isRest(answer, 0))
+    return new Error(`${uri} answers with only a part of its content.`);
   // Without both headers, only the end of the connection ends the body. A server's crash would look the same.
   if (!('content-length' in answer.headers || /chunked$/i.test(String(answer.headers['transfer-encoding'])))) {
     return new UnrecoverableError(
