@@ -1,5 +1,5 @@
 import type { BatchReader } from './batch-reader.ts';
-import type { Input, Readable } from './ports.ts';
+import type { Input, Message, Readable } from './ports.ts';
 
 /** How a worker's work on an input has ended. */
 export type InputOutcome =
@@ -14,8 +14,10 @@ export type InputOutcome =
 export interface Requester {
   /** True if the queue may have redelivered the message to another worker. */
   readonly isGone: boolean;
-  /** True if the worker holds so many messages that this one should wait for its retry in the queue. */
-  readonly isCrowded: boolean;
+  /** Null: the request comes from a call, so no queue can deliver it again. */
+  readonly message: Message | null;
+  /** The size of the payload. */
+  readonly bytes: number;
   /** The metadata of the message, including its trace context. */
   readonly metadata: Readonly<Record<string, string>>;
   /** Reports the outcome of an input. The worker calls this once for each requested input. */

@@ -60,6 +60,8 @@ export class Committer<R, T> {
   at = 0;
   #isRunning = false;
   #bytes = 0;
+  /** When the event loop last had a turn for certain, on the monotonic clock. */
+  #yieldedAt = 0;
   #onRoom: (() => void)[] = [];
 
   constructor(context: Context<R, T>, owner: Owner, givingUp: AbortSignal) {
@@ -87,6 +89,7 @@ export class Committer<R, T> {
   }
 
   async #run(): Promise<void> {
+    this.#yieldedAt = this.#context.environment.monotonic();
     for (let group = this.#take(); group.length > 0; group = this.#take()) {
       // A reduced `maxRecords` shows that the input has failed before. Its group gets only one attempt before it is
       // bisected.
@@ -112,6 +115,7 @@ export class Committer<R, T> {
   }
 
   async #commit(group: readonly Waiting<R>[], attempts: number): Promise<void> {
+    await this.#yield();
     let left = group;
     for (let failures = 0; left.length > 0; ) {
       const attempt = { hasWritten: false, error: null as unknown };
@@ -234,6 +238,14 @@ export class Committer<R, T> {
     return standings;
   }
 
+  /** Gives the event loop a turn now and then. On SQLite, thousands of commits in a row would block all heartbeats. */
+  async #yield(): Promise<void> {
+    const { environment } = this.#context;
+    if (environment.monotonic() - this.#yieldedAt < YIELD_MS) return;
+    await sleep(environment, 0, this.#givingUp);
+    this.#yieldedAt = environment.monotonic();
+  }
+
   #pause(failures: number): Promise<void> {
     const { environment } = this.#context;
     return sleep(environment, pauseMs(failures, environment), this.#givingUp);
@@ -246,6 +258,7 @@ export class Committer<R, T> {
 
 /** How often a group may fail, while the database answers look-ups, before it is bisected. */
 const ATTEMPTS = 3;
+const YIELD_MS = 50;
 /** Readers pause when the waiting batches reach this multiple of the batch size. */
 const BATCHES_IN_MEMORY = 4;
 /** The maximum number of inputs in one commit, including inputs without records. */

@@ -21,17 +21,13 @@ export class Delivery implements Requester {
   #left = 1;
   #hasFailed = false;
   #afterMs: number | null = null;
-  readonly #all: Pick<Deliveries, 'isCrowded' | 'end'>;
+  readonly #onEnded: (delivery: Delivery, how: Disposition) => void;
 
-  constructor(message: Message, until: number, all: Pick<Deliveries, 'isCrowded' | 'end'>) {
+  constructor(message: Message, until: number, onOver: (delivery: Delivery, how: Disposition) => void) {
     this.message = message;
     this.bytes = sizeOf(message.payload);
     this.until = until;
-    this.#all = all;
-  }
-
-  get isCrowded(): boolean {
-    return this.#all.isCrowded;
+    this.#onEnded = onOver;
   }
 
   get metadata(): Readonly<Record<string, string>> {
@@ -50,7 +46,7 @@ export class Delivery implements Requester {
   ended(outcome: InputOutcome): void {
     if (outcome.is === 'open') this.#afterMs = Math.max(this.#afterMs ?? 0, outcome.afterMs);
     if (--this.#left > 0) return;
-    this.#all.end(
+    this.#onEnded(
       this,
       this.#afterMs !== null ? { releaseAfterMs: this.#afterMs } : this.#hasFailed ? 'leave' : 'acknowledge',
     );
@@ -61,8 +57,6 @@ type Disposition = 'acknowledge' | 'leave' | { readonly releaseAfterMs: number }
 
 /** Release delays are rounded up to a multiple of this, because each distinct delay needs its own call to the queue. */
 const RELEASE_STEP_MS = 1_000;
-/** The maximum number of held messages, as a multiple of `prefetch`. It includes messages whose inputs wait for a retry. */
-const MAX_DELIVERIES_FACTOR = 10;
 
 /**
  * Tracks a worker's deliveries, and extends their deadlines.
@@ -75,7 +69,6 @@ export class Deliveries {
   readonly #context: Settings;
   readonly #active = new Set<Delivery>();
   readonly #hiddenMs: number;
-  /** The size of all payloads. */
   #bytes = 0;
   #acknowledging: Delivery[] = [];
   #releasing = new Map<number, Delivery[]>();
@@ -86,16 +79,13 @@ export class Deliveries {
     this.#hiddenMs = 2 * context.commitTimeoutMs;
   }
 
-  /** How many more messages the worker may hold. */
-  get room(): number {
-    const { prefetch, heldBytes } = this.#context;
-    return this.#bytes >= heldBytes ? 0 : MAX_DELIVERIES_FACTOR * prefetch - this.#active.size;
+  get size(): number {
+    return this.#active.size;
   }
 
-  /** Whether the messages take half of their limit, by number or by size. */
-  get isCrowded(): boolean {
-    const { prefetch, heldBytes } = this.#context;
-    return this.#bytes >= heldBytes / 2 || this.#active.size >= (MAX_DELIVERIES_FACTOR * prefetch) / 2;
+  /** The size of all payloads. */
+  get bytes(): number {
+    return this.#bytes;
   }
 
   async receive(max: number, signal: AbortSignal): Promise<readonly Delivery[]> {
@@ -104,7 +94,7 @@ export class Deliveries {
     const messages = await queue.receive(max, this.#hiddenMs, signal);
     metrics.count('received', messages.length);
     return messages.map((message) => {
-      const delivery = new Delivery(message, until, this);
+      const delivery = new Delivery(message, until, this.#onEnded);
       this.#active.add(delivery);
       this.#bytes += delivery.bytes;
       return delivery;
@@ -133,7 +123,7 @@ export class Deliveries {
     while (this.#flushing !== null) await this.#flushing;
   }
 
-  end(delivery: Delivery, how: Disposition): void {
+  readonly #onEnded = (delivery: Delivery, how: Disposition): void => {
     this.#active.delete(delivery);
     this.#bytes -= delivery.bytes;
     if (how === 'leave' || (how !== 'acknowledge' && delivery.isGone)) return;
@@ -144,7 +134,7 @@ export class Deliveries {
     }
     // Messages that end in the same event loop iteration share a call.
     this.#flushing ??= Promise.resolve().then(() => this.#flush());
-  }
+  };
 
   async #flush(): Promise<void> {
     while (this.#acknowledging.length > 0 || this.#releasing.size > 0) {

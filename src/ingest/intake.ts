@@ -28,12 +28,12 @@ export class Intake {
 
   /** Receives until the signal is aborted. Resolves when the worker has all received inputs. */
   async run(stopping: AbortSignal): Promise<void> {
-    const { environment, log, name, prefetch } = this.#context;
+    const { environment, log, name, prefetch, heldBytes } = this.#context;
     for (let failures = 0; !stopping.aborted; ) {
       // Receives only when a quarter of `prefetch` is free, because a few large calls are cheaper than many small ones.
       const busy = this.#worker.busy + this.#slow.size;
-      const room = Math.min(prefetch - busy, this.#deliveries.room);
-      if (room < prefetch / 4) {
+      const room = Math.min(prefetch - busy, MAX_DELIVERIES_FACTOR * prefetch - this.#deliveries.size);
+      if (room < prefetch / 4 || this.#deliveries.bytes >= heldBytes) {
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
           void this.#worker.changed().then(resolve);
@@ -161,3 +161,6 @@ export class Intake {
 }
 
 const isText = (value: unknown): boolean => typeof value === 'string';
+
+/** The maximum number of held messages, as a multiple of `prefetch`. It includes messages whose inputs wait for a retry. */
+const MAX_DELIVERIES_FACTOR = 10;

@@ -183,7 +183,7 @@ export class Pipeline<R = any, T = unknown, Q = never> {
         ingested[is]++;
         heldBytes -= bytes;
       };
-      return { isGone: false, isCrowded: false, metadata: {}, ended };
+      return { isGone: false, message: null, bytes, metadata: {}, ended };
     };
     const isFull = ({ size }: Worker<R, T>): boolean => size >= settings.prefetch || heldBytes >= settings.heldBytes;
     await this.#work(settings, async (context, worker, stopping) => {

@@ -4,34 +4,13 @@
  * fault (kind of error). So the worker remembers such faults, and rejects further records with them at once.
  */
 import { UnrecoverableError } from '../client/errors.ts';
-import { type ActiveInput, positionOf } from './active-input.ts';
+import type { ActiveInput } from './active-input.ts';
 import type { Settings } from './context.ts';
 import type { WriteError } from './ports.ts';
 import { codeOf, storedError } from './rejects.ts';
 
 /** The maximum length of `ActiveInput.recordFaults`. */
 const MAX_FAULTS = 16;
-
-/** The maximum size of a `FailureTimes`. */
-const MAX_FAILURE_TIMES = 100_000;
-
-/** Keeps `failingSince` of inputs that wait for their retry in the queue. Without it, they would never get a verdict. */
-export class FailureTimes {
-  readonly #times = new Map<string, number | null>();
-
-  save(work: ActiveInput): void {
-    this.#times.set(placeOf(work), work.failingSince);
-    if (this.#times.size > MAX_FAILURE_TIMES) this.#times.delete(this.#times.keys().next().value!);
-  }
-
-  restore(work: ActiveInput): void {
-    if (this.#times.size === 0) return;
-    work.failingSince ??= this.#times.get(placeOf(work)) ?? null;
-    this.#times.delete(placeOf(work));
-  }
-}
-
-const placeOf = (work: ActiveInput): string => `${work.key} ${positionOf(work)}`;
 
 /** Whether a failure is permanent, or has lasted for `retryMs`. */
 export function isFinal({ environment, retryMs }: Settings, work: ActiveInput, error: unknown): boolean {

@@ -4,6 +4,7 @@ import { type ActiveInput, closeReader, type InputOutcome, positionOf, type Requ
 import { BatchReader, isBad, type ReadBatch } from './batch-reader.ts';
 import { type Committed, Committer } from './committer.ts';
 import { type Context, ownerOf, pauseMs, type Settings, sleep } from './context.ts';
+import { FailingInputs } from './failing-inputs.ts';
 import {
   type Input,
   type InputState,
@@ -14,7 +15,7 @@ import {
   type WriteError,
 } from './ports.ts';
 import { rejectOf, storedError } from './rejects.ts';
-import { decideToReject, FailureTimes, isFinal, noteProgress } from './verdicts.ts';
+import { decideToReject, isFinal, noteProgress } from './verdicts.ts';
 import { versionAdvice, warnOfDeadInputs, warnOfEarlierVersions } from './versions.ts';
 
 /** An input, and the message or call that asked for it. */
@@ -34,10 +35,10 @@ export interface InputRequest {
 export class Worker<R, T> {
   readonly #context: Context<R, T>;
   readonly #committer: Committer<R, T>;
+  readonly #failing: FailingInputs;
   readonly #inputs = new Map<string, ActiveInput<R>>();
   readonly #ready: ActiveInput<R>[] = [];
   readonly #stopping = new AbortController();
-  readonly #failureTimes = new FailureTimes();
   #readers = 0;
   #pausing = 0;
   #onChange: (() => void)[] = [];
@@ -46,6 +47,7 @@ export class Worker<R, T> {
   constructor(context: Context<R, T>, givingUp: AbortSignal) {
     this.#context = context;
     this.#committer = new Committer(context, ownerOf(context), givingUp);
+    this.#failing = new FailingInputs(context);
     // Lifts Node's limit of listeners, because each reader adds one to this signal.
     setMaxListeners(0, this.#stopping.signal);
   }
@@ -150,7 +152,7 @@ export class Worker<R, T> {
     else if (standing.is === 'taken') this.#end(work, { is: 'open', afterMs: standing.staleInMs });
     else if (standing.is === 'new' || standing.is === 'mine') {
       work.standing = standing;
-      this.#failureTimes.restore(work);
+      this.#failing.restore(work);
       this.#ready.push(work);
       this.#read();
     } else this.#end(work, standing);
@@ -159,6 +161,7 @@ export class Worker<R, T> {
   #end(work: ActiveInput<R>, outcome: InputOutcome): void {
     closeReader(work);
     this.#inputs.delete(work.key);
+    this.#failing.remove(work);
     for (const requester of work.requesters) requester.ended(outcome);
     this.#notify();
   }
@@ -241,6 +244,7 @@ export class Worker<R, T> {
   #advance(work: ActiveInput<R>, { steps }: ReadBatch<R>): void {
     if (steps.length === 0) return;
     work.standing = { is: 'mine', position: steps.at(-1)!.next };
+    this.#failing.remove(work);
     noteProgress(work, !steps.every(isBad));
     work.maxRecords = Math.min(this.#context.batch.records, Math.max(work.maxRecords, 2 * steps.length));
   }
@@ -296,18 +300,15 @@ export class Worker<R, T> {
   }
 
   #retry(work: ActiveInput<R>, err: unknown): void {
-    const { log, name } = this.#context;
-    log.warn({ err, pipeline: name, input: work.input.name }, 'failed to ingest an input; will retry');
-    if (work.failures >= QUICK_RETRIES && [...work.requesters].every(({ isCrowded }) => isCrowded))
-      this.#giveBack(work);
-    else this.#pause(work);
-  }
-
-  /** Lets a failing input wait in the queue until its verdict is due. Otherwise many such inputs would block all others. */
-  #giveBack(work: ActiveInput<R>): void {
-    const { environment, retryMs } = this.#context;
-    const afterMs = Math.max(0, Math.min(MAX_RELEASE_MS, work.failingSince! + retryMs - environment.monotonic()));
-    this.#failureTimes.save(work);
+    const { log, name, warnThrottled } = this.#context;
+    const fields = { err, pipeline: name, input: work.input.name };
+    if (this.#failing.hold(work)) {
+      log.warn(fields, 'failed to ingest an input; will retry');
+      this.#pause(work);
+      return;
+    }
+    warnThrottled(fields, 'failed to ingest an input; leaving its retry to the queue, because many inputs fail');
+    const afterMs = this.#failing.giveBack(work);
     void this.#commit(work, NOTHING, 'waiting', false).then((committed) => {
       if (committed.is === 'committed') this.#end(work, { is: 'open', afterMs });
       else this.#after(work, NOTHING, 'waiting', committed);
@@ -332,10 +333,6 @@ export class Worker<R, T> {
     this.#read();
   }
 }
-
-/** The retries of an input before a crowded worker gives it back, and the longest time until it returns. */
-const QUICK_RETRIES = 3;
-const MAX_RELEASE_MS = 600_000;
 
 const NOTHING: ReadBatch<never> = { steps: [], bytes: 0, after: 'more' };
 

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type Database from 'better-sqlite3';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { copyOf } from '../../src/ingest/copies.ts';
 import { files, ndjson, type QueuePort, type Reader, topic, UnrecoverableError } from '../../src/ingest/index.ts';
 import { SkippedError } from '../../src/ingest/ports.ts';
@@ -167,6 +167,26 @@ test('many failing inputs wait in the queue, hold up no other, and still get the
     await release(released.splice(0), 0);
     return pipeline.counts.dead === 30;
   });
+});
+
+test('the halving of many failing inputs lets timers run', async () => {
+  const { publish, pipeline: make } = await startWorld();
+  await publish(...range('bad', 200));
+  let [now, turns] = [0, 0];
+  const timer = setInterval(() => turns++, 1);
+  onTestFinished(() => clearInterval(timer));
+  const turnsOfWrites: number[] = [];
+  const pipeline = make({
+    environment: { ...environment, monotonic: () => now },
+    write() {
+      now += 100;
+      turnsOfWrites.push(turns);
+      throw new UnrecoverableError('no');
+    },
+  });
+  void pipeline.run();
+  await eventually(() => hasCounted(pipeline, { dead: 200 }));
+  expect(new Set(turnsOfWrites).size).toBeGreaterThan(turnsOfWrites.length / 4);
 });
 
 test('only the first of many records with the same fault is retried', async () => {
