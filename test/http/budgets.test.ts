@@ -240,7 +240,8 @@ describe('memory for answers', () => {
 
   it('disconnects a client that reads nothing, and releases its leases', async () => {
     await start({}, { timeouts: { answerMs: 100 } });
-    await fill(20);
+    // The socket buffers can take an answer of 4 MiB. As base64, these payloads exceed them.
+    await server.queue.enqueue(FULL, tasksOf(20, { payload: new Uint8Array(200 * KIB) }));
     const raw = await connect();
     raw.socket.pause();
     const body = `{"topics":["${FULL}"],"max":100}`;
