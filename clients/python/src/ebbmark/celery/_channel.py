@@ -198,7 +198,18 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._core.engine.submit(lambda: [leasing.take(taker) for taker in takers])
 
     def deliver(self) -> None:
-        """Calls the consumer of one message. Celery notices SIGTERM only between two of these calls."""
+        """Calls the consumers of the messages that are here, as the users of kombu expect.
+
+        A worker gets only one, because Celery notices SIGTERM only between two of these calls.
+        """
+        try:
+            for _ in range(1 if is_in_worker() else len(self._ready)):
+                self._deliver_next()
+        finally:
+            if self._ready:
+                self._arrived.put(self)
+
+    def _deliver_next(self) -> None:
         try:
             leased = self._ready.popleft()
         except IndexError:
@@ -293,13 +304,12 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def _arrive(self) -> None:
         with self._changing:
-            arriving, self._arriving = self._arriving, []
-            self._ready.extend(arriving)
+            self._ready.extend(self._arriving)
+            self._arriving = []
         if self.closed:
             self._give_back()
         else:
-            for _ in arriving:
-                self._arrived.put(self)
+            self._arrived.put(self)
 
     # ── settling ────────────────────────────────────────────────────────────────────────────────────────────────────
 

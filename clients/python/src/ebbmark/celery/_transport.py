@@ -46,7 +46,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.lease_time: float = client.transport_options.get("lease_time", 30.0)
         # Not `SimpleQueue`: its `get` waits for ever if a signal handler, such as Celery's, outlasts the timeout.
         self.arrived: queue.Queue[Channel] = queue.Queue()
-        """The channel of each message that waits for its delivery."""
+        """Channels that have messages to deliver."""
         self.ebbmark: Client
         self.revocations: Revocations
         _transports.add(self)
