@@ -340,6 +340,29 @@ def test_a_resumed_crawl_refuses_a_feed_that_would_spoil_earlier_items(
 
 
 @pytest.mark.parametrize(
+    ("feed", "advice"),
+    [
+        ("-o %(batch_id)d.jsonl -s FEED_EXPORT_BATCH_ITEM_COUNT=1", None),
+        ("-O %(batch_id)d.jsonl -s FEED_EXPORT_BATCH_ITEM_COUNT=1", "append with -o"),
+        ("-o 2.jsonl:csv", "ends inside a quoted field"),
+    ],
+)
+def test_a_resumed_crawl_checks_each_file_of_a_feed(server: Server, topic: str, feed: str, advice: str | None) -> None:
+    before = '{"url": "kept"}\n{"url": "torn' + ("\n" if "csv" in feed else "")
+    Path("2.jsonl").write_text(before)
+    with site_of({"/": ["/1"], "/1": []}) as site:
+        path = f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks"
+        server.call("POST", path, {"tasks": [{"payload": {"url": site.url}}]})
+        with crawling(topic, "DOWNLOAD_DELAY=0", run=f"quotes.py {feed}") as crawler:
+            log = crawler.communicate(timeout=PATIENCE)[1]
+    after = Path("2.jsonl").read_text()
+    if advice is None:
+        assert ["title" in json.loads(line) for line in after.splitlines()] == [False, True]
+    else:
+        assert advice in log and after == before
+
+
+@pytest.mark.parametrize(
     ("options", "feed", "reason"),
     [
         (", meta=dict(a=object())", "", "request_refused"),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import codecs
 import csv
-import io
 import mmap
 import re
 from functools import partial
@@ -49,12 +48,19 @@ class Feeds:
             raise ValueError("Scrapy has turned off the feeds, so the items would be lost; its log above says why")
         for exporter in self._exporters:
             feeds: dict[str, dict[str, Any]] = exporter.feeds  # pyright: ignore[reportUnknownMemberType]
-            for uri, options in feeds.items():
+            for template, options in feeds.items():
+                parameters = exporter._get_uri_params(self._spider, options["uri_params"]) if "%(" in template else {}
+                uri = _PARAMETER.sub(partial(_fill, parameters), template)
                 if is_resumed:
-                    _check_upload(uri, options)
-                parameters = exporter._get_uri_params(self._spider, options["uri_params"]) if "%(" in uri else {}
-                is_stock_csv = exporter.exporters.get("csv") is CsvItemExporter
-                _prepare(_PARAMETER.sub(partial(_fill, parameters), uri), options, is_resumed, is_stock_csv)
+                    _check_upload(template, options)
+                    _continue_file(uri, options, exporter)
+                if not _survives_crash(uri, options):
+                    # The address of a remote feed can hold a password.
+                    name = uri if _path_of(uri) else f"to {urlparse(uri).scheme}"
+                    advice = "to survive a crash, use -o items.jsonl"
+                    log.warning("the feed %s is complete only after a clean stop; %s", name, advice)
+            if is_resumed:
+                _continue_later_files(exporter)
 
     def export(self, item: object) -> None:
         """Passes an item to the operating system. Raises OSError, or another error if a format cannot hold the item."""
@@ -85,34 +91,63 @@ def _check_upload(template: str, options: dict[str, Any]) -> None:
         )
 
 
-def _prepare(uri: str, options: dict[str, Any], is_resumed: bool, is_stock_csv: bool) -> None:
+def _path_of(uri: str) -> Path | None:
     scheme = urlparse(uri).scheme
     # A single letter is a drive of Windows.
-    path = Path(file_uri_to_path(uri) if scheme == "file" else uri) if scheme == "file" or len(scheme) < 2 else None
-    has_items = is_resumed and path is not None and path.is_file() and path.stat().st_size > 0
-    if has_items and options.get("overwrite"):
-        raise ValueError(f"{uri} has the items of pages that this crawl will not fetch again; append with -o, not -O")
-    if has_items and options["format"] in _DOCUMENTS:
-        raise ValueError(f"{uri} is a complete document, and appending would spoil it; name another file with -o")
-    if has_items and options["format"] == "csv" and options["batch_item_count"]:
-        raise ValueError(f"{uri} would get a second header; give each run its own files, with %(batch_time)s")
-    is_stream = (path is not None or scheme == "stdout") and "postprocessing" not in options
+    return Path(file_uri_to_path(uri)) if scheme == "file" else Path(uri) if len(scheme) < 2 else None
+
+
+def _survives_crash(uri: str, options: dict[str, Any]) -> bool:
+    is_stream = (_path_of(uri) is not None or urlparse(uri).scheme == "stdout") and "postprocessing" not in options
     # The files of batches share their options, so a single one cannot go without a header.
     is_table = options["format"] == "csv" and not options["batch_item_count"]
-    if not is_stream or not (is_table or options["format"] in _JSON_LINES):
-        # The address of a remote feed can hold a password.
-        name = uri if path else f"to {scheme}"
-        log.warning("the feed %s is complete only after a clean stop; to survive a crash, use -o items.jsonl", name)
-    elif has_items and path is not None:
-        if is_table and not is_stock_csv and not options["fields"]:
-            raise ValueError(
-                f"the columns of {uri} are unknown, because it has an exporter of its own; "
-                "set FEED_EXPORT_FIELDS, or name another file with -o"
-            )
-        if is_table:
-            _continue_table(path, options)
-        else:
-            _drop_torn_line(path)
+    return is_stream and (is_table or options["format"] in _JSON_LINES)
+
+
+def _continue_later_files(exporter: Any) -> None:
+    """Checks each file right before Scrapy opens it. Names of batches and late parameters are unknown until then."""
+    new_slot = exporter._start_new_batch
+
+    def new_checked_slot(*arguments: object, **options: object) -> object:
+        slot = new_slot(*arguments, **options)
+        start = slot.start_exporting
+
+        def check_and_start() -> None:
+            if slot.file is None:
+                try:
+                    _continue_file(slot.uri, slot.feed_options, exporter)
+                except ValueError as error:
+                    raise OSError(str(error)) from None  # This stops the crawler, and not only the page.
+            start()
+
+        slot.start_exporting = check_and_start
+        return slot
+
+    exporter._start_new_batch = new_checked_slot
+
+
+def _continue_file(uri: str, options: dict[str, Any], exporter: FeedExporter) -> None:
+    """Repairs the file of an earlier run, if there is one. Raises ValueError if this run would spoil it."""
+    path = _path_of(uri)
+    if path is None or not path.is_file() or path.stat().st_size == 0:
+        return
+    if options.get("overwrite"):
+        raise ValueError(f"{uri} has the items of pages that this crawl will not fetch again; append with -o, not -O")
+    if options["format"] in _DOCUMENTS:
+        raise ValueError(f"{uri} is a complete document, and appending would spoil it; name another file with -o")
+    if options["format"] == "csv" and options["batch_item_count"]:
+        raise ValueError(f"{uri} would get a second header; give each run its own files, with %(batch_time)s")
+    if not _survives_crash(uri, options):
+        return
+    if options["format"] != "csv":
+        _drop_torn_line(path)
+    elif options["fields"] or exporter.exporters.get("csv") is CsvItemExporter:
+        _continue_table(path, options)
+    else:
+        raise ValueError(
+            f"the columns of {uri} are unknown, because it has an exporter of its own; "
+            "set FEED_EXPORT_FIELDS, or name another file with -o"
+        )
 
 
 def _continue_table(path: Path, options: dict[str, Any]) -> None:
@@ -132,16 +167,19 @@ def _continue_table(path: Path, options: dict[str, Any]) -> None:
 def _drop_torn_row(path: Path) -> None:
     """Like `_drop_torn_line`. A row ends at the first line end outside of quotes."""
     with path.open("r+b") as file:
-        file.seek(-1, io.SEEK_END)
-        if file.read() == b"\n":
-            return
-        file.seek(0)
         size = end = quotes = 0
+        line = b""
         for line in file:
             size += len(line)
             quotes += line.count(b'"')
             if quotes % 2 == 0 and line.endswith(b"\n"):
                 end = size
+        if end < size and line.endswith(b"\n"):
+            # A stray quote looks the same, and the rows after it must not be deleted.
+            raise ValueError(
+                f"{path} ends inside a quoted field; name another file with -o, "
+                f"or drop its last row if a crash has torn it: truncate -s {end} {path}"
+            )
         file.truncate(end)
 
 
