@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { deflateSync, gzipSync } from 'node:zlib';
 import { parse } from 'csv-parse/sync';
 import fc from 'fast-check';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { type Format, RECORD_BYTES } from '../../src/ingest/formats/format.ts';
 import { csv, json, lines, ndjson, payloads } from '../../src/ingest/index.ts';
 import { inline } from '../../src/ingest/messages/inline.ts';
@@ -371,6 +371,19 @@ describe('encodings and compressions', () => {
     expect((await read(lines(), padded, null, 2 ** 20)).refusal).toContain('have no content');
     const long = gzipSync(gzipSync(`${'x'.repeat(2 ** 20)}\n`.repeat(17), { level: 0 }));
     expect((await read(lines(), long, null, 2 ** 20)).records).toHaveLength(17);
+  });
+
+  test('content that goes on without a record is refused, by its size and by its time', async () => {
+    const endless = Buffer.concat([gzipSync('1\n'), ...Array(300).fill(gzipSync(Buffer.alloc(2 ** 20, 'x')))]);
+    expect(await read(lines(), endless, null, 2 ** 20)).toMatchObject({
+      records: ['1'],
+      refusal: expect.stringContaining('has no record'),
+    });
+    let now = 0;
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => (now += 10_000));
+    onTestFinished(() => clock.mockRestore());
+    expect((await read(ndjson(), Buffer.from('\n'.repeat(1_000)), null, 1)).refusal).toContain('has no record');
+    expect((await read(ndjson(), Buffer.from('1\n'.repeat(500)), null, 1)).records).toHaveLength(500);
   });
 
   test('many small members of gzip let timers run', async () => {

@@ -34,6 +34,9 @@ export type Open = (
 /** Compressions that their first bytes do not reveal. A format would take their bytes for text. */
 const UNREADABLE_ENCODING = /\b(?:br|deflate|compress)\b/i;
 
+/** The limits of content without a record. Endless blank lines would otherwise keep a reader for ever. */
+const MAX_IDLE = { bytes: 256 * 1024 * 1024, ms: 600_000 };
+
 export class Content {
   /** The offset at which reading begins. */
   readonly from: number;
@@ -44,6 +47,8 @@ export class Content {
   /** The checksum of the bytes before `from`, if the position has one. */
   readonly #expected: string | undefined;
   #checksum: PrefixChecksum | null = null;
+  /** The bytes since the latest record, and the time spent waiting for them. */
+  readonly #idle = { bytes: 0, ms: 0 };
 
   /**
    * @param position an earlier result of the method `position`. Null means the start
@@ -61,6 +66,7 @@ export class Content {
 
   /** Encodes an offset as a position. Call it only for bytes that were read, and in the order of the offsets. */
   position(offset: number): string {
+    this.#idle.bytes = this.#idle.ms = 0;
     const position = `${offset} ${this.#isPlain ? 'plain' : 'packed'} ${this.#tag}`;
     return this.#checksum === null ? position : `${position} ${this.#checksum.upTo(offset)}`;
   }
@@ -85,7 +91,10 @@ export class Content {
       const bytes = start === 0 ? await unwrapped(stored, this.#signal) : stored;
       this.#isPlain = bytes === stored;
       let skip = from - start;
+      let [end, askedAt] = [start, performance.now()];
       for await (const chunk of bytes.rest()) {
+        end += chunk.length;
+        if (end > this.from) this.#countIdle(chunk.length, performance.now() - askedAt);
         this.#checksum?.add(chunk);
         if (expected !== undefined && chunk.length >= skip) {
           if (this.#checksum?.upTo(from) !== expected)
@@ -96,10 +105,22 @@ export class Content {
         for (let at = skip + CHUNK_BYTES; at < chunk.length; at += CHUNK_BYTES)
           yield chunk.subarray(at, at + CHUNK_BYTES);
         skip = Math.max(0, skip - chunk.length);
+        askedAt = performance.now();
       }
       if (skip > 0) throw new Error(`The content ends before byte ${from}, where reading had stopped.`);
     } finally {
       stream.destroy();
     }
+  }
+
+  #countIdle(bytes: number, ms: number): void {
+    const idle = this.#idle;
+    if (idle.bytes > MAX_IDLE.bytes || idle.ms > MAX_IDLE.ms) {
+      throw new UnrecoverableError(
+        `The content has no record in ${idle.bytes} bytes, which took ${Math.round(idle.ms)} ms to arrive.`,
+      );
+    }
+    idle.bytes += bytes;
+    idle.ms += ms;
   }
 }
