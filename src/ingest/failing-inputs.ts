@@ -25,10 +25,17 @@ export class FailingInputs {
   /** Holds an input for its retries. @returns false if there is no room, and the input must go back to the queue */
   hold(work: ActiveInput): boolean {
     if (this.#held.has(work) || [...work.requesters].some(({ message }) => message === null)) return true;
-    const { prefetch, heldBytes } = this.#settings;
+    const { prefetch, heldBytes, environment, retryMs } = this.#settings;
     const requesters = [...this.#held].flatMap((other) => [...other.requesters]);
     const bytes = requesters.reduce((sum, requester) => sum + requester.bytes, 0);
-    if (requesters.length >= Math.min(MAX_MESSAGES, prefetch) || bytes >= heldBytes / 2) return false;
+    const isFull = requesters.length >= Math.min(MAX_MESSAGES, prefetch) || bytes >= heldBytes / 2;
+    if (isFull) {
+      // Other workers may have given the input back before. Only the count of its deliveries tells of that.
+      const attempt = Math.max(...[...work.requesters].map(({ message }) => message!.attempt));
+      work.failingSince = Math.min(work.failingSince!, environment.monotonic() - awayBeforeMs(attempt));
+      // If the verdict is due, one more retry decides.
+      if (environment.monotonic() - work.failingSince < retryMs) return false;
+    }
     this.#held.add(work);
     return true;
   }
@@ -55,5 +62,9 @@ export class FailingInputs {
     this.#remembered.delete(placeOf(work));
   }
 }
+
+/** The time that a message has spent in the queue before a delivery, if each worker has given it back. */
+const awayBeforeMs = (attempt: number): number =>
+  attempt < 2 ? 0 : Math.min(AWAY_MS.min * (AWAY_MS.factor + 1) ** (attempt - 2), AWAY_MS.max * (attempt - 1));
 
 const placeOf = (work: ActiveInput): string => `${work.key} ${positionOf(work)}`;

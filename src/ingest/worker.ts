@@ -309,7 +309,8 @@ export class Worker<R, T> {
     }
     warnThrottled(fields, 'failed to ingest an input; leaving its retry to the queue, because many inputs fail');
     const afterMs = this.#failing.giveBack(work);
-    void this.#commit(work, NOTHING, 'waiting', false).then((committed) => {
+    // With its row, a redrive finds the input even if the queue moves the message to its dead letters.
+    void this.#committer.commit({ ...ROW_ONLY, work, to: positionOf(work), state: 'waiting' }).then((committed) => {
       if (committed.is === 'committed') this.#end(work, { is: 'open', afterMs });
       else this.#after(work, NOTHING, 'waiting', committed);
     });

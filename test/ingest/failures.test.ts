@@ -4,7 +4,10 @@ import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import type { ActiveInput } from '../../src/ingest/active-input.ts';
+import type { Settings } from '../../src/ingest/context.ts';
 import { copyOf } from '../../src/ingest/copies.ts';
+import { FailingInputs } from '../../src/ingest/failing-inputs.ts';
 import { files, ndjson, type QueuePort, type Reader, topic, UnrecoverableError } from '../../src/ingest/index.ts';
 import { SkippedError } from '../../src/ingest/ports.ts';
 import { rejectOf } from '../../src/ingest/rejects.ts';
@@ -162,11 +165,25 @@ test('many failing inputs wait in the queue, hold up no other, and still get the
   void pipeline.run();
   await eventually(() => texts().length === 1 && released.length > 0);
   expect(pipeline.counts.dead).toBe(0);
+  expect((await pipeline.inputs({ state: 'waiting' })).inputs).not.toEqual([]);
   skippedMs = retryMs;
   await eventually(async () => {
     await release(released.splice(0), 0);
     return pipeline.counts.dead === 30;
   });
+});
+
+test.each([
+  [1, 30_000],
+  [2, 120_000],
+  [3, 450_000],
+  [4, null],
+])('a failing input that other workers have given back: delivery %d stays away for %s ms', (attempt, awayMs) => {
+  const settings = { prefetch: 0, retryMs: 600_000, environment: { monotonic: () => 0 } };
+  const failing = new FailingInputs(settings as Settings);
+  const requesters = new Set([{ message: { attempt } }]);
+  const work = { key: 'a', standing: { is: 'new' }, failingSince: 0, requesters } as ActiveInput;
+  expect(failing.hold(work) ? null : failing.giveBack(work)).toBe(awayMs);
 });
 
 test('the halving of many failing inputs lets timers run', async () => {
