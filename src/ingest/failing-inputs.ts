@@ -25,17 +25,10 @@ export class FailingInputs {
   /** Holds an input for its retries. @returns false if there is no room, and the input must go back to the queue */
   hold(work: ActiveInput): boolean {
     if (this.#held.has(work) || [...work.requesters].some(({ message }) => message === null)) return true;
-    const { prefetch, heldBytes, environment, retryMs } = this.#settings;
+    const { prefetch, heldBytes } = this.#settings;
     const requesters = [...this.#held].flatMap((other) => [...other.requesters]);
     const bytes = requesters.reduce((sum, requester) => sum + requester.bytes, 0);
-    const isFull = requesters.length >= Math.min(MAX_MESSAGES, prefetch) || bytes >= heldBytes / 2;
-    if (isFull) {
-      // Other workers may have given the input back before. Only the count of its deliveries tells of that.
-      const attempt = Math.max(...[...work.requesters].map(({ message }) => message!.attempt));
-      work.failingSince = Math.min(work.failingSince!, environment.monotonic() - awayBeforeMs(attempt));
-      // If the verdict is due, one more retry decides.
-      if (environment.monotonic() - work.failingSince < retryMs) return false;
-    }
+    if (requesters.length >= Math.min(MAX_MESSAGES, prefetch) || bytes >= heldBytes / 2) return false;
     this.#held.add(work);
     return true;
   }
@@ -51,7 +44,9 @@ export class FailingInputs {
     this.#remembered.set(placeOf(work), work.failingSince!);
     if (this.#remembered.size > MAX_REMEMBERED) this.#remembered.delete(this.#remembered.keys().next().value!);
     const failingMs = environment.monotonic() - work.failingSince!;
-    const awayMs = Math.max(AWAY_MS.min, AWAY_MS.factor * failingMs);
+    // Other workers may have given the input back before. Crashes count as deliveries too, so this hastens no verdict.
+    const attempt = Math.max(...[...work.requesters].map(({ message }) => message!.attempt));
+    const awayMs = Math.max(AWAY_MS.min * AWAY_MS.factor ** (attempt - 1), AWAY_MS.factor * failingMs);
     return Math.max(0, Math.min(awayMs, AWAY_MS.max, retryMs - failingMs));
   }
 
@@ -62,9 +57,5 @@ export class FailingInputs {
     this.#remembered.delete(placeOf(work));
   }
 }
-
-/** The time that a message has spent in the queue before a delivery, if each worker has given it back. */
-const awayBeforeMs = (attempt: number): number =>
-  attempt < 2 ? 0 : Math.min(AWAY_MS.min * (AWAY_MS.factor + 1) ** (attempt - 2), AWAY_MS.max * (attempt - 1));
 
 const placeOf = (work: ActiveInput): string => `${work.key} ${positionOf(work)}`;

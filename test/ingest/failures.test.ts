@@ -176,14 +176,14 @@ test('many failing inputs wait in the queue, hold up no other, and still get the
 test.each([
   [1, 30_000],
   [2, 120_000],
-  [3, 450_000],
-  [4, null],
+  [3, 480_000],
+  [4, 600_000],
 ])('a failing input that other workers have given back: delivery %d stays away for %s ms', (attempt, awayMs) => {
   const settings = { prefetch: 0, retryMs: 600_000, environment: { monotonic: () => 0 } };
   const failing = new FailingInputs(settings as Settings);
   const requesters = new Set([{ message: { attempt } }]);
   const work = { key: 'a', standing: { is: 'new' }, failingSince: 0, requesters } as ActiveInput;
-  expect(failing.hold(work) ? null : failing.giveBack(work)).toBe(awayMs);
+  expect([failing.hold(work), failing.giveBack(work), work.failingSince]).toEqual([false, awayMs, 0]);
 });
 
 test('the halving of many failing inputs lets timers run', async () => {
