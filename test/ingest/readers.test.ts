@@ -123,6 +123,18 @@ describe('http', () => {
     expect(await read(http({ format: lines() }), `${url}/data-200`, first!.next)).toEqual(rest);
   });
 
+  it('resumes under a weak ETag only if the stored part is unchanged', async () => {
+    const before = [etag, body] as const;
+    onTestFinished(() => {
+      [etag, body] = before;
+    });
+    etag = 'W/"one"';
+    const [first, ...rest] = await read(http({ format: lines() }), `${url}/data`);
+    expect(await read(http({ format: lines() }), `${url}/data`, first!.next)).toEqual(rest);
+    body = Buffer.from('3\n2\n1\n');
+    await expect(read(http({ format: lines() }), `${url}/data`, first!.next)).rejects.toThrow('has changed');
+  });
+
   it('sends its headers to no other origin', async () => {
     const keys: unknown[] = [];
     const note = (request: IncomingMessage) => void keys.push(request.headers['x-api-key']);

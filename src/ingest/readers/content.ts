@@ -27,6 +27,8 @@ export type Open = (
   readonly stream: Readable;
   readonly start: number;
   readonly tag: string;
+  /** True if other bytes can have the same tag, as with a weak ETag. Positions then have a checksum too. */
+  readonly isWeak?: boolean;
   /** The header Content-Encoding, if there is one. */
   readonly encoding?: string | undefined;
 }>;
@@ -78,7 +80,7 @@ export class Content {
   async *bytes(from: number): AsyncGenerator<Buffer, void, undefined> {
     let expected = from === this.from ? this.#expected : undefined;
     const offset = this.#isPlain && expected === undefined ? from : 0;
-    const { stream, start, tag, encoding = '' } = await this.#open(offset, this.#tag);
+    const { stream, start, tag, isWeak, encoding = '' } = await this.#open(offset, this.#tag);
     try {
       if (UNREADABLE_ENCODING.test(encoding)) {
         // An unread stream reports its destruction as an error.
@@ -86,7 +88,7 @@ export class Content {
         throw new UnrecoverableError(`The data has the Content-Encoding ${encoding}; only gzip and zstd can be read.`);
       }
       this.#tag = tag;
-      this.#checksum = start === 0 && (tag === '' || expected !== undefined) ? new PrefixChecksum() : null;
+      this.#checksum = start === 0 && (tag === '' || isWeak || expected !== undefined) ? new PrefixChecksum() : null;
       const stored = new ByteReader(stream);
       const bytes = start === 0 ? await unwrapped(stored, this.#signal) : stored;
       this.#isPlain = bytes === stored;

@@ -56,8 +56,9 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
     const found = versionOf(answer);
     const error = errorOf(uri, answer, start, tag !== '' && tag !== found);
     if (error === null) {
+      const isWeak = String(answer.headers.etag).startsWith('W/');
       const encoding = answer.headers['content-encoding']?.toString();
-      return { stream: answer.body, start: answer.statusCode === 206 ? start : 0, tag: found, encoding };
+      return { stream: answer.body, start: answer.statusCode === 206 ? start : 0, tag: found, isWeak, encoding };
     }
     await answer.body.dump();
     throw error;
