@@ -57,7 +57,7 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     const topic = topicOf(link.url);
     const common = { messageId: link.url, priority: Math.max(0, 9 - link.depth) };
     const { deduplicated } = await publisher.publish(topic, link, common);
-    if (!deduplicated || (options.maxDepth === undefined && !link.namedBy)) return;
+    if (!deduplicated || (options.maxDepth === undefined && !link.namedBy && link.depth > 0)) return;
     // A retry or a slow host can reveal the shortest path last, or that a linked feed is a sitemap.
     const known = await queue.taskByMessageId(topic, link.url).catch((error) => {
       if (error.code !== 'task-not-found') throw error;
@@ -141,6 +141,8 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
 
   try {
     if (options.retryFailed || options.seeds.every((url) => results.find(url)?.error)) {
+      // A host that has banned the crawler has also refused robots.txt.
+      results.forgetRobots();
       await reopenLoops(queue, results);
       await queue.redrive(ALL_HOSTS);
     }

@@ -82,6 +82,10 @@ export class Results {
     this.#db.prepare('REPLACE INTO robots VALUES (?, ?, ?)').run(origin, text, Date.now() + ROBOTS_KEPT_MS);
   }
 
+  forgetRobots(): void {
+    this.#db.exec('DELETE FROM robots');
+  }
+
   close(): void {
     if (this.#db.open) closeSync(this.#archive);
     this.#db.close();

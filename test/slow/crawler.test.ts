@@ -303,6 +303,31 @@ describe('a crawl', () => {
     expect(await run({ retryFailed: true })).toEqual({ '/': 200, '/a': 200, '/gone': 410 });
   });
 
+  it('reads robots.txt again after a ban', async () => {
+    let ban: Answer | null = { status: 403 };
+    const { run } = await newCrawl(
+      site({ '/robots.txt': () => ban ?? { body: 'User-agent: *\nDisallow: /no' }, '/': () => ban ?? links('/no') }),
+    );
+    await run();
+    ban = null;
+    expect(await run({ retryFailed: true })).toEqual({ '/': 200, '/no': 'forbidden by robots.txt' });
+  });
+
+  it('reads the sitemap of a start page whose target another site has linked to first', async () => {
+    const other = await serve(site({ '/': () => links(`${web.origin}/en/`) }));
+    const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
+      site({
+        '/robots.txt': { body: 'Sitemap: /map' },
+        '/': () => (web.count('/en/') > 0 ? moved('/en/') : { status: 502 }),
+        '/en/': links(),
+        '/map': { body: '<urlset><loc>/listed</loc></urlset>' },
+      }),
+    );
+    const seeds = [`${other.origin}/`, `${web.origin}/`];
+    await web.run({ seeds, maxAttempts: 15 });
+    expect(web.count('/listed')).toBe(1);
+  });
+
   it('extends the lease of a slow fetch', async () => {
     const { run, count } = await newCrawl(({ url }, r) => setTimeout(() => send(r, links()), url === '/' ? 3_500 : 0));
     expect(await run({ leaseMs: 1_000 })).toEqual({ '/': 200 });
