@@ -345,10 +345,11 @@ def test_a_resumed_crawl_refuses_a_feed_that_would_spoil_earlier_items(
         ("-o %(batch_id)d.jsonl -s FEED_EXPORT_BATCH_ITEM_COUNT=1", None),
         ("-O %(batch_id)d.jsonl -s FEED_EXPORT_BATCH_ITEM_COUNT=1", "append with -o"),
         ("-o 2.jsonl:csv", "ends inside a quoted field"),
+        ("-o 2.jsonl:csv -s FEED_EXPORT_ENCODING=cp1252", "ends inside a row"),
     ],
 )
 def test_a_resumed_crawl_checks_each_file_of_a_feed(server: Server, topic: str, feed: str, advice: str | None) -> None:
-    before = '{"url": "kept"}\n{"url": "torn' + ("\n" if "csv" in feed else "")
+    before = '{"url": "kept"}\n{"url": "torn' + ("\n" if feed.endswith("csv") else "")
     Path("2.jsonl").write_text(before)
     with site_of({"/": ["/1"], "/1": []}) as site:
         path = f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks"

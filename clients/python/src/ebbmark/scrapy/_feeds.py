@@ -141,8 +141,8 @@ def _continue_file(uri: str, options: dict[str, Any], exporter: FeedExporter) ->
         return
     if options["format"] != "csv":
         _drop_torn_line(path)
-    elif options["fields"] or exporter.exporters.get("csv") is CsvItemExporter:
-        _continue_table(path, options)
+    elif (is_stock := exporter.exporters.get("csv") is CsvItemExporter) or options["fields"]:
+        _continue_table(path, options, is_stock)
     else:
         raise ValueError(
             f"the columns of {uri} are unknown, because it has an exporter of its own; "
@@ -150,18 +150,27 @@ def _continue_file(uri: str, options: dict[str, Any], exporter: FeedExporter) ->
         )
 
 
-def _continue_table(path: Path, options: dict[str, Any]) -> None:
+def _continue_table(path: Path, options: dict[str, Any], is_stock: bool) -> None:
     """Scrapy would append a second header, and order the columns as the next item has them."""
     arguments: dict[str, Any] = options["item_export_kwargs"]
     dialect = {name: value for name, value in arguments.items() if name == "dialect" or hasattr(csv.excel, name)}
     encoding = options["encoding"] or "utf-8"
-    if not dialect and codecs.lookup(encoding).name.startswith("utf-8"):
+    if is_stock and not dialect and codecs.lookup(encoding).name.startswith("utf-8"):
         _drop_torn_row(path)
+    elif not _ends_with_line_end(path):
+        raise ValueError(f"{path} ends inside a row; delete that row, or name another file with -o")
     if path.stat().st_size == 0 or not arguments.get("include_headers_line", True):
         return
     with path.open(encoding=encoding, newline="") as file:
         options["fields"] = options["fields"] or next(csv.reader(file, **dialect))
     options["item_export_kwargs"] = {**arguments, "include_headers_line": False}
+
+
+def _ends_with_line_end(path: Path) -> bool:
+    with path.open("rb") as file:
+        file.seek(max(0, path.stat().st_size - 4))
+        # UTF-16 and UTF-32 can have zeros after the byte of the line end.
+        return file.read().rstrip(b"\0").endswith((b"\n", b"\r"))
 
 
 def _drop_torn_row(path: Path) -> None:
