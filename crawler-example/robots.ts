@@ -10,10 +10,10 @@ const REDIRECTS = 5;
 /** The longest Crawl-delay. A larger one is probably in the wrong unit. */
 const CRAWL_DELAY_MS = 3_600_000;
 /**
- * The most characters in rules with wildcards. The time to match them grows with their length times the length of
+ * The most characters in patterns with wildcards. The time to match them grows with their length times the length of
  * the path.
  */
-const WILDCARD_CHARS = 128 * 1024;
+const WILDCARD_CHARS = 64 * 1024;
 
 export interface RobotsRules {
   allows(url: string): boolean;
@@ -45,7 +45,8 @@ function comparable(url: string): string {
 /** @throws PageError if the rules are too costly to match */
 export function parseRobots(origin: string, text: string): RobotsRules {
   const { rules, sitemaps } = readRecords(text);
-  if (rules.filter((rule) => rule.includes('*')).join('').length > WILDCARD_CHARS) {
+  const patterns = rules.map((rule) => rule.slice(rule.indexOf(' ') + 1));
+  if (patterns.filter((pattern) => pattern.includes('*')).join('').length > WILDCARD_CHARS) {
     throw new PageError(`robots.txt: its rules with wildcards have more than ${WILDCARD_CHARS} characters`, 'none');
   }
   const parsed = robotsParser(`${origin}/robots.txt`, ['user-agent: *', ...rules].join('\n'));
