@@ -60,7 +60,10 @@ def timing_of(queue: str, message: dict[str, Any]) -> dict[str, Any]:
     delay = 0.0 if run_at is None else max(0.0, run_at.timestamp() - time.time())
     ttl = _result_ttl(queue, message) if expiration is None else max(1, int(expiration)) / 1000
     # An expired task must reach a worker, which stores its state and fails its chord.
-    is_valid = ttl is not None and "task" not in message["headers"] and delay < ttl <= _LONGEST_TTL_SECONDS
+    if "task" in message["headers"]:
+        ttl = None
+    # The server refuses a message that expires before it is due.
+    is_valid = ttl is not None and (delay + 1 if delay else 0) < ttl <= _LONGEST_TTL_SECONDS
     return {"run_at": run_at if delay else None, "ttl": ttl if is_valid else None}
 
 
