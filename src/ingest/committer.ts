@@ -15,6 +15,7 @@ export interface Batch<R> {
   readonly to: string | null;
   readonly state: InputState;
   readonly error: string | null;
+  readonly failingMs?: number;
   /**
    * True if the batch marks the input as dead or rejects a record, because of an earlier failure. The committer does
    * not retry such a batch. If its commit fails too, the database may have caused both failures.
@@ -264,7 +265,7 @@ const BATCHES_IN_MEMORY = 4;
 /** The maximum number of inputs in one commit, including inputs without records. */
 const MAX_MOVES = 1_000;
 
-const moveOf = ({ work, to, state, error, records, rejects }: Batch<unknown>): Move => ({
+const moveOf = ({ work, to, state, error, failingMs, records, rejects }: Batch<unknown>): Move => ({
   key: work.key,
   input: work.input,
   from: work.standing,
@@ -272,6 +273,7 @@ const moveOf = ({ work, to, state, error, records, rejects }: Batch<unknown>): M
   to,
   state,
   error,
+  failingMs,
   records: records.length,
   rejects,
 });

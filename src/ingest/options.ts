@@ -222,9 +222,10 @@ function checkChoice(choice: unknown): boolean {
  */
 function outcomeOf(result: unknown): unknown {
   if (result instanceof Promise) return result.then(outcomeOf);
-  if (isError(result)) throw result;
+  const error = [result].flat().find(isError);
+  if (error !== undefined) throw error;
   return Array.isArray(result) && result.some((item) => typeof item?.then === 'function')
-    ? Promise.all(result)
+    ? Promise.all(result).then(outcomeOf)
     : result;
 }
 

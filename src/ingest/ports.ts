@@ -181,8 +181,8 @@ export interface Owner {
 export type Readable =
   /** The database does not know the input. The first worker to commit owns it. */
   | { readonly is: 'new' }
-  /** The worker owns the input, and continues at the position. */
-  | { readonly is: 'mine'; readonly position: string | null };
+  /** The worker owns the input, and continues at the position. `failingMs` is `Move.failingMs` plus the time since. */
+  | { readonly is: 'mine'; readonly position: string | null; readonly failingMs?: number };
 
 /** The state of an input, as one worker sees it. */
 export type Standing =
@@ -215,6 +215,11 @@ export interface Move {
   readonly state: InputState;
   /** Why the input is dead. Null: it is not. */
   readonly error: string | null;
+  /**
+   * How long the input has failed at its position. Set when a worker gives it back to the queue, so that all workers
+   * count `retryMs` from the first failure. A move without it clears the stored time.
+   */
+  readonly failingMs?: number | undefined;
   /** The number of records in the commit, without rejects. */
   readonly records: number;
   /** The bad records that the commit sets aside. */

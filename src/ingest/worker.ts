@@ -152,7 +152,9 @@ export class Worker<R, T> {
     else if (standing.is === 'taken') this.#end(work, { is: 'open', afterMs: standing.staleInMs });
     else if (standing.is === 'new' || standing.is === 'mine') {
       work.standing = standing;
-      this.#failing.restore(work);
+      if (standing.is === 'mine' && standing.failingMs !== undefined) {
+        work.failingSince ??= this.#context.environment.monotonic() - standing.failingMs;
+      }
       this.#ready.push(work);
       this.#read();
     } else this.#end(work, standing);
@@ -199,6 +201,7 @@ export class Worker<R, T> {
     for (;;) {
       const filled = await work.reader.fill(work.maxRecords);
       if (errorOf(filled) instanceof SkippedError) return this.#skip(work, errorOf(filled));
+      if (filled.after === 'stalled') return this.#stall(work);
       const state = this.#stateAfter(filled);
       if (state !== 'reading') return this.#finish(work, filled, state);
       const committed = await this.#commit(work, filled, state, false);
@@ -222,7 +225,7 @@ export class Worker<R, T> {
   #stateAfter(filled: ReadBatch<R>): InputState {
     if (filled.after === 'end') return 'done';
     if (errorOf(filled) instanceof UnrecoverableError) return 'dead';
-    return filled.after === 'stalled' || this.#stopping.signal.aborted ? 'waiting' : 'reading';
+    return this.#stopping.signal.aborted ? 'waiting' : 'reading';
   }
 
   /** Commits a batch without keeping a reader busy. */
@@ -251,7 +254,7 @@ export class Worker<R, T> {
 
   /** Decides how to continue after the last batch of a read. */
   #after(work: ActiveInput<R>, filled: ReadBatch<R>, state: InputState, committed: Committed): void {
-    const { metrics, log, name, commitTimeoutMs, callTimeoutMs } = this.#context;
+    const { metrics, log, name } = this.#context;
     const fields = { pipeline: name, input: work.input.name };
     if (committed.is === 'given up') this.#end(work, { is: 'open', afterMs: 0 });
     else if (committed.is === 'overtaken') this.#dispatch(work, committed.standing);
@@ -265,12 +268,6 @@ export class Worker<R, T> {
       const message = 'failed to ingest an input, and marked it as dead; redrive it to continue';
       log.error({ ...fields, err: errorOf(filled), id: work.key, ...versionAdvice(this.#context) }, message);
       this.#end(work, { is: 'dead' });
-    } else if (filled.after === 'stalled') {
-      log.warn(
-        { ...fields, reason: `no data for ${callTimeoutMs} ms` },
-        'failed to read an input; leaving it to any worker',
-      );
-      this.#end(work, { is: 'open', afterMs: commitTimeoutMs });
     } else if (state === 'waiting') this.#end(work, { is: 'open', afterMs: 0 });
     else {
       this.#advance(work, filled);
@@ -308,9 +305,27 @@ export class Worker<R, T> {
       return;
     }
     warnThrottled(fields, 'failed to ingest an input; leaving its retry to the queue, because many inputs fail');
-    const afterMs = this.#failing.giveBack(work);
-    // With its row, a redrive finds the input even if the queue moves the message to its dead letters.
-    void this.#committer.commit({ ...ROW_ONLY, work, to: positionOf(work), state: 'waiting' }).then((committed) => {
+    this.#giveBack(work, this.#failing.awayMs(work));
+  }
+
+  /** Takes an input from a reader that makes no progress. Another worker may reach its source. */
+  #stall(work: ActiveInput<R>): void {
+    const { log, name, callTimeoutMs, commitTimeoutMs } = this.#context;
+    const error = new Error(`no data for ${callTimeoutMs} ms`);
+    if (isFinal(this.#context, work, error)) {
+      this.#fail(work, error);
+      return;
+    }
+    const fields = { pipeline: name, input: work.input.name, reason: error.message };
+    log.warn(fields, 'failed to read an input; leaving it to any worker');
+    this.#giveBack(work, commitTimeoutMs);
+  }
+
+  /** Returns a failing input to the queue. With its row, a redrive finds it even if the queue gives up its message. */
+  #giveBack(work: ActiveInput<R>, afterMs: number): void {
+    const failingMs = this.#context.environment.monotonic() - work.failingSince!;
+    const row = { ...ROW_ONLY, work, to: positionOf(work), state: 'waiting', failingMs } as const;
+    void this.#committer.commit(row).then((committed) => {
       if (committed.is === 'committed') this.#end(work, { is: 'open', afterMs });
       else this.#after(work, NOTHING, 'waiting', committed);
     });

@@ -11,6 +11,7 @@ import { FailingInputs } from '../../src/ingest/failing-inputs.ts';
 import { files, ndjson, type QueuePort, type Reader, topic, UnrecoverableError } from '../../src/ingest/index.ts';
 import { SkippedError } from '../../src/ingest/ports.ts';
 import { rejectOf } from '../../src/ingest/rejects.ts';
+import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
 import { counting, environment, hasCounted, named, never, range, startWorld } from './support/world.ts';
@@ -141,7 +142,7 @@ test('a value that the database refuses marks its input as dead at once', async 
 });
 
 test('many failing inputs wait in the queue, hold up no other, and still get their verdict', async () => {
-  const { queue, texts, publish, pipeline: make } = await startWorld();
+  const { queue, database, texts, publish, pipeline: make } = await startWorld();
   await publish(...range('bad', 30), 'good');
   let skippedMs = 0;
   const retryMs = 3_600_000;
@@ -151,6 +152,7 @@ test('many failing inputs wait in the queue, hold up no other, and still get the
   port.release = async (receipts) => void released.push(...receipts);
   const pipeline = make({
     from: port,
+    into: sqlite(database, { now: () => Date.now() + skippedMs }),
     prefetch: 1,
     retryMs,
     commitTimeoutMs: 600_000,
@@ -183,7 +185,7 @@ test.each([
   const failing = new FailingInputs(settings as Settings);
   const requesters = new Set([{ message: { attempt } }]);
   const work = { key: 'a', standing: { is: 'new' }, failingSince: 0, requesters } as ActiveInput;
-  expect([failing.hold(work), failing.giveBack(work), work.failingSince]).toEqual([false, awayMs, 0]);
+  expect([failing.hold(work), failing.awayMs(work), work.failingSince]).toEqual([false, awayMs, 0]);
 });
 
 test('the halving of many failing inputs lets timers run', async () => {
@@ -556,4 +558,12 @@ describe('a file with a bad line', () => {
     await eventually(() => pipeline.counts.done === 2);
     expect(warnings.at(-1)).toMatch(/2 records of an earlier version are stored, all but its rejects/);
   });
+});
+
+test('a write that returns the errors that it has caught commits nothing', async () => {
+  const { pipeline: make, publish } = await startWorld();
+  await publish('a');
+  const pipeline = make({ write: (all) => all.map(async () => new UnrecoverableError('no')) });
+  void pipeline.run();
+  await eventually(() => hasCounted(pipeline, { dead: 1, records: 0 }));
 });

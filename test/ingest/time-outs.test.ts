@@ -23,6 +23,15 @@ describe('a call that gets no answer', () => {
     expect(texts()).toEqual(range('a', 9));
   });
 
+  test('an input on which every reader stalls becomes dead', async () => {
+    const { publish, pipeline: make } = await startWorld();
+    await publish('a');
+    const pipeline = make({ messages: named, read: counting(9, never), commitTimeoutMs: 100, retryMs: 500 });
+    void pipeline.run();
+    await eventually(() => pipeline.counts.dead === 1);
+    expect((await pipeline.inputs()).inputs).toMatchObject([{ error: expect.stringContaining('no data for 200 ms') }]);
+  });
+
   const CALLS = ['receive', 'acknowledge', 'open', 'commit', 'partlyStored', 'identify'] as const;
 
   /** A pipeline in which one call gets no answer, `times` times. */

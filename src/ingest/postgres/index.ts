@@ -68,12 +68,10 @@ class PostgresSink implements SinkPort<PoolClient> {
     if (toRenew.length > 0) await this.#query(SQL.renew, [pipeline, toRenew], timeoutMs);
     if (toTake.length > 0) {
       const values = [pipeline, token, toTake, revive, staleMs];
-      const taken = await this.#query<{ readonly id: string; readonly position: string | null }>(
-        SQL.take,
-        values,
-        timeoutMs,
-      );
-      for (const { id, position } of taken) standings.set(id, { is: 'mine', position });
+      const taken = await this.#query<TakenRow>(SQL.take, values, timeoutMs);
+      for (const { id, position, failingMs } of taken) {
+        standings.set(id, { is: 'mine', position, ...(failingMs !== null && { failingMs }) });
+      }
     }
     return { at, standings };
   }
@@ -142,6 +140,12 @@ interface LookupRow {
   readonly staleInMs: number;
 }
 
+interface TakenRow {
+  readonly id: string;
+  readonly position: string | null;
+  readonly failingMs: number | null;
+}
+
 /** The time-out of all calls except commits and look-ups. */
 const CALL_MS = 60_000;
 /** The least time-out of a look-up. */
@@ -178,6 +182,7 @@ async function guard(
       of.map((move) => move.records),
       of.map((move) => clean(move.error)),
       of.map((move) => (move.state === 'done' ? null : JSON.stringify(move.input))),
+      of.map((move) => move.failingMs ?? null),
       ...more,
     ]);
     for (const { id } of rows) passed.add(id);

@@ -15,6 +15,7 @@ export const TABLES = /* sql */ `
     position text,
     records bigint NOT NULL,
     error text,
+    failing_since timestamptz,
     input text,
     opened_at timestamptz NOT NULL,
     updated_at timestamptz NOT NULL,
@@ -36,6 +37,7 @@ export const TABLES = /* sql */ `
   COMMENT ON COLUMN ebbmark_inputs.state IS 'reading, waiting, done, dead';
   COMMENT ON COLUMN ebbmark_inputs.owner IS 'the token of the last worker';
   COMMENT ON COLUMN ebbmark_inputs.position IS 'records are stored up to this position. Null: none';
+  COMMENT ON COLUMN ebbmark_inputs.failing_since IS 'the first failure at this position, if the input went back to the queue';
   COMMENT ON COLUMN ebbmark_inputs.input IS 'the input as JSON. Null: it is done';
   -- A B-tree cannot hold a long name, and a hash index is slow with many equal ones.
   CREATE INDEX IF NOT EXISTS ebbmark_rejects_name ON ebbmark_rejects (left(name, 500));
@@ -54,6 +56,8 @@ const MAY_TAKE = `(state = 'waiting' OR (state = 'dead' AND $4)
 
 const epochMs = (time: string): string => `(extract(epoch FROM ${time})::float8 * 1000)`;
 
+const FAILING_SINCE = `clock_timestamp() - m.failing_ms * interval '1 ms'`;
+
 const COLUMNS = `id, name, state, position, records::float8 AS records, error, input,
   floor(extract(epoch FROM opened_at) * 1000)::float8 AS "openedAt",
   floor(extract(epoch FROM updated_at) * 1000)::float8 AS "updatedAt"`;
@@ -68,26 +72,28 @@ export const SQL = {
   /** Takes ownership of inputs. It locks their rows in key order, to prevent deadlocks between workers. */
   take: `UPDATE ebbmark_inputs i SET state = 'reading', owner = $2, error = NULL, updated_at = clock_timestamp()
     FROM (SELECT id FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY ($3) AND ${MAY_TAKE} ORDER BY id FOR UPDATE) l
-    WHERE i.pipeline = $1 AND i.id = l.id RETURNING i.id, i.position`,
+    WHERE i.pipeline = $1 AND i.id = l.id
+    RETURNING i.id, i.position, ${epochMs('clock_timestamp() - i.failing_since')} AS "failingMs"`,
   renew: `UPDATE ebbmark_inputs SET updated_at = clock_timestamp() WHERE pipeline = $1 AND id = ANY (ARRAY(
     SELECT id FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY ($2) AND state = 'done' FOR UPDATE SKIP LOCKED))`,
   insert: `INSERT INTO ebbmark_inputs
-      (pipeline, id, name, state, owner, position, records, error, input, opened_at, updated_at)
-    SELECT $1, m.id, m.name, m.state, $2, m.position, m.records, m.error, m.input, clock_timestamp(), clock_timestamp()
-    FROM unnest($3::text[], $4::text[], $5::text[], $6::text[], $7::bigint[], $8::text[], $9::text[], $10::float8[])
-      AS m (id, name, state, position, records, error, input, since)
-    WHERE m.since > (SELECT ${epochMs('forgotten_to')} FROM ebbmark_pipelines WHERE name = $1) + $11
+      (pipeline, id, name, state, owner, position, records, error, input, failing_since, opened_at, updated_at)
+    SELECT $1, m.id, m.name, m.state, $2, m.position, m.records, m.error, m.input, ${FAILING_SINCE},
+      clock_timestamp(), clock_timestamp()
+    FROM unnest($3::text[], $4::text[], $5::text[], $6::text[], $7::bigint[], $8::text[], $9::text[], $10::float8[],
+      $11::float8[]) AS m (id, name, state, position, records, error, input, failing_ms, since)
+    WHERE m.since > (SELECT ${epochMs('forgotten_to')} FROM ebbmark_pipelines WHERE name = $1) + $12
     ON CONFLICT DO NOTHING RETURNING id`,
   move: `WITH m AS (
-      SELECT * FROM unnest($3::text[], $4::text[], $5::text[], $6::text[], $7::bigint[], $8::text[], $9::text[])
-        AS m (id, was, state, position, records, error, input)
+      SELECT * FROM unnest($3::text[], $4::text[], $5::text[], $6::text[], $7::bigint[], $8::text[], $9::text[],
+        $10::float8[]) AS m (id, was, state, position, records, error, input, failing_ms)
     ), l AS (
       SELECT i.id FROM ebbmark_inputs i JOIN m ON m.id = i.id
       WHERE i.pipeline = $1 AND i.owner = $2 AND i.state = 'reading' AND i.position IS NOT DISTINCT FROM m.was
       ORDER BY i.id FOR UPDATE OF i
     )
     UPDATE ebbmark_inputs i SET state = m.state, position = m.position, records = i.records + m.records,
-      error = m.error, input = m.input, updated_at = clock_timestamp()
+      error = m.error, input = m.input, failing_since = ${FAILING_SINCE}, updated_at = clock_timestamp()
     FROM m JOIN l ON l.id = m.id WHERE i.pipeline = $1 AND i.id = m.id RETURNING i.id`,
   forgottenTo: `SELECT ${epochMs('forgotten_to')} AS at FROM ebbmark_pipelines WHERE name = $1`,
   forgetTo: 'UPDATE ebbmark_pipelines SET forgotten_to = greatest(forgotten_to, $2) WHERE name = $1',

@@ -143,7 +143,8 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
         }
         if (!mayWrite) return null;
         take.run(token, now, pipeline, key);
-        standings.set(key, { is: 'mine', position: row.position });
+        const { position, failingSince } = row;
+        standings.set(key, { is: 'mine', position, ...(failingSince !== null && { failingMs: now - failingSince }) });
       }
     }
     return standings;
@@ -154,13 +155,15 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     const now = this.#now();
     const { forgottenTo } = this.#sql.forgottenTo.get(pipeline) as { readonly forgottenTo: number };
     const passed = new Set<string>();
-    for (const { key, input, from, since, to, state, error, records, rejects } of moves) {
+    for (const { key, input, from, since, to, state, error, failingMs, records, rejects } of moves) {
       const kept = state === 'done' ? null : JSON.stringify(input);
+      const failingSince = failingMs === undefined ? null : Math.floor(now - failingMs);
+      const columns = [to, records, error, failingSince, kept, now];
       let changes: number | bigint = 0;
       if (from.is === 'mine') {
-        ({ changes } = move.run(state, to, records, error, kept, now, pipeline, key, token, from.position));
+        ({ changes } = move.run(state, ...columns, pipeline, key, token, from.position));
       } else if (since > forgottenTo + 2 * commitTimeoutMs) {
-        ({ changes } = insert.run(pipeline, key, input.name, state, token, to, records, error, kept, now, now));
+        ({ changes } = insert.run(pipeline, key, input.name, state, token, ...columns, now));
       }
       if (Number(changes) === 0) continue;
       passed.add(key);
@@ -245,5 +248,6 @@ interface Row {
   readonly state: InputState;
   readonly owner: string;
   readonly position: string | null;
+  readonly failingSince: number | null;
   readonly updatedAt: number;
 }

@@ -15,6 +15,7 @@ export const TABLES = /* sql */ `
     position TEXT,          -- records are stored up to this position. Null: none
     records INTEGER NOT NULL,
     error TEXT,
+    failing_since INTEGER,  -- the first failure at this position, if the input went back to the queue
     input TEXT,             -- the input as JSON. Null: it is done
     opened_at INTEGER NOT NULL,
     updated_at INTEGER NOT NULL,
@@ -49,17 +50,16 @@ export function statementsOf(database: SqliteDatabase) {
     register: sql('INSERT INTO ebbmark_pipelines (name) VALUES (?) ON CONFLICT DO NOTHING'),
     forgottenTo: sql('SELECT forgotten_to AS forgottenTo FROM ebbmark_pipelines WHERE name = ?'),
     forgetTo: sql('UPDATE ebbmark_pipelines SET forgotten_to = max(forgotten_to, ?) WHERE name = ?'),
-    get: sql(
-      'SELECT state, owner, position, updated_at AS updatedAt FROM ebbmark_inputs WHERE pipeline = ? AND id = ?',
-    ),
+    get: sql(`SELECT state, owner, position, failing_since AS failingSince, updated_at AS updatedAt
+      FROM ebbmark_inputs WHERE pipeline = ? AND id = ?`),
     take: sql(`UPDATE ebbmark_inputs SET state = 'reading', owner = ?, error = NULL, updated_at = ?
       WHERE pipeline = ? AND id = ?`),
     renew: sql('UPDATE ebbmark_inputs SET updated_at = ? WHERE pipeline = ? AND id = ?'),
     insert: sql(`INSERT INTO ebbmark_inputs
-        (pipeline, id, name, state, owner, position, records, error, input, opened_at, updated_at)
-      VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING`),
+        (pipeline, id, name, state, owner, position, records, error, failing_since, input, opened_at, updated_at)
+      VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING`),
     move: sql(`UPDATE ebbmark_inputs
-      SET state = ?, position = ?, records = records + ?, error = ?, input = ?, updated_at = ?
+      SET state = ?, position = ?, records = records + ?, error = ?, failing_since = ?, input = ?, updated_at = ?
       WHERE pipeline = ? AND id = ? AND owner = ? AND position IS ? AND state = 'reading'`),
     countDone: sql(`SELECT count(*) AS n FROM ebbmark_inputs WHERE pipeline = ? AND state = 'done'`),
     lastOfOldest: sql(`SELECT max(updated_at) AS at FROM (SELECT updated_at FROM ebbmark_inputs

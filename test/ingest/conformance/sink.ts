@@ -93,6 +93,20 @@ export function sinkConformance<T>(name: string, open: () => Promise<SinkUnderTe
       expect(staleInMs).toBeLessThanOrEqual(2 * HOUR_MS);
     });
 
+    test('the next owner learns how long an input has failed, until its position moves', async () => {
+      const { owner, readable, commit } = await setUp();
+      const input = inputOf('a');
+      const giveBack = async (token: string, to: string, failingMs?: number): Promise<Readable> => {
+        const sent = send(input, await readable(owner(token), input), to, 'waiting', []);
+        await commit(owner(token), [{ ...sent, move: { ...sent.move, failingMs } }]);
+        return readable(owner(`${token}+`), input);
+      };
+      const about = (ms: number) => ({ is: 'mine', position: '1', failingMs: expect.closeTo(ms, -5) });
+      expect(await giveBack('one', '1', HOUR_MS)).toEqual(about(HOUR_MS));
+      expect(await giveBack('one+', '1', 2 * HOUR_MS)).toEqual(about(2 * HOUR_MS));
+      expect(await giveBack('one++', '2')).toEqual({ is: 'mine', position: '2' });
+    });
+
     test('a position moves only from where it is', async () => {
       const { owner, readable, commit } = await setUp();
       const [input, numbers] = [inputOf('a'), unique(3)];
