@@ -34,7 +34,7 @@ const TABLES = /* sql */ `
     name text NOT NULL,
     until timestamptz NOT NULL
   );
-  CREATE OR REPLACE FUNCTION ebbmark_publish(task text) RETURNS void LANGUAGE sql AS
+  CREATE OR REPLACE FUNCTION ebbmark_publish(task text) RETURNS void LANGUAGE sql SET search_path FROM CURRENT AS
     $$ INSERT INTO ebbmark_outbox (topic, task) VALUES (${PARSEABLE}::json ->> 'topic', task) $$;
   COMMENT ON TABLE ebbmark_outbox IS 'tasks on their way to Ebbmark';
   COMMENT ON COLUMN ebbmark_outbox.error IS 'why the queue refuses the task; set it to null to try again';
@@ -46,7 +46,8 @@ const LOCK_TABLES = 'SELECT pg_advisory_xact_lock(4914190332)';
 const SQL = {
   isPrepared: `SELECT num_nulls(to_regproc('ebbmark_publish'), to_regclass('ebbmark_outbox'),
     to_regclass('ebbmark_done'), to_regclass('ebbmark_relay')) = 0 AS yes`,
-  add: 'SELECT ebbmark_publish($1)',
+  schema: `SELECT pronamespace::regnamespace::text || '.' AS schema FROM pg_proc WHERE oid = to_regproc('ebbmark_publish')`,
+  add: (schema: string) => `SELECT ${schema}ebbmark_publish($1)`,
   lead: `INSERT INTO ebbmark_relay AS r (name, until) VALUES ($1, clock_timestamp() + $2 * interval '1 ms')
     ON CONFLICT (id) DO UPDATE SET name = excluded.name, until = excluded.until
     WHERE r.name = $1 OR r.until <= clock_timestamp()`,
@@ -57,7 +58,7 @@ const SQL = {
   remove: 'DELETE FROM ebbmark_outbox WHERE id = ANY ($1::bigint[])',
   markRejected: 'UPDATE ebbmark_outbox SET error = $2 WHERE id = $1::bigint',
   begin: `INSERT INTO ebbmark_done (task, result) VALUES ($1, '') ON CONFLICT DO NOTHING`,
-  end: 'UPDATE ebbmark_done SET result = $2 WHERE task = $1',
+  end: (schema: string) => `UPDATE ${schema}ebbmark_done SET result = $2 WHERE task = $1`,
   result: 'SELECT result FROM ebbmark_done WHERE task = $1',
   prune: `DELETE FROM ebbmark_done WHERE task = ANY (ARRAY(
     SELECT task FROM ebbmark_done WHERE ended_at < now() - $1 * interval '1 ms' LIMIT $2 FOR UPDATE SKIP LOCKED))`,
@@ -70,6 +71,8 @@ export function postgres<C extends PostgresClient>(pool: PostgresPool<C>): Outbo
 
 class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Promise<void>> {
   readonly #postgres: Postgres<C>;
+  /** Qualifies names in the user's transactions, which may change the `search_path`. Empty before `prepare`. */
+  #schema = '';
 
   constructor(pool: PostgresPool<C>) {
     this.#postgres = new Postgres(pool);
@@ -79,15 +82,17 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
     await this.#postgres.checkEncoding(STATEMENT_MS);
     // Skips the DDL if the tables exist, so that a role without the right to create tables works.
     const { rows } = await this.#query<{ readonly yes: boolean }>(SQL.isPrepared);
-    if (rows[0]!.yes) return;
-    await this.#postgres.transaction(PREPARE_MS, async (client) => {
-      await client.query(LOCK_TABLES);
-      await client.query(TABLES);
-    });
+    if (!rows[0]!.yes) {
+      await this.#postgres.transaction(PREPARE_MS, async (client) => {
+        await client.query(LOCK_TABLES);
+        await client.query(TABLES);
+      });
+    }
+    this.#schema = (await this.#query<{ readonly schema: string }>(SQL.schema)).rows[0]!.schema;
   }
 
   async add(transaction: C, task: string): Promise<void> {
-    await transaction.query(SQL.add, [task]);
+    await transaction.query(SQL.add(this.#schema), [task]);
   }
 
   async lead(relay: string, leadMs: number): Promise<boolean> {
@@ -112,7 +117,7 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
       const { rowCount } = (await client.query(SQL.begin, [task])) as Result<never>;
       if (rowCount === 0) return (await client.query(SQL.result, [task])).rows[0].result as string;
       const result = await lend(work);
-      await client.query(SQL.end, [task, result]);
+      await client.query(SQL.end(this.#schema), [task, result]);
       return result;
     });
   }

@@ -59,6 +59,22 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
     expect((await pool.query('SELECT error FROM ebbmark_outbox')).rows).toEqual([{ error: expect.any(String) }]);
   });
 
+  test('a handler may change the search_path, as programs with a schema for each tenant do', async () => {
+    const database = postgres(pool);
+    const outbox = new Outbox(database);
+    await outbox.prepare();
+    await pool.query('DELETE FROM ebbmark_outbox; CREATE SCHEMA tenant');
+    let runs = 0;
+    const handler = outbox.once(async (_, transaction) => {
+      await transaction.query('SET LOCAL search_path = tenant');
+      await outbox.publish(transaction, 'next', null);
+      return ++runs;
+    });
+    const task = { topic: 'tenant', id: '1' };
+    expect([await handler(task), await handler(task)]).toEqual([1, 1]);
+    expect(await database.waiting(10, [])).toMatchObject([{ topic: 'next' }]);
+  });
+
   test('a connection that only reads is replaced, as after a failover', async () => {
     const single = server.pool();
     onTestFinished(() => single.end());
