@@ -49,7 +49,7 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
   const client = new Client(queue, { onError: (error) => log(String(error)) });
   const publisher = client.publisher();
   const subscriber = client.subscriber(ALL_HOSTS, { leaseMs, prefetch: 0 });
-  const scope = new Scope(options, (seed) => results.redirectsOf(seed).at(-1)!);
+  const scope = new Scope(options, results);
   let fetches = 0;
   let fatal: unknown;
 
@@ -150,10 +150,11 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     subscriber.run(work, { concurrency }).catch((error) => (fatal ??= error));
     options.signal?.addEventListener('abort', () => subscriber.startDraining());
     while (!fatal && !subscriber.draining && !options.signal?.aborted) {
-      if (await queue.drained(ALL_HOSTS, { timeoutMs: 1_000 })) break;
+      if ((await queue.drained(ALL_HOSTS, { timeoutMs: 1_000 })) && !(await scope.addDeferred(add))) break;
     }
     await subscriber.drain();
     if (fatal) throw fatal;
+    await scope.addDeferred(add);
   } finally {
     client.close();
   }

@@ -17,6 +17,10 @@ const MAX_NESTING_TIMES_END_TAGS = 500_000_000;
 /** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
 const URL_ATTRIBUTES = ['src', 'lowsrc', 'poster', 'background', 'xlink:href'];
 const LINK_ELEMENTS = ['a', 'area', 'link', 'embed', 'image', 'use', 'script'];
+const OTHER_LINKS = new Map([
+  ['object', ['data']],
+  ['applet', ['code']],
+]);
 /** `preconnect` and `dns-prefetch` name a host, not a page. */
 const NOT_FOLLOWED = /\b(nofollow|preconnect|dns-prefetch)\b/i;
 /** A candidate is a URL, which can contain commas, and an optional descriptor such as `2x`. */
@@ -53,7 +57,7 @@ export interface Parsed {
 
 export function parseHtml(html: string, robotsTags: readonly string[], maxMs = MAX_PARSE_MS): Parsed {
   const hrefs = new Set<string>();
-  let directives = robotsTags.filter(appliesToThisCrawler).join();
+  let directives = robotsTags.flatMap(directivesForThisCrawler).join();
   let base: string | undefined;
   let error: string | undefined;
   let title = '';
@@ -108,10 +112,13 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
   };
 }
 
-/** Whether a value of X-Robots-Tag names this crawler, or none. Some directives have a colon, too. */
-function appliesToThisCrawler(value: string): boolean {
-  const name = /^\s*([\w-]+)\s*:/.exec(value)?.[1]?.toLowerCase() ?? PRODUCT;
-  return /^(max-|unavailable_after)/.test(name) || value.toLowerCase().includes(PRODUCT) || name === PRODUCT;
+/** In X-Robots-Tag, a crawler's name applies to the directives after it. Some directives have a colon, too. */
+function directivesForThisCrawler(value: string): string[] {
+  let crawler = PRODUCT;
+  return value.split(',').filter((directive) => {
+    crawler = /^\s*(?!max-|unavailable_after)([a-z][\w-]*)\s*:/.exec(directive.toLowerCase())?.[1] ?? crawler;
+    return crawler === PRODUCT;
+  });
 }
 
 function countEndTags(html: string): number {
@@ -129,7 +136,7 @@ function elementLinks(tag: string, attributes: Readonly<Record<string, string>>)
     'http-equiv': header = '',
   } = attributes;
   if (NOT_FOLLOWED.test(rel)) return [];
-  const names = [...(LINK_ELEMENTS.includes(tag) ? ['href'] : tag === 'object' ? ['data'] : []), ...URL_ATTRIBUTES];
+  const names = [...(LINK_ELEMENTS.includes(tag) ? ['href'] : (OTHER_LINKS.get(tag) ?? [])), ...URL_ATTRIBUTES];
   return [
     ...names.flatMap((name) => attributes[name] || []),
     ...firstLinks(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1]),
@@ -168,7 +175,7 @@ const unescapeCss = (text: string): string =>
 
 /** The target of a Refresh header, such as `5; url=next.html`, if it has one. */
 export function refreshLinks(value: string): string[] {
-  const [, quote, rest] = /^\s*[\d.]+[\s;,]+(?:url\s*=\s*)?(["']?)([\s\S]*)/i.exec(value) ?? [];
+  const [, quote, rest] = /^\s*(?:[\d.]+[\s;,]|[;,])[\s;,]*(?:url\s*=\s*)?(["']?)([\s\S]*)/i.exec(value) ?? [];
   const target = quote ? rest!.split(quote, 1)[0] : rest;
   return target ? [target] : [];
 }

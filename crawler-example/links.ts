@@ -46,6 +46,7 @@ export function readLinks(
   // Servers send sitemaps with all kinds of names and content types, so the root element decides.
   const sniffed = start
     .replace(/<!--[\s\S]*?(?:-->|$)|<(?:html|!doctype html|head|body|script)[\s>][\s\S]*/gi, '')
+    .replace(/\s+/g, ' ')
     .slice(0, SNIFFED_BYTES);
   const readSitemap = sitemapReader(sniffed, isNamedSitemap);
   const isSitemap = readSitemap !== null;
@@ -140,9 +141,14 @@ function sitemapReader(start: string, isNamed: boolean): ((text: string) => Pars
 const errorOfEnd = (root: string, xml: string): string | undefined =>
   xml.includes(`</${root}`) || new RegExp(`<${root}[^<>]*/>`).test(xml) ? undefined : CUT;
 
+/** A comment, or a CDATA section with its text as a group. Each ends with the document at the latest. */
+const COMMENT_OR_CDATA = String.raw`<!--[\s\S]*?(?:-->|$)|<!\[CDATA\[([\s\S]*?)(?:\]\]>|$)`;
+const TEXT_PART = new RegExp(`${COMMENT_OR_CDATA}|([^<]+)`, 'g');
+
 function textsOf(element: string, xml: string): string[] {
-  const locations = xml.matchAll(
-    new RegExp(String.raw`<${element}(?:\s[^<>]*)?>\s*(?:<!\[CDATA\[([^<>]*)\]\]>|([^<]*))`, 'g'),
+  const content = `(?:[^<]+|${COMMENT_OR_CDATA}){0,16}`;
+  const token = new RegExp(String.raw`<${element}(?:\s[^<>]*)?>(${content})|${COMMENT_OR_CDATA}`, 'g');
+  return firstLinks(xml.matchAll(token), ([, text]) =>
+    text?.replace(TEXT_PART, (_, literal, escaped = '') => literal ?? decodeXML(escaped)).trim(),
   );
-  return firstLinks(locations, ([, literal, escaped]) => (literal ?? decodeXML(escaped!)).trim());
 }

@@ -18,6 +18,13 @@ export interface PageRow {
   readonly error: string | null;
 }
 
+/** A link to a host outside the crawl. Another start page may still redirect to that host. */
+export interface DeferredLink {
+  readonly host: string;
+  readonly url: string;
+  readonly depth: number;
+}
+
 /** RFC 9309 §2.4. */
 const ROBOTS_KEPT_MS = 24 * 3_600_000;
 
@@ -37,6 +44,7 @@ export class Results {
       CREATE TABLE IF NOT EXISTS pages (
         url TEXT PRIMARY KEY, depth INT, status INT, title TEXT, bytes INT, location TEXT, error TEXT, warcOffset INT);
       CREATE TABLE IF NOT EXISTS robots (origin TEXT PRIMARY KEY, text TEXT, expiresAt INT);
+      CREATE TABLE IF NOT EXISTS deferred (host TEXT, url TEXT, depth INT, PRIMARY KEY (host, url));
       CREATE TABLE IF NOT EXISTS archive AS SELECT ${fstatSync(this.#archive).size} AS bytes`);
     this.#db.transaction(() => this.#rollBackArchive()).immediate();
   }
@@ -71,6 +79,26 @@ export class Results {
     };
     // The database's write lock also guards the archive against other processes.
     this.#db.transaction(write).immediate();
+  }
+
+  /** Keeps links to other hosts, with the least depth of each. */
+  defer(links: readonly DeferredLink[]): void {
+    const insert = this.#db.prepare(`INSERT INTO deferred VALUES (:host, :url, :depth)
+      ON CONFLICT DO UPDATE SET depth = excluded.depth WHERE excluded.depth < depth`);
+    if (links.length > 0) this.#db.transaction(() => links.map((link) => insert.run(link))).immediate();
+  }
+
+  /** Passes the deferred links of these hosts to `add`, and then deletes them. @returns whether there were any */
+  async takeDeferred(hosts: readonly string[], add: (link: DeferredLink) => Promise<void>): Promise<boolean> {
+    const sql = 'SELECT * FROM deferred WHERE host IN (SELECT value FROM json_each(?)) LIMIT 1000';
+    const select = this.#db.prepare<string, DeferredLink>(sql);
+    const remove = this.#db.prepare('DELETE FROM deferred WHERE host = :host AND url = :url AND depth = :depth');
+    for (let page = 0; ; page++) {
+      const links = select.all(JSON.stringify(hosts));
+      if (links.length === 0) return page > 0;
+      await Promise.all(links.map(add));
+      this.#db.transaction(() => links.map((link) => remove.run(link))).immediate();
+    }
   }
 
   robots(origin: string, now = Date.now()): string | undefined {

@@ -2,6 +2,7 @@
 
 import type { Answer } from './fetch.ts';
 import type { PageLinks } from './links.ts';
+import type { Results } from './results.ts';
 import { isTrap } from './url.ts';
 
 /** The payload of a task. */
@@ -38,11 +39,14 @@ export class Scope {
   readonly #hosts: ReadonlySet<string> | null;
   /** For each start page, the host at which its redirects have ended so far. */
   readonly #targets: Map<string, string>;
+  #targetHosts: ReadonlySet<string>;
   readonly #maxDepth: number;
+  readonly #results: Results;
 
-  /** @param targetOf the end of a start page's stored redirects */
-  constructor({ seeds, anyHost, maxDepth = Infinity }: ScopeOptions, targetOf: (seed: string) => string) {
-    this.#targets = new Map(seeds.map((url) => [url, hostOf(targetOf(url))]));
+  constructor({ seeds, anyHost, maxDepth = Infinity }: ScopeOptions, results: Results) {
+    this.#results = results;
+    this.#targets = new Map(seeds.map((url) => [url, hostOf(results.redirectsOf(url).at(-1)!)]));
+    this.#targetHosts = new Set(this.#targets.values());
     this.seeds = seeds.map((url) => ({ url, depth: 0, hops: 0, via: [], site: hostOf(url) }));
     this.#hosts = anyHost ? null : new Set(seeds.map(hostOf));
     this.#maxDepth = maxDepth;
@@ -53,7 +57,9 @@ export class Scope {
     const { depth, site } = from;
     const hops = from.hops + 1;
     const via = [...from.via, from.url];
-    if (depth === 0 && location !== null) this.#targets.set(via[0]!, hostOf(location));
+    if (depth === 0 && location !== null) {
+      this.#targetHosts = new Set(this.#targets.set(via[0]!, hostOf(location)).values());
+    }
     const step = isSitemap ? { depth: Math.max(1, depth), hops } : { depth: depth + 1, hops: 0 };
     // An index can have its sitemaps on a foreign host, such as a CDN. Only one level there counts, or they would not end.
     const mayLeaveSite = from.namedBy === 'robots' || this.#hasHost(from.url, site);
@@ -67,9 +73,20 @@ export class Scope {
     }));
     if (location !== null)
       next.push({ ...from, url: location, hops, via, site: depth === 0 ? hostOf(location) : site });
-    return next.filter(
-      (link) =>
-        link.depth <= this.#maxDepth && !isTrap(link.url) && (link.namedBy || this.#hasHost(link.url, link.site)),
+    const near = next.filter((link) => link.depth <= this.#maxDepth && !isTrap(link.url));
+    const isInside = (link: Link): boolean => link.namedBy !== undefined || this.#hasHost(link.url, link.site);
+    if (this.seeds.length > 1) {
+      const outside = near.filter((link) => !isInside(link));
+      this.#results.defer(outside.map(({ url, depth }) => ({ host: hostOf(url), url, depth })));
+    }
+    return near.filter(isInside);
+  }
+
+  /** Adds the links that were found before a start page redirected to their host. @returns whether there were any */
+  addDeferred(add: (link: Link) => Promise<void>): Promise<boolean> {
+    const hosts = [...(this.#hosts ?? []), ...this.#targetHosts];
+    return this.#results.takeDeferred(hosts, ({ host, url, depth }) =>
+      add({ url, depth, hops: 0, via: [], site: host }),
     );
   }
 
@@ -84,6 +101,6 @@ export class Scope {
 
   #hasHost(url: string, site: string): boolean {
     const host = hostOf(url);
-    return this.#hosts === null || host === site || this.#hosts.has(host) || [...this.#targets.values()].includes(host);
+    return this.#hosts === null || host === site || this.#hosts.has(host) || this.#targetHosts.has(host);
   }
 }

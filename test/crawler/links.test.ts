@@ -83,6 +83,8 @@ describe('readLinks', () => {
     ['a prefix', '<s:urlset xmlns:s="x"><s:loc>/1</s:loc></s:urlset>', true],
     ['a prefix only for its root', '<s:urlset xmlns:s="x" xmlns="x"><loc>/1</loc></s:urlset>', true],
     ['a long comment', `<!-- ${'licence '.repeat(500)} --><urlset><loc>/1</loc></urlset>`, true],
+    ['much white space', `<?xml version="1.0"?>${' '.repeat(2_000)}<urlset><loc>/1</loc></urlset>`, true],
+    ['comments', '<urlset><!-- <loc>/no</loc> --><loc><!-- new -->/<![CDATA[1]]></loc></urlset>', true],
     ['lines', '\uFEFFhttp://docs.test/1\r\n\r\n', false],
     ['RSS', '<rss version="2.0"><item><link>/1</link></item></rss>', false],
     ['Atom', '<feed><entry><link href="/1"/></entry></feed>', false],
@@ -202,6 +204,18 @@ describe('readLinks', () => {
       'http://docs.test/a',
       'http://docs.test/b',
     ]);
+  });
+
+  it.each([
+    ['an applet', '<applet code="/a">', {}],
+    ['a refresh without a delay', '<meta http-equiv=refresh content=";url=/a">', {}],
+    [
+      'a page that only another crawler must not follow',
+      '<a href=/a>',
+      { 'x-robots-tag': 'noarchive, googlebot: nofollow' },
+    ],
+  ])('finds the link of %s', (_, html, headers) => {
+    expect(parse(html, { 'content-type': 'text/html', ...headers }).links).toEqual(['http://docs.test/a']);
   });
 
   it('ends the target of a refresh only at the quote that began it', () => {

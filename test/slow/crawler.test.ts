@@ -157,6 +157,21 @@ describe('a crawl', () => {
     expect(www.count('/x')).toBe(1);
   });
 
+  it('follows links that it has found before a start page redirects to their host', async () => {
+    const www = await serve(site({ '/': links(), '/linked': links() }));
+    const bare = await serve(site({ '/': moved(`${www.origin}/`) }));
+    const { run, origin } = await newCrawl(site({ '/': links(`${www.origin}/linked`, 'http://elsewhere.invalid/') }));
+    const seeds = [`${origin}/`, `${bare.origin}/`];
+    // The first run reads robots.txt of both hosts, and only the first start page.
+    expect(await run({ seeds, maxPages: 1, concurrency: 1 })).toEqual({ '/': 200 });
+    expect(await run({ seeds })).toEqual({
+      '/': 200,
+      [seeds[1]!]: 302,
+      [`${www.origin}/`]: 200,
+      [`${www.origin}/linked`]: 200,
+    });
+  });
+
   it('reads the sitemaps of an index on another host, and the links of an SVG', async () => {
     const cdn = await serve(site({ '/map.txt': () => ({ body: `${web.origin}/plan.svg\n` }) }));
     const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
