@@ -78,7 +78,7 @@ export function isolated(module: URL | string, options: IsolatedOptions = {}): I
     pool ??= start();
     const request: Request = { url, task: dataOf(task) };
     const workers = await pool;
-    const reply: Reply = await workers.run(request, { signal: task.signal });
+    const reply: Reply = await (runtime === 'thread' ? runInThread : run)(workers, request, task.signal);
     if ('result' in reply) return typeof reply.result === 'string' ? JSON.parse(reply.result) : reply.result;
     if ('snooze' in reply) return task.snooze(...reply.snooze);
     // Replaces the workers after a failed import. Node caches the failure, so all later tasks would fail too.
@@ -91,6 +91,26 @@ export function isolated(module: URL | string, options: IsolatedOptions = {}): I
     await (await closing)?.destroy();
   };
   return Object.assign(handler, { close });
+}
+
+const run = (workers: Tinypool, request: Request, signal: AbortSignal): Promise<Reply> =>
+  workers.run(request, { signal });
+
+/**
+ * After an abort, also waits until the thread has ended. A native call can delay that for ever, and the subscriber then
+ * reports the handler as hung.
+ */
+async function runInThread(workers: Tinypool, request: Request, signal: AbortSignal): Promise<Reply> {
+  // The pool does not tell which thread has the task. Its listener removes that thread, and runs between these two.
+  let threads: Tinypool['threads'] = [];
+  let ended: Promise<unknown> | undefined;
+  signal.addEventListener('abort', () => (threads = workers.threads));
+  const reply = run(workers, request, signal);
+  signal.addEventListener('abort', () => {
+    const removed = threads.find((thread) => !workers.threads.includes(thread));
+    if (removed) ended = new Promise((resolve) => removed.once('exit', resolve));
+  });
+  return reply.finally(() => ended);
 }
 
 function urlOf(module: URL | string): string {

@@ -2,6 +2,7 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
+import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { threadId } from 'node:worker_threads';
 import { expect, expectTypeOf, it, onTestFinished, vi } from 'vitest';
@@ -51,6 +52,24 @@ it.each(['thread', 'process'] as const)('a handler in a %s fails alone, and a ti
   expect(last.state).toBe('done');
   expect(last.result).not.toEqual(first);
   expect(client.health()).toMatchObject({ hung: 0 });
+});
+
+it('a thread in a native call counts as hung until the call returns', async () => {
+  const { connect, queue } = await startWorld('in process');
+  const [path, fifo] = [join(tempDir(), 'handler.mjs'), join(tempDir(), 'fifo')];
+  spawnSync('mkfifo', [fifo]);
+  writeFileSync(path, 'import fs from "node:fs"; export default ({ payload }) => void fs.readFileSync(payload)');
+  const handler = isolated(path, { size: 1 });
+  onTestFinished(() => handler.close());
+  const client = connect({ onError: () => {} });
+  void client.subscriber('t').run(handler);
+  const { id } = await queue.enqueue('t', { payload: fifo });
+  // Opening waits until the thread has opened the other end.
+  const writer = await open(fifo, 'w');
+  await queue.cancel('t', id!);
+  await vi.waitFor(() => expect(client.health()).toMatchObject({ healthy: false, hung: 1 }), 20_000);
+  await writer.close();
+  await vi.waitFor(() => expect(client.health()).toMatchObject({ healthy: true, hung: 0 }), 20_000);
 });
 
 it('a module that failed to load once is loaded again for the next task', async () => {
