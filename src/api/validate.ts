@@ -13,6 +13,7 @@ import {
   PRIORITY_LEASE_PREFIXES,
   REASON_BYTES,
   RUN_MS,
+  SCHEDULE_PAGE,
   TIERS,
   WAIT_MS,
   WORKER_BYTES,
@@ -28,6 +29,7 @@ import { firingMetadata, type ScheduleDefinition } from '../core/schedule.ts';
 import type { TopicSettings } from '../core/settings.ts';
 import { checkBoolean } from './check-settings.ts';
 import { timetableOf } from './cron.ts';
+import type { FullArgs } from './operations/index.ts';
 import type { LeaseOrder, LeaseRequest, OnDuplicate, ScheduleInput, TaskInput } from './queue.ts';
 
 /** A task that has passed all checks. */
@@ -174,6 +176,16 @@ export function checkScheduleName(name: unknown, path = '/name'): string {
       '"nightly-report"',
     );
   return name as string;
+}
+
+/** Validates a request for a list of schedules. An absent `after` or `prefix` becomes an empty text. */
+export function checkSchedulesRequest({ limit, after, prefix = '' }: FullArgs<'schedules'>[0]) {
+  if (typeof prefix !== 'string' || !isWellFormed(prefix)) throw invalid('/prefix', prefix, 'a text', '"reports/"');
+  return {
+    limit: optionalInteger(limit, '/limit', 1, SCHEDULE_PAGE) ?? 100,
+    after: after === undefined ? '' : checkScheduleName(after, '/after'),
+    prefix,
+  };
 }
 
 /** The prefix of the metadata names that the queue reserves for itself. */

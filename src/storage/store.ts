@@ -94,8 +94,15 @@ export interface Store extends Indexes {
   /**
    * Reads one page of a table, in the store's order. Fewer than `limit` rows mean the end.
    * @param after the last row of the previous page. Null: the first page
+   * @param isPastEnd whether a key lies beyond the rows that the caller needs. A driver whose reads must skip deleted
+   * rows stops there. The page may still have such rows
    */
-  readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
+  readPage<T extends Paged>(
+    table: T,
+    after: KeyOf<T> | null,
+    limit: number,
+    isPastEnd?: (key: KeyOf<T>) => boolean,
+  ): Promise<readonly Rows[T][]>;
 
   /**
    * Stores all changes or none. Each row may occur only once, with its final state. An empty commit is an ordering

@@ -14,6 +14,17 @@ const iso = (at: number): string => new Date(at).toISOString();
 const at = (text: string): number => Date.parse(text);
 const firedFor = (queue: Queue, topic = 't') => firedForIn(queue, topic);
 
+test('a list by prefix has exactly the schedules that begin with it, page by page', async () => {
+  const { queue } = await testQueue();
+  for (const name of ['a', 'b', 'b/1', 'b/2', 'c']) await queue.setSchedule(name, EVERY_SECOND);
+  const list = async (request: Parameters<Queue['schedules']>[0]) =>
+    (await queue.schedules(request)).schedules.map(({ name }) => name);
+  expect(await list({ prefix: 'b' })).toEqual(['b', 'b/1', 'b/2']);
+  expect(await list({ prefix: 'b', after: 'a', limit: 1 })).toEqual(['b']);
+  expect(await list({ prefix: 'b', after: 'b' })).toEqual(['b/1', 'b/2']);
+  expect(await list({ prefix: 'a', after: 'b' })).toEqual([]);
+});
+
 describe('a schedule', () => {
   test('that is paused does not fire, and does not catch up when it resumes', async () => {
     const { queue, env } = await testQueue();

@@ -41,9 +41,12 @@ export const pageRequest = (items: string, max: number, afterLength: number) => 
 
 export const NextPage = Optional(Text('Send this as `after` to get the next page. Absent on the last page.'));
 
-export const PrefixFilter = Optional(
-  Text('Selects only topics whose names begin with this text.', { maxLength: TOPIC_BYTES, examples: ['crawl/'] }),
-);
+export const prefixFilter = (items: string) =>
+  Optional(
+    Text(`Selects only ${items} whose names begin with this text.`, { maxLength: TOPIC_BYTES, examples: ['crawl/'] }),
+  );
+
+export const PrefixFilter = prefixFilter('topics');
 
 export const TaskId = (description?: string) => Text(description, { minLength: 1, maxLength: 8192 });
 

@@ -8,7 +8,7 @@ import {
   TOPIC_BYTES,
 } from '../../core/bounds.ts';
 import { RUN_OUTCOMES } from '../../core/schedule.ts';
-import { NextPage, pageRequest } from './common.ts';
+import { NextPage, pageRequest, prefixFilter } from './common.ts';
 import {
   Component,
   Count,
@@ -114,5 +114,8 @@ export const ScheduleInfo = Component(
   }),
 );
 
-export const SchedulesQuery = Strict(pageRequest('schedules', SCHEDULE_PAGE, TOPIC_BYTES));
+export const SchedulesQuery = Strict({
+  ...pageRequest('schedules', SCHEDULE_PAGE, TOPIC_BYTES),
+  prefix: prefixFilter('schedules'),
+});
 export const SchedulePage = Strict({ schedules: List(ScheduleSummary), after: NextPage });

@@ -9,6 +9,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { timetableOf } from '../../api/cron.ts';
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { QueueLogger } from '../../api/logger.ts';
+import type { FullArgs } from '../../api/operations/index.ts';
 import type {
   EnqueueResult,
   ScheduleInfo,
@@ -17,11 +18,11 @@ import type {
   ScheduleSummary,
   TaskInput,
 } from '../../api/queue.ts';
-import { checkSchedule, checkScheduleName, scheduleNotFound } from '../../api/validate.ts';
-import { PAYLOAD_BYTES, RUNS_KEPT, SCHEDULE_PAGE } from '../../core/bounds.ts';
+import { checkSchedule, checkScheduleName, checkSchedulesRequest, scheduleNotFound } from '../../api/validate.ts';
+import { PAYLOAD_BYTES, RUNS_KEPT } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { checkTopic } from '../../core/names.ts';
+import { checkTopic, compareNames } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import {
   dueFirings,
@@ -37,6 +38,7 @@ import {
 } from '../../core/schedule.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { pagesOf, SCHEDULES_PER_READ } from '../../storage/store.ts';
+import type { KeyOf } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { withDecoding, withReserved } from '../state/read-budget.ts';
 import { isDamageError } from '../state/state.ts';
@@ -100,21 +102,22 @@ export async function schedule(engine: Engine, name: string): Promise<ScheduleIn
   return withDecoding(engine, row.topic, decodedBytes(row), () => infoOf(engine, row));
 }
 
-export async function schedules(
-  engine: Engine,
-  request: { readonly after?: string; readonly limit?: number },
-): Promise<SchedulePage> {
-  const limit = optionalInteger(request.limit, '/limit', 1, SCHEDULE_PAGE) ?? 100;
-  const after = request.after === undefined ? null : { name: checkScheduleName(request.after, '/after') };
-  await engine.execute(() => null);
-  const page: ScheduleSummary[] = [];
-  for (let isMore = true; isMore && page.length < limit; ) {
+export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0]): Promise<SchedulePage> {
+  const { limit, after, prefix } = checkSchedulesRequest(request);
+  const isOutside = ({ name }: KeyOf<'schedule'>): boolean => !name.startsWith(prefix);
+  const isAtStart = compareNames(after, prefix) < 0;
+  // A page begins after a name, so it would miss a schedule whose name equals the prefix.
+  const first = await engine.execute(() => (isAtStart ? engine.state.get('schedule', { name: prefix }) : null));
+  const page: ScheduleSummary[] = first === null ? [] : [summaryOf(first)];
+  for (let isMore = isAtStart || after.startsWith(prefix); isMore && page.length < limit; ) {
     if (page.length > 0) await engine.topicScan.pause();
     const count = Math.min(SCHEDULES_PER_READ, limit - page.length);
-    const read = () => engine.store.readPage('schedule', page.at(-1) ?? after, count);
-    const rows = await withReserved(engine.loader.budget.rows, after?.name ?? '', count * PAYLOAD_BYTES, read);
-    page.push(...rows.map(summaryOf));
-    isMore = rows.length === count;
+    const name = page.at(-1)?.name ?? (isAtStart ? prefix : after);
+    const read = () => engine.store.readPage('schedule', name === '' ? null : { name }, count, isOutside);
+    const rows = await withReserved(engine.loader.budget.rows, prefix || after, count * PAYLOAD_BYTES, read);
+    const inside = rows.filter((row) => !isOutside(row));
+    page.push(...inside.map(summaryOf));
+    isMore = inside.length === count;
   }
   return page.length < limit ? { schedules: page } : { schedules: page, after: page.at(-1)!.name };
 }

@@ -2,14 +2,13 @@
  * Confines the operations on schedules to the prefixes of an API key. The key sees a schedule if both its name and its topic
  * begin with a prefix. Without the rule for names, a key could probe which schedule names other tenants use.
  */
-import type { Implementations, NamesWith } from '../../api/operations/index.ts';
+import type { FullArgs, Implementations, NamesWith } from '../../api/operations/index.ts';
 import type { QueueMethods, ScheduleInfo, ScheduleInput, SchedulePage, ScheduleSummary } from '../../api/queue.ts';
-import { checkScheduleName, scheduleNotFound } from '../../api/validate.ts';
+import { checkScheduleName, checkSchedulesRequest, scheduleNotFound } from '../../api/validate.ts';
 import { mayUse } from '../../core/api-key.ts';
-import { KEY_SCHEDULES, SCHEDULE_PAGE } from '../../core/bounds.ts';
+import { KEY_SCHEDULES } from '../../core/bounds.ts';
 import { QueueError, show } from '../../core/errors.ts';
 import { checkTopics } from '../../core/names.ts';
-import { optionalInteger } from '../../core/numbers.ts';
 
 /** The page size for reads from the queue. The store reads schedules with their payloads. */
 const SCHEDULES_PER_READ = 100;
@@ -34,20 +33,14 @@ export function scopedSchedules(
     return found;
   }
 
-  async function schedules(request: { readonly after?: string; readonly limit?: number }): Promise<SchedulePage> {
-    const limit = optionalInteger(request.limit, '/limit', 1, SCHEDULE_PAGE) ?? 100;
+  async function schedules(request: FullArgs<'schedules'>[0]): Promise<SchedulePage> {
+    const { limit, prefix: asked } = checkSchedulesRequest(request);
     const found: ScheduleSummary[] = [];
-    const from = request.after === undefined ? '' : checkScheduleName(request.after, '/after');
     // Reads only the ranges of the key's prefixes, because other tenants may have very many schedules.
-    for (const prefix of prefixes) {
-      if (found.length >= limit) break;
-      // `after` is exclusive, so the pages below would miss a schedule whose name equals the prefix.
-      const first = from < prefix ? await schedule(prefix).catch(nullIfMissing) : null;
-      if (first !== null) found.push(summaryOf(first));
-      let after: string | undefined = [from, prefix].sort()[1];
-      while (after?.startsWith(prefix) && found.length < limit) {
-        const page: SchedulePage = await queue.schedules({ limit: SCHEDULES_PER_READ, after });
-        found.push(...page.schedules.filter(({ name, topic }) => name.startsWith(prefix) && mayUse(prefixes, topic)));
+    for (const prefix of mayUse(prefixes, asked) ? [asked] : prefixes.filter((own) => own.startsWith(asked))) {
+      for (let { after } = request, isMore = true; isMore && found.length < limit; isMore = after !== undefined) {
+        const page = await queue.schedules({ limit: SCHEDULES_PER_READ, prefix, ...(after && { after }) });
+        found.push(...page.schedules.filter(({ topic }) => mayUse(prefixes, topic)));
         after = page.after;
       }
     }
@@ -95,13 +88,6 @@ export function scopedSchedules(
 
 /** Whether the pattern has a field for seconds, so that the schedule may fire more than once a minute. */
 const hasSeconds = ({ pattern }: { readonly pattern: string }): boolean => pattern.trim().split(/\s+/).length > 5;
-
-const summaryOf = ({
-  payload: _payload,
-  metadata: _metadata,
-  next: _next,
-  ...summary
-}: ScheduleInfo): ScheduleSummary => summary;
 
 function nullIfMissing(error: unknown): null {
   if (error instanceof QueueError && error.code === 'schedule-not-found') return null;

@@ -173,8 +173,13 @@ export class CassandraStore implements AuditableStore {
       return { rows: rows.slice(0, limit), next: last && delayedAfter(last) };
     });
 
-  async readPage<T extends Paged>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]> {
-    return (await this.#range(table, '>', after, limit)) as unknown as readonly Rows[T][];
+  async readPage<T extends Paged>(
+    table: T,
+    after: KeyOf<T> | null,
+    limit: number,
+    isPastEnd?: (key: KeyOf<T>) => boolean,
+  ): Promise<readonly Rows[T][]> {
+    return (await this.#range(table, '>', after, limit, isPastEnd)) as unknown as readonly Rows[T][];
   }
 
   readActive(shard: number, lanes: readonly number[], from: string, limit: number): Promise<ActivePage> {
@@ -200,13 +205,20 @@ export class CassandraStore implements AuditableStore {
   }
 
   /** Reads at most `limit` rows of one partition. */
-  #range(table: Table, operator: '>=' | '>', key: object | null, limit: number): Promise<readonly Row[]> {
+  #range<T extends Table>(
+    table: T,
+    operator: '>=' | '>',
+    key: object | null,
+    limit: number,
+    isPastEnd?: (key: KeyOf<T>) => boolean,
+  ): Promise<readonly Row[]> {
     return this.#buffer.during(async () => {
       const read = this.#rangeRead(table, operator, key);
       for (;;) {
         await read.fetch(limit);
         const rows = read.rows();
-        if (read.isEnd || rows.length >= limit) return rows.slice(0, limit);
+        if (read.isEnd || rows.length >= limit || isPastEnd?.(read.last as object as KeyOf<T>))
+          return rows.slice(0, limit);
       }
     });
   }

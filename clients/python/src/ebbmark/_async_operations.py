@@ -522,6 +522,7 @@ class AsyncOperations(ABC):
         *,
         after: str | None = None,
         limit: int | None = None,
+        prefix: str | None = None,
     ) -> models.SchedulePage:
         """List schedules. See `Client.schedules`."""
         call = Call(
@@ -530,6 +531,7 @@ class AsyncOperations(ABC):
             query={
                 "after": after,
                 "limit": limit,
+                "prefix": prefix,
             },
         )
         return await self._call(call, models.SchedulePage)

@@ -705,11 +705,13 @@ class Operations(ABC):
         *,
         after: str | None = None,
         limit: int | None = None,
+        prefix: str | None = None,
     ) -> models.SchedulePage:
         """List schedules.
 
         after: The `after` of the previous page.
         limit: The maximum number of schedules on the page. Default: 100.
+        prefix: Selects only schedules whose names begin with this text.
         """
         call = Call(
             "GET",
@@ -717,6 +719,7 @@ class Operations(ABC):
             query={
                 "after": after,
                 "limit": limit,
+                "prefix": prefix,
             },
         )
         return self._call(call, models.SchedulePage)

@@ -1,0 +1,18 @@
+import { expect, test, vi } from 'vitest';
+import { memoryKeyspace } from './memory-keyspace.ts';
+
+test('a page stops at the end of its range, and walks no deleted rows beyond it', async () => {
+  const { store, data } = await memoryKeyspace();
+  const keys = Array.from({ length: 500 }, (_, index) => ({ id: `z/${index}`, version: 1, value: '{}' }));
+  await store.commit(
+    keys.map((before) => ({ table: 'apiKey', before, after: null })),
+    [],
+  );
+  // A scan first waits until the tables have all rows.
+  await store.scan('apiKey', null, 1);
+  const reads = vi.spyOn(data, 'readRange');
+  expect(await store.readPage('apiKey', { id: 'a/' }, 10, ({ id }) => !id.startsWith('a/'))).toEqual([]);
+  expect(reads).toHaveBeenCalledOnce();
+  await store.readPage('apiKey', { id: 'a/' }, 10);
+  expect(reads.mock.calls.length).toBeGreaterThan(40);
+});
