@@ -118,14 +118,22 @@ test.skipIf(noPostgres !== null)(
     // A column that is added while the command runs takes its field. JSON keeps its types in a domain and in an array.
     const table = await openTable(settings.into.database, { table: 'Logs.events', columns: null, isCsv: false });
     await pool.query(
-      'CREATE DOMAIN doc AS jsonb; CREATE DOMAIN docs AS jsonb[]; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[], ADD docs docs, ADD raw bytea',
+      'CREATE DOMAIN doc AS jsonb; CREATE DOMAIN docs AS jsonb[]; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[], ADD docs docs, ADD raw bytea, ADD raws bytea[], ADD grid text[]',
     );
-    const added = { note: '12', notes: ['12', [1], { a: 2 }], docs: ['12'] };
-    await table.write([{ id: 4, ...added, raw: '\\x41' }], pool);
+    const added = {
+      note: '12',
+      notes: ['12', [1], { a: 2 }],
+      docs: ['12'],
+      grid: [
+        ['"\\', 'NULL'],
+        ['', null],
+      ],
+    };
+    await table.write([{ id: 4, ...added, raw: '\\x41', raws: ['é'] }], pool);
     await table.close();
-    expect((await pool.query('SELECT note, notes, docs, raw FROM "Logs".events WHERE id = 4')).rows).toEqual([
-      { ...added, raw: Buffer.from('\\x41') },
-    ]);
+    expect(
+      (await pool.query('SELECT note, notes, docs, raw, raws, grid FROM "Logs".events WHERE id = 4')).rows,
+    ).toEqual([{ ...added, raw: Buffer.from('\\x41'), raws: [Buffer.from('é')] }]);
   },
   90_000,
 );

@@ -1,5 +1,6 @@
 /** Any file, cut into chunks and resumed anywhere, gives the records of a reference parser, or a loud refusal. */
 import { execFileSync } from 'node:child_process';
+import { Readable } from 'node:stream';
 import { deflateSync, gzipSync } from 'node:zlib';
 import { parse } from 'csv-parse/sync';
 import fc from 'fast-check';
@@ -7,6 +8,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { type Format, RECORD_BYTES } from '../../src/ingest/formats/format.ts';
 import { csv, json, lines, ndjson, payloads } from '../../src/ingest/index.ts';
 import { inline } from '../../src/ingest/messages/inline.ts';
+import { Content } from '../../src/ingest/readers/content.ts';
 import { BAD, chunkSizes, read, readEverywhere, STORAGES, storages, zstdCompressSync } from './support/formats.ts';
 import { stepsOf } from './support/steps.ts';
 
@@ -536,4 +538,17 @@ test('only a part of a large message is in memory at once', async () => {
   }
   expect(counts.reduce((sum, count) => sum + count)).toBe(5_000);
   expect(Math.max(...counts)).toBeLessThan(1_000);
+});
+
+test('rows of another length build no errors, and a long chunk of them lets timers run', async () => {
+  const stream = Readable.from([Buffer.from(`a,b\n${'\n'.repeat(200_000)}`)]);
+  const errors = vi.spyOn(Error, 'captureStackTrace');
+  let turns = 0;
+  const timer = setInterval(() => turns++, 1);
+  for await (const steps of csv()(new Content(async () => ({ stream, start: 0, tag: 'v' }), null)))
+    expect(steps).toEqual([]);
+  clearInterval(timer);
+  expect(errors.mock.calls.length).toBeLessThan(10);
+  errors.mockRestore();
+  expect(turns).toBeGreaterThan(1);
 });

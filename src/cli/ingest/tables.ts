@@ -200,7 +200,7 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
   if (column.category === 'A' && Array.isArray(value)) {
     // In a column of type `json[]`, a nested array is one JSON element, not a further dimension.
     const element = column.isJson ? { ...column, category: 'U' } : column;
-    return value.map((item) => postgresValue(item, element, isCsv));
+    return `{${value.map((item) => arrayElement(postgresValue(item, element, isCsv), Array.isArray(item) && !column.isJson))}}`;
   }
   if (column.isJson && !(isCsv && typeof value === 'string')) return jsonOf(value);
   // pg sends bytes in binary form, so a column of another type would take them as its internal representation.
@@ -210,4 +210,19 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
   // As a text for `bytea`, a backslash would begin an escape.
   checkText(text);
   return Buffer.from(text);
+}
+
+/** The length of the pieces in which a text is escaped. pg escapes it whole, and millions of matches exhaust the heap. */
+const ESCAPED_CHARACTERS = 65_536;
+
+/** Writes a result of `postgresValue` as an element of an array literal. */
+function arrayElement(value: unknown, isDimension: boolean): string {
+  if (value === null) return 'NULL';
+  if (isDimension) return String(value);
+  const text = value instanceof Uint8Array ? `\\x${Buffer.from(value).toString('hex')}` : String(value);
+  const pieces: string[] = [];
+  for (let at = 0; at < text.length; at += ESCAPED_CHARACTERS) {
+    pieces.push(text.slice(at, at + ESCAPED_CHARACTERS).replace(/["\\]/g, (character) => `\\${character}`));
+  }
+  return `"${pieces.join('')}"`;
 }

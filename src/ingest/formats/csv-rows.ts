@@ -3,7 +3,7 @@ import { finished } from 'node:stream/promises';
 import { type InfoRecord, type Options, type Parser, parse } from 'csv-parse';
 import { show } from '../../core/errors.ts';
 import type { Content } from '../readers/content.ts';
-import { checkRest, type Encoding, markLength, RECORD_BYTES, toWindows1252, withRest } from './format.ts';
+import { checkRest, decode, type Encoding, markLength, RECORD_BYTES, withRest } from './format.ts';
 
 export interface Row {
   /** The fields, or what is wrong with the row's syntax. */
@@ -38,7 +38,7 @@ const isLineEnd = (byte: number): boolean => byte === NEWLINE || byte === RETURN
  * the last byte of each Unicode space.
  */
 const asUtf8 = (bytes: Buffer, encoding: Encoding): Buffer =>
-  encoding === 'utf8' ? bytes : Buffer.from(toWindows1252(bytes.toString(encoding)));
+  encoding === 'utf8' ? bytes : Buffer.from(decode(bytes, encoding));
 
 /** For each byte of Windows-1252, its length in UTF-8. */
 const UTF8_LENGTHS = Uint8Array.from({ length: 256 }, (_, byte) => asUtf8(Buffer.of(byte), 'latin1').length);
@@ -97,6 +97,7 @@ class RowSplitter {
         return null;
       },
     });
+    expectAnyLength(this.#parser);
     this.#parser.on('error', () => {}).resume();
   }
 
@@ -139,6 +140,15 @@ class RowSplitter {
   }
 }
 
+/**
+ * Even with `relax_column_count`, the parser builds an Error for each row that differs in length from the first. That
+ * takes 65 µs, so a megabyte of blank lines would take a minute.
+ */
+function expectAnyLength(parser: Parser): void {
+  const state: { readonly record: readonly string[] } = Reflect.get(parser, 'state');
+  Object.defineProperty(state, 'expectedRecordLength', { get: () => state.record.length, set() {} });
+}
+
 /** The index of the first byte that belongs to no comment. With `trim`, a comment can be indented. */
 function endOfComments(bytes: Buffer, { comment, encoding, trim, delimiter }: Dialect): number {
   if (!comment) return 0;
@@ -163,7 +173,7 @@ function quotingFault(row: Buffer, dialect: Dialect): Fault {
   // Skips the common case, which the parser checks by itself.
   const isStrict = mark === quote && !dialect.relax_quotes && !dialect.comment && !trim && !row.includes(0);
   if (!quote || isStrict || !row.includes(quote, 0, encoding)) return null;
-  const text = asUtf8(row, encoding).toString();
+  const text = decode(row, encoding);
   for (let at = 0; at < text.length; at += delimiter.length) {
     at = skipPadding(text, at, dialect);
     // Only a quote at the start of a field opens it. With `relaxQuotes`, any other is text.

@@ -23,11 +23,18 @@ export function checkEncoding(encoding: unknown = 'utf8'): Encoding {
 const WINDOWS_CHARACTERS = '€\x81‚ƒ„…†‡ˆ‰Š‹Œ\x8dŽ\x8f\x90‘’“”•–—˜™š›œ\x9džŸ';
 
 /**
- * Corrects text that was decoded as Latin-1 to Windows-1252, as browsers do. Excel writes `€` and typographic quotes
- * where Latin-1 has unused control characters.
+ * Decodes bytes. Like a browser, it reads `latin1` as Windows-1252: Excel writes `€` and typographic quotes where
+ * Latin-1 has unused control characters.
  */
-export const toWindows1252 = (latin1: string): string =>
-  latin1.replace(/[\x80-\x9f]/g, (control) => WINDOWS_CHARACTERS[control.charCodeAt(0) - 0x80]!);
+export function decode(bytes: Buffer, encoding: Encoding): string {
+  if (encoding === 'utf8') return bytes.toString();
+  const utf16 = Buffer.allocUnsafe(2 * bytes.length);
+  for (let at = 0; at < bytes.length; at++) {
+    const byte = bytes[at]!;
+    utf16.writeUInt16LE(byte >= 0x80 && byte < 0xa0 ? WINDOWS_CHARACTERS.charCodeAt(byte - 0x80) : byte, 2 * at);
+  }
+  return utf16.toString('utf16le');
+}
 
 /** The length of the UTF-8 byte order mark at the start of a text, or 0. */
 export const markLength = (start: Buffer): number =>

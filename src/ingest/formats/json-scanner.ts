@@ -1,6 +1,6 @@
 import { checkValueCount } from './json-values.ts';
 
-const [QUOTE, BACKSLASH] = [0x22, 0x5c];
+const [QUOTE, ZERO, BACKSLASH] = [0x22, 0x30, 0x5c];
 export const byteSet = (characters: string): ReadonlySet<number> => new Set(Buffer.from(characters));
 export const [SPACE, OPENING, PUNCTUATION] = [byteSet(' \t\r\n'), byteSet('[{'), byteSet('[]{}:,')];
 const CLOSING = byteSet(']}');
@@ -66,15 +66,28 @@ function endOfWord(chunk: Buffer, from: number): number {
  * False also for a value that is too large to check.
  */
 export function isWellFormed(value: Buffer): boolean {
-  const text = value.toString('latin1');
   try {
-    checkValueCount(text);
-    JSON.parse(skeletonOf(text));
+    checkValueCount(value.toString('latin1'));
+    JSON.parse(skeletonOf(value));
     return true;
   } catch {
     return false;
   }
 }
 
-const skeletonOf = (json: string): string =>
-  json.replace(/\\[\s\S]/g, '_').replace(/"[^"]*"|[^ \t\r\n"[\]{}:,]+/g, (scalar) => (scalar[0] === '"' ? '""' : '0'));
+/** Replaces each string with `""`, and each other word with `0`. A regular expression would keep millions of matches. */
+function skeletonOf(json: Buffer): string {
+  const skeleton = Buffer.allocUnsafe(json.length);
+  let length = 0;
+  let [isInString, isInWord] = [false, false];
+  for (let at = 0; at < json.length; at++) {
+    const byte = json[at]!;
+    if (byte === BACKSLASH) at++;
+    if (byte === QUOTE) isInString = !isInString;
+    else if (isInString) continue;
+    const isWord = byte !== QUOTE && !SPACE.has(byte) && !PUNCTUATION.has(byte);
+    if (!(isWord && isInWord)) skeleton[length++] = isWord ? ZERO : byte;
+    isInWord = isWord;
+  }
+  return skeleton.toString('latin1', 0, length);
+}

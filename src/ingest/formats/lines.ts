@@ -1,7 +1,7 @@
 /** Formats in which each line is a record. */
 import { checkFields } from '../../core/fields.ts';
 import type { Content } from '../readers/content.ts';
-import { checkEncoding, checkUtf8, type Encoding, type Format, markLength, toWindows1252 } from './format.ts';
+import { checkEncoding, checkUtf8, decode, type Encoding, type Format, markLength } from './format.ts';
 import { framed } from './frames.ts';
 import { jsonParser, type NumberOptions } from './json-values.ts';
 
@@ -43,8 +43,7 @@ const byLine =
     const recordOf = (bytes: Buffer): R | undefined => {
       if (encoding === 'utf8') checkUtf8(bytes);
       const ending = bytes.at(-1) !== NEWLINE ? 0 : bytes.at(-2) === RETURN ? 2 : 1;
-      const line = bytes.toString(encoding, 0, bytes.length - ending);
-      return parse(encoding === 'utf8' ? line : toWindows1252(line));
+      return parse(decode(bytes.subarray(0, bytes.length - ending), encoding));
     };
     const end = (chunk: Buffer, from: number): number => chunk.indexOf(NEWLINE, from) + 1 || -1;
     return framed(content, { end, parse: (frame) => recordOf(frame()) }, recordOf);

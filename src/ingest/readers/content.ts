@@ -9,13 +9,19 @@
  * offset. A resuming reader rereads those bytes, to verify that they have not changed.
  */
 import type { Readable } from 'node:stream';
+import { setImmediate } from 'node:timers/promises';
 import { UnrecoverableError } from '../../client/errors.ts';
 import { ByteReader } from '../decoding/byte-reader.ts';
 import { unwrapped } from '../decoding/layers.ts';
 import { PrefixChecksum } from './prefix-checksum.ts';
 
-/** The size limit of a chunk. A format parses a whole chunk at once, and its records can take 200 times as much memory. */
-export const CHUNK_BYTES = 65_536;
+/**
+ * The size limit of a chunk. A format parses a whole chunk at once. Its records can take 200 times as much memory, and
+ * a chunk of tiny bad records blocks the event loop for a quarter of a second.
+ */
+const CHUNK_BYTES = 8_192;
+/** After parsing for this long, a reader gives the event loop a turn. */
+const YIELD_MS = 10;
 
 /** Opens the stored bytes. */
 export type Open = (
@@ -104,8 +110,10 @@ export class Content {
           expected = undefined;
         }
         yield chunk.subarray(skip, skip + CHUNK_BYTES);
-        for (let at = skip + CHUNK_BYTES; at < chunk.length; at += CHUNK_BYTES)
+        for (let at = skip + CHUNK_BYTES; at < chunk.length; at += CHUNK_BYTES) {
+          if (performance.now() - askedAt > YIELD_MS) askedAt = await setImmediate().then(() => performance.now());
           yield chunk.subarray(at, at + CHUNK_BYTES);
+        }
         skip = Math.max(0, skip - chunk.length);
         askedAt = performance.now();
       }

@@ -6,7 +6,8 @@ import { UnrecoverableError } from '../../client/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import type { Reader } from '../ports.ts';
 import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by-location.ts';
-import { CHUNK_BYTES } from './content.ts';
+
+const READ_BYTES = 65_536;
 
 /** Reads files. An address is a path, or has the form `file:///data/a.csv`. Size and modification time make a file's version. */
 export function files<R>(options: ReaderOptions<R>): Reader<R> {
@@ -26,7 +27,7 @@ async function* chunksOf(uri: string, from: number, version: string): AsyncGener
   const file = await open(pathOf(uri)).catch(explain(uri));
   try {
     for (let at = from; ; ) {
-      const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(CHUNK_BYTES), 0, CHUNK_BYTES, at);
+      const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(READ_BYTES), 0, READ_BYTES, at);
       // Fails if the file has changed, because a file that is still being written may end in the middle of a record.
       if (versionOf(await file.stat()) !== version)
         throw new UnrecoverableError(`The file ${uri} has changed while it was read.`);
