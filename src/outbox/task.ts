@@ -25,7 +25,8 @@ interface Stored extends PlainOptions {
 }
 
 /** PostgreSQL's `encode` breaks lines. */
-const BASE64 = /^[\w+/\s-]*={0,2}$/;
+const isBase64 = (text: string): boolean =>
+  /^[\w+/\s-]*={0,2}$/.test(text) && String(text).replace(/[\s=]+/g, '').length % 4 !== 1;
 const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => field !== 'payload'));
 
 /**
@@ -70,7 +71,7 @@ export function readTask(row: Waiting): TaskInput {
   const { topic, bytes, payload = null, messageId, ...options } = JSON.parse(row.task) as Stored;
   if (topic !== row.topic) throw invalid('/topic', topic, 'the name of a topic', '"mail/welcome"');
   checkRepeatable(options);
-  if (bytes !== undefined && (payload !== null || !BASE64.test(bytes)))
+  if (bytes !== undefined && (payload !== null || !isBase64(bytes)))
     throw invalid('/bytes', bytes, 'base64, in place of a payload', '"AP8="');
   for (const { number } of mayRound(row.task) ? numbersIn(row.task) : []) {
     if (!fitsFloat(number))
