@@ -9,6 +9,7 @@ has waited for its `rate_limit`.
 
 from __future__ import annotations
 
+import time
 from datetime import timedelta
 from importlib import import_module
 from typing import Any
@@ -25,6 +26,7 @@ from .._log import log
 
 DEFAULT_TOPIC = "celery.revoked"
 _LONGEST_ID = 512
+_REFUSED_SECONDS = 60
 _KEPT = timedelta(days=365)
 """As long as a task can wait for its `eta`."""
 
@@ -34,6 +36,7 @@ class Revocations:
         """Topic: where the revocations are. None turns them off."""
         self._client = client
         self._topic = topic
+        self._refused_until = 0.0
 
     def run_command(self, message: Any) -> None:
         """Carries out a command of `app.control`. Raises NotImplementedError for all but a plain `revoke`."""
@@ -58,7 +61,7 @@ class Revocations:
             import_module("celery.worker.state").revoked.add(id)
 
     def _has(self, id: str) -> bool:
-        if self._topic is None:
+        if self._topic is None or time.monotonic() < self._refused_until:
             return False
         core = self._client._use()
         path = f"/v1/topics/{quote(self._topic, safe='')}/tasks?messageId={quote(id, safe='', errors='replace')}"
@@ -66,8 +69,8 @@ class Revocations:
             return bool(wait_for(core.engine.start(core.ask("GET", path)))["tasks"])
         except QueueError as error:
             if error.code == "forbidden":
-                log.error("failed to read %s, so this worker ignores revoke(): %s", self._topic, error)
-                self._topic = None
+                log.error("failed to read %s, so this worker ignores revoke() for a minute: %s", self._topic, error)
+                self._refused_until = time.monotonic() + _REFUSED_SECONDS
             elif error.code != "topic-not-found":
                 raise
             return False
