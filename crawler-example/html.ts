@@ -16,13 +16,13 @@ const MAX_NESTING_TIMES_END_TAGS = 500_000_000;
 
 /** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
 const URL_ATTRIBUTES = ['src', 'lowsrc', 'poster', 'background', 'xlink:href'];
-const LINK_ELEMENTS = ['a', 'area', 'link', 'embed', 'image', 'use', 'script'];
+const LINK_ELEMENTS = ['a', 'area', 'link', 'embed', 'img', 'image', 'use', 'script'];
 const OTHER_LINKS = new Map([
   ['object', ['data']],
   ['applet', ['code']],
 ]);
-/** `preconnect` and `dns-prefetch` name a host, not a page. */
-const NOT_FOLLOWED = /\b(nofollow|preconnect|dns-prefetch)\b/i;
+/** By themselves, `preconnect` and `dns-prefetch` name a host, not a page. */
+const NOT_FOLLOWED = /\bnofollow\b|^\s*(?:(?:preconnect|dns-prefetch)\s*)+$/i;
 /** A candidate is a URL, which can contain commas, and an optional descriptor such as `2x`. */
 const SRCSET_CANDIDATE = /([^\s,](?:\S*[^\s,])?)[^,]*/g;
 /** An escape in CSS is a code point, such as `\2f `, or a single character. Before a line end, it joins two lines. */

@@ -17,6 +17,7 @@ const PROLOG_BYTES = 16 * 1024;
 /** The groups are the prefix of the sitemap's namespace, and the name of its root element. */
 const SITEMAP_ROOT = /<((?:\w+:)?)(urlset|sitemapindex)[\s/>]/;
 const FEED_ROOT = /<(rss|feed)[\s>]/;
+const NO_SITEMAP = 'not a sitemap in UTF-8';
 const CUT = 'the sitemap ends too early';
 
 export interface PageLinks {
@@ -41,8 +42,9 @@ export function readLinks(
 ): PageLinks {
   const unzipped = unzipStart(body);
   const start = (unzipped ?? body).toString('latin1', 0, PROLOG_BYTES);
+  const declared = [headers['content-type']].flat().findLast((value) => value?.includes('/'));
   // Browsers also take a response without a type as HTML, if it begins with a tag.
-  const type = [headers['content-type']].flat().at(-1) || (/^(\xef\xbb\xbf)?\s*</.test(start) ? 'text/html' : '');
+  const type = declared ?? (/^(\xef\xbb\xbf)?\s*</.test(start) ? 'text/html' : '');
   // Servers send sitemaps with all kinds of names and content types, so the root element decides.
   const sniffed = start
     .replace(/<!--[\s\S]*?(?:-->|$)|<(?:html|!doctype html|head|body|script)[\s>][\s\S]*/gi, '')
@@ -53,9 +55,10 @@ export function readLinks(
   let parsed: Parsed = { hrefs: [] };
   if (isSitemap) parsed = unzipped ? readZipped(body, readSitemap) : readSitemap(decode(body, '').text);
   else if (/^text\/css/i.test(type)) parsed = readText(body, type, (css) => ({ hrefs: cssLinks(css) }));
+  else if (isNamedSitemap && start.trim() !== '' && !/<[a-z!]/i.test(start)) parsed = { hrefs: [], error: NO_SITEMAP };
   else if (/^(text\/html|application\/xhtml\+xml|image\/svg\+xml)/i.test(type)) {
     parsed = readText(body, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
-  } else if (isNamedSitemap && start.trim() !== '') parsed = { hrefs: [], error: 'not a sitemap in UTF-8' };
+  } else if (isNamedSitemap && start.trim() !== '') parsed = { hrefs: [], error: NO_SITEMAP };
 
   const hrefs = [...new Set([...refreshLinks(escapeBytes(String(headers.refresh))), ...parsed.hrefs])];
   const { links, error } = normalise(hrefs, normaliseUrl(parsed.base ?? url, url) ?? url);

@@ -207,6 +207,8 @@ describe('readLinks', () => {
   });
 
   it.each([
+    ['a style sheet with a hint', '<link rel="preconnect stylesheet" href="/a">', {}],
+    ['a page with a second, broken type', '<a href=/a>', { 'content-type': ['text/html', 'charset=utf-8'] }],
     ['an applet', '<applet code="/a">', {}],
     ['a refresh without a delay', '<meta http-equiv=refresh content=";url=/a">', {}],
     [
