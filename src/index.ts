@@ -18,7 +18,7 @@ export {
   type Snapshot,
   StoreDamagedError,
   StoreInUseError,
-  StoreOutdatedError,
+  StoreMissingError,
   type StoreSpace,
   StoreUnavailableError,
 } from './storage/store.ts';

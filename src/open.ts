@@ -89,7 +89,7 @@ const OPEN_FIELDS: ReadonlySet<string> = new Set<keyof OpenOptions>([
  * @throws QueueError `invalid-input`: the address is invalid
  * @throws StoreInUseError another process has the file open
  * @throws StoreDamagedError the file is damaged, is not an Ebbmark store, or has another format
- * @throws StoreOutdatedError the store is missing, and `migrate` is false
+ * @throws StoreMissingError the store is missing, and `migrate` is false
  * @throws StoreSealedError `ebbmark copy` has moved the queue to another store, or has not finished
  */
 export async function openQueue(options: OpenOptions): Promise<Queue> {

@@ -23,7 +23,7 @@ const CALLERS = 6;
 const TOPICS_PER_CALL = 200;
 /** The number of topics that get an enqueue and a lease after the kill. */
 const PROBES = 200;
-/** The topics and the size of the calls of the load during the restarts. */
+/** The load during the restarts: its number of topics, and its tasks per call. */
 const LIVE_TOPICS = 1_000;
 const TASKS_PER_LEASE = 20;
 const SMALL_HEAP = { env: { NODE_OPTIONS: '--max-old-space-size=512' } };

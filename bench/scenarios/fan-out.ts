@@ -22,7 +22,7 @@ export async function fanOut(stores: Stores, options: BenchOptions): Promise<rea
       servers.push(await startServer(store));
     }
     await untilEven(servers);
-    // The run lasts as long as one long poll, so the count includes one renewal of each watch.
+    // Runs for one `peerPollMs`, so the count includes one renewal of each long poll between servers.
     const tasks = options.quick ? 10 : Math.ceil(KNOBS.peerPollMs / PACE_MS);
     const calls = await countCalls(servers, tasks);
     const target = atMost(3);

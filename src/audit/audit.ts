@@ -379,7 +379,7 @@ class StoreAudit {
     }
   }
 
-  /** Checks unsettled `message` rows. Each check reads a task, whose size the checkpoint of its log tells beforehand. */
+  /** Checks unsettled `message` rows. Each check reads a task. The checkpoints bound the sizes of these tasks. */
   async #checkMessages(rows: readonly MessageRow[]): Promise<void> {
     const logOf = ({ topic, place }: MessageRow): KeyOf<'checkpoint'> => {
       const parsed = parsePlace(place);

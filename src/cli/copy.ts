@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { copyStore, unsealStore } from '../copy/copy.ts';
 import { count, counted } from '../core/text.ts';
 import { openTables, readSeal, StoreSealedError } from '../open.ts';
-import { FencedError, StoreInUseError, StoreOutdatedError } from '../storage/store.ts';
+import { FencedError, StoreInUseError, StoreMissingError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
 import { ConfigError, readStoreSettings } from './config/read.ts';
 import type { Environment, Flags } from './config/settings.ts';
@@ -141,7 +141,7 @@ async function withTables<T>(
   while (store === null) {
     store = await openTables({ ...options, migrate: mayCreate, log: WARNINGS }).catch((error: unknown) => {
       if (error instanceof StoreInUseError && performance.now() < deadline) return sleep(RETRY_MS, null);
-      throw !mayCreate && error instanceof StoreOutdatedError
+      throw !mayCreate && error instanceof StoreMissingError
         ? ifMissing(address)
         : storeFailure(error, address, 'file');
     });

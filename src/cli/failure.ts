@@ -4,7 +4,7 @@ import { dirname, resolve } from 'node:path';
 import type { ConnectionError } from '../client/errors.ts';
 import type { ErrorCode, QueueError } from '../core/errors.ts';
 import { safeText } from '../core/text.ts';
-import { FileUnavailableError, StoreInUseError, StoreOutdatedError, StoreUnavailableError } from '../storage/store.ts';
+import { FileUnavailableError, StoreInUseError, StoreMissingError, StoreUnavailableError } from '../storage/store.ts';
 import type { StoreAddress } from './config/parsers.ts';
 import { word } from './output.ts';
 import { readServerRecord } from './server/pid-file.ts';
@@ -56,7 +56,7 @@ export function queueFailure({ code, detail }: QueueError): string {
 /** Adds a hint to an error from opening a store. Returns other errors unchanged. */
 export function storeFailure(error: unknown, address: StoreAddress, purpose: Purpose): unknown {
   if (error instanceof StoreInUseError) return new CommandError(inUseBy(address, purpose));
-  if (error instanceof StoreOutdatedError) return outdated(error.message, address.text);
+  if (error instanceof StoreMissingError) return outdated(error.message, address.text);
   if (!(error instanceof StoreUnavailableError)) return error;
   let step: string | null = null;
   if (error instanceof FileUnavailableError) step = stepForFile(codeOf(error), dirname(error.path));

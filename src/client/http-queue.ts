@@ -55,7 +55,7 @@ const PRESENCE_MS = 86_400_000;
 /** The duration of one poll of `drained`. It is below the time-out of common proxies. */
 const DRAINED_POLL_MS = 20_000;
 
-/** The error code for each status by which a proxy rejects a request. Its other answers count as an outage. */
+/** Maps a proxy's HTTP status to an error code. Any other status from a proxy counts as an outage. */
 const PROXY_REFUSALS: Readonly<Record<number, ErrorCode>> = {
   400: 'invalid-input',
   401: 'unauthenticated',

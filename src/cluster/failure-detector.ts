@@ -31,8 +31,8 @@ interface PeerState {
   isUnreachable: boolean;
   /** The ids of the API keys whose lease calls have timed out since the peer's last heartbeat. Null stands for no key. */
   readonly suspectedBy: Set<string | null>;
-  /** The duration of the last lease call that got tasks. A later call that times out raises it to that call's wait. */
-  leaseMs: number;
+  /** The peer's latency, from which the time-out of lease calls follows. A call with tasks sets it; a time-out raises it. */
+  leaseLatencyMs: number;
 }
 
 export class FailureDetector {
@@ -70,7 +70,7 @@ export class FailureDetector {
     const state = this.#states.get(name);
     if (state === undefined) return;
     state.suspectedBy.add(key?.id ?? null);
-    state.leaseMs = Math.max(state.leaseMs, waitedMs);
+    state.leaseLatencyMs = Math.max(state.leaseLatencyMs, waitedMs);
   }
 
   isSuspect(name: string, key: KeyShare | null): boolean {
@@ -80,7 +80,7 @@ export class FailureDetector {
 
   noteLease(name: string, tookMs: number): void {
     const state = this.#states.get(name);
-    if (state !== undefined) state.leaseMs = tookMs;
+    if (state !== undefined) state.leaseLatencyMs = tookMs;
   }
 
   /**
@@ -88,7 +88,7 @@ export class FailureDetector {
    * with a slow store could fail, and its tasks would starve (Q8).
    */
   leaseTimeoutMs(name: string): number {
-    return Math.min(MAX_LEASE_TIMEOUT_MS, Math.max(PEER_TIMEOUT_MS, 2 * (this.#states.get(name)?.leaseMs ?? 0)));
+    return Math.min(MAX_LEASE_TIMEOUT_MS, Math.max(PEER_TIMEOUT_MS, 2 * (this.#states.get(name)?.leaseLatencyMs ?? 0)));
   }
 
   /**
@@ -141,5 +141,5 @@ export class FailureDetector {
 
 const newState = (): PeerState => ({
   ...{ revision: 0, unchangedMs: 0, isRefusing: false },
-  ...{ isUnreachable: false, suspectedBy: new Set(), leaseMs: 0 },
+  ...{ isUnreachable: false, suspectedBy: new Set(), leaseLatencyMs: 0 },
 });

@@ -59,7 +59,7 @@ export class LinkMonitor {
     await Promise.all([...this.#links.values()].filter((link) => !link.isPinging).map((link) => this.#ping(link)));
   }
 
-  /** Whether the peer left the last ping unanswered. This is also this server's answer to a ping from that peer. */
+  /** Whether the last ping to the peer got no answer. When the peer pings this server, the reply carries this value. */
   isUnreachable(name: string): boolean {
     return this.#links.get(name)?.isUnreachable ?? false;
   }

@@ -106,7 +106,10 @@ async function sealBoth(from: Seal, to: Seal): Promise<void> {
 const unusable = ({ description }: AuditableStore, why: string): QueueError =>
   new QueueError('invalid-input', `${description} ${why}. Copy to a new file or keyspace; the command creates it.`);
 
-/** A crash between steps 6 and 7 leaves this state. So does a server that fills the target after a crash in step 1. */
+/**
+ * The error for a target that has rows but no seal. Either the copy crashed after step 6, or a server used the target
+ * after a crash in step 1.
+ */
 const mayBeComplete = ({ store }: Seal): QueueError =>
   new QueueError(
     'invalid-input',

@@ -10,7 +10,7 @@ import type { Route } from './logs.ts';
 export interface Converter<Row> {
   /** Whether the rows can be copied as they are. */
   isUnchanged(route: Route): boolean;
-  /** Adds a source row to the earlier ones of its producer or prefix. Null: none of them has to be copied. */
+  /** Merges a source row into the earlier rows of its producer or prefix. @returns null if there is nothing to copy */
   merge(earlier: Row | null, row: Row, route: Route): Row | null;
   /** Returns the target's rows, in the order of their shards. */
   spread(merged: Row, route: Route): readonly Row[];

@@ -99,7 +99,7 @@ export const KEY_TIME = {
   /** The scheduler pauses a key only above this penalty. The margin tolerates one garbage collection during a call. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
-  /** Throttles a paused key. After each of its calls, the scheduler waits for this multiple of the call's duration. */
+  /** A paused key still makes urgent calls. After each call, it waits for this multiple of the call's duration. */
   restFactor: 50,
   longestRestMs: 5_000,
   /** The server delays a refusal by this time. Otherwise the caller could repeat the call in a busy loop. */

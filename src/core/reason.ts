@@ -117,7 +117,7 @@ function placeIn(stack: string): string | null {
   // Rust writes its frames as JavaScript does.
   if (frames.length > 0 && !frames[0]![1]!.endsWith('.rs'))
     return placeOf(frames.find(([, file]) => !LIBRARY.test(file!)) ?? frames[0]!);
-  // In other languages, a path does not tell a library from the user's code. So a hash of all frames keeps errors apart.
+  // Outside JavaScript, library frames cannot be recognized reliably. So the result includes a hash of all frames.
   const others = framesOf(OTHER_FRAME);
   const frame = others.find(({ input }) => !OTHER_LIBRARY.test(input)) ?? others[0];
   return frame ? `${placeOf(frame)} #${fnv1a(others.map(placeOf).join()).toString(36)}` : null;

@@ -4,7 +4,7 @@ import {
   FencedError,
   OutcomeUnknownError,
   StoreDamagedError,
-  StoreOutdatedError,
+  StoreMissingError,
   StoreUnavailableError,
 } from '../storage/store.ts';
 
@@ -52,6 +52,6 @@ export const isNotOwner = (error: unknown): boolean =>
 
 /** Returns a description that any caller may see. An unexpected error may contain secrets, so its text is withheld. */
 export const reasonOf = (error: unknown): string =>
-  error instanceof StoreUnavailableError || error instanceof StoreDamagedError || error instanceof StoreOutdatedError
+  error instanceof StoreUnavailableError || error instanceof StoreDamagedError || error instanceof StoreMissingError
     ? error.message
     : 'an unexpected error; see the log';

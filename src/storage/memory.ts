@@ -28,7 +28,7 @@ const LARGE_BYTES = 4_096;
 type Row = Rows[Table];
 type Value = string | number;
 
-/** The rows that agree in the first `within` key columns, sorted by the other key columns. */
+/** The rows with the same partition key (the first `within` key columns), sorted by the rest of the key. */
 type Partition = Row[];
 
 /**

@@ -237,6 +237,6 @@ export class StoreInUseError extends Error {
 }
 
 /** The store does not exist, and this process may not create it. */
-export class StoreOutdatedError extends Error {
-  override readonly name = 'StoreOutdatedError';
+export class StoreMissingError extends Error {
+  override readonly name = 'StoreMissingError';
 }

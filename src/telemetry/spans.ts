@@ -58,7 +58,7 @@ export interface Sending<T> {
   readonly tasks: readonly T[];
   /** Whether the caller passed a list. */
   readonly isBatch: boolean;
-  /** The kind of the span if all tasks bring their own trace context. It is CLIENT for a call to another process. */
+  /** The span kind to use instead of PRODUCER if each task already has a trace context. Remote calls use CLIENT. */
   readonly kindOtherwise: SpanKind;
 }
 

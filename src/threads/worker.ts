@@ -49,8 +49,8 @@ if (isMainThread) {
   const { exit } = process;
   // Makes `process.exit` throw. The pool would not notice the thread's exit, and would wait for its reply for ever.
   process.exit = (code) => {
-    // Node itself calls `exit` after an uncaught exception. That call must go through: the pool does notice it, and
-    // throwing here would abort the whole process.
+    // Lets Node's own `exit` after an uncaught exception pass. The pool detects that exit, and a throw here would abort
+    // the whole process.
     if (Reflect.get(process, '_exiting') === true) exit(code);
     throw new Error(`The handler called process.exit(${code ?? ''})`);
   };

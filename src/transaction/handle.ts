@@ -51,7 +51,7 @@ function controlsTransaction(sql: string): boolean {
   if (!CONTROL_WORD.test(sql)) return false;
   // PostgreSQL nests comments. The end of an outer comment is left over, and a statement can follow it.
   const code = sql.replace(NO_KEYWORDS, ' ').replaceAll('*/', ';');
-  // END means COMMIT, unless it closes a body.
+  // END is a synonym of COMMIT, except at the end of a trigger or a function.
   return CONTROL.test(code) || (/(?:^|;)\s*END\b/i.test(code) && !BODY.test(code));
 }
 

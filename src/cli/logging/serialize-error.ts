@@ -1,7 +1,7 @@
 import { PeerUnreachableError } from '../../cluster/peer-client.ts';
 import { ERROR_CODES, QueueError } from '../../core/errors.ts';
 import { StoreSealedError } from '../../open.ts';
-import { StoreDamagedError, StoreInUseError, StoreOutdatedError, StoreUnavailableError } from '../../storage/store.ts';
+import { StoreDamagedError, StoreInUseError, StoreMissingError, StoreUnavailableError } from '../../storage/store.ts';
 
 /** An error, as the log shows it. */
 export interface SerializedError {
@@ -27,7 +27,7 @@ const SAFE_ERRORS = [
   StoreUnavailableError,
   StoreDamagedError,
   StoreInUseError,
-  StoreOutdatedError,
+  StoreMissingError,
   StoreSealedError,
   PeerUnreachableError,
 ];

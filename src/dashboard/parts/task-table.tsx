@@ -25,7 +25,7 @@ interface Selection {
   /** The rows when the user ticked the first box. They are frozen, so that a refresh moves no row under the pointer. */
   readonly rows: readonly WireTask[];
   readonly ids: readonly string[];
-  /** Whether a change of these tasks is running. A change of the ticks would not stop it, so they are locked. */
+  /** Whether an action on these tasks is running. The checkboxes are disabled, because clearing one would not stop it. */
   readonly isLocked?: boolean;
 }
 

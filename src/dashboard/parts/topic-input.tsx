@@ -25,7 +25,7 @@ function useCompletions(text: string | null): Completions {
       stop.abort();
     };
   }, [text]);
-  // Until the answer arrives, the names of the previous text stay if they still fit.
+  // While the request runs, keeps the previous suggestions that match the new text.
   const names = last.names.filter(({ name }) => text !== null && name.startsWith(text));
   return names.every(({ name }) => name === text) ? NONE : { ...last, names };
 }

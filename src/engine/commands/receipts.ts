@@ -71,9 +71,8 @@ export const checksumOf = (topic: string, messageId: unknown, payload: Payload):
   crc32(payload, crc32(`${topic}\n${String(messageId)}`));
 
 /**
- * Merges a producer's receipts from several shards into one that any shard can use. The servers may have stopped when
- * only some shards had stored their part of the last call. So a *gap*, a number without an entry, may be a task that
- * the producer still has to enqueue.
+ * Merges a producer's receipts from several shards into one that any shard can use. The last call may be stored in only
+ * some shards. So a sequence number without an entry (a *gap*) may not be enqueued yet.
  * @param rows at least one
  */
 export function mergeReceipts(rows: readonly ProducerRow[]): Pick<ProducerRow, 'sequence' | 'keepUntil' | 'value'> {

@@ -226,9 +226,7 @@ export class Scheduler {
     this.#on.admitted(topic);
   }
 
-  /**
-   * Sets the timers for a topic's open tasks, waiting tasks and trim marks. Clears the first two if no task needs them.
-   */
+  /** Sets a topic's timers `tasks`, `waiting` and `trims`. Clears `tasks` and `waiting` if no task has a deadline. */
   setTimers(topic: Topic): void {
     if (topic.damage !== null) return;
     const { name, logs } = topic;

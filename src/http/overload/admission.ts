@@ -27,7 +27,7 @@ interface AdmissionContext {
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
-/** The answer to a write is always sent if it has at most `bytes`, plus `factor` times the size of its request's body. */
+/** The server never refuses the answer to a write if its size is at most `bytes + factor × request size`. */
 const FREE_ANSWER = { bytes: 128 * 1024, factor: 8 };
 /** The memory for each topic or lease that a long poll waits for. A call with at most `free` of them reserves none. */
 const WATCHED = { bytes: 400, free: 50 };

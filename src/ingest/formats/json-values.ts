@@ -14,7 +14,7 @@ export interface NumberOptions {
 }
 
 const NUMBER = /[\d.eE+-]+/y;
-/** So many pieces of text are joined at once. Millions of single pieces would take far more memory than their text. */
+/** The number of text pieces to join at once. Millions of single pieces would take far more memory than their text. */
 const PIECES = 4_096;
 /** Longer integers stay strings, because converting text to a bigint takes more than linear time. */
 const BIGINT_DIGITS = 1_000;

@@ -50,8 +50,9 @@ function bytesOf(frame: () => Buffer): Buffer {
 }
 
 /**
- * Frames a sequence of objects and arrays. A value counts only if another one or the end of the file follows it. That
- * is never true of a value inside a record. Numbers and strings are refused, because a line of text can look like them.
+ * Frames a sequence of objects and arrays. It accepts a value only if another value or the end of the file follows.
+ * This rules out nested values, which a comma or a bracket follows. It refuses numbers and strings, because a line of
+ * text can look like them.
  */
 function values<R>(parse: (bytes: Buffer) => R): Framing<R> {
   const scanner = new Scanner();

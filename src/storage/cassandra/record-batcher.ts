@@ -25,8 +25,8 @@ const MAX_RECORD_BYTES = 12 * 1024 * 1024;
 const TABLES_MS = 10_000;
 const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
 /**
- * The event-loop turns to wait between records, so that a worker that was just answered can join the next record. Its
- * next lease call and that call's commit take one turn each, and each may yield for one more.
+ * The event-loop turns between two records. A worker that was just answered needs up to four to join the next record:
+ * two to lease, and two to commit.
  */
 const TURNS_BETWEEN_RECORDS = 4;
 

@@ -36,7 +36,7 @@ interface Query {
 }
 
 export interface RowsQuery extends Query {
-  /** The partition columns and leading clustering columns. One of them may list several values, each of them once. */
+  /** The partition columns and leading clustering columns. At most one may have a list of distinct values, as with `IN`. */
   readonly key: Readonly<Record<string, Value | readonly Value[]>>;
   /** Whether to finish the partition's conditional writes that are in progress, before the read. */
   readonly serial?: boolean;

@@ -28,7 +28,7 @@ const RECORD_LOGS = 8;
 const NEIGHBOURS = 64;
 /** The maximum number of deferred rows. With 2,000 topics, each page write then covers seven tasks. */
 const MAX_ROWS = 16_000;
-/** The maximum length of all texts and bytes in deferred rows. A small update keeps its whole row in memory (Q10). */
+/** The maximum size of the content of deferred rows. Even a small update holds its row's payload in memory (Q10). */
 const MAX_CONTENT = 16 * 1024 * 1024;
 /**
  * The maximum age of a deferred row: the number of later commits, and the total length of their records. Both limits

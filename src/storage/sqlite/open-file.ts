@@ -9,7 +9,7 @@
 import { accessSync, appendFileSync, constants, existsSync, realpathSync, rmSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
-import { type Migration, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
+import { type Migration, StoreMissingError, StoreUnavailableError } from '../store.ts';
 import { checkDriver } from './driver.ts';
 import { inUse, isBusy, sqliteCode, storeError } from './driver-errors.ts';
 import { createTables, SCHEMA } from './format.ts';
@@ -48,7 +48,7 @@ const openHere = new Set<string>();
  * @param path `:memory:`, or a path in an existing directory. A missing directory is probably a typing error, so it is not created
  * @param mayCreate `false` refuses a missing or empty file
  * @throws StoreInUseError, StoreDamagedError, StoreUnavailableError
- * @throws StoreOutdatedError if the file is missing, and `mayCreate` is false
+ * @throws StoreMissingError if the file is missing, and `mayCreate` is false
  */
 export function openFile(path: string, mayCreate = true): OpenFile {
   checkDriver();
@@ -163,7 +163,7 @@ function openExclusively(
   });
 }
 
-/** Creates the tables in an empty database. @throws StoreOutdatedError if it is empty, and `mayCreate` is false */
+/** Creates the tables in an empty database. @throws StoreMissingError if it is empty, and `mayCreate` is false */
 function createIfEmpty(db: Database.Database, path: string, mayCreate: boolean): Migration {
   const isEmpty = Number(db.pragma('user_version', { simple: true })) === 0;
   if (isEmpty && !mayCreate) throw noStore(path);
@@ -171,8 +171,8 @@ function createIfEmpty(db: Database.Database, path: string, mayCreate: boolean):
   return { schema: SCHEMA, created: isEmpty };
 }
 
-const noStore = (path: string): StoreOutdatedError =>
-  new StoreOutdatedError(`${path} does not exist or is empty, and migrations are off`);
+const noStore = (path: string): StoreMissingError =>
+  new StoreMissingError(`${path} does not exist or is empty, and migrations are off`);
 
 function configure(db: Database.Database): void {
   db.pragma('journal_mode = WAL');

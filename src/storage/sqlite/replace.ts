@@ -10,7 +10,7 @@
 import { chmodSync, existsSync, linkSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import Database from 'better-sqlite3';
-import { StoreDamagedError, StoreOutdatedError, StoreUnavailableError } from '../store.ts';
+import { StoreDamagedError, StoreMissingError, StoreUnavailableError } from '../store.ts';
 import { checkCopy, copyFile, partialOf, rename, sync } from './atomic-file.ts';
 import type { Compaction, CopyOptions, StagedStore } from './backup-types.ts';
 import { inUse, isBusy, storeError } from './driver-errors.ts';
@@ -102,7 +102,7 @@ function lockOld(target: string): OldStore {
     // then, that file may belong to the new store.
     return { checkpoint: () => db.pragma('journal_mode = DELETE'), release: close };
   } catch (error) {
-    if (!(error instanceof StoreDamagedError || error instanceof StoreOutdatedError)) throw error;
+    if (!(error instanceof StoreDamagedError || error instanceof StoreMissingError)) throw error;
     assertUnused(target);
     // No server can open this file, so no lock is needed.
     return { checkpoint: () => {}, release: () => {} };

@@ -87,7 +87,7 @@ export class SqliteStore implements AuditableStore, Writes {
   #expiredUpTo = 0;
   #damage: unknown = null;
 
-  /** @throws StoreInUseError, StoreDamagedError, StoreOutdatedError, StoreUnavailableError */
+  /** @throws StoreInUseError, StoreDamagedError, StoreMissingError, StoreUnavailableError */
   constructor(path: string, options: SqliteOptions = {}) {
     const { now = Date.now, maxBytes, segmentSize = SEGMENT_SIZE, log } = options;
     const file = openFile(path, options.migrate);

@@ -32,7 +32,7 @@ export function oneLease(facts: Facts): readonly string[] {
 function mayBeOver(facts: Facts, earlier: Delivery, later: Delivery): boolean {
   if (mayBeRecalled(facts, earlier)) return true;
   if (earliestExpiry(earlier) <= later.claimedAt) return true;
-  // The lease may have expired by another server's clock. Clock errors may shorten a lease.
+  // With clock skew, a lease can expire early. So the exact check applies only if one clock has timed both calls.
   const isOneClock = facts.history.servers === 1 && earlier.call.server === later.call.server;
   if (!isOneClock && facts.history.clockErrorMs > 0) {
     if (earliestExpiry(earlier) - facts.history.clockErrorMs <= later.claimedAt) return true;

@@ -183,7 +183,7 @@ export class MemoryDatabase {
     for (const { prefix: deleted, range, writtenAt } of partition.tombstones) {
       const start = range === undefined ? deleted : [...deleted, range.from];
       const isPassed = compareKeys(start, from) >= 0 && compareKeys(start, end) <= 0;
-      // The deletion of one whole row is one tombstone. Any other is a range, and counts with both of its bounds.
+      // A row deletion counts as one tombstone, and a range deletion as two.
       if (isPassed && writtenAt >= purgeBefore) tombstones += deleted.length === table.clustering.length ? 1 : 2;
     }
     return { rows, tombstones };

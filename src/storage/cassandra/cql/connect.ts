@@ -1,6 +1,6 @@
 /** Opens a keyspace on a Cassandra cluster: connects, checks the nodes, and creates missing tables. */
 import { createTable } from '../../create-table.ts';
-import { StoreOutdatedError } from '../../store.ts';
+import { StoreMissingError } from '../../store.ts';
 import { type Keyspace, startKeyspace } from '../keyspace.ts';
 import type { StoreLog } from '../wide-column.ts';
 import { type CassandraCredentials, parseCassandraAddress, readAccess } from './address.ts';
@@ -23,7 +23,7 @@ export interface CassandraOptions extends CassandraCredentials {
 /**
  * Opens the keyspace at an address.
  * @throws StoreUnavailableError if too few nodes are reachable. A retry may succeed
- * @throws StoreOutdatedError if the tables are missing, and `migrate` is false
+ * @throws StoreMissingError if the tables are missing, and `migrate` is false
  * @throws StoreDamagedError if the keyspace has another format
  * @throws QueueError `invalid-input` if the address or a setting is wrong, or Cassandra is too old
  */
@@ -36,7 +36,7 @@ export async function openKeyspace(options: CassandraOptions): Promise<Keyspace>
     const isNew = !(await hasAllTables(client));
     if (isNew) {
       if (options.migrate === false) {
-        throw new StoreOutdatedError(`${client.name} has no tables yet, and migrations are off`);
+        throw new StoreMissingError(`${client.name} has no tables yet, and migrations are off`);
       }
       await createKeyspace(client, address, log);
       for (const table of CQL_TABLES) {
