@@ -56,7 +56,7 @@ export function queueFailure({ code, detail }: QueueError): string {
 /** Adds a hint to an error from opening a store. Returns other errors unchanged. */
 export function storeFailure(error: unknown, address: StoreAddress, purpose: Purpose): unknown {
   if (error instanceof StoreInUseError) return new CommandError(inUseBy(address, purpose));
-  if (error instanceof StoreMissingError) return outdated(error.message, address.text);
+  if (error instanceof StoreMissingError) return missingStore(error.message, address.text);
   if (!(error instanceof StoreUnavailableError)) return error;
   let step: string | null = null;
   if (error instanceof FileUnavailableError) step = stepForFile(codeOf(error), dirname(error.path));
@@ -93,11 +93,11 @@ function codeOf(error: unknown): string {
 }
 
 /** Makes an error that tells the user to run `ebbmark migrate`. */
-export const outdated = (message: string, store: string): CommandError =>
+export const missingStore = (message: string, store: string): CommandError =>
   new CommandError(`${message}.\nCreate it:  ebbmark migrate --store ${word(store)}`);
 
 export const noStore = ({ path, text }: { readonly path: string; readonly text: string }): CommandError =>
-  outdated(`There is no store at ${path}`, text);
+  missingStore(`There is no store at ${path}`, text);
 
 const createFirstKey = (store: string): string =>
   `  ebbmark keys create me --role admin --role produce --role consume --store ${word(store)}`;
