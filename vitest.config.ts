@@ -19,7 +19,7 @@ const THOROUGH = [
   'test/{cluster/forwarding,cluster/partial-outage,cassandra/commit-size,copy/copy}.test.ts',
   'test/{engine/parking,engine/step-bytes,queue/selections,testing/test-queue}.test.ts',
   'test/{crawler/links,ingest/formats,ingest/failures,outbox/sqlite,engine/scanner/sqlite}.test.ts',
-  'test/{engine/command-sequences,queue/intervals,queue/topic-lists}.test.ts',
+  'test/{engine/command-sequences,engine/damaged-column,queue/intervals,queue/topic-lists}.test.ts',
   'test/client/{connection,drain,attempts}.test.ts',
 ];
 const NOT_FAST = ['test/slow/**', 'test/package/**', 'test/dashboard/**', ...AWS];

@@ -148,6 +148,7 @@ export class DerivedState implements StateObserver {
     if (log.topic.settings.ordered) open?.sortRetriesById();
     for (const row of loaded?.leased ?? []) leases.add(log, row);
     assertCheckpoint(log.toRow(), log, open?.size ?? 0);
+    invariant(!loaded?.hasSkippedTask, log.toRow(), 'the scan cursor has passed a task that was never leased');
     open?.noteLoad(log.toRow());
     // Assigns these read-only fields without the undo log. No decision has seen the log yet, so there is nothing to
     // roll back.

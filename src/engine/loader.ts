@@ -19,12 +19,13 @@ import {
 } from '../storage/tables.ts';
 import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
 import type { KeysRequest, LoadRequest, RangeRequest, SizedContentKey } from './state/cache-miss.ts';
+import { areCursorsInOrder } from './state/invariants.ts';
 import { OpenTasks, openRangesOf } from './state/open-tasks.ts';
 import type { Prefix } from './state/prefixes.ts';
 import { ReadBudget, withReserved } from './state/read-budget.ts';
 import type { State } from './state/state.ts';
 import { largeBytesAt, largeBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
-import { isSettled } from './state/task-row.ts';
+import { isOpen, isUntouched } from './state/task-row.ts';
 import { type Log, Topic } from './state/topic.ts';
 import { loadIsolated, TopicsUnavailableError } from './unavailable-topics.ts';
 import { UNRECORDED } from './util/deadlines.ts';
@@ -51,6 +52,8 @@ interface LoadedBytes {
 export interface LoadedOpenTasks {
   readonly open: OpenTasks;
   readonly leased: readonly TaskRow[];
+  /** Whether a task below the scan cursor was never leased. Only damage causes that. */
+  readonly hasSkippedTask: boolean;
 }
 
 interface LoaderContext extends Pick<Environment, 'yieldToEventLoop'> {
@@ -110,10 +113,10 @@ export class Loader {
   }
 
   /** Reads at most `count` delayed tasks of a topic, bypassing the cache. It reads fewer if their rows are large. */
-  readDelayed(log: Log, from: KeyOf<'delayed'>, count: number): Promise<DelayedPage> {
+  readDelayed(log: Log | CheckpointRow, from: KeyOf<'delayed'>, count: number): Promise<DelayedPage> {
     const limit = Math.min(count, rowsWithinBytes(log, 0));
     const read = () => delayedPage(this.#context.store, from, limit);
-    return withReserved(this.budget.rows, from.topic, limit * log.largeBytesAt(0), read);
+    return withReserved(this.budget.rows, from.topic, limit * largeBytesAt(log, 0), read);
   }
 
   /**
@@ -291,7 +294,8 @@ export class Loader {
       store.read('topic', keys),
       Promise.all(keys.map((key) => store.readRange('checkpoint', key, MAX_CHECKPOINTS))),
     ]);
-    const begun = checkpoints.flat().filter(({ completionCursor, scanCursor }) => completionCursor < scanCursor);
+    // A damaged cursor could make the read endless. `onLoaded` quarantines such a topic.
+    const begun = checkpoints.flat().filter((one) => one.completionCursor < one.scanCursor && areCursorsInOrder(one));
     const open = new Map(await Promise.all(begun.map(async (one) => [one, await this.#readOpen(one)] as const)));
     return names.map((name, index) => {
       const own = checkpoints[index] ?? [];
@@ -332,6 +336,7 @@ export class Loader {
    */
   async #readOpen(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
     const [open, leased] = [new OpenTasks(), [] as TaskRow[]];
+    let hasSkippedTask = false;
     const pause =
       checkpoint.scanCursor - checkpoint.completionCursor > KNOBS.fewOpenTasks ? this.#context.yieldToEventLoop : null;
     for (const range of openRangesOf(checkpoint)) {
@@ -340,13 +345,14 @@ export class Loader {
         const count = Math.min(KNOBS.readAheadTasks, range.to - id);
         const { rows, to } = await this.readTasks(checkpoint, id, count, this.budget.topics);
         for (const row of rows) {
-          if (!isSettled(row)) open.track(null, row, false, UNRECORDED);
+          if (isOpen(row)) open.track(null, row, false, UNRECORDED);
+          hasSkippedTask ||= isUntouched(row);
           if (row.status === 'leased') leased.push({ ...row, ...NO_CONTENT });
         }
         id = to;
       }
     }
-    return { open, leased };
+    return { open, leased, hasSkippedTask };
   }
 }
 

@@ -3,7 +3,7 @@
  * that may need a repair (a suspect) to its owner. The owner answers with the repairs that it has made.
  */
 import type { ScannerStatus } from '../api/types.ts';
-import type { KeyOf } from '../storage/tables.ts';
+import type { CheckpointRow, KeyOf } from '../storage/tables.ts';
 
 /** An active log that may need a repair, and what the walk has found in it. */
 export interface Suspect extends KeyOf<'checkpoint'> {
@@ -11,6 +11,8 @@ export interface Suspect extends KeyOf<'checkpoint'> {
   readonly stalledIds: readonly number[];
   /** Whether the completion cursor should have moved on, because the task at the cursor is not open. */
   readonly isCursorStuck: boolean;
+  /** An overdue delayed task that the promoter would miss, because it is due before the checkpoint's `wakeAt`. */
+  readonly hidden?: KeyOf<'delayed'>;
   readonly isUnindexed: boolean;
 }
 
@@ -27,6 +29,9 @@ export function sumOfRepairs(parts: readonly Repairs[]): Repairs {
 const OVERDUE_MS = 1_000;
 
 export const isOverdue = (at: number | null, now: number): boolean => at !== null && at + OVERDUE_MS <= now;
+
+export const isBeforeWakeUp = ({ dueAt }: KeyOf<'delayed'>, { wakeAt }: Pick<CheckpointRow, 'wakeAt'>): boolean =>
+  wakeAt === null || dueAt < wakeAt;
 
 /** Overdue work that no service is handling, or a missing index entry. */
 export interface Symptom {

@@ -11,6 +11,9 @@ const damaged = { code: 'topic-damaged', detail: expect.stringMatching(/^topic a
 test.each<[string, Partial<CheckpointRow>]>([
   ['cursors that are out of order', { completionCursor: 2 }],
   ['a negative count', { ready: -1 }],
+  ['a cursor far beyond the end', { scanCursor: 2 ** 40 }],
+  ['a cursor beyond a waiting task', { scanCursor: 2 }],
+  ['a count that misses a task', { ready: 0 }],
   ['a lease without a task', { leased: 2 }],
   ['trim marks that are invalid JSON', { trimMarks: '[' }],
   ['a size that the next lease makes negative', { bytes: 1 }],
@@ -34,6 +37,15 @@ test.each<[string, Partial<CheckpointRow>]>([
   expect(await queue.why('a')).toMatchObject({ servable: false, blockers: [{ code: 'damaged' }] });
   await server.pass(3_600_000);
   expect(await server.store.readRange('task', key, 10)).toEqual(rows);
+});
+
+test('a count of a task that does not exist quarantines its topic, and starves no other', async () => {
+  const server = await started();
+  for (const topic of ['a', 'b']) await server.queue.enqueue(topic, [{ payload: 1 }, { payload: 2 }]);
+  await server.store.commit([], [{ topic: 'a', tier: 5, from: 0, to: 2 }]);
+  const queue = await server.start();
+  for (const payload of [1, 2]) expect(await queue.lease()).toMatchObject([{ topic: 'b', payload }]);
+  await expect(queue.lease({ topics: ['a'] })).rejects.toMatchObject(damaged);
 });
 
 test.each(['{', 'null'])('the stored settings %s quarantine their topic, and pause their prefix', async (settings) => {

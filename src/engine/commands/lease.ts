@@ -18,6 +18,7 @@ import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { allowsPrefetch } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll, type LoadRequest } from '../state/cache-miss.ts';
+import { invariant } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
 import { rowsWithinBytes, withinBytes } from '../state/steps.ts';
@@ -282,7 +283,8 @@ function endStale({ state }: Engine, call: Call, log: Log, from: number): void {
  * @returns null if the log has no task, or the call must commit before it goes on. Undefined after a cache miss, which
  * is added to `call.misses`
  */
-function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
+function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow | null | undefined {
+  const { state, derived } = engine;
   const retry = nextRetry(state, log);
   if (retry === undefined) {
     const count = Math.min(wanted + call.ended.length, rowsWithinBytes(log, log.completionCursor));
@@ -302,8 +304,19 @@ function nextTask({ state, derived }: Engine, call: Call, log: Log, wanted: numb
     call.misses.push({ log, from: log.scanCursor, limit: wanted + 2 * skipped + call.ended.length });
   }
   if (retry === undefined || row === undefined) return undefined;
+  if (retry === null && row === null) skipBarren(engine, call, log);
   if (retry === null || row === null) return retry ?? row;
   return log.topic.settings.ordered || retry.changedAt < row.changedAt ? retry : row;
+}
+
+/**
+ * Handles a log that counts ready tasks, but has none to lease. Otherwise its topic would stay at the front of the round
+ * robin, and starve the others. If only the retry queue has lost a task, the rescuer restores it.
+ */
+function skipBarren({ state, scheduler }: Engine, call: Call, log: Log): void {
+  invariant(log.readyRetries > 0, log.toRow(), 'a task is counted as ready, but does not exist');
+  state.undo.afterDecision(() => scheduler.backOff([log.topic.name]));
+  call.skipped++;
 }
 
 /** Returns the log's next ready retry. Null: there is none. Undefined: a cache miss. */

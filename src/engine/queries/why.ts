@@ -29,7 +29,10 @@ export function why(engine: Engine, name: string, id: string | undefined): Expla
   const running = runningIn(engine, topic);
   if (id === undefined) {
     const hasWorkers = areWorkersThere(engine, topic);
-    const blockers = [...ofTopic, ...(topic.counts().ready === 0 ? [nothingReady(topic)] : [])];
+    const blockers = [
+      ...ofTopic,
+      ...(topic.damage === null && topic.counts().ready === 0 ? [nothingReady(topic)] : []),
+    ];
     return { topic: name, task: null, servable: blockers.length === 0, blockers, hasWorkers, ...running };
   }
   const now = engine.env.now();

@@ -15,9 +15,16 @@ import type { ScannerStatus } from '../../api/types.ts';
 import { SCANNER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { StoreDamagedError } from '../../storage/store.ts';
-import { type CheckpointRow, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
+import { type CheckpointRow, DELAYED_TIER, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, sumOfRepairs } from '../scanner-messages.ts';
+import {
+  isBeforeWakeUp,
+  isOverdue,
+  NO_REPAIRS,
+  type Repairs,
+  type Suspect,
+  sumOfRepairs,
+} from '../scanner-messages.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
 import { largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
@@ -28,7 +35,8 @@ import type { Service, ServiceContext } from './service.ts';
 /** The maximum delay before the first page after a start, and before the retry of a failed page. */
 const START_DELAY_MS = 10_000;
 
-type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck'>;
+type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck' | 'hidden'>;
+const NO_FINDINGS: Findings = { stalledIds: [], isCursorStuck: false };
 
 export class CompletionScanner implements Service {
   readonly #context: ServiceContext;
@@ -126,7 +134,8 @@ export class CompletionScanner implements Service {
     for (const log of logs) {
       const { topic, tier } = log;
       const isUnindexed = unindexed.some((key) => key.topic === topic && key.tier === tier);
-      const findings = await this.#walkBetweenCursors(log).catch((error: unknown) => this.#skipDamaged(log, error));
+      const reading = tier === DELAYED_TIER ? this.#readFirstDelayed(log) : this.#walkBetweenCursors(log);
+      const findings = await reading.catch((error: unknown) => this.#skipDamaged(log, error));
       suspects.push({ topic, tier, isUnindexed, ...findings });
     }
     return suspects;
@@ -139,7 +148,15 @@ export class CompletionScanner implements Service {
     // Only the owner can be sure. To another server, content that the owner has just deleted looks like damage.
     if (engine.owns('checkpoint', log))
       warn({ err: error, topic: log.topic }, 'failed to scan a damaged topic; skipped it');
-    return { stalledIds: [], isCursorStuck: false };
+    return NO_FINDINGS;
+  }
+
+  async #readFirstDelayed(log: CheckpointRow): Promise<Findings> {
+    const { loader, env } = this.#context.engine;
+    const [first] = (await loader.readDelayed(log, { topic: log.topic, dueAt: 0, uid: '' }, 1)).rows;
+    await this.#spend(Math.ceil(Math.max(1, largeBytesAt(log, 0) / KNOBS.largeRowBytes)));
+    if (first === undefined || !isOverdue(first.dueAt, env.now()) || !isBeforeWakeUp(first, log)) return NO_FINDINGS;
+    return { ...NO_FINDINGS, hidden: { topic: first.topic, dueAt: first.dueAt, uid: first.uid } };
   }
 
   async #walkBetweenCursors(log: CheckpointRow): Promise<Findings> {
@@ -189,7 +206,14 @@ function rangesToRead(log: CheckpointRow, random: () => number): readonly { from
 
 const slicesOf = ({ store }: Engine) => Array.from({ length: store.shards }, (_, shard) => ({ shard }));
 
-const repairsOf = ({ repairs }: ScannerRow): Repairs => JSON.parse(repairs) as Repairs;
+/** Unreadable counts begin again at 0, because they must not stop the scanner. */
+function repairsOf({ repairs }: ScannerRow): Repairs {
+  try {
+    return { ...NO_REPAIRS, ...JSON.parse(repairs) };
+  } catch {
+    return NO_REPAIRS;
+  }
+}
 
 /** The progress of each slice that this server walks. A slice that was never walked has version 0. */
 function ownedSlices(engine: Engine): Promise<readonly ScannerRow[]> {

@@ -5,9 +5,17 @@
  * rescuer examines twice, and repairs only a symptom that has not changed in between. Correct code never needs a repair. The
  * server logs and counts each repair, and the simulator treats a repair as a failure.
  */
-import { DELAYED_TIER, shardOfRow, type TaskRow } from '../../storage/tables.ts';
+import { TIERS } from '../../core/bounds.ts';
+import { DELAYED_TIER, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
-import { isOverdue, NO_REPAIRS, type Repairs, type Suspect, type Symptom } from '../scanner-messages.ts';
+import {
+  isBeforeWakeUp,
+  isOverdue,
+  NO_REPAIRS,
+  type Repairs,
+  type Suspect,
+  type Symptom,
+} from '../scanner-messages.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
 import { inSteps } from '../state/steps.ts';
 import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
@@ -70,9 +78,10 @@ export class Rescuer {
     await withTopics(engine, [...toLoad], () => {}).catch(ignoreDamage);
     // Skips these checks while the store is down or prefix settings change, because services are expected to lag then.
     for (const suspect of engine.commits.isLate || engine.topicScan.isRescheduling ? [] : owned) {
+      if (suspect.hidden) symptoms.push(...(await this.#hiddenSymptoms(suspect.hidden)));
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
       if (log === undefined || !log.topic.isServed) continue;
-      symptoms.push(...this.#timerSymptoms(log.topic), ...this.#wakeUpSymptoms(log.topic));
+      symptoms.push(...this.#timerSymptoms(log.topic), ...this.#wakeUpSymptoms(log), ...this.#retrySymptoms(log));
       if (suspect.isCursorStuck) symptoms.push(...(await this.#cursorSymptoms(log)));
       if (suspect.stalledIds.length > 0) symptoms.push(...(await this.#taskSymptoms(log, suspect.stalledIds)));
     }
@@ -107,23 +116,40 @@ export class Rescuer {
       }));
   }
 
-  /** Finds a lost wake-up: a topic with a leasable task is missing from the ready topics, or a worker still waits for it. */
-  #wakeUpSymptoms(topic: Topic): readonly Symptom[] {
-    const { scheduler } = this.#context.engine;
-    // A parked topic waits for the feeder, which may take a whole round.
-    if (topic.isParked || !scheduler.isLeasable(topic, null)) return [];
+  /**
+   * Finds a lost wake-up: a topic with a leasable task is missing from the ready topics, the feeder has passed over it,
+   * or a worker still waits for it.
+   */
+  #wakeUpSymptoms({ topic, tier, ready, lane }: Log): readonly Symptom[] {
+    const { scheduler, feeder } = this.#context.engine;
+    if (!scheduler.isLeasable(topic, null)) return [];
     const symptom = (sleeper: object | null): Symptom => ({
       ...{ kind: 'wakeUps', topic: topic.name, what: 'a wake-up', evidence: [sleeper, ...fingerprintOf(topic)] },
-      repair: () => scheduler.offer(topic),
+      repair: () => (topic.isParked ? scheduler.admit(topic) : scheduler.offer(topic)),
     });
-    if (!scheduler.readyTopics.has(topic)) return [symptom(null)];
+    const isPassedOver = (): boolean =>
+      tier < TIERS && ready > 0 && lane !== null && feeder.hasPassedOver(topic.name, lane, topic.shard);
+    if (topic.isParked ? isPassedOver() : !scheduler.readyTopics.has(topic)) return [symptom(null)];
     for (const waiter of scheduler.waiters.of(topic.name)) {
+      const { tiers, ahead, max, names } = waiter.request;
+      // A call for a prefix gets a parked topic from the feeder, which may take a whole round.
+      if (topic.isParked && !names?.includes(topic.name)) continue;
       // Skips calls that only prefetch (`ahead >= max`). They can rightly wait, because some ready tasks cannot be
       // prefetched.
-      const { tiers, ahead, max } = waiter.request;
       if (ahead < max && topic.hasReady(tiers)) return [symptom(waiter)];
     }
     return [];
+  }
+
+  /** Finds ready retries that the log's retry queue has lost. */
+  #retrySymptoms(log: Log): readonly Symptom[] {
+    const { topic, tier, open } = log;
+    if (open === null || log.readyRetries === 0 || open.firstRetry !== null) return [];
+    const repair = (): void => {
+      open.restoreRetries();
+      this.#context.engine.scheduler.offer(topic);
+    };
+    return [{ kind: 'stalledTasks', topic: topic.name, what: `the retries of tier ${tier}`, evidence: [open], repair }];
   }
 
   /** Finds a completion cursor that points at a settled task. */
@@ -146,6 +172,25 @@ export class Rescuer {
     return [
       { kind: 'completionCursors', topic: topic.name, what, evidence: [log, id], repair: () => engine.step(advance) },
     ];
+  }
+
+  /** Finds a delayed task that is due before its checkpoint's `wakeAt`, where the promoter begins to read. */
+  async #hiddenSymptoms(key: KeyOf<'delayed'>): Promise<readonly Symptom[]> {
+    const { engine } = this.#context;
+    const { state, scheduler } = engine;
+    const hidingLog = (): Log | null => {
+      const log = state.topic(key.topic).log(DELAYED_TIER);
+      return log.topic.damage === null && isBeforeWakeUp(key, log) && state.get('delayed', key) !== null ? log : null;
+    };
+    const reveal = (): void => {
+      const log = hidingLog();
+      if (log === null) return;
+      state.edit(log).wakeAt = key.dueAt;
+      state.undo.afterDecision(() => scheduler.addDelayed(log.topic, key.dueAt));
+    };
+    if (!(await engine.step(hidingLog).catch(ignoreDamage))) return [];
+    const what = 'the due time of delayed tasks';
+    return [{ kind: 'timers', topic: key.topic, what, evidence: [key.uid], repair: () => engine.step(reveal) }];
   }
 
   /** Finds open tasks whose deadline the lease reaper has missed. The repair re-enqueues them, or ends expired ones. */

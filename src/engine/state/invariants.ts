@@ -40,9 +40,12 @@ export function assertCheckpoint(before: CheckpointRow, after: Checkpoint, open:
   throw new InvariantViolation(before.topic, `${fault} in the checkpoint ${values}, with ${open} open tasks`);
 }
 
-function cursorFault(before: Checkpoint, { trimmed, completionCursor, scanCursor, nextId }: Checkpoint): string | null {
-  if (!(0 <= trimmed && trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId))
-    return 'the cursors are out of order';
+export const areCursorsInOrder = ({ trimmed, completionCursor, scanCursor, nextId }: Checkpoint): boolean =>
+  0 <= trimmed && trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId;
+
+function cursorFault(before: Checkpoint, after: Checkpoint): string | null {
+  if (!areCursorsInOrder(after)) return 'the cursors are out of order';
+  const { trimmed, completionCursor, scanCursor, nextId } = after;
   const hasMovedBack =
     trimmed < before.trimmed ||
     completionCursor < before.completionCursor ||
@@ -54,6 +57,8 @@ function cursorFault(before: Checkpoint, { trimmed, completionCursor, scanCursor
 function countFault(checkpoint: Checkpoint, open: number): string | null {
   const { tier, completionCursor, scanCursor, nextId, ready, delayed, leased, bytes } = checkpoint;
   if (!(ready >= 0 && delayed >= 0 && leased >= 0 && bytes >= 0)) return 'a count is negative';
+  // Without waiting tasks, the scan cursor jumps to the end. A count that is too low would make it skip tasks.
+  if (ready + delayed === 0 && bytes !== 0) return 'waiting tasks have bytes, but are not counted';
   const { purgedReady, purgedDelayed } = checkpoint;
   if (!(0 <= purgedReady && purgedReady <= ready && 0 <= purgedDelayed && purgedDelayed <= delayed))
     return 'the counts of purged tasks do not match the waiting tasks';

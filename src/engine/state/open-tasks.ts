@@ -47,6 +47,14 @@ export class OpenTasks extends Deadlines {
     );
   }
 
+  /** Queues all open tasks as retries, after a bug has lost one. A lease drops the entries of other tasks. */
+  restoreRetries(): void {
+    this.#retries = new TinyQueue(
+      Array.from(this, (id) => ({ id, rank: 0, isRolledBack: false })),
+      byRank,
+    );
+  }
+
   override delete(id: number, undo: Recorder): void {
     super.delete(id, undo);
     this.#deletions++;

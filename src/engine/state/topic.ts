@@ -94,6 +94,11 @@ export class Log {
     return this.version > 0 || this.isActive;
   }
 
+  /** The number of open tasks that can be leased again now. */
+  get readyRetries(): number {
+    return this.open === null ? 0 : this.open.size - this.leased - this.delayed;
+  }
+
   /** An upper bound for the size of the task with this id. 0: the task is known to be small. */
   largeBytesAt(id: number): number {
     return id < this.largeUntil ? this.largeBytes : 0;

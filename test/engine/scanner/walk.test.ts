@@ -3,7 +3,10 @@ import { silentLogger } from '../../../src/api/logger.ts';
 import { Feeder } from '../../../src/engine/parking/feeder.ts';
 import { EngineQueue } from '../../../src/engine/queue.ts';
 import { NO_REPAIRS } from '../../../src/engine/scanner-messages.ts';
+import { Scheduler } from '../../../src/engine/scheduling/scheduler.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
+import { OpenTasks } from '../../../src/engine/state/open-tasks.ts';
+import { Residents } from '../../../src/engine/state/residents.ts';
 import { StoreDamagedError } from '../../../src/storage/store.ts';
 import { DELAYED_TIER } from '../../../src/storage/tables.ts';
 import { NO_ROOM } from '../support/parking.ts';
@@ -63,6 +66,45 @@ test('the scanner loads an active topic that a start has skipped', async () => {
   expect(await queue.lease()).toEqual([]);
   await server.pass(20_000);
   expect(await queue.lease()).toHaveLength(1);
+  expect(queue.status().repairs).toBe(1);
+});
+
+test('a retry that its queue has lost holds up no other topic, and the scanner restores it', async () => {
+  const server = await serverWith(1);
+  const { queue } = server;
+  const [task] = await queue.lease();
+  const track = vi.spyOn(OpenTasks.prototype, 'track').mockImplementation(function (
+    this: OpenTasks,
+    _,
+    after,
+    __,
+    undo,
+  ) {
+    this.set(after.id, Number.POSITIVE_INFINITY, undo);
+  });
+  await queue.settle({ release: [{ leaseId: task!.leaseId }] });
+  track.mockRestore();
+  await queue.enqueue('other', { payload: 1 });
+  expect(await queue.lease({ leaseMs: 600_000 })).toMatchObject([{ topic: 'other' }]);
+  await server.pass(20_000);
+  expect(await queue.lease()).toMatchObject([{ topic: 't/0' }]);
+  expect(queue.status().repairs).toBe(1);
+});
+
+test('the scanner recovers a lost wake-up of a parked topic in memory', async () => {
+  const server = await serverWith(1);
+  await server.queue.pause('t/0');
+  await server.queue.stop();
+  const queue = await server.start({ ...NO_ROOM, scanner: SCANNER });
+  expect(await queue.lease({ topics: ['t/*'] })).toEqual([]);
+  const offer = vi.spyOn(Scheduler.prototype, 'offer').mockImplementation(() => {});
+  const evict = vi.spyOn(Residents.prototype, 'evict').mockImplementation(() => {});
+  onTestFinished(() => evict.mockRestore());
+  await queue.resume('t/0');
+  offer.mockRestore();
+  expect(await queue.lease({ topics: ['t/*'] })).toEqual([]);
+  await server.pass(20_000);
+  expect(await queue.lease({ topics: ['t/*'] })).toHaveLength(1);
   expect(queue.status().repairs).toBe(1);
 });
 

@@ -1,0 +1,73 @@
+/** Any single wrong number in a checkpoint is harmless, is repaired, or quarantines its topic. It never loses a task. */
+import { expect, test } from 'vitest';
+import { DEAD_TIER } from '../../src/core/bounds.ts';
+import { MemoryStore } from '../../src/storage/memory.ts';
+import { DELAYED_TIER, TABLES } from '../../src/storage/tables.ts';
+import { NO_ROOM } from './support/parking.ts';
+import { started } from './support/server.ts';
+
+const COLUMNS = Object.entries(TABLES.checkpoint.columns)
+  .filter(([name, [type]]) => type.startsWith('integer') && !['tier', 'version'].includes(name))
+  .map(([name]) => name);
+const CASES = [5, DEAD_TIER, DELAYED_TIER].flatMap((tier) => COLUMNS.map((column) => ({ tier, column })));
+const UNFINISHED = ['delayed', 'leased', 'ready', 'ready too', 'retry'];
+
+/** A stopped server. Its topic `p/a` has a task in each state, and `p/b` has three ready ones. */
+async function filled() {
+  const server = await started();
+  const { queue } = server;
+  await queue.configure('p/*', { retentionMs: 300_000 });
+  const payloads = ['done', 'leased', 'dead', 'retry', 'ready', 'cancelled', 'ready too'];
+  const enqueued = await queue.enqueue(
+    'p/a',
+    payloads.map((payload) => ({ payload })),
+  );
+  await queue.enqueue('p/a', { payload: 'delayed', delayMs: 20_000 });
+  const [done, , dead, retry] = (await queue.lease({ max: 4 })).map(({ leaseId }) => ({ leaseId }));
+  await queue.settle({
+    ack: [done!],
+    nack: [
+      { ...dead!, dead: true },
+      { ...retry!, delayMs: 5_000 },
+    ],
+  });
+  await queue.cancel('p/a', (enqueued[5] as { id: string }).id);
+  await queue.enqueue('p/b', [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
+  await queue.stop();
+  return server;
+}
+
+test.each(CASES)('a wrong $column in tier $tier', async ({ tier, column }) => {
+  // No other column bounds `nextId`, and a walk over its missing rows takes time in proportion to the error.
+  const large = column === 'nextId' ? 10_000 : 2 ** 40;
+  for (const [error, memory] of [1, -1, 2, -2, large].flatMap((error) =>
+    [{}, NO_ROOM].map((m) => [error, m] as const),
+  )) {
+    const server = await filled();
+    const store = new MemoryStore(server.tables, () => 0);
+    const [before] = await store.read('checkpoint', [{ topic: 'p/a', tier }]);
+    const after = { ...before!, [column]: Reflect.get(before!, column) + error, version: before!.version + 1 };
+    await store.commit([{ table: 'checkpoint', before: before!, after }], []);
+
+    const queue = await server.start({ ...memory, scanner: { intervalMs: 30_000 } });
+    const delivered: Record<string, unknown[]> = { 'p/a': [], 'p/b': [] };
+    for (let round = 0; round < 20; round++) {
+      for (const { topic, payload, leaseId } of await queue.lease({ topics: ['p/*'] })) {
+        delivered[topic]!.push(payload);
+        await queue.settle({ ack: [{ leaseId }] });
+      }
+      await server.pass(25_000);
+    }
+    const what = `off by ${error}, ${memory === NO_ROOM ? 'evicted' : 'resident'}`;
+    expect.soft(delivered['p/b'], what).toEqual([1, 2, 3]);
+    const isQuarantined = (await queue.why('p/a')).blockers.some(({ code }) => code === 'damaged');
+    const rows = [...(await server.store.scan('task', null, 100)), ...(await server.store.scan('delayed', null, 100))];
+    const kept = rows
+      .filter(({ status }) => status === 'ready' || status === 'leased')
+      .map(({ payload }) => JSON.parse(payload as string));
+    expect.soft(kept, what).toContain('dead');
+    const found = [...delivered['p/a']!, ...(isQuarantined ? kept.filter((payload) => payload !== 'dead') : [])];
+    expect.soft([...new Set(found)].sort(), what).toEqual(UNFINISHED);
+    await queue.stop();
+  }
+});
