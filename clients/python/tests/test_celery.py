@@ -383,6 +383,8 @@ def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
         {**model, "headers": {"task": "tasks.work"}},
         {**model, "headers": {**model["headers"], "compression": "application/x-gzip"}},
         {**model, "headers": {**model["headers"], "timelimit": ["30", None]}},
+        {**model, "headers": {**model["headers"], "timelimit": [{"$int": "9" * 400}, None]}},
+        {**model, "headers": {}, "body": '{"task": "tasks.work", "id": "v1", "args": [1], "timelimit": ["10", "5"]}'},
     ]
     server.call("POST", path, {"tasks": [{"payload": payload, "priority": 9} for payload in foreign]})
     Path("tasks.py").write_text(

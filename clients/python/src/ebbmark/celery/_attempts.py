@@ -16,7 +16,7 @@ from threading import Timer
 from typing import Any
 
 from .._errors import EbbmarkError
-from .._failure import error_fields
+from .._failure import error_fields, failure_fields
 from .._lease import Lease
 from .._log import log
 from ._messages import Message
@@ -79,6 +79,13 @@ def _describe_failure(exception: BaseException, einfo: Any = None, **_: object) 
         einfo.ebbmark_failure = error_fields(sys.exc_info()[1] or exception)
 
 
+def _are_limits(limits: Any) -> bool:
+    def is_limit(limit: object) -> bool:
+        return limit is None or isinstance(limit, float) or (isinstance(limit, int) and abs(limit) <= sys.maxsize)
+
+    return isinstance(limits, (list, tuple)) and len(limits) == 2 and all(map(is_limit, limits))
+
+
 class _Attempt:
     def __init__(self, request: Any, lease: Lease, pool: Any) -> None:
         self._request = request
@@ -93,9 +100,20 @@ class _Attempt:
         request.on_success = partial(self._on_success, request.on_success)
         request.on_failure = partial(self._on_failure, request.on_failure)
         request.on_timeout = partial(self._on_timeout, request.on_timeout)
-        if request.task.rate_limit:
+        if not _are_limits(request.time_limits):
+            request.execute_using_pool = self._refuse_limits
+        elif request.task.rate_limit:
             request.execute_using_pool = partial(self._after_rate_limit, request.execute_using_pool)
         self._lease.signal._on_abort(lambda: request.request_dict.update({_HAS_ENDED: True}))
+
+    def _refuse_limits(self, _pool: object) -> None:
+        """Makes the task a dead letter. The pool would end the worker when it adds such a limit to the time."""
+        request = self._request
+        reason = f"the payload is no message of Celery: {request.time_limits!r:.80} are no two time limits in seconds"
+        log.error("failed to run task %s, which becomes a dead letter: %s", request.humaninfo(), reason)
+        request.message.failure = failure_fields(reason)
+        self._state.task_ready(request)
+        request.reject()
 
     def _after_rate_limit(self, proceed: Callable[..., object], *arguments: object, **options: object) -> object:
         """The task has waited in the worker, and may have been revoked meanwhile."""

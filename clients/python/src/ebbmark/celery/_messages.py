@@ -95,9 +95,6 @@ def message_of(task: Mapping[str, Any], channel: Any) -> Any:
     fields["properties"]["delivery_info"]["redelivered"] = task["attempt"] > 1
     # The message is due. With its time, Celery would wait for its own timer as well, which can take a second.
     fields["headers"].pop("eta", None)
-    # Celery's pool would end the worker when it compares such a limit with the time.
-    if not all(limit is None or isinstance(limit, (int, float)) for limit in fields["headers"].get("timelimit") or ()):
-        raise TypeError(f"the time limits {fields['headers']['timelimit']!r:.80} are no numbers of seconds")
     message = channel.Message(fields, channel=channel)
     # Celery would acknowledge a body that it cannot decompress, and so lose it.
     if message.errors:
