@@ -119,6 +119,15 @@ def test_a_refused_request_is_an_error_and_its_page_is_not_acknowledged(
     in_queue(use)
 
 
+def test_an_endless_link_is_dropped_aloud(in_queue: Callable[..., None], caplog: pytest.LogCaptureFixture) -> None:
+    async def use(queue: RequestQueue) -> None:
+        await queue.add_requests(["http://a.example/" + "x" * 600_000, "http://a.example/"])
+        assert await queue.get_total_count() == 1
+
+    in_queue(use)
+    assert "more than 65536 characters" in caplog.text
+
+
 def test_a_page_that_crawlee_gives_up_becomes_a_dead_letter_with_its_last_error(server: Server) -> None:
     async def main() -> None:
         queue = await RequestQueue.open(name="given-up", storage_client=EbbmarkStorageClient())

@@ -390,6 +390,15 @@ def test_a_request_or_item_that_cannot_be_kept_stops_the_crawler_and_keeps_the_p
         assert errors[0]["code"] == "ENOSPC" and "in _store_item" in errors[0]["stack"]
 
 
+def test_an_invalid_link_and_an_endless_link_text_stop_no_crawl(server: Server, topic: str) -> None:
+    with site_of({"/": ["//://[", "/1"], "/1": []}):
+        change("quotes.py", "a[href^='/']\"", "a[href^='/']\", meta=dict(link_text='x' * 1_100_000)")
+        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+            log = crawler.communicate(timeout=PATIENCE)[1]
+    assert "whose URL is invalid" in log and "cut the link_text" in log and "'finish_reason': 'finished'" in log
+    assert [task["state"] for task in server.tasks(f"{topic}/127.0.0.1")] == ["done", "done"]
+
+
 JARS = """
     async def start(self):
         for user in ("ada", "bob", "bob"):

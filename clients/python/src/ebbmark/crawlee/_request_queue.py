@@ -37,6 +37,8 @@ _BACK = 1
 _FRONT = 9
 _LONGEST_KEY = 1500
 _WATCH_SECONDS = 1.0
+_LONGEST_URL = 65_536
+"""Web servers refuse longer ones. Any site could otherwise stop a crawl with a link that the queue refuses."""
 _BACKGROUND_ADD = "request_queue_process_remaining_batches_task"
 """Crawlee adds the first 1,000 requests of a call at once, and the others in a task with this name."""
 _WORKER = "autoscaled pool worker task"
@@ -70,6 +72,10 @@ class EbbmarkRequestQueueClient(RequestQueueClient):
         self, requests: Sequence[Request], *, forefront: bool = False
     ) -> AddRequestsResponse:
         """Raises the error of a request that the queue cannot keep. Crawlee would drop an "unprocessed" request."""
+        for request in requests:
+            if len(request.url) > _LONGEST_URL:
+                log.error("dropped %.300s, which has more than %d characters", request.url, _LONGEST_URL)
+        requests = [request for request in requests if len(request.url) <= _LONGEST_URL]
         hosts = [_host_of(request.url) for request in requests]
         priorities = {host: self._next_front(host) if forefront else _BACK for host in set(hosts)}
         answers = await asyncio.gather(

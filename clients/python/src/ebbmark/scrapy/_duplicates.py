@@ -34,6 +34,11 @@ class Duplicates:
         key = request.url.partition("#")[0] if is_link and self._has_plain_fingerprints else self._fingerprint(request)
         return self._count(key) > 1
 
+    def check_url(self, request: Request) -> None:
+        """Raises ValueError if the URL has no fingerprint. Scrapy caches the result for `message_id`."""
+        if not request.dont_filter:
+            self._fingerprint(request)
+
     def message_id(self, request: Request, payload: object) -> str | None:
         if not request.dont_filter:
             return self._fingerprint(request)
