@@ -77,7 +77,8 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
     const timeout = AbortSignal.timeout(timeoutMs);
     const signal = AbortSignal.any(lost ? [timeout, lost] : [timeout]);
     try {
-      const { statusCode: status, headers, body } = await request(url, { dispatcher, headers: sent, signal });
+      const { statusCode: status, headers: raw, body } = await request(url, { dispatcher, headers: sent, signal });
+      const headers = trimmed(raw);
       const hasContent = status < 300 && headers['content-length'] !== '0';
       if (!hasContent) await body.dump();
       if (status >= 500 || status === 429 || status === 408) {
@@ -103,6 +104,14 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
       throw new PageError(code ?? message, OUTAGE_CODE.test(code ?? '') ? 'wait' : 'retry');
     }
   };
+}
+
+/** White space around a value is no part of it (RFC 9110 §5.5), but undici keeps it at the end. */
+function trimmed(headers: Answer['headers']): Answer['headers'] {
+  const trim = (value: string): string => value.replace(/(?<![ \t])[ \t]+$/, '');
+  return Object.fromEntries(
+    Object.entries(headers).map(([name, value = '']) => [name, Array.isArray(value) ? value.map(trim) : trim(value)]),
+  );
 }
 
 /** undici takes ECONNRESET for the end of a body without a length. With another code, the cut page fails. */

@@ -16,6 +16,8 @@ const SNIFFED_BYTES = 1024;
 const PROLOG_BYTES = 16 * 1024;
 /** The groups are the prefix of the sitemap's namespace, and the name of its root element. */
 const SITEMAP_ROOT = /<((?:\w+:)?)(urlset|sitemapindex)[\s/>]/;
+const MARKUP = /^(\xef\xbb\xbf)?\s*</;
+const XHTML = 'http://www.w3.org/1999/xhtml';
 const FEED_ROOT = /<(rss|feed)[\s>]/;
 const NO_SITEMAP = 'not a sitemap in UTF-8';
 const CUT = 'the sitemap ends too early';
@@ -42,15 +44,13 @@ export function readLinks(
 ): PageLinks {
   const unzipped = unzipStart(body);
   const start = (unzipped ?? body).toString('latin1', 0, PROLOG_BYTES);
-  const declared = [headers['content-type']].flat().findLast((value) => value?.includes('/'));
-  // Browsers also take a response without a type as HTML, if it begins with a tag.
-  const type = declared ?? (/^(\xef\xbb\xbf)?\s*</.test(start) ? 'text/html' : '');
+  const type = typeOf(url, headers, start);
   // Servers send sitemaps with all kinds of names and content types, so the root element decides.
   const sniffed = start
     .replace(/<!--[\s\S]*?(?:-->|$)|<(?:html|!doctype html|head|body|script)[\s>][\s\S]*/gi, '')
     .replace(/\s+/g, ' ')
     .slice(0, SNIFFED_BYTES);
-  const readSitemap = sitemapReader(sniffed, isNamedSitemap);
+  const readSitemap = isNamedSitemap || MARKUP.test(start) ? sitemapReader(sniffed, isNamedSitemap) : null;
   const isSitemap = readSitemap !== null;
   let parsed: Parsed = { hrefs: [] };
   if (isSitemap) parsed = unzipped ? readZipped(body, readSitemap) : readSitemap(decode(body, '').text);
@@ -66,9 +66,20 @@ export function readLinks(
     title: parsed.title ?? null,
     links,
     isSitemap,
-    isIndex: SITEMAP_ROOT.exec(sniffed)?.[2] === 'sitemapindex',
+    isIndex: isSitemap && SITEMAP_ROOT.exec(sniffed)?.[2] === 'sitemapindex',
     error: parsed.error ?? error,
   };
+}
+
+/** The declared type, unless the name or the beginning of the document shows a type with links. */
+function typeOf(url: string, headers: Answer['headers'], start: string): string {
+  const declared = [headers['content-type']].flat().findLast((value) => /^\s*\w[^;]*\//.test(value ?? '')) ?? '';
+  const isMarkup = MARKUP.test(start);
+  // Browsers take a response without a type as HTML, if it begins with a tag.
+  if (declared === '' && isMarkup) return 'text/html';
+  const parameters = /;.*/.exec(declared)?.[0] ?? '';
+  if (/^\w+\/xml/i.test(declared) && start.includes(XHTML)) return `text/html${parameters}`;
+  return !isMarkup && new URL(url).pathname.endsWith('.css') ? `text/css${parameters}` : declared;
 }
 
 /** Normalises links, up to the limits of one page. */

@@ -18,6 +18,7 @@ it('names the crawler and its owner, and decompresses the answer', async () => {
 
 it.each([
   ['x-gzip', gzipSync],
+  ['gzip \t', gzipSync],
   ['deflate', deflateSync],
   ['br', brotliCompressSync],
   ['UTF-8', (text: string) => Buffer.from(text)],

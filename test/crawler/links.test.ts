@@ -220,6 +220,16 @@ describe('readLinks', () => {
     expect(parse(html, { 'content-type': 'text/html', ...headers }).links).toEqual(['http://docs.test/a']);
   });
 
+  it.each([
+    ['a.css', 'text/plain', 'p { background: url(/a) }', 1],
+    ['a', 'application/xml', '<html xmlns="http://www.w3.org/1999/xhtml"><a href="/a"/></html>', 1],
+    ['a', '*/*', '<a href="/a">', 1],
+    ['a.js', 'text/javascript', 'write("<urlset >")', 0],
+  ])('reads %s with the type %s', (name, type, text, count) => {
+    const found = readLinks(`http://docs.test/${name}`, { headers: { 'content-type': type }, body: Buffer.from(text) });
+    expect([found.links.length, found.error]).toEqual([count, null]);
+  });
+
   it('ends the target of a refresh only at the quote that began it', () => {
     expect(parse(`<meta http-equiv=refresh content="0;url=/it's">`).links).toEqual(["http://docs.test/it's"]);
   });
