@@ -1,4 +1,4 @@
-/** Any single wrong number in a checkpoint is harmless, is repaired, or quarantines its topic. It never loses a task. */
+/** A wrong number in the checkpoint of a busy log is harmless, is repaired, or quarantines its topic. */
 import { expect, test } from 'vitest';
 import { DEAD_TIER } from '../../src/core/bounds.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';

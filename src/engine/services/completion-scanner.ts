@@ -35,6 +35,9 @@ import type { Service, ServiceContext } from './service.ts';
 /** The maximum delay before the first page after a start, and before the retry of a failed page. */
 const START_DELAY_MS = 10_000;
 
+/** A query for one row takes about as much processor time as this many rows of a page. */
+const QUERY_ROWS = 10;
+
 type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck' | 'hidden'>;
 const NO_FINDINGS: Findings = { stalledIds: [], isCursorStuck: false };
 
@@ -154,7 +157,7 @@ export class CompletionScanner implements Service {
   async #readFirstDelayed(log: CheckpointRow): Promise<Findings> {
     const { loader, env } = this.#context.engine;
     const [first] = (await loader.readDelayed(log, { topic: log.topic, dueAt: 0, uid: '' }, 1)).rows;
-    await this.#spend(Math.ceil(Math.max(1, largeBytesAt(log, 0) / KNOBS.largeRowBytes)));
+    await this.#spend(Math.ceil(Math.max(QUERY_ROWS, largeBytesAt(log, 0) / KNOBS.largeRowBytes)));
     if (first === undefined || !isOverdue(first.dueAt, env.now()) || !isBeforeWakeUp(first, log)) return NO_FINDINGS;
     return { ...NO_FINDINGS, hidden: { topic: first.topic, dueAt: first.dueAt, uid: first.uid } };
   }

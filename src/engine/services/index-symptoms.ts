@@ -84,11 +84,20 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 }
 
 /** Whether an evicted log has ready tasks, no limit that ends by a timer, and a feed that has stopped looking for it. */
-function isMissedByFeeder({ feeder, store }: Engine, { log, settings }: StoredLog): boolean {
-  const { topic, tier, ready, lane, timerAt } = log;
-  const mayAwaitTimer = timerAt !== null && (hasLimits(settings) || settings.ordered);
-  const isReady = tier < TIERS && ready > 0 && lane !== null && !mayAwaitTimer;
+function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): boolean {
+  const { log } = stored;
+  const { topic, tier, ready, lane } = log;
+  const isReady = tier < TIERS && ready > 0 && lane !== null && !mayAwaitTimer(stored, env.now());
   return isReady && feeder.hasPassedOver(topic, lane, shardOfRow('checkpoint', log, store.shards));
+}
+
+/** Whether a log's timer may be the end of a limit. A timer beyond all limits belongs to an expiry or to the retention. */
+function mayAwaitTimer({ log, settings }: StoredLog, now: number): boolean {
+  const { ordered, blockedUntil, minIntervalMs, cooldownMs, rate } = settings;
+  if (log.timerAt === null || !(hasLimits(settings) || ordered)) return false;
+  if (log.leased + log.delayed > 0 || (blockedUntil ?? 0) > now) return true;
+  const longestMs = Math.max(minIntervalMs ?? 0, cooldownMs ?? 0, rate?.perMs ?? 0);
+  return !isOverdue(now + longestMs, log.timerAt);
 }
 
 function wakeUpSymptomOf(engine: Engine, log: CheckpointRow): Symptom {

@@ -108,6 +108,21 @@ test('the scanner recovers a lost wake-up of a parked topic in memory', async ()
   expect(queue.status().repairs).toBe(1);
 });
 
+test('the scanner recovers a lost wake-up of an evicted topic with a limit and a distant timer', async () => {
+  const server = await started({ ...NO_ROOM, scanner: SCANNER });
+  const { queue } = server;
+  await queue.configure('t/*', { paused: true, minIntervalMs: 1_000 });
+  await queue.enqueue('t/0', { payload: 1, ttlMs: 86_400_000 });
+  expect(await queue.lease({ topics: ['t/*'] })).toEqual([]);
+  const wake = vi.spyOn(Feeder.prototype, 'onSettingsChanged').mockImplementation(() => {});
+  await queue.resume('t/*');
+  wake.mockRestore();
+  expect(await queue.lease({ topics: ['t/*'] })).toEqual([]);
+  await server.pass(20_000);
+  expect(await queue.lease({ topics: ['t/*'] })).toHaveLength(1);
+  expect(queue.status().repairs).toBe(1);
+});
+
 test('a slow warm-up after a takeover causes no repair', async () => {
   const server = new Server();
   let isOwner = true;
