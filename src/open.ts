@@ -31,7 +31,7 @@ export type { QueueLogger } from './api/logger.ts';
 export { assertNotCopying, readSeal, StoreSealedError } from './storage/seal.ts';
 export type { CopyOptions, SavedCopy } from './storage/sqlite/backup-types.ts';
 
-/** The store of a queue, and its surroundings. */
+/** The store of a queue, and the options for opening it. */
 export interface OpenOptions {
   /** `sqlite:PATH`, `cassandra://HOST[,HOST…]/KEYSPACE`, or `sqlite::memory:`, which loses all tasks when the process ends. */
   readonly store: string;

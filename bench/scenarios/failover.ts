@@ -120,7 +120,7 @@ async function underLoad(servers: readonly ServerProcess[], work: () => Promise<
 async function probe(survivors: readonly ServerProcess[], topics: number, tasks: number): Promise<readonly Row[]> {
   const killedAt = performance.now();
   const sinceKill = (): number => performance.now() - killedAt;
-  // The restarts have logged the same line, so the pattern skips the log so far.
+  // Matches only new output, because the earlier restarts logged the same line.
   const takeOvers = survivors.map(({ until, out }) => until(new RegExp(`^[^]{${out().length},}taking over topics`)));
   const detected = Promise.race(takeOvers).then(sinceKill);
   let failedCalls = 0;

@@ -6,7 +6,10 @@ import type { CheckedLease } from './validate.ts';
 const SEEN_MS = 60_000;
 const TOPICS = 256;
 const WORKERS_PER_TOPIC = 256;
-/** How many topics and prefixes are remembered: of calls for all priorities, and of calls for each single one. */
+/**
+ * The maximum number of remembered selectors (topics or prefixes): `all` for leases of any priority, `tier` for leases
+ * of one priority.
+ */
 const SELECTORS = { all: 10_000, tier: 1_000 };
 
 /** The topics and prefixes that lease calls have named recently. */
@@ -43,7 +46,7 @@ class Selectors {
   }
 }
 
-/** Tells whether a worker that asks only for this tier is of use. */
+/** Whether to count workers that lease only from this tier. */
 export type TierFilter = (tier: number) => boolean;
 
 /** Tracks recent workers in bounded caches: the workers of each topic, and the topics and prefixes of lease calls. */

@@ -125,9 +125,8 @@ class StoreAudit {
   }
 
   /**
-   * Runs checks concurrently, which hides the latency of a remote store. With `repair`, they run one by one, because
-   * two repairs may change the same row. So they do on a file, which has no latency to hide, and whose checkpoints do
-   * not tell the size of large content.
+   * Runs checks concurrently on a remote store, to hide latency. Runs them serially with `repair`, because two repairs
+   * may change one row, and on SQLite, where the size of large content is unknown.
    */
   async #checkEach<T>(items: Iterable<T> | AsyncIterable<T>, check: (item: T) => Promise<void>): Promise<void> {
     const concurrency = this.#options.repair || this.#store.file ? 1 : CONCURRENCY;
@@ -379,7 +378,10 @@ class StoreAudit {
     }
   }
 
-  /** Checks unsettled `message` rows. Each check reads a task. The checkpoints bound the sizes of these tasks. */
+  /**
+   * Checks unsettled `message` rows. Each check reads a task, so the checkpoint's `largeBytes` limits how many run at
+   * once.
+   */
   async #checkMessages(rows: readonly MessageRow[]): Promise<void> {
     const logOf = ({ topic, place }: MessageRow): KeyOf<'checkpoint'> => {
       const parsed = parsePlace(place);

@@ -124,7 +124,7 @@ export class Delivery implements Task, LeaseListener {
     return !this.#isSettled && this.#abort === null;
   }
 
-  /** How long user code has had the task, until it settled it. */
+  /** The time from the start of the handler until the task's settlement. */
   get ranMs(): number {
     return this.#begunAt === null ? 0 : Math.round((this.#settledAt ?? performance.now()) - this.#begunAt);
   }

@@ -243,8 +243,8 @@ export class Fetcher {
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
     if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
-    // A call that only prefetches must not long-poll. It gets no tasks of topics with limits, and would hold up the
-    // next regular call, which does.
+    // A prefetch-only call must not long-poll. It cannot lease from topics with limits, and would delay the next
+    // regular call, which can.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 

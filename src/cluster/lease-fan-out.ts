@@ -96,9 +96,8 @@ export class LeaseFanOut {
     try {
       return await this.#lease(request, selection, isStopped);
     } finally {
-      // Keeps the watches open after the call only if there are several owners. With a single owner, an idle watch
-      // saves little. It could also delay other workers, because the owner might wake the watch for a new task instead
-      // of them.
+      // Keeps the long polls to peers (watches) open only if there are several owners. With one owner, an idle watch
+      // saves little, and can take the wake-up of a waiting worker.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }

@@ -41,7 +41,7 @@ interface Progress {
   /** Null: the step is at its beginning. */
   readonly position: Position | null;
   readonly rows: number;
-  /** The number of rows that the previous step has processed. */
+  /** The expected number of rows of this step, taken from the previous step. */
   readonly total?: number;
 }
 

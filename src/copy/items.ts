@@ -17,7 +17,7 @@ export interface Position {
   readonly after: object | null;
   /** Only for the table `checkpoint`: the progress within the log whose tasks are being copied. */
   readonly log?: LogPosition;
-  /** Only for a table whose key has a shard: the key of the last row that was written to the target. */
+  /** The key of the last row written to the target. Set only for tables that are resharded. */
   readonly written?: object;
 }
 

@@ -58,7 +58,9 @@ export const KNOBS = {
    * smaller rows takes less than 1 MB.
    */
   largeRowBytes: 4 * KIB,
-  /** The size of each pool of the read budget, except those for decoding. */
+  /**
+   * The bytes that concurrent reads may reserve in one pool of `ReadBudget`. The decoding pools have their own limit.
+   */
   readPoolBytes: 32 * MIB,
   /** The size of each pool for decoding, in bytes of parsed content. */
   decodingBytes: 16 * MIB,
@@ -96,7 +98,7 @@ export const KNOBS = {
   handedOverTopics: 4_000,
   /** The memory in which the feeder remembers whose turn it is in each selection. */
   selectionBytes: 4 * MIB,
-  /** After this many empty steps of a feed in a row, a lease by priority moves on to lower tiers. */
+  /** A lease by priority moves to lower tiers after this many consecutive index reads have found no topic. */
   prioritySteps: 4,
   /** After this many empty steps of a feed in a row, a lease call stops waiting for the feed. */
   searchSteps: 8,

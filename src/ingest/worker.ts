@@ -145,7 +145,7 @@ export class Worker<R, T> {
     for (const wake of this.#onChange.splice(0)) wake();
   }
 
-  /** Queues or ends an input, depending on its state. `standing` is null if the worker gave up on the lookup. */
+  /** Queues or ends an input by its stored state. The state is null if the lookup was abandoned. */
   #dispatch(work: ActiveInput<R>, standing: Standing | null): void {
     closeReader(work);
     if (standing === null) this.#end(work, { is: 'open', afterMs: 0 });

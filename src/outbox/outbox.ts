@@ -121,8 +121,8 @@ export class Outbox<T, W = unknown> {
         this.#completedBy.set(task, step);
       } catch (error) {
         if (!(error instanceof GivenBack)) throw error;
-        // Throws if the queue has refused the handler's `fail`, `release` or `snooze`. A normal return would then ack a
-        // task whose effects were rolled back.
+        // Rethrows a refused `fail`, `release` or `snooze`. Without the throw, the subscriber would ack a task whose
+        // transaction was rolled back.
         await error.settlement;
       }
       await this.#prune();

@@ -148,7 +148,7 @@ export function processing(task: Carried & { readonly attempt: number }): Proces
   };
 }
 
-/** Makes a span for a settlement. `tasks` has the tasks whose metadata are known. */
+/** Makes a span for a settlement. `tasks` omits tasks whose metadata are unknown. */
 export function settling<R>(
   by: Tracer,
   {

@@ -27,7 +27,10 @@ export interface IsolatedOptions {
   readonly size?: number;
 }
 
-/** A handler for `Subscriber.run` that passes each task to a pool. Its result fits any topic, because the module is not type-checked. */
+/**
+ * A handler for `Subscriber.run` that runs each task in a pool. Its result type is unchecked, because the module is
+ * loaded at run time.
+ */
 export interface IsolatedHandler {
   (task: Task): Promise<ResultOf<AnyTopics, string>>;
   /** Ends all threads or processes. Call this after the drain. */
@@ -101,7 +104,7 @@ const run = (workers: Tinypool, request: Request, signal: AbortSignal): Promise<
  * reports the handler as hung.
  */
 async function runInThread(workers: Tinypool, request: Request, signal: AbortSignal): Promise<Reply> {
-  // The pool does not tell which thread has the task. Its listener removes that thread, and runs between these two.
+  // Finds the task's thread by comparing the pool's threads before and after the pool's own abort listener removes it.
   let threads: Tinypool['threads'] = [];
   let ended: Promise<unknown> | undefined;
   signal.addEventListener('abort', () => (threads = workers.threads));

@@ -49,7 +49,7 @@ const CONTROL = /(?:^|;)\s*(?:BEGIN|START|COMMIT|ABORT|PREPARE\s+TRANSACTION|ROL
 
 function controlsTransaction(sql: string): boolean {
   if (!CONTROL_WORD.test(sql)) return false;
-  // PostgreSQL nests comments. The end of an outer comment is left over, and a statement can follow it.
+  // PostgreSQL nests comments, so a `*/` can remain after stripping. Treats it as a statement separator.
   const code = sql.replace(NO_KEYWORDS, ' ').replaceAll('*/', ';');
   // END is a synonym of COMMIT, except at the end of a trigger or a function.
   return CONTROL.test(code) || (/(?:^|;)\s*END\b/i.test(code) && !BODY.test(code));

@@ -96,7 +96,7 @@ class WriteLock {
       this.#database.exec('PRAGMA query_only = ON');
       this.#state = 'locked';
     } catch {
-      // The connection is closed, or has an open iterator. In both cases it refuses writes by itself.
+      // No guard is needed: SQLite refuses writes on a closed connection, and on one with an open iterator.
       this.#state = 'open';
     }
   }

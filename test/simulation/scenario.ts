@@ -224,8 +224,8 @@ export function drawScenario(
     squatEveryMs: hours && !isShared ? 2_000 : 300,
     tasks: isShared ? random.int(60, 200) : random.int(100, 300),
     delayed: random.pick([0.14, 0.14, 0.5]),
-    // A failover takes seconds, so the load on several servers must last longer. In their profile `hours`, time passes
-    // while all servers are frozen.
+    // Runs with several servers last longer, because a failover takes seconds. In the profile `hours`, the clock
+    // advances while all servers are frozen.
     timeScale: isShared
       ? random.pick(profile === 'calm' ? [1, 5] : [5, 15, 40])
       : hours

@@ -77,7 +77,7 @@ const NUMBER = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?$/;
 const NUMBER_TYPE =
   /\b(?:(?:U|TINY|SMALL|MEDIUM|BIG)?INT(?:EGER)?|REAL|FLOAT|DOUBLE|NUM(?:ERIC|BER)?|DEC(?:IMAL)?|BOOL(?:EAN)?|MONEY)\d*\b/i;
 
-/** The declared type of a column, and what follows from it. */
+/** A column's declared SQLite type, and the properties derived from that type. */
 interface SqliteType {
   readonly name: string;
   readonly affinity: 'NUMERIC' | 'TEXT' | 'BLOB' | 'REAL';

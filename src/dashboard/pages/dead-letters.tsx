@@ -133,8 +133,8 @@ function Letters({ prefix, reason }: { readonly prefix: string; readonly reason:
 }
 
 /**
- * The question, the warnings and the requests of a group's buttons all follow from the same bounds. So an old or
- * incomplete summary cannot make the server do more than the question says.
+ * The confirmation dialog, its warnings and the request use the same limits. So a stale summary cannot make the server
+ * change more tasks than the user confirmed.
  */
 function Buttons(props: { readonly prefix: string; readonly group: DeadLetterGroup; readonly isSample: boolean }) {
   const { prefix, group, isSample } = props;

@@ -34,8 +34,8 @@ type Check = () => Promise<readonly string[]>;
 type Lock = (check: Check) => Check;
 
 /**
- * Holds live content above a table of tasks. While the table is frozen, no row may move. So this box then does not
- * shrink, and the page scrolls by as much as the box grows.
+ * A container for live content above a task table. While the table is frozen, it keeps the rows in place: it never
+ * shrinks, and scrolls the page to offset its growth.
  */
 export function AboveTasks({ children }: { readonly children: ComponentChildren }) {
   const box = useRef<HTMLDivElement>(null);
@@ -74,7 +74,8 @@ export function TaskTable({
   const { rows, ids, isLocked = false }: Selection = selection ?? { rows: tasks, ids: [] };
   const select = (next: readonly string[]) => setSelection(next.length === 0 ? null : { rows, ids: next });
   const [checks, setChecks] = useState(0);
-  // A button acts on the tasks that were ticked at its click. So the ticks stay as they are until its question opens.
+  // Locks the selection from the click until the confirmation dialog opens, because the action applies to the tasks
+  // selected at the click.
   const lockDuring: Lock = (check) => () => {
     setChecks((running) => running + 1);
     return check().finally(() => setChecks((running) => running - 1));

@@ -304,7 +304,7 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
     call.misses.push({ log, from: log.scanCursor, limit: wanted + 2 * skipped + call.ended.length });
   }
   if (retry === undefined || row === undefined) return undefined;
-  if (retry === null && row === null) skipBarren(engine, call, log);
+  if (retry === null && row === null) skipUnleasableLog(engine, call, log);
   if (retry === null || row === null) return retry ?? row;
   return log.topic.settings.ordered || retry.changedAt < row.changedAt ? retry : row;
 }
@@ -313,7 +313,7 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
  * Handles a log that counts ready tasks, but has none to lease. Otherwise its topic would stay at the front of the round
  * robin, and starve the others. If only the retry queue has lost a task, the rescuer restores it.
  */
-function skipBarren({ state, scheduler }: Engine, call: Call, log: Log): void {
+function skipUnleasableLog({ state, scheduler }: Engine, call: Call, log: Log): void {
   invariant(log.readyRetries > 0, log.toRow(), 'a task is counted as ready, but does not exist');
   state.undo.afterDecision(() => scheduler.backOff([log.topic.name]));
   call.skipped++;

@@ -9,7 +9,10 @@ const SLOWER = { factor: 1.5, ms: 50 };
 const FEW = { attempts: 10, factor: 3, ms: 1_000 };
 /** The width of a confidence interval on each side, in standard deviations. */
 const DEVIATIONS = 3;
-/** The z-score from which two shares differ. It is high, because one look at the dashboard makes hundreds of tests. */
+/**
+ * The z-score above which two proportions differ significantly. It is high, because one dashboard refresh runs hundreds
+ * of tests.
+ */
 const Z_SCORE = 4;
 const HISTOGRAMS = { runMs: 'run', waitMs: 'wait' } as const;
 

@@ -192,7 +192,7 @@ export class Feeder {
     scheduler.waiters.offer(topic, topic.readyRows);
   }
 
-  /** Whether a feed selects a topic and has finished its round without it. If so, the topic should not be leasable. */
+  /** Whether a feed has finished its scan without finding this topic. If the topic is leasable, a wake-up was lost. */
   hasPassedOver(topic: string, lane: number, shard: number): boolean {
     if (this.#engine.scheduler.isBackingOff(topic)) return false;
     return [...this.#feeds.of(topic)].some(

@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import type { Budgets } from './budgets.ts';
 
-/** The time limit for a client to receive an answer. Each MiB of the answer extends it by the same amount. */
+/** A client has this long to receive an answer, plus this long for each MiB. */
 const ANSWER_TIMEOUT_MS = 30_000;
 const MIB = 1024 ** 2;
 const CHECK_EVERY_MS = 1_000;

@@ -118,7 +118,8 @@ class SqsQueue implements QueuePort {
   }
 
   async receive(max: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]> {
-    // Polls for at most a quarter of the deadline, because the caller counts the deadline from the start of this call.
+    // Polls for at most a quarter of the visibility time-out, because the caller counts that time-out from the start of
+    // this call.
     const until = performance.now() + Math.min(WAIT_MS, deadlineMs / 4);
     do {
       const messages = await this.#receive(max, deadlineMs);

@@ -25,8 +25,8 @@ const MAX_RECORD_BYTES = 12 * 1024 * 1024;
 const TABLES_MS = 10_000;
 const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
 /**
- * The event-loop turns between two records. A worker that was just answered needs up to four to join the next record:
- * two to lease, and two to commit.
+ * Waits this many event-loop turns before the next record, so that a worker's next call can join it: two turns to
+ * lease, two to commit.
  */
 const TURNS_BETWEEN_RECORDS = 4;
 
