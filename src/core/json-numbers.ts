@@ -24,16 +24,18 @@ export function endOfString(json: string, from: number): number {
   return at;
 }
 
-/**
- * Whether a number survives parsing as a 64-bit float. That is also true for a float that was printed with more digits
- * than necessary, such as 0.10000000000000001.
- */
-export function fitsFloat(number: string): boolean {
+/** Whether a number keeps its digits when it is parsed as a 64-bit float, and printed again. */
+export function keepsDigits(number: string): boolean {
   const float = Number(number);
-  if (!Number.isFinite(float)) return false;
-  const digits = significant(number);
-  if (significant(String(float)) === digits) return true;
-  return !isInteger(number) && digits.length <= 100 && significant(float.toPrecision(digits.length)) === digits;
+  return Number.isFinite(float) && significant(String(float)) === significant(number);
+}
+
+/** Like `keepsDigits`, but also true for a float that was printed with surplus digits, such as 0.10000000000000001. */
+export function fitsFloat(number: string): boolean {
+  if (keepsDigits(number)) return true;
+  const [float, digits] = [Number(number), significant(number)];
+  if (isInteger(number) || !Number.isFinite(float) || digits.length > 100) return false;
+  return significant(float.toPrecision(digits.length)) === digits;
 }
 
 function significant(number: string): string {

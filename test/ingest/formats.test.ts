@@ -217,7 +217,7 @@ describe('numbers', () => {
       '12345678901234.56789',
       '1e400',
       '1e-400',
-      0.1,
+      '0.10000000000000001',
       1,
       '1780921717355446273',
     ];
@@ -233,7 +233,9 @@ describe('numbers', () => {
         const [first, ...floats] = (
           await read(ndjson(), `${integer}\n${float.toExponential()}\n${float.toExponential(16)}`)
         ).records;
-        expect([BigInt(first as number), floats]).toEqual([integer, [float + 0, float + 0]]);
+        const long = float.toExponential(16);
+        const hasSurplusDigits = long.replace(/\.?0*e/, 'e') !== float.toExponential();
+        expect([BigInt(first as number), floats]).toEqual([integer, [float + 0, hasSurplusDigits ? long : float + 0]]);
       }),
       RUNS,
     ));
@@ -386,6 +388,12 @@ describe('encodings and compressions', () => {
     onTestFinished(() => clock.mockRestore());
     expect((await read(ndjson(), Buffer.from('\n'.repeat(1_000)), null, 1)).refusal).toContain('has no record');
     expect((await read(ndjson(), Buffer.from('1\n'.repeat(500)), null, 1)).records).toHaveLength(500);
+  });
+
+  test.each([1, 2])('a line end after a member of gzip separates records, in %d layers', async (layers) => {
+    const pack = (text: string) => (layers === 1 ? gzipSync(text) : gzipSync(gzipSync(text)));
+    const bytes = Buffer.concat(['1', '2\n', '', '3'].flatMap((text) => [pack(text), Buffer.from('\n')]));
+    expect((await read(lines(), bytes)).records).toEqual(['1', '2', '3']);
   });
 
   test('many small members of gzip let timers run', async () => {

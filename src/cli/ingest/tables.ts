@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import type Database from 'better-sqlite3';
 import type { PoolClient } from 'pg';
 import { invalid, show } from '../../core/errors.ts';
-import { fitsFloat, isInteger } from '../../core/json-numbers.ts';
+import { fitsFloat, isInteger, keepsDigits } from '../../core/json-numbers.ts';
 import { type SinkPort, UnrecoverableError } from '../../ingest/index.ts';
 import { postgres } from '../../ingest/postgres/index.ts';
 import { sqlite } from '../../ingest/sqlite/index.ts';
@@ -129,7 +129,7 @@ function numberOf(text: string, type: SqliteType): bigint | number {
   const float = Number(number);
   // SQLite turns a whole float into an integer, which shows the digits that the float has rounded.
   const changes = !isReal && Number.isInteger(float) && Math.abs(float) < 2 ** 63 && `${BigInt(float)}` !== `${float}`;
-  if (!changes && fitsFloat(number.replace(/^\+/, ''))) return float;
+  if (!changes && (isReal ? fitsFloat : keepsDigits)(number.replace(/^\+/, ''))) return float;
   throw new UnrecoverableError(`SQLite would round ${show(text)}; use a column of the type TEXT`);
 }
 

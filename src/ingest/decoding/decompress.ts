@@ -63,21 +63,36 @@ async function* decode(
 
 export const isGzip = (head: Buffer): boolean => head[0] === 0x1f && head[1] === 0x8b;
 
-/** Reads all members of a gzip file (RFC 1952). It skips zeros and line ends between and after them, as Firehose may add. */
+const isLineEnd = (byte: number | undefined): boolean => byte === 10 || byte === 13;
+export const isUtf16 = (head: Buffer): boolean => ['fffe', 'feff'].includes(head.toString('hex', 0, 2));
+
+/**
+ * Reads all members of a gzip file (RFC 1952), and skips zeros and line ends between them. Firehose may add a line end
+ * after each member. It separates two records, so it is kept if the content has none there.
+ */
 export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> {
   let members = 0;
+  let head: Buffer = Buffer.alloc(0);
+  let lastByte: number | undefined = 10;
   do {
     if (++members % MEMBERS_PER_TURN === 0) await setImmediate();
     await skipGzipHeader(source);
     let [crc, size] = [0, 0];
     for await (const chunk of inflate(source)) {
       [crc, size] = [zlib.crc32(chunk, crc), size + chunk.length];
+      if (head.length < 4) head = Buffer.concat([head, chunk.subarray(0, 4)]);
+      lastByte = chunk.at(-1) ?? lastByte;
       yield chunk;
     }
     const trailer = await takeAll(source, 8, 'gzip');
     if (trailer.readUInt32LE(0) !== crc || trailer.readUInt32LE(4) !== size % 2 ** 32)
       throw damaged('gzip', 'a checksum is wrong, so records that are already stored may be wrong too');
-  } while (await skipUntil(source, (byte) => byte !== 0 && byte !== 10 && byte !== 13));
+    // A single byte would damage UTF-16 and zstd. An inner layer of gzip handles it as this one does.
+    if (!isLineEnd(lastByte) && isLineEnd((await source.peek(1))[0]) && !isUtf16(head) && !isZstd(head)) {
+      lastByte = 10;
+      yield Buffer.of(lastByte);
+    }
+  } while (await skipUntil(source, (byte) => byte !== 0 && !isLineEnd(byte)));
 }
 
 /** Decompresses the data of one member, and leaves the bytes after it in `source`. */

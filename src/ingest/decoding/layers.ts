@@ -1,7 +1,7 @@
 /** A layer is a compression or a text encoding around the bytes that a format reads. */
 import { UnrecoverableError } from '../../client/errors.ts';
 import { ByteReader } from './byte-reader.ts';
-import { gunzip, isGzip, isZstd, unzstd } from './decompress.ts';
+import { gunzip, isGzip, isUtf16, isZstd, unzstd } from './decompress.ts';
 
 /** The signature of tar ends here. All others are at the start. */
 const MAGIC_BYTES = 262;
@@ -58,7 +58,7 @@ export async function unwrapped(source: ByteReader, signal?: AbortSignal): Promi
         `The data is ${unreadable}; only text such as UTF-8 can be read, plain or compressed with gzip or zstd.`,
       );
     }
-    const unwrap = isGzip(head) ? gunzip : isZstd(head) ? unzstd : /^(?:fffe|feff)/.test(hex) ? toUtf8 : null;
+    const unwrap = isGzip(head) ? gunzip : isZstd(head) ? unzstd : isUtf16(head) ? toUtf8 : null;
     if (unwrap === null) {
       innermost = layers - 1;
       return bytes;

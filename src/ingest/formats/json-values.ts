@@ -1,7 +1,7 @@
 /** Parses JSON without changing a number. */
 import { getHeapStatistics } from 'node:v8';
 import { invalid, show, textOfError } from '../../core/errors.ts';
-import { endOfString, fitsFloat, isInteger, mayRound, numbersIn } from '../../core/json-numbers.ts';
+import { endOfString, isInteger, keepsDigits, mayRound, numbersIn } from '../../core/json-numbers.ts';
 import { BadRecord } from './format.ts';
 
 export interface NumberOptions {
@@ -28,7 +28,7 @@ const INDEX_VALUES = 8;
 /** Matches at the start of a name of digits, also of escaped ones. */
 const INDEX_NAME = /"(?:\d|\\u003\d){1,10}"\s*:/y;
 
-const isSafe = (text: string): boolean => (isInteger(text) ? Number.isSafeInteger(Number(text)) : fitsFloat(text));
+const isSafe = (text: string): boolean => (isInteger(text) ? Number.isSafeInteger(Number(text)) : keepsDigits(text));
 
 function exact(text: string): unknown {
   if (isSafe(text)) return Number(text);
