@@ -224,6 +224,16 @@ def test_a_killed_worker_loses_no_task(topic: str, is_long: bool, monkeypatch: p
         assert seconds < lease_seconds + 2
 
 
+def test_a_cold_shutdown_of_greenlets_gives_their_tasks_back(server: Server, topic: str) -> None:
+    Path("hang").touch()
+    publish(f"hang.apply_async(['running'], queue='{topic}')")
+    with working("tasks", topic, "--pool", "gevent", "--concurrency", "1") as worker:
+        eventually(notes)
+        worker.send_signal(signal.SIGQUIT)
+        worker.wait(PATIENCE)
+    eventually(lambda: [task["state"] for task in server.tasks(topic)] == ["ready"])
+
+
 @pytest.mark.parametrize("pool", ["prefork", "gevent", "threads"])
 def test_a_task_and_its_lease_end_together(server: Server, topic: str, pool: str) -> None:
     """The cases share a worker, because its start takes longer than they do."""
