@@ -395,7 +395,7 @@ def test_an_invalid_link_and_an_endless_link_text_stop_no_crawl(server: Server, 
         change("quotes.py", "a[href^='/']\"", "a[href^='/']\", meta=dict(link_text='x' * 1_100_000)")
         with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
             log = crawler.communicate(timeout=PATIENCE)[1]
-    assert "whose URL is invalid" in log and "cut the link_text" in log and "'finish_reason': 'finished'" in log
+    assert "whose URL is invalid" in log and "'finish_reason': 'finished'" in log
     assert [task["state"] for task in server.tasks(f"{topic}/127.0.0.1")] == ["done", "done"]
 
 

@@ -42,7 +42,6 @@ if TYPE_CHECKING:
 
 _PRIORITIES = (-99, -9, -2, -1, 0, 1, 2, 10, 100)
 """The lowest priority of Scrapy for each of Ebbmark's from 1 to 9."""
-_LONGEST_LINK_TEXT = 65_536
 _END_SECONDS = 60.0
 _AHEAD_WITHOUT_LIMIT = 16
 """Requests that are leased ahead if `CONCURRENT_REQUESTS` is 0, which means no limit."""
@@ -148,7 +147,6 @@ class Scheduler(BaseScheduler):
             log.error("dropped %.300s, whose URL is invalid: %s", request, error)
             self._count("scheduler/invalid_urls/ebbmark")
             return False
-        _cut_link_text(request)
         drop_inherited_slot(request)
         drop_defaults(request, self.crawler)
         try:
@@ -286,11 +284,3 @@ def _caller() -> Callable[..., object]:
 
     call: Callable[..., object] = cast("Any", reactor).callFromThread
     return call
-
-
-def _cut_link_text(request: Request) -> None:
-    """`CrawlSpider` copies a link's text into `meta`. A link without an end tag can hold the rest of its page."""
-    text = request.meta.get("link_text")
-    if isinstance(text, str) and len(text) > _LONGEST_LINK_TEXT:
-        log.warning("cut the link_text of %.300s to %d characters", request, _LONGEST_LINK_TEXT)
-        request.meta["link_text"] = text[:_LONGEST_LINK_TEXT]
