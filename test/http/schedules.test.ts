@@ -107,7 +107,7 @@ describe('GET /v1/schedules', () => {
     const found = pages.flatMap(({ schedules }) => schedules);
     expect(found).toMatchObject(names.map((name) => ({ name, topic: 'reports', nextAt: expect.any(Number) })));
     for (const schedule of found) expect(schedule).not.toHaveProperty('payload');
-    for (const bad of ['limit=0', 'limit=1001', 'limit=x', 'prefix=a']) {
+    for (const bad of ['limit=0', 'limit=1001', 'limit=x', 'topic=a']) {
       expectProblem(await server.get(`/v1/schedules?${bad}`), 400, 'invalid-input');
     }
   });

@@ -221,7 +221,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'retries-lost',
     'a restart loses the tasks that wait for a retry',
-    'if (!isSettled(row)) open.push',
+    'if (isOpen(row)) open.push',
     "if (row.status === 'leased') open.push",
   ),
   one(
