@@ -96,7 +96,7 @@ await new Command('npm run crawl --')
   .option('--concurrency <n>', 'Most hosts to fetch from at the same time.', atLeast(1), 8)
   .option('--delay-ms <ms>', 'Pause between two fetches from a host. robots.txt can extend it.', atLeast(0), 1_000)
   .option('--backoff-ms <ms>', 'Pause before the second attempt. It doubles, up to five minutes.', atLeast(1), 1_000)
-  .option('--max-attempts <n>', 'Attempts at a page whose host is down. 15 last half an hour.', atLeast(1), 15)
+  .option('--max-attempts <n>', 'Attempts at a page whose host is down. 15 last 25 minutes.', atLeast(1), 15)
   .option('--lease-ms <ms>', 'Time after which the pages of a crashed crawler come back.', atLeast(500), 30_000)
   .addOption(
     new Option('--dashboard [port]', 'Serve the dashboard and the API of the queue on 127.0.0.1.')

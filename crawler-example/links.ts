@@ -49,7 +49,7 @@ export function readLinks(
   const sniffed = start
     .replace(/<!--[\s\S]*?(?:-->|$)|<(?:html|!doctype html|head|body|script)[\s>][\s\S]*/gi, '')
     .replace(/\s+/g, ' ')
-    .slice(0, SNIFFED_BYTES);
+    .slice(0, isNamedSitemap ? PROLOG_BYTES : SNIFFED_BYTES);
   const readSitemap = isNamedSitemap || MARKUP.test(start) ? sitemapReader(sniffed, isNamedSitemap) : null;
   const isSitemap = readSitemap !== null;
   let parsed: Parsed = { hrefs: [] };
