@@ -50,7 +50,8 @@ export function readLinks(
     .replace(/<!--[\s\S]*?(?:-->|$)|<(?:html|!doctype html|head|body|script)[\s>][\s\S]*/gi, '')
     .replace(/\s+/g, ' ')
     .slice(0, isNamedSitemap ? PROLOG_BYTES : SNIFFED_BYTES);
-  const readSitemap = isNamedSitemap || MARKUP.test(start) ? sitemapReader(sniffed, isNamedSitemap) : null;
+  const mayBeSitemap = isNamedSitemap || MARKUP.test(start) || /xml|html/i.test(type);
+  const readSitemap = mayBeSitemap ? sitemapReader(sniffed, isNamedSitemap) : null;
   const isSitemap = readSitemap !== null;
   let parsed: Parsed = { hrefs: [] };
   if (isSitemap) parsed = unzipped ? readZipped(body, readSitemap) : readSitemap(decode(body, '').text);
