@@ -145,9 +145,19 @@ class RowSplitter {
  * takes 65 µs, so a megabyte of blank lines would take a minute.
  */
 function expectAnyLength(parser: Parser): void {
-  const state: { readonly record: readonly string[] } = Reflect.get(parser, 'state');
-  Object.defineProperty(state, 'expectedRecordLength', { get: () => state.record.length, set() {} });
+  const api: { state: { readonly expectedRecordLength: number } } = Reflect.get(parser, 'api');
+  // Copies the state, because redefining one of its fields would make V8 slow down each access to it.
+  const { expectedRecordLength: _, ...state } = api.state;
+  Reflect.set(api, 'state', Object.defineProperty(state, 'expectedRecordLength', ANY_LENGTH));
+  Reflect.set(parser, 'state', state);
 }
+
+const ANY_LENGTH = {
+  get(this: { readonly record: readonly string[] }): number {
+    return this.record.length;
+  },
+  set(): void {},
+};
 
 /** The index of the first byte that belongs to no comment. With `trim`, a comment can be indented. */
 function endOfComments(bytes: Buffer, { comment, encoding, trim, delimiter }: Dialect): number {
