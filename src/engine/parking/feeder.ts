@@ -17,7 +17,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { shardOf } from '../../core/message-keys.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
-import type { Topic } from '../state/topic.ts';
+import type { Log, Topic } from '../state/topic.ts';
 import type { ParkingContext } from './context.ts';
 import { FeedCache } from './feed-cache.ts';
 import { Feed } from './prefix-feed.ts';
@@ -192,9 +192,9 @@ export class Feeder {
     scheduler.waiters.offer(topic, topic.readyRows);
   }
 
-  /** Whether a feed has finished its scan without finding this topic. If the topic is leasable, a wake-up was lost. */
-  hasPassedOver(topic: string, lane: number, shard: number): boolean {
-    if (this.#engine.scheduler.isBackingOff(topic)) return false;
+  /** Whether a feed has finished its scan without finding a log's ready tasks. If they are leasable, a wake-up was lost. */
+  hasPassedOver(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>, shard: number): boolean {
+    if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
     return [...this.#feeds.of(topic)].some(
       (feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic),
     );

@@ -3,7 +3,6 @@
  * load healthy topics.
  */
 import { hasLimits } from '../../core/allowance.ts';
-import { TIERS } from '../../core/bounds.ts';
 import { parseSettings, type TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -86,9 +85,8 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
 /** Whether an evicted log has ready tasks, no limit that ends by a timer, and a feed that has stopped looking for it. */
 function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): boolean {
   const { log } = stored;
-  const { topic, tier, ready, lane } = log;
-  const isReady = tier < TIERS && ready > 0 && lane !== null && !mayAwaitTimer(stored, env.now());
-  return isReady && feeder.hasPassedOver(topic, lane, shardOfRow('checkpoint', log, store.shards));
+  const shard = shardOfRow('checkpoint', log, store.shards);
+  return !mayAwaitTimer(stored, env.now()) && feeder.hasPassedOver(log.topic, log, shard);
 }
 
 /** Whether a log's timer may be the end of a limit. A timer beyond all limits belongs to an expiry or to the retention. */

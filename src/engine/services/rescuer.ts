@@ -5,7 +5,6 @@
  * rescuer examines twice, and repairs only a symptom that has not changed in between. Correct code never needs a repair. The
  * server logs and counts each repair, and the simulator treats a repair as a failure.
  */
-import { TIERS } from '../../core/bounds.ts';
 import { DELAYED_TIER, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
 import {
@@ -120,16 +119,18 @@ export class Rescuer {
    * Finds a lost wake-up: a topic with a leasable task is missing from the ready topics, the feeder has passed over it,
    * or a worker still waits for it.
    */
-  #wakeUpSymptoms({ topic, tier, ready, lane }: Log): readonly Symptom[] {
+  #wakeUpSymptoms(log: Log): readonly Symptom[] {
+    const { topic } = log;
     const { scheduler, feeder } = this.#context.engine;
     if (!scheduler.isLeasable(topic, null)) return [];
     const symptom = (sleeper: object | null): Symptom => ({
       ...{ kind: 'wakeUps', topic: topic.name, what: 'a wake-up', evidence: [sleeper, ...fingerprintOf(topic)] },
       repair: () => (topic.isParked ? scheduler.admit(topic) : scheduler.offer(topic)),
     });
-    const isPassedOver = (): boolean =>
-      tier < TIERS && ready > 0 && lane !== null && feeder.hasPassedOver(topic.name, lane, topic.shard);
-    if (topic.isParked ? isPassedOver() : !scheduler.readyTopics.has(topic)) return [symptom(null)];
+    const isMissed = topic.isParked
+      ? feeder.hasPassedOver(topic.name, log, topic.shard)
+      : !scheduler.readyTopics.has(topic);
+    if (isMissed) return [symptom(null)];
     for (const waiter of scheduler.waiters.of(topic.name)) {
       const { tiers, ahead, max, names } = waiter.request;
       // A call for a prefix gets a parked topic from the feeder, which may take a whole round.
