@@ -49,3 +49,6 @@ export class ByteReader {
     for (let chunk = await this.next(); chunk.length > 0; chunk = await this.next()) yield chunk;
   }
 }
+
+/** Whether a byte is LF or CR. */
+export const isLineEnd = (byte: number | undefined): boolean => byte === 10 || byte === 13;

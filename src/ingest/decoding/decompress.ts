@@ -7,7 +7,7 @@ import type { Transform } from 'node:stream';
 import { setImmediate } from 'node:timers/promises';
 import zlib from 'node:zlib';
 import { UnrecoverableError } from '../../client/errors.ts';
-import type { ByteReader } from './byte-reader.ts';
+import { type ByteReader, isLineEnd } from './byte-reader.ts';
 
 const CHUNK_BYTES = 65_536;
 /** Small members of gzip need no I/O. Without a turn of the event loop, millions of them would starve timers and signals. */
@@ -63,7 +63,6 @@ async function* decode(
 
 export const isGzip = (head: Buffer): boolean => head[0] === 0x1f && head[1] === 0x8b;
 
-const isLineEnd = (byte: number | undefined): boolean => byte === 10 || byte === 13;
 export const isUtf16 = (head: Buffer): boolean => ['fffe', 'feff'].includes(head.toString('hex', 0, 2));
 
 /**

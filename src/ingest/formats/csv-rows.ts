@@ -2,6 +2,7 @@
 import { finished } from 'node:stream/promises';
 import { type InfoRecord, type Options, type Parser, parse } from 'csv-parse';
 import { show } from '../../core/errors.ts';
+import { isLineEnd } from '../decoding/byte-reader.ts';
 import type { Content } from '../readers/content.ts';
 import { checkRest, decode, type Encoding, markLength, RECORD_BYTES, withRest } from './format.ts';
 
@@ -31,7 +32,6 @@ const MAX_FIELDS = 100_000;
 const ERROR_CHARACTERS = 300;
 
 const [TAB, NEWLINE, RETURN, SPACE] = [9, 10, 13, 32];
-const isLineEnd = (byte: number): boolean => byte === NEWLINE || byte === RETURN;
 
 /**
  * The parser always gets UTF-8. In Latin-1, it would take `(`, `/`, `_` and `€` for white space, because it keeps only

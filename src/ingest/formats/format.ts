@@ -26,10 +26,10 @@ const WINDOWS_CHARACTERS = '€\x81‚ƒ„…†‡ˆ‰Š‹Œ\x8dŽ\x8f\x90�
  * Decodes bytes. Like a browser, it reads `latin1` as Windows-1252: Excel writes `€` and typographic quotes where
  * Latin-1 has unused control characters.
  */
-export function decode(bytes: Buffer, encoding: Encoding): string {
-  if (encoding === 'utf8') return bytes.toString();
-  const utf16 = Buffer.allocUnsafe(2 * bytes.length);
-  for (let at = 0; at < bytes.length; at++) {
+export function decode(bytes: Buffer, encoding: Encoding, end = bytes.length): string {
+  if (encoding === 'utf8') return bytes.toString('utf8', 0, end);
+  const utf16 = Buffer.allocUnsafe(2 * end);
+  for (let at = 0; at < end; at++) {
     const byte = bytes[at]!;
     utf16.writeUInt16LE(byte >= 0x80 && byte < 0xa0 ? WINDOWS_CHARACTERS.charCodeAt(byte - 0x80) : byte, 2 * at);
   }

@@ -43,7 +43,7 @@ const byLine =
     const recordOf = (bytes: Buffer): R | undefined => {
       if (encoding === 'utf8') checkUtf8(bytes);
       const ending = bytes.at(-1) !== NEWLINE ? 0 : bytes.at(-2) === RETURN ? 2 : 1;
-      return parse(decode(bytes.subarray(0, bytes.length - ending), encoding));
+      return parse(decode(bytes, encoding, bytes.length - ending));
     };
     const end = (chunk: Buffer, from: number): number => chunk.indexOf(NEWLINE, from) + 1 || -1;
     return framed(content, { end, parse: (frame) => recordOf(frame()) }, recordOf);
