@@ -17,9 +17,9 @@ const PROLOG_BYTES = 16 * 1024;
 /** The groups are the prefix of the sitemap's namespace, and the name of its root element. */
 const SITEMAP_ROOT = /<((?:\w+:)?)(urlset|sitemapindex)[\s/>]/;
 const MARKUP = /^(\xef\xbb\xbf)?\s*</;
+const HTML_TYPE = /^(text\/html|application\/xhtml\+xml|image\/svg\+xml)/i;
 const XHTML = 'http://www.w3.org/1999/xhtml';
 const FEED_ROOT = /<(rss|feed)[\s>]/;
-const NO_SITEMAP = 'not a sitemap in UTF-8';
 const CUT = 'the sitemap ends too early';
 
 export interface PageLinks {
@@ -53,13 +53,13 @@ export function readLinks(
   const mayBeSitemap = isNamedSitemap || MARKUP.test(start) || /xml|html/i.test(type);
   const readSitemap = mayBeSitemap ? sitemapReader(sniffed, isNamedSitemap) : null;
   const isSitemap = readSitemap !== null;
+  const expectsEntries = isNamedSitemap && start.trim() !== '';
   let parsed: Parsed = { hrefs: [] };
   if (isSitemap) parsed = unzipped ? readZipped(body, readSitemap) : readSitemap(decode(body, '').text);
   else if (/^text\/css/i.test(type)) parsed = readText(body, type, (css) => ({ hrefs: cssLinks(css) }));
-  else if (isNamedSitemap && start.trim() !== '' && !/<[a-z!]/i.test(start)) parsed = { hrefs: [], error: NO_SITEMAP };
-  else if (/^(text\/html|application\/xhtml\+xml|image\/svg\+xml)/i.test(type)) {
+  else if (HTML_TYPE.test(type) && (!expectsEntries || /<[a-z!]/i.test(start))) {
     parsed = readText(body, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
-  } else if (isNamedSitemap && start.trim() !== '') parsed = { hrefs: [], error: NO_SITEMAP };
+  } else if (expectsEntries) parsed = { hrefs: [], error: 'not a sitemap in UTF-8' };
 
   const hrefs = [...new Set([...refreshLinks(escapeBytes(String(headers.refresh))), ...parsed.hrefs])];
   const { links, error } = normalise(hrefs, normaliseUrl(parsed.base ?? url, url) ?? url);
