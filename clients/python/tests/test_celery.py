@@ -407,7 +407,8 @@ def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
         assert worker.poll() is None
     assert [word for _, _, word in notes()] == ["model", "[1152921504606846977, 1.0, datetime.date(1, 1, 1)]"]
     dead = [task["reason"] for task in server.tasks(topic) if task["state"] == "dead"]
-    assert len(dead) == len(foreign) and all("no message of Celery" in reason for reason in dead)
+    assert len(dead) == len(foreign)
+    assert [reason for reason in dead if "no message of Celery" not in reason] == []
 
 
 def test_a_state_that_cannot_be_stored_fails_its_task_and_not_the_worker(server: Server, topic: str) -> None:

@@ -22,7 +22,7 @@ from .._log import log
 from ._messages import Message
 
 _KILLED = (False, None, None)
-"""The outcome of a greenlet that a cold shutdown has killed. Celery would take it for a success."""
+"""The outcome of a greenlet that a cold shutdown has killed, or of a task that never began. Celery sees a success."""
 _HAS_ENDED = "ebbmark_has_ended"
 """A field of the request. The pool copies the request only when it has a free slot."""
 _GRACE_SECONDS = 0.2
@@ -135,13 +135,13 @@ class _Attempt:
         elif hasattr(outcome, "exception"):
             # The pools without processes pass a task's `BaseException` in a form that Celery cannot unpack.
             self._request.on_failure(outcome)
-        elif tuple(outcome) == _KILLED:
-            self._state.task_ready(self._request)
-            self._request.reject(requeue=True)
         elif not outcome[0] and not hasattr(self._request.kwargs, "items"):
             # Celery does not run such a task, but reports a success.
             reason = f"the payload is no message of Celery: its kwargs {self._request.kwargs!r:.80} are no mapping"
             self._request.on_failure(_info_of(self._errors.InvalidTaskError(reason)))
+        elif tuple(outcome) == _KILLED:
+            self._state.task_ready(self._request)
+            self._request.reject(requeue=True)
         else:
             proceed(outcome, **options)
 
