@@ -1,22 +1,20 @@
 /** Finds the title and the links of an HTML page. Obeys `noindex` and `nofollow`, in the page and in X-Robots-Tag. */
-import { Parser } from 'htmlparser2';
+import { decodeHTML } from 'entities';
 import { PRODUCT } from './fetch.ts';
+import { readTags } from './tags.ts';
 import { LINK_CHARS } from './url.ts';
 
 /** The limit of a sitemap. More links on one page are noise or a trap. */
 export const MAX_LINKS = 50_000;
 const TITLE_CHARS = 300;
-/** Other malformed pages have quadratic costs too. So the parser gets a page in slices, for a limited time. */
-const SLICE_CHARS = 16_384;
+const TITLE_SOURCE_CHARS = 16_384;
 export const MAX_PARSE_MS = 10_000;
-/** The parser's time grows with the square of the nesting. A page of open `<b>` could block the crawler for minutes. */
-const MAX_NESTING = 5_000;
-/** The parser searches all open elements at each end tag. So a page with many end tags gets a lower limit. */
-const MAX_NESTING_TIMES_END_TAGS = 500_000_000;
+/** How many levels of HTML inside HTML are searched. Each level reads its text once more. */
+const MAX_INNER_LEVELS = 4;
 
 /** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
 const URL_ATTRIBUTES = ['src', 'lowsrc', 'poster', 'background', 'xlink:href'];
-const LINK_ELEMENTS = ['a', 'area', 'link', 'embed', 'img', 'image', 'use', 'script'];
+const LINK_ELEMENTS = ['a', 'area', 'link', 'embed', 'img', 'image', 'feimage', 'use', 'script'];
 const OTHER_LINKS = new Map([
   ['object', ['data']],
   ['applet', ['code']],
@@ -32,7 +30,7 @@ const CSS_STRING = `(?:"${cssTextUntil('"\n')}"?|'${cssTextUntil("'\n")}'?)`;
 /** The first three groups hold URLs. Comments, other strings and escapes match so that their text is skipped. */
 const CSS_TOKEN = new RegExp(
   [
-    String.raw`(?:url\(|@import)\s*${CSS_STRING}`,
+    String.raw`(?:url\(|@import(?:\s*/\*[^*]{0,256}\*/)?)\s*${CSS_STRING}`,
     String.raw`url\(\s*${cssTextUntil(String.raw`\s"'()`)}`,
     String.raw`/\*[\s\S]*?(?:\*/|$)`,
     CSS_STRING,
@@ -59,56 +57,36 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
   const hrefs = new Set<string>();
   let directives = robotsTags.flatMap(directivesForThisCrawler).join();
   let base: string | undefined;
-  let error: string | undefined;
   let title = '';
-  const styles: string[] = [];
-  let inside: 'title' | 'style' | null = null;
-  let nesting = 0;
-  const maxNesting = Math.min(MAX_NESTING, Math.floor(MAX_NESTING_TIMES_END_TAGS / countEndTags(html)));
   const deadline = performance.now() + maxMs;
-  const parser = new Parser({
-    onopentag(tag, attributes) {
-      if (++nesting > maxNesting) {
-        error = `elements are nested more than ${maxNesting} deep`;
-        parser.pause();
+  let isWhole = true;
+  const read = (part: string, level: number): void => {
+    const hasEnded = readTags(part, deadline, ({ name: tag, attributes, text }) => {
+      const { href, name = '', content, srcdoc = '' } = attributes;
+      if (level === 0) {
+        if (tag === 'title') title ||= decodeHTML(text.slice(0, TITLE_SOURCE_CHARS));
+        if (tag === 'base') base ??= href;
+        if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
       }
-      const { href, name = '', content, srcdoc } = attributes;
-      inside = tag === 'style' || (tag === 'title' && title === '') ? tag : null;
-      if (tag === 'style') styles.push('');
-      if (tag === 'base') base ??= href;
-      if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
       if (hrefs.size > MAX_LINKS) return;
-      const framed = srcdoc === undefined ? null : parseHtml(srcdoc, [], deadline - performance.now());
-      error ??= framed?.error;
-      for (const link of [...elementLinks(tag, attributes), ...(framed?.hrefs ?? [])]) hrefs.add(link);
-    },
-    ontext(text) {
-      if (inside === 'title' && title.length < SLICE_CHARS) title += text;
-      if (inside === 'style') styles[styles.length - 1] += text;
-    },
-    onclosetag() {
-      nesting--;
-      inside = null;
-    },
-  });
-  // Browsers accept `--!>` and `</script/>` as ends, and end CDATA at the first `>`. The parser would skip the rest of the page.
-  const text = html
-    .replaceAll('--!>', '-->')
-    .replaceAll('<![CDATA[', '<![')
-    .replace(/(<\/[a-z]+)\/>/gi, '$1>');
-  for (let at = 0; at < text.length && error === undefined; at += SLICE_CHARS) {
-    if (performance.now() < deadline) parser.write(text.slice(at, at + SLICE_CHARS));
-    else error = `parsing took more than ${maxMs} ms`;
-  }
-  if (error === undefined) parser.end();
+      for (const link of elementLinks(tag, attributes)) hrefs.add(link);
+      if (tag === 'style') for (const link of cssLinks(text)) hrefs.add(link);
+      // Browsers follow the links in `srcdoc`. wget follows those in text, such as the fallback in `<noframes>`.
+      const inner = tag === 'style' ? [] : [srcdoc, text].filter((one) => one.includes('<'));
+      if (level < MAX_INNER_LEVELS) for (const one of inner) read(one, level + 1);
+    });
+    isWhole &&= hasEnded;
+  };
+  // Browsers end CDATA at the first `>`. The tokenizer would skip the rest of the page.
+  read(html.replaceAll('<![CDATA[', '<!['), 0);
 
   // A limit, such as `max-image-preview: none`, forbids neither.
-  const words = directives.toLowerCase().replace(/(preview|snippet)\s*:\s*none/g, '');
+  const words = directives.toLowerCase().replace(/(preview|snippet)\s*[:=]\s*none/g, '');
   return {
-    hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs, ...styles.flatMap(cssLinks)],
+    hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs],
     title: /\b(noindex|none)\b/.test(words) ? null : title.replace(/\s+/g, ' ').trim().slice(0, TITLE_CHARS) || null,
     base,
-    error,
+    error: isWhole ? undefined : `parsing took more than ${maxMs} ms`,
   };
 }
 
@@ -119,12 +97,6 @@ function directivesForThisCrawler(value: string): string[] {
     crawler = /^\s*(?!max-|unavailable_after)([a-z][\w-]*)\s*:/.exec(directive.toLowerCase())?.[1] ?? crawler;
     return crawler === PRODUCT;
   });
-}
-
-function countEndTags(html: string): number {
-  let count = 0;
-  for (let at = html.indexOf('</'); at >= 0; at = html.indexOf('</', at + 2)) count++;
-  return count;
 }
 
 function elementLinks(tag: string, attributes: Readonly<Record<string, string>>): string[] {
@@ -139,8 +111,8 @@ function elementLinks(tag: string, attributes: Readonly<Record<string, string>>)
   const names = [...(LINK_ELEMENTS.includes(tag) ? ['href'] : (OTHER_LINKS.get(tag) ?? [])), ...URL_ATTRIBUTES];
   return [
     ...names.flatMap((name) => attributes[name] || []),
-    ...firstLinks(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1]),
-    ...cssLinks(style),
+    ...(srcset && firstLinks(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1])),
+    ...(style && cssLinks(style)),
     ...(tag === 'meta' && header.toLowerCase() === 'refresh' ? refreshLinks(content) : []),
   ];
 }

@@ -58,6 +58,16 @@ describe('readLinks', () => {
     '<style>/* no end</style><style>a{background:url(x)}</style>',
     '<!-- a comment --!><a href=x>',
     '<script></script/><a href=x>',
+    '<script></script/ ><a href=x>',
+    '<script src="x"/><a href=x>',
+    '<!><a href=x href=no>',
+    '<textarea>&lt;a href=no></textarea><a href=x>',
+    '<svg><title>no end</svg><a href=x>',
+    '<title>no end<a href=x>',
+    '<iframe><!--</iframe><a href=x>',
+    '<noframes><a href=x></noframes>',
+    '<svg><feImage href="x"/></svg>',
+    '<style>@import/**/"x"</style>',
     '<style>@import "x"; /* url(no) */ a { content: "url(no)" }</style>',
     `<meta http-equiv=Refresh content="0; URL='x'">`,
     '<meta http-equiv=refresh content="30"><meta http-equiv=refresh content="1,x">',
@@ -139,7 +149,7 @@ describe('readLinks', () => {
     ['<meta name="robots" content="nofollow">', false, true],
     ['<meta name="ROBOTS" content="NONE">', true, true],
     ['<meta name="ebbmark-crawler" content="noindex">', true, false],
-    ['<meta name="robots" content="max-image-preview:none, max-snippet:none">', false, false],
+    ['<meta name="robots" content="max-image-preview:none, max-snippet=none">', false, false],
     ['<meta name="otherbot" content="noindex,nofollow">', false, false],
   ])('%s', (html, noindex, nofollow) => {
     const page = parse(`${html}<title>t</title><a href="b"></a>`);
@@ -252,14 +262,11 @@ describe('readLinks', () => {
     for (const html of ['', '<', '<a href', '<a href="', '<title', '</p></p>', '\0\0\0', '<a href="http://[">']) {
       expect(parse(html).links).toEqual([]);
     }
-    // Closing these 1.6 MB of nested tags would take the parser minutes.
-    expect(parse(`<a href="x">${'<b>'.repeat(500_000)}<a href="y">`)).toMatchObject({
-      links: ['http://docs.test/a/x'],
-      error: 'elements are nested more than 5000 deep',
-    });
-    // Each end tag that matches no element costs a search through all open elements.
-    expect(parse('<b>'.repeat(4_999) + '</i>'.repeat(1_000_000)).error).toBe('elements are nested more than 500 deep');
-    expect(parse(`<iframe srcdoc="${'<b>'.repeat(6_000)}"></iframe>`).error).toMatch('nested');
+    // A parser with a stack of open elements would take minutes for these.
+    for (const tags of ['<b>'.repeat(500_000), '<b>'.repeat(5_000) + '</i>'.repeat(300_000), '<dd><p>'.repeat(9_000)]) {
+      expect(parse(`${tags}<a href="x">`)).toMatchObject({ links: ['http://docs.test/a/x'], error: null });
+    }
+    expect(parse('<noframes>'.repeat(50_000)).error).toBeNull();
     const many = parse(Array.from({ length: 50_001 }, (_, i) => `<a href="${i}"></a>`).join(''));
     expect([many.links.length, many.error]).toEqual([50_000, 'more than 50000 links']);
     // A regular expression that backtracks would never get through these.
