@@ -3,7 +3,7 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { Command, InvalidArgumentError, Option } from 'commander';
+import { Command, InvalidArgumentError } from 'commander';
 import { openQueue, serveDashboard } from '../src/index.ts';
 import { type CrawlOptions, crawl } from './crawler.ts';
 import { credentialsOf } from './credentials.ts';
@@ -40,7 +40,8 @@ interface Flags extends Omit<CrawlOptions, 'seeds' | 'log' | 'onPage'>, FetchOpt
   readonly store?: string;
   readonly peerAddress: string;
   readonly onPage?: string;
-  readonly dashboard?: number;
+  readonly dashboard?: boolean;
+  readonly port: number;
 }
 
 async function main(seeds: readonly string[], flags: Flags): Promise<void> {
@@ -56,8 +57,8 @@ async function main(seeds: readonly string[], flags: Flags): Promise<void> {
   const queue = await openQueue({ store, peerAddress, cassandra: credentialsOf(process.env) });
   const hideProgress = showProgress(queue, console.error);
   try {
-    if (flags.dashboard !== undefined) {
-      console.error(`Dashboard: ${(await serveDashboard(queue, { port: flags.dashboard })).url}`);
+    if (flags.dashboard) {
+      console.error(`Dashboard: ${(await serveDashboard(queue, { port: flags.port })).url}`);
     }
     await crawl(queue, results, newGet(flags), { ...flags, seeds, onPage, signal: stop.signal, log: console.log });
     const progress = await readProgress(queue);
@@ -98,11 +99,8 @@ await new Command('npm run crawl --')
   .option('--backoff-ms <ms>', 'Pause before the second attempt. It doubles, up to five minutes.', atLeast(1), 1_000)
   .option('--max-attempts <n>', 'Attempts at a page whose host is down. 15 last 25 minutes.', atLeast(1), 15)
   .option('--lease-ms <ms>', 'Time after which the pages of a crashed crawler come back.', atLeast(500), 30_000)
-  .addOption(
-    new Option('--dashboard [port]', 'Serve the dashboard and the API of the queue on 127.0.0.1.')
-      .preset('8080')
-      .argParser(atLeast(0)),
-  )
+  .option('--dashboard', 'Serve the dashboard and the API of the queue on 127.0.0.1.')
+  .option('--port <n>', 'The port of the dashboard. 0 picks a free one.', atLeast(0), 8080)
   .option('--data <dir>', 'Directory for queue.db, pages.db and pages.warc.gz.', 'crawl-data')
   .option('--store <address>', 'Keep the queue here, such as cassandra://HOST/KEYSPACE.')
   .option('--peer-address <host:port>', 'On Cassandra: where other crawlers reach this one.', '127.0.0.1:0')

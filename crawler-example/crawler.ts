@@ -29,6 +29,7 @@ export interface CrawlOptions extends ScopeOptions {
 }
 
 export const ALL_HOSTS = 'crawl/*';
+const FORBIDDEN = 'forbidden by robots.txt';
 const MAX_HOPS = 10;
 /** The attempts at a page that fails while its host is up. */
 const PAGE_ATTEMPTS = 5;
@@ -97,7 +98,10 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     if (text === undefined) return readRobots(task, link, origin);
     const robots = parseRobots(origin, text);
     await slowDown(task.topic, robots);
-    if (!robots.allows(url)) return results.save({ url, depth, error: 'forbidden by robots.txt' });
+    if (!robots.allows(url)) {
+      if (depth === 0) throw new PageError(FORBIDDEN, 'none');
+      return results.save({ url, depth, error: FORBIDDEN });
+    }
     if (subscriber.draining) return task.release();
 
     if (++fetches >= maxPages) subscriber.startDraining();

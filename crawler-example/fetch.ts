@@ -4,7 +4,7 @@ import { createBrotliDecompress, createGunzip, createInflate } from 'node:zlib';
 import { Agent, type buildConnector, request } from 'undici';
 import { AddressRefused, guardedConnector } from './address-guard.ts';
 import { escapeBytes } from './encoding.ts';
-import { normaliseUrl } from './url.ts';
+import { redirectTarget } from './url.ts';
 
 /** The name of the crawler in its user agent and in robots.txt. */
 export const PRODUCT = 'ebbmark-crawler';
@@ -35,7 +35,7 @@ export interface FetchOptions {
 export interface Answer {
   readonly status: number;
   readonly headers: NodeJS.Dict<string | string[]>;
-  /** The normalised target of a redirect. */
+  /** The target of a redirect. */
   readonly location: string | null;
   /** The first `maxBytes` after decompression. */
   readonly body: Buffer;
@@ -91,7 +91,7 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
       }
       // A server and its proxy may both send the header.
       const [target] = [headers.location].flat();
-      const location = status >= 300 && status < 400 && target ? normaliseUrl(escapeBytes(target), url) : null;
+      const location = status >= 300 && status < 400 && target ? redirectTarget(escapeBytes(target), url) : null;
       const encoding = String(headers['content-encoding'] || 'identity').toLowerCase();
       const bytes = hasContent ? await read(body, encoding, maxBytes + 1) : Buffer.alloc(0);
       return { status, headers, location, body: bytes.subarray(0, maxBytes), isTruncated: bytes.length > maxBytes };

@@ -53,6 +53,18 @@ export function normaliseUrl(raw: string, base?: string): string | null {
 }
 
 /**
+ * The normalised target of a redirect. Some servers insist on one spelling, such as `%d0` for `%D0`, and redirect the
+ * others to it. Normalising that target would close a loop, so it keeps its spelling.
+ */
+export function redirectTarget(raw: string, from: string): string | null {
+  const target = normaliseUrl(raw, from);
+  if (target !== from) return target;
+  const { pathname, search } = new URL(raw, from);
+  const spelled = new URL(from).origin + pathname + search;
+  return spelled.length > URL_BYTES ? null : spelled;
+}
+
+/**
  * Decodes the escapes of unreserved characters, and writes the others in upper case (RFC 3986 §6.2.2). So `%7e` becomes
  * `~`. But `%2f` differs from `/`, so it becomes `%2F`.
  */

@@ -116,6 +116,21 @@ describe('a crawl', () => {
     });
   });
 
+  it('follows a redirect to another spelling of the same address', async () => {
+    const { run } = await newCrawl(
+      site({ '/': links('/%d0%bf'), '/%D0%BF': moved('/%d0%bf'), '/%d0%bf': links('/a') }),
+    );
+    expect(await run()).toEqual({ '/': 200, '/%D0%BF': 302, '/%d0%bf': 200, '/a': 404 });
+  });
+
+  it('tries a start page again that robots.txt has forbidden', async () => {
+    let body = 'User-agent: *\nDisallow: /';
+    const { run } = await newCrawl(site({ '/robots.txt': () => ({ body }), '/': links() }));
+    expect(await run()).toEqual({ '/': 'forbidden by robots.txt' });
+    body = '';
+    expect(await run()).toEqual({ '/': 200 });
+  });
+
   it('counts a loop as failed if both of its pages are linked, or if its path grows', async () => {
     const { run } = await newCrawl(
       site({
@@ -398,6 +413,7 @@ describe('the command', () => {
       dir,
       '--allow-private',
       '--dashboard',
+      '--port',
       '0',
       '--on-page',
       join(dir, 'hook.mjs'),
