@@ -79,7 +79,7 @@ class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Prom
   }
 
   async prepare(): Promise<void> {
-    await this.#postgres.checkEncoding(STATEMENT_MS);
+    await this.#postgres.prepare(STATEMENT_MS);
     // Skips the DDL if the tables exist, so that a role without the right to create tables works.
     const { rows } = await this.#query<{ readonly yes: boolean }>(SQL.isPrepared);
     if (!rows[0]!.yes) {

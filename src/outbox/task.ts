@@ -64,12 +64,13 @@ export function taskText(topic: string, payload: TaskPayload, options: OutboxOpt
 /**
  * Parses an outbox row into a task. The task always has a message id, so enqueuing it again is safe. If the user has set none,
  * the id derives from the row's key.
- * @throws SyntaxError or QueueError `invalid-input`, if other code has written a row that is invalid, or whose numbers
+ * @throws SyntaxError or QueueError, if other code has written a row that is invalid, or whose numbers
  * parsing would round
  */
 export function readTask(row: Waiting): TaskInput {
   const { topic, bytes, payload = null, messageId, ...options } = JSON.parse(row.task) as Stored;
   if (topic !== row.topic) throw invalid('/topic', topic, 'the name of a topic', '"mail/welcome"');
+  checkTopic(topic);
   checkRepeatable(options);
   if (bytes !== undefined && (payload !== null || !isBase64(bytes)))
     throw invalid('/bytes', bytes, 'base64, in place of a payload', '"AP8="');

@@ -40,6 +40,8 @@ const begin = (isolation: string, timeoutMs: number): string => `
   SET LOCAL idle_in_transaction_session_timeout = ${timeoutMs};
   SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`;
 
+const SETTINGS = `SELECT current_setting('server_encoding') AS encoding, quote_literal(current_setting('search_path')) AS path`;
+
 const CONNECT_MS = 30_000;
 /** The SQLSTATE of a write on a standby. */
 const READ_ONLY = '25006';
@@ -49,6 +51,8 @@ const ABORT = 'SELECT 1 / 0';
 export class Postgres<C extends PostgresClient> {
   readonly #pool: PostgresPool<C>;
   readonly #isolation: string;
+  /** The SQL that restores the `search_path` of `prepare`. User code may have left another one on a pooled connection. */
+  #restorePath = '';
 
   /** @param isolation the isolation level of transactions. Default: that of the database */
   constructor(pool: PostgresPool<C>, isolation?: 'READ COMMITTED') {
@@ -61,13 +65,16 @@ export class Postgres<C extends PostgresClient> {
   }
 
   /**
+   * Remembers the `search_path`, with which each later transaction begins.
+   *
    * Refuses a database that cannot hold every character. Such a database might fail to store the error text of a bad
    * record or task, which would then be retried for ever. SQL_ASCII is accepted, because it stores any bytes.
    * @throws QueueError `invalid-input`
    */
-  async checkEncoding(timeoutMs: number): Promise<void> {
-    const { rows } = await this.query<{ readonly server_encoding: string }>(timeoutMs, 'SHOW server_encoding', []);
-    const encoding = rows[0]!.server_encoding;
+  async prepare(timeoutMs: number): Promise<void> {
+    const { rows } = await this.query<{ readonly encoding: string; readonly path: string }>(timeoutMs, SETTINGS, []);
+    const { encoding, path } = rows[0]!;
+    this.#restorePath = `; SELECT set_config('search_path', ${path}, true)`;
     if (encoding === 'UTF8' || encoding === 'SQL_ASCII') return;
     throw invalid("the database's encoding", encoding, 'UTF8', "CREATE DATABASE shop ENCODING 'UTF8'");
   }
@@ -86,7 +93,7 @@ export class Postgres<C extends PostgresClient> {
    */
   transaction<R>(timeoutMs: number, work: (client: C, lend: Lend<C>) => Promise<R>): Promise<R> {
     return this.#connected(1.5 * timeoutMs, async (client, isConnected) => {
-      await client.query(begin(this.#isolation, timeoutMs));
+      await client.query(begin(this.#isolation, timeoutMs) + this.#restorePath);
       try {
         const answer = await work(client, (use) => lend(client, isConnected, use));
         const { command } = await client.query('COMMIT');

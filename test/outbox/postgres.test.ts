@@ -59,18 +59,20 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
     expect((await pool.query('SELECT error FROM ebbmark_outbox')).rows).toEqual([{ error: expect.any(String) }]);
   });
 
-  test('a handler may change the search_path, as programs with a schema for each tenant do', async () => {
-    const database = postgres(pool);
+  test.each(['LOCAL', 'SESSION'])('a handler may SET %s search_path, for a schema of its tenant', async (scope) => {
+    const own = server.pool();
+    onTestFinished(() => own.end());
+    const database = postgres(own);
     const outbox = new Outbox(database);
     await outbox.prepare();
-    await pool.query('DELETE FROM ebbmark_outbox; CREATE SCHEMA tenant');
+    await pool.query('DELETE FROM ebbmark_outbox; CREATE SCHEMA IF NOT EXISTS tenant');
     let runs = 0;
     const handler = outbox.once(async (_, transaction) => {
-      await transaction.query('SET LOCAL search_path = tenant');
+      await transaction.query(`SET ${scope} search_path = tenant`);
       await outbox.publish(transaction, 'next', null);
       return ++runs;
     });
-    const task = { topic: 'tenant', id: '1' };
+    const task = { topic: 'tenant', id: scope };
     expect([await handler(task), await handler(task)]).toEqual([1, 1]);
     expect(await database.waiting(10, [])).toMatchObject([{ topic: 'next' }]);
   });

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
 import { taskText } from '../../src/outbox/index.ts';
+import { readTask } from '../../src/outbox/task.ts';
 
 test('an invalid task is refused before the transaction commits', () => {
   expect(() => taskText('', 1)).toThrow('topic-invalid');
@@ -19,4 +20,9 @@ test('durations and dates become numbers, as in a publish of the client', () => 
   expect(runAt).toBeGreaterThanOrEqual(before + 300_000);
   expect(ttlMs).toBe(3_600_000);
   expect(JSON.parse(taskText('mail', 1, { runAt: new Date(7) })).runAt).toBe(7);
+});
+
+test('a row of other code is refused if its topic is too long for the address of a call', () => {
+  const topic = 'x'.repeat(20_000);
+  expect(() => readTask({ id: '1', key: 'a', topic, task: JSON.stringify({ topic }) })).toThrow('topic-invalid');
 });

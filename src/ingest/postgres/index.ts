@@ -35,7 +35,7 @@ class PostgresSink implements SinkPort<PoolClient> {
   }
 
   async prepare(pipeline: string): Promise<void> {
-    await this.#postgres.checkEncoding(CALL_MS);
+    await this.#postgres.prepare(CALL_MS);
     const there = await this.#query(`SELECT 1 WHERE to_regclass('ebbmark_inputs_open') IS NOT NULL`, []);
     // Skips the DDL if the tables exist, so that a role without the right to create tables works.
     if (there.length === 0) {
