@@ -11,6 +11,8 @@ import { codeOf, storedError } from './rejects.ts';
 
 /** The maximum length of `ActiveInput.recordFaults`. */
 const MAX_FAULTS = 16;
+/** These faults are in the record for certain. It was retried only because its parent row could still arrive. */
+const FOREIGN_KEY_FAULTS = ['23503', 'SQLITE_CONSTRAINT_FOREIGNKEY'];
 
 /** Whether a failure is permanent, or has lasted for `retryMs`. */
 export function isFinal({ environment, retryMs }: Settings, work: ActiveInput, error: unknown): boolean {
@@ -30,7 +32,7 @@ export function decideToReject(settings: Settings, work: ActiveInput, { cause, i
 
 /** Forgets an input's failures after its position has moved. @param hasStored false if the commit had only rejects */
 export function noteProgress(work: ActiveInput, hasStored: boolean): void {
-  if (hasStored && work.suspectedFault !== null) {
+  if (work.suspectedFault !== null && (hasStored || FOREIGN_KEY_FAULTS.includes(work.suspectedFault))) {
     if (work.recordFaults.push(work.suspectedFault) > MAX_FAULTS) work.recordFaults.shift();
     work.suspectedFault = null;
   }

@@ -208,6 +208,22 @@ test('the halving of many failing inputs lets timers run', async () => {
   expect(new Set(turnsOfWrites).size).toBeGreaterThan(turnsOfWrites.length / 4);
 });
 
+test('only the first of many records in a row waits for its foreign key', async () => {
+  const { database, publish, pipeline: make, warnings } = await startWorld();
+  database.exec('CREATE TABLE parents (id PRIMARY KEY); CREATE TABLE children (id REFERENCES parents)');
+  await publish('a');
+  const pipeline = make({
+    messages: named,
+    read: counting(20),
+    badRecords: 'reject',
+    retryMs: 1,
+    write: (all, transaction) => all.map((text) => transaction.prepare('INSERT INTO children VALUES (?)').run(text)),
+  });
+  void pipeline.run();
+  await eventually(() => hasCounted(pipeline, { done: 1, rejected: 20 }));
+  expect(warnings.filter((line) => line.includes('an input; will retry'))).toHaveLength(1);
+});
+
 test('only the first of many records with the same fault is retried', async () => {
   const { texts, publish, pipeline: make, warnings } = await startWorld();
   await publish('a');
