@@ -146,7 +146,7 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
        return names.join('');
      };
      const said = [await queue.isFinished()];
-     await queue.addRequestsBatched(['a', 'b', 'c'].map(url));
+     await queue.addRequests(['a', 'b', 'c'].map(url));
      await queue.addRequest({ url: url('d'), label: 'DETAIL' }, { forefront: true });
      await queue.addRequest({ url: url('d') }, { forefront: true });
      const request = await queue.fetchNextRequest();
@@ -156,7 +156,8 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
      const again = await queue.fetchNextRequest();
      said.push(again.label, again.retryCount, again.userData.seen, await queue.isFinished());
      await queue.markRequestHandled(again);
-     said.push(await rest(), await queue.isFinished(), await queue.getHandledCount());
+     said.push(await rest(), await queue.isFinished(), await queue.getHandledCount(), (await queue.getInfo()).totalRequestCount);
+     said.push(await queue.addRequest({ url: url('b'), method: 'POST', payload: Buffer.from('b') }).catch(({ name }) => name));
      const { addedRequests, requestsOverLimit } = await queue.addRequestsBatched(['a', 'e', 'f'].map(url), { maxNewRequests: 1 });
      said.push(addedRequests.map(({ wasAlreadyPresent }) => wasAlreadyPresent), requestsOverLimit);
      await queue.purge();
@@ -169,7 +170,7 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
      console.log(JSON.stringify(said));`,
   );
   expect(JSON.parse(await project.node(program))).toEqual([
-    ...[true, 'DETAIL', 2, true, false, 'abc', true, 4],
+    ...[true, 'DETAIL', 2, true, false, 'abc', true, 4, 4, 'TypeError'],
     ...[[true, false], [{ url: 'http://a.example/f' }], 'a', true, false],
   ]);
 });

@@ -5,6 +5,7 @@
 declare module '@crawlee/core' {
   export interface RequestOptions {
     url: string;
+    payload?: string;
   }
 
   export class Request {
@@ -12,6 +13,7 @@ declare module '@crawlee/core' {
     id?: string;
     url: string;
     uniqueKey: string;
+    payload?: string;
     handledAt?: string;
     state: RequestState;
     pushErrorMessage(error: unknown, options?: { omitStack?: boolean }): void;

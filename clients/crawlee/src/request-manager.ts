@@ -36,6 +36,8 @@ export interface RequestManagerOptions {
   readonly leaseMs?: number;
 }
 
+type Sources = Iterable<Source | string> | AsyncIterable<Source | string>;
+
 interface AddOptions {
   readonly forefront?: boolean;
 }
@@ -85,9 +87,14 @@ export class EbbmarkRequestManager {
     return info!;
   }
 
+  async addRequests(sources: Sources, options: AddOptions = {}) {
+    const { addedRequests } = await this.addRequestsBatched(sources, options);
+    return { processedRequests: addedRequests, unprocessedRequests: [] };
+  }
+
   /** Resolves when all requests are stored. */
   async addRequestsBatched(
-    sources: Iterable<Source | string> | AsyncIterable<Source | string>,
+    sources: Sources,
     { forefront = false, batchSize = MAX_BATCH, maxNewRequests = Infinity }: BatchOptions = {},
   ) {
     const addedRequests: OperationInfo[] = [];
@@ -192,6 +199,19 @@ export class EbbmarkRequestManager {
   /** The number of requests that all crawlers together have handled. */
   async handledCount(): Promise<number> {
     return (await this.#readCounts()).handled;
+  }
+
+  /** The counts of all crawlers together. */
+  async getInfo() {
+    const { handled, pending } = await this.#readCounts();
+    const { id, name } = this;
+    return {
+      id,
+      name,
+      totalRequestCount: handled + pending,
+      handledRequestCount: handled,
+      pendingRequestCount: pending,
+    };
   }
 
   getTotalCount(): number {

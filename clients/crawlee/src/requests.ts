@@ -20,6 +20,10 @@ export function infoOf({ uniqueKey }: Request, info: Partial<OperationInfo> & { 
 }
 
 export function toRequest(source: Source): Request {
+  // Crawlee's types demand a text, but a Request takes bytes too, and could not be restored from their JSON.
+  if (ArrayBuffer.isView(source.payload)) {
+    throw new TypeError(`the payload of ${source.url} must be a text, not bytes; for example: bytes.toString()`);
+  }
   if (source instanceof Request) return source;
   if ('requestsFromUrl' in source) {
     throw new TypeError('requestsFromUrl is not supported; download the list, and add its addresses');
