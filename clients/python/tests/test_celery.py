@@ -431,6 +431,12 @@ def test_a_state_that_cannot_be_stored_fails_its_task_and_not_the_worker(server:
     assert [word for _, _, word in notes()] == ["next"]
 
 
+def test_a_worker_refuses_a_prefix_that_covers_results() -> None:
+    command = [sys.executable, "-m", "celery", "-A", "reports", "worker", "--queues", "*", "--pool", "solo"]
+    worker = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
+    assert worker.returncode != 0 and "also covers the results of the backend rpc://" in worker.stderr
+
+
 def test_calls_that_need_broadcasts_raise(server: Server) -> None:
     kombu = import_module("kombu")
     with import_module("celery").Celery(broker=server.url, broker_transport="ebbmark.celery:Transport") as app:

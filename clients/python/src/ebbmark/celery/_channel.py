@@ -23,7 +23,16 @@ from .._json import encode_fields
 from .._leasing import Lease, Leasing
 from .._log import log
 from ._message_ids import message_id_of
-from ._messages import Message, check_protocol, is_in_worker, is_reply_queue, message_of, payload_of, timing_of
+from ._messages import (
+    Message,
+    check_protocol,
+    check_spares_replies,
+    is_in_worker,
+    is_reply_queue,
+    message_of,
+    payload_of,
+    timing_of,
+)
 from ._queues import count_waiting, purge
 from ._routing import bind_task_queues, matches, no_broadcasts
 
@@ -119,6 +128,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     # ── receiving ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def basic_consume(self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **options: Any) -> None:
+        check_spares_replies(queue, self)
         super().basic_consume(queue, no_ack, callback, consumer_tag, **options)
         self._consumers_by_queue[queue] = callback
         if no_ack:

@@ -21,6 +21,7 @@ from ._routing import apps_of
 _JSON = TaggedJson()
 _LONGEST_TTL_SECONDS = 365 * 86_400
 _REPLY_QUEUE = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_REPLY_PREFIX = re.compile(r"[0-9a-f]{0,8}\*")
 
 
 class Message(virtual.Message):  # type: ignore[misc]
@@ -77,6 +78,15 @@ def _parse_eta(eta: str) -> datetime:
 def is_reply_queue(queue: str) -> bool:
     """Whether the queue is named like those in which the backend `rpc://` gets the states of tasks."""
     return _REPLY_QUEUE.fullmatch(queue) is not None
+
+
+def check_spares_replies(queue: str, channel: Any) -> None:
+    """Raises ValueError for a prefix that covers reply queues. A worker would take their results for foreign tasks."""
+    if _REPLY_PREFIX.fullmatch(queue) and any(app.backend.as_uri() == "rpc://" for app in apps_of(channel)):
+        raise ValueError(
+            f"the queue {queue!r} also covers the results of the backend rpc://, whose topics are UUIDs; "
+            "give your queues a common prefix: --queues 'tasks/*'"
+        )
 
 
 def _result_ttl(queue: str, message: dict[str, Any]) -> float | None:
