@@ -36,6 +36,7 @@ const SLOW_IN_CI = [
 ];
 
 const FAST = '--project fast --project fast-isolated --project thorough';
+const NODE_24 = 'test/node-24.sh --project fast --project fast-isolated';
 
 /** The mutants of CI: one for each kind of checker. */
 const MUTANTS_IN_CI = [
@@ -58,7 +59,14 @@ export const SUITES: readonly Suite[] = [
     // CI runs these tests only on Node 24. The suites `slow`, `package` and `python` start the command line on Node 20.
     short: 'test/node-24.sh --project cli',
   },
-  { name: 'node-24', minutes: 7, background: true, short: 'test/node-24.sh --project fast --project fast-isolated' },
+  {
+    name: 'node-24',
+    minutes: 3.5,
+    background: true,
+    // The suite `fast` has run all of these on Node 20. CI repeats those of the SQLite driver and of the HTTP server.
+    short: `${NODE_24} test/storage test/http`,
+    full: NODE_24,
+  },
   {
     name: 'package',
     minutes: 7,
@@ -97,6 +105,7 @@ export const SUITES: readonly Suite[] = [
   {
     name: 'fuzzing',
     minutes: 2.5,
+    background: true,
     short: 'test/http/schemathesis.sh --max-examples 10 --seed 1',
     full: 'test/http/schemathesis.sh',
   },
