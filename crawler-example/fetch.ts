@@ -89,6 +89,11 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
           waitMs,
         );
       }
+      const coding = String(headers['transfer-encoding'] ?? 'chunked');
+      if (hasContent && /gzip|deflate|compress/i.test(coding)) {
+        await body.dump();
+        throw new PageError(`unreadable Transfer-Encoding ${coding}`, 'none');
+      }
       // A server and its proxy may both send the header.
       const [target] = [headers.location].flat();
       const location = status >= 300 && status < 400 && target ? redirectTarget(escapeBytes(target), url) : null;

@@ -1,11 +1,9 @@
 /** Finds the title and the links of an HTML page. Obeys `noindex` and `nofollow`, in the page and in X-Robots-Tag. */
 import { decodeHTML } from 'entities';
 import { PRODUCT } from './fetch.ts';
+import { Hrefs, linksIn, type Parsed } from './hrefs.ts';
 import { readTags } from './tags.ts';
-import { LINK_CHARS } from './url.ts';
 
-/** The limit of a sitemap. More links on one page are noise or a trap. */
-export const MAX_LINKS = 50_000;
 const TITLE_CHARS = 300;
 const TITLE_SOURCE_CHARS = 16_384;
 export const MAX_PARSE_MS = 10_000;
@@ -25,6 +23,7 @@ const NOT_FOLLOWED = /\bnofollow\b|^\s*(?:(?:preconnect|dns-prefetch)\s*)+$/i;
 const SRCSET_CANDIDATE = /([^\s,](?:\S*[^\s,])?)[^,]*/g;
 /** An escape in CSS is a code point, such as `\2f `, or a single character. Before a line end, it joins two lines. */
 const CSS_ESCAPE = String.raw`\\(?:[\da-f]{1,6}\s?|\r\n|[\s\S])`;
+const CSS_ESCAPES = new RegExp(CSS_ESCAPE, 'gi');
 const cssTextUntil = (ends: string): string => String.raw`([^${ends}\\]*(?:${CSS_ESCAPE}[^${ends}\\]*)*)`;
 const CSS_STRING = `(?:"${cssTextUntil('"\n')}"?|'${cssTextUntil("'\n")}'?)`;
 /** The first three groups hold URLs. Comments, other strings and escapes match so that their text is skipped. */
@@ -42,19 +41,8 @@ const CSS_TOKEN = new RegExp(
 /** The start of an `image-set()`, with its inner functions. The bounds limit the cost of a set without an end. */
 const IMAGE_SET = /image-set\([^()]{0,4096}(?:\([^()]{0,4096}\)[^()]{0,4096}){0,16}/gi;
 
-/** What a parser has found in a document. */
-export interface Parsed {
-  /** The links as the document spells them. */
-  readonly hrefs: readonly string[];
-  /** The base of relative links, if the document names one. */
-  readonly base?: string | undefined;
-  readonly title?: string | null;
-  /** Why the parser has stopped before the end. */
-  readonly error?: string | undefined;
-}
-
 export function parseHtml(html: string, robotsTags: readonly string[], maxMs = MAX_PARSE_MS): Parsed {
-  const hrefs = new Set<string>();
+  const hrefs = new Hrefs();
   let directives = robotsTags.flatMap(directivesForThisCrawler).join();
   let base: string | undefined;
   let title = '';
@@ -68,9 +56,8 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
         if (tag === 'base') base ??= href;
         if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
       }
-      if (hrefs.size > MAX_LINKS) return;
-      for (const link of elementLinks(tag, attributes)) hrefs.add(link);
-      if (tag === 'style') for (const link of cssLinks(text)) hrefs.add(link);
+      hrefs.add(elementLinks(tag, attributes));
+      if (tag === 'style') hrefs.add(cssLinks(text));
       // Browsers follow the links in `srcdoc`. wget follows those in text, such as the fallback in `<noframes>`.
       const inner = tag === 'style' ? [] : [srcdoc, text].filter((one) => one.includes('<'));
       if (level < MAX_INNER_LEVELS) for (const one of inner) read(one, level + 1);
@@ -83,10 +70,10 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
   // A limit, such as `max-image-preview: none`, forbids neither.
   const words = directives.toLowerCase().replace(/(preview|snippet)\s*[:=]\s*none/g, '');
   return {
-    hrefs: /\b(nofollow|none)\b/.test(words) ? [] : [...hrefs],
+    ...hrefs.parsed(isWhole ? undefined : `parsing took more than ${maxMs} ms`),
+    ...(/\b(nofollow|none)\b/.test(words) && { hrefs: [] }),
     title: /\b(noindex|none)\b/.test(words) ? null : title.replace(/\s+/g, ' ').trim().slice(0, TITLE_CHARS) || null,
     base,
-    error: isWhole ? undefined : `parsing took more than ${maxMs} ms`,
   };
 }
 
@@ -99,7 +86,7 @@ function directivesForThisCrawler(value: string): string[] {
   });
 }
 
-function elementLinks(tag: string, attributes: Readonly<Record<string, string>>): string[] {
+function* elementLinks(tag: string, attributes: Readonly<Record<string, string>>): Generator<string> {
   const {
     rel = '',
     srcset = attributes.imagesrcset ?? '',
@@ -107,40 +94,25 @@ function elementLinks(tag: string, attributes: Readonly<Record<string, string>>)
     content = '',
     'http-equiv': header = '',
   } = attributes;
-  if (NOT_FOLLOWED.test(rel)) return [];
+  if (NOT_FOLLOWED.test(rel)) return;
   const names = [...(LINK_ELEMENTS.includes(tag) ? ['href'] : (OTHER_LINKS.get(tag) ?? [])), ...URL_ATTRIBUTES];
-  return [
-    ...names.flatMap((name) => attributes[name] || []),
-    ...(srcset && firstLinks(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1])),
-    ...(style && cssLinks(style)),
-    ...(tag === 'meta' && header.toLowerCase() === 'refresh' ? refreshLinks(content) : []),
-  ];
+  yield* names.flatMap((name) => attributes[name] ?? []);
+  if (srcset) yield* linksIn(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1]);
+  if (style) yield* cssLinks(style);
+  if (tag === 'meta' && header.toLowerCase() === 'refresh') yield* refreshLinks(content);
 }
 
 /** The targets of `url()`, `image-set()` and `@import`, outside of comments and strings. */
-export function cssLinks(css: string): string[] {
+export function cssLinks(css: string): Iterable<string> {
   // In `image-set()`, a string is a URL, unless it is the argument of `type()`.
   const plain = css
     .replace(/(?<![\w/-])type\([^()]*\)/gi, '')
     .replace(IMAGE_SET, (set) => set.replace(/(?:url\(\s*)?("[^"]*"|'[^']*')/gi, 'url($1)'));
-  return firstLinks(plain.matchAll(CSS_TOKEN), ([, double, single, bare]) => double || single || bare).map(unescapeCss);
-}
-
-/** Collects distinct links, up to one more than `MAX_LINKS`. It keeps no match, because a page can have millions. */
-export function firstLinks(
-  matches: Iterable<RegExpMatchArray>,
-  linkOf: (match: RegExpMatchArray) => string | undefined,
-): string[] {
-  const links = new Set<string>();
-  for (const match of matches) {
-    const link = match[0].length <= LINK_CHARS && linkOf(match);
-    if (link && links.add(link).size > MAX_LINKS) break;
-  }
-  return [...links];
+  return linksIn(plain.matchAll(CSS_TOKEN), ([, double, single, bare]) => unescapeCss(double || single || bare || ''));
 }
 
 const unescapeCss = (text: string): string =>
-  text.replace(new RegExp(CSS_ESCAPE, 'gi'), (escaped) => {
+  text.replace(CSS_ESCAPES, (escaped) => {
     const code = Number.parseInt(escaped.slice(1), 16);
     return code <= 0x10ffff ? String.fromCodePoint(code) : escaped.slice(1);
   });

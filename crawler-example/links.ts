@@ -3,8 +3,9 @@ import { constants, gunzipSync } from 'node:zlib';
 import { decodeXML } from 'entities';
 import { decode, encodeQuery, escapeBytes } from './encoding.ts';
 import type { Answer } from './fetch.ts';
-import { cssLinks, firstLinks, MAX_LINKS, MAX_PARSE_MS, type Parsed, parseHtml, refreshLinks } from './html.ts';
-import { LINK_CHARS, normaliseUrl } from './url.ts';
+import { Hrefs, linksIn, type Parsed } from './hrefs.ts';
+import { cssLinks, MAX_PARSE_MS, parseHtml, refreshLinks } from './html.ts';
+import { normaliseUrl } from './url.ts';
 
 const MAX_SITEMAP_BYTES = 50 * 1024 * 1024;
 /** Parsing HTML or CSS can take many times its size in memory. Googlebot reads about as much. */
@@ -56,12 +57,12 @@ export function readLinks(
   const expectsEntries = isNamedSitemap && start.trim() !== '';
   let parsed: Parsed = { hrefs: [] };
   if (isSitemap) parsed = unzipped ? readZipped(body, readSitemap) : readSitemap(decode(body, '').text);
-  else if (/^text\/css/i.test(type)) parsed = readText(body, type, (css) => ({ hrefs: cssLinks(css) }));
+  else if (/^text\/css/i.test(type)) parsed = readText(body, type, (css) => new Hrefs(cssLinks(css)).parsed());
   else if (HTML_TYPE.test(type) && (!expectsEntries || /<[a-z!]/i.test(start))) {
     parsed = readText(body, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
   } else if (expectsEntries) parsed = { hrefs: [], error: 'not a sitemap in UTF-8' };
 
-  const hrefs = [...new Set([...refreshLinks(escapeBytes(String(headers.refresh))), ...parsed.hrefs])];
+  const hrefs = [...refreshLinks(escapeBytes(String(headers.refresh))), ...parsed.hrefs];
   const { links, error } = normalise(hrefs, normaliseUrl(parsed.base ?? url, url) ?? url);
   return {
     title: parsed.title ?? null,
@@ -89,7 +90,7 @@ function normalise(hrefs: readonly string[], base: string): Pick<PageLinks, 'lin
   const end = (error: string | null) => ({ links: [...links], error });
   const deadline = performance.now() + MAX_PARSE_MS;
   let characters = 0;
-  for (const href of hrefs.slice(0, MAX_LINKS)) {
+  for (const href of hrefs) {
     const link = normaliseUrl(href, base);
     if (link !== null && !links.has(link)) {
       characters += link.length;
@@ -98,7 +99,7 @@ function normalise(hrefs: readonly string[], base: string): Pick<PageLinks, 'lin
     if (characters > MAX_LINK_BYTES) return end(`more than ${MAX_LINK_BYTES} bytes of links`);
     if (performance.now() > deadline) return end(`its links took more than ${MAX_PARSE_MS} ms`);
   }
-  return end(hrefs.length > MAX_LINKS ? `more than ${MAX_LINKS} links` : null);
+  return end(null);
 }
 
 function readZipped(body: Buffer, readSitemap: (text: string) => Parsed): Parsed {
@@ -117,7 +118,7 @@ function readText(body: Buffer, type: string, parse: (text: string) => Parsed): 
   const parsed = parse(text);
   return {
     ...parsed,
-    hrefs: parsed.hrefs.filter(({ length }) => length <= LINK_CHARS).map((href) => encodeQuery(href, encoding)),
+    hrefs: parsed.hrefs.map((href) => encodeQuery(href, encoding)),
     error:
       body.length > MAX_PARSED_BYTES
         ? `only its first ${MAX_PARSED_BYTES} bytes were searched for links`
@@ -140,17 +141,19 @@ function sitemapReader(start: string, isNamed: boolean): ((text: string) => Pars
   const [, prefix, root] = SITEMAP_ROOT.exec(start) ?? [];
   // Another prefix marks an extension, such as `image:loc`.
   if (prefix !== undefined)
-    return (xml) => ({ hrefs: textsOf(`(?:${prefix})?loc`, xml), error: errorOfEnd(prefix + root, xml) });
+    return (xml) => new Hrefs(textsOf(`(?:${prefix})?loc`, xml)).parsed(errorOfEnd(prefix + root, xml));
   if (!isNamed) return null;
   const feed = FEED_ROOT.exec(start)?.[1];
   if (feed !== undefined) {
     return (xml) => {
       const { hrefs, error } = parseHtml(xml, []);
-      return { hrefs: [...textsOf('link', xml), ...hrefs], error: error ?? errorOfEnd(feed, xml) };
+      const all = new Hrefs(textsOf('link', xml));
+      all.add(hrefs);
+      return all.parsed(error ?? errorOfEnd(feed, xml));
     };
   }
   if (!/^(\xef\xbb\xbf)?\s*https?:/i.test(start)) return null;
-  return (text) => ({ hrefs: firstLinks(text.matchAll(/https?:.*/gi), ([url]) => url) });
+  return (text) => new Hrefs(linksIn(text.matchAll(/https?:.*/gi), ([url]) => url)).parsed();
 }
 
 const errorOfEnd = (root: string, xml: string): string | undefined =>
@@ -160,10 +163,10 @@ const errorOfEnd = (root: string, xml: string): string | undefined =>
 const COMMENT_OR_CDATA = String.raw`<!--[\s\S]*?(?:-->|$)|<!\[CDATA\[([\s\S]*?)(?:\]\]>|$)`;
 const TEXT_PART = new RegExp(`${COMMENT_OR_CDATA}|([^<]+)`, 'g');
 
-function textsOf(element: string, xml: string): string[] {
+function textsOf(element: string, xml: string): Iterable<string> {
   const content = `(?:[^<]+|${COMMENT_OR_CDATA}){0,16}`;
   const token = new RegExp(String.raw`<${element}(?:\s[^<>]*)?>(${content})|${COMMENT_OR_CDATA}`, 'g');
-  return firstLinks(xml.matchAll(token), ([, text]) =>
+  return linksIn(xml.matchAll(token), ([, text]) =>
     text?.replace(TEXT_PART, (_, literal, escaped = '') => literal ?? decodeXML(escaped)).trim(),
   );
 }

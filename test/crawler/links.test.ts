@@ -250,6 +250,18 @@ describe('readLinks', () => {
     expect(parseHtml('<p><svg></p>'.repeat(1_000_000), [], 50).error).toBe('parsing took more than 50 ms');
   });
 
+  it('reports too many links, also if some of them come to nothing, and counts no fragments', () => {
+    const many = (link: (at: number) => string): string => Array.from({ length: 50_100 }, (_, at) => link(at)).join('');
+    const error = 'more than 50000 links';
+    expect(parse(`<img src="${'x'.repeat(9_000)}">${many((at) => `<a href=${at}>`)}`).error).toBe(error);
+    const css = String.raw`url(\78) url(x) ${many((at) => `url(${at})`)}`;
+    expect(parse(css, { 'content-type': 'text/css' }).error).toBe(error);
+    expect(parse(`${many((at) => `<a href=#${at}>`)}<a href=/x>`)).toMatchObject({
+      links: [URL_, 'http://docs.test/x'],
+      error: null,
+    });
+  });
+
   it('searches only the beginning of a huge document', () => {
     const css = `a{background:url(/a)} b{background:image-set(${'""'.repeat(24_500_000)}`;
     expect(parse(css, { 'content-type': 'text/css' })).toMatchObject({
