@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import Database from 'better-sqlite3';
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { rowMaker } from '../../src/cli/ingest/rows.ts';
 import { readIngestSettings } from '../../src/cli/ingest/settings.ts';
 import { openTable } from '../../src/cli/ingest/tables.ts';
 import { blocksOf, readPage } from '../docs/support/markdown.ts';
@@ -130,6 +131,8 @@ test.skipIf(noPostgres !== null)(
       ],
     };
     await table.write([{ id: 4, ...added, raw: '\\x41', raws: ['é'] }], pool);
+    for (const grid of ['[[[1,2],[3,4]],[5,6]]', '[[[1]],[null]]', '[[1],[[2]]]', '[1,[2]]', '[[],[]]'])
+      await expect(table.write([{ id: 5, grid: JSON.parse(grid) }], pool)).rejects.toThrow('differ in length or depth');
     await table.close();
     expect(
       (await pool.query('SELECT note, notes, docs, raw, raws, grid FROM "Logs".events WHERE id = 4')).rows,
@@ -253,4 +256,9 @@ test('the settings of the documentation are valid, and wrong ones are refused wi
   const layout = { table: 'none', columns: null, isCsv: false };
   await expect(openTable(`sqlite:${await file('empty.db', '')}`, layout)).rejects.toThrow('There is no table "none"');
   await expect(openTable('mysql://me:secret@host', layout)).rejects.toThrow('"mysql" is not sqlite:PATH');
+});
+
+test('a path finds a field with dots in its name at each depth', () => {
+  const rowOf = rowMaker({ table: 'pods', columns: { app: 'labels.k8s.io/app.name' }, isCsv: false }, ['app']);
+  expect(rowOf({ labels: { 'k8s.io/app': { name: 'shop' } } }).get('app')).toBe('shop');
 });

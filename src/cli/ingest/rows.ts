@@ -65,10 +65,14 @@ export function rowMaker({ table, columns }: Layout, known: readonly string[]): 
 /** Reads the field at a path. For `a.b`, a field named "a.b" takes precedence over the field `b` inside `a`. */
 function fieldAt(record: unknown, path: string): unknown {
   if (path === '.') return record;
-  const child = (value: unknown, name: string): unknown =>
-    isObject(value) && Object.hasOwn(value, name) ? value[name] : undefined;
-  const whole = child(record, path);
-  return whole === undefined ? path.split('.').reduce(child, record) : whole;
+  if (!isObject(record)) return undefined;
+  for (let end = path.length; end > 0; end = path.lastIndexOf('.', end - 1)) {
+    const name = path.slice(0, end);
+    if (!Object.hasOwn(record, name)) continue;
+    const field = end === path.length ? record[name] : fieldAt(record[name], path.slice(end + 1));
+    if (field !== undefined) return field;
+  }
+  return undefined;
 }
 
 /** Serializes a value as JSON. Numbers keep their original text. */

@@ -199,8 +199,8 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
   if (value === null || (isCsv && value === '' && column.category !== 'S')) return null;
   if (column.category === 'A' && Array.isArray(value)) {
     // In a column of type `json[]`, a nested array is one JSON element, not a further dimension.
-    const element = column.isJson ? { ...column, category: 'U' } : column;
-    return `{${value.map((item) => arrayElement(postgresValue(item, element, isCsv), Array.isArray(item) && !column.isJson))}}`;
+    if (column.isJson) return `{${value.map((item) => arrayElement(item === null ? null : jsonOf(item)))}}`;
+    return arrayLiteral(value, dimensionsOf(value), column, isCsv);
   }
   if (column.isJson && !(isCsv && typeof value === 'string')) return jsonOf(value);
   // pg sends bytes in binary form, so a column of another type would take them as its internal representation.
@@ -212,13 +212,27 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
   return Buffer.from(text);
 }
 
+/** The lengths of an array, of its first element, and so on. */
+const dimensionsOf = (value: unknown): number[] =>
+  Array.isArray(value) ? [value.length, ...dimensionsOf(value[0])] : [];
+
+/** Checks the shape itself, because PostgreSQL before 17 reads some uneven arrays as other arrays, without an error. */
+function arrayLiteral(value: unknown, [length, ...inner]: readonly number[], column: Column, isCsv: boolean): string {
+  if (length === undefined && !Array.isArray(value)) return arrayElement(postgresValue(value, column, isCsv));
+  if (!Array.isArray(value) || value.length !== length || inner.includes(0)) {
+    throw new UnrecoverableError(
+      `the inner arrays for the column ${show(column.name)} are empty, or differ in length or depth; use the type jsonb`,
+    );
+  }
+  return `{${value.map((item) => arrayLiteral(item, inner, column, isCsv))}}`;
+}
+
 /** The length of the pieces in which a text is escaped. pg escapes it whole, and millions of matches exhaust the heap. */
 const ESCAPED_CHARACTERS = 65_536;
 
 /** Writes a result of `postgresValue` as an element of an array literal. */
-function arrayElement(value: unknown, isDimension: boolean): string {
+function arrayElement(value: unknown): string {
   if (value === null) return 'NULL';
-  if (isDimension) return String(value);
   const text = value instanceof Uint8Array ? `\\x${Buffer.from(value).toString('hex')}` : String(value);
   const pieces: string[] = [];
   for (let at = 0; at < text.length; at += ESCAPED_CHARACTERS) {
