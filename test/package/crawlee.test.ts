@@ -161,7 +161,7 @@ test('a queue from first to last, with the names of Crawlee 3 and 4', async () =
      const { addedRequests, requestsOverLimit } = await queue.addRequestsBatched(['a', 'e', 'f'].map(url), { maxNewRequests: 1 });
      said.push(addedRequests.map(({ wasAlreadyPresent }) => wasAlreadyPresent), requestsOverLimit);
      await queue.purge();
-     await queue.addRequest({ url: url('a') });
+     await queue.addRequests([{ url: url('h'), handledAt: new Date().toISOString() }, url('a')]);
      said.push(await rest());
      await queue.setCrawlDelay(url('a'), 0.1);
      await queue.recordDomainDelay(url('a'), 60_000);

@@ -138,6 +138,11 @@ export class EbbmarkRequestManager {
       await this.#leases.settle({ nack: [{ leaseId: task.leaseId, dead: true, reason }] });
       return this.fetchNextRequest();
     }
+    // As in Crawlee's own queue, a request that was added with `handledAt` only blocks its key.
+    if (request.handledAt) {
+      await this.#leases.settle({ ack: [{ leaseId: task.leaseId }] });
+      return this.fetchNextRequest();
+    }
     request.id = task.id;
     const deadline = performance.now() + 1000 * this.requestLockSecs + this.internalTimeoutMillis;
     this.#leases.active.set(task.id, { ...task, request, deadline });
