@@ -105,6 +105,8 @@ def hold(word):
 @signals.task_received.connect
 def received(request, **_):
     Path(f"{request.id}.received").touch()
+    accept = request.on_accepted
+    request.on_accepted = lambda *arguments: (accept(*arguments), Path(f"{request.id}.accepted").touch())
 """
 
 
@@ -333,7 +335,7 @@ def test_a_replaced_process_of_the_pool_outlasts_a_warm_shutdown_but_not_its_wor
     publish(f"work.apply_async([1], queue='{topic}')", f"hang.apply_async([2], queue='{topic}')")
     options = ("--concurrency", "1", "--max-tasks-per-child", "1", "--loglevel", "debug", "--logfile", "log")
     with working("tasks", topic, *options) as worker:
-        eventually(lambda: len(notes()) == 2)
+        eventually(lambda: len(notes()) == 2 and len(list(Path().glob("*.accepted"))) == 2)
         if is_warm:
             worker.terminate()
             eventually(lambda: "Stopping Pool" in Path("log").read_text())
@@ -343,6 +345,15 @@ def test_a_replaced_process_of_the_pool_outlasts_a_warm_shutdown_but_not_its_wor
         else:
             worker.kill()
             eventually(lambda: not is_running(notes()[1][1]))
+
+
+def test_a_worker_goes_on_after_an_idle_process_of_its_pool_is_killed(server: Server, topic: str) -> None:
+    publish(f"work.apply_async([1], queue='{topic}')")
+    with working("tasks", topic, "--concurrency", "1"):
+        eventually(lambda: server.tasks(topic)[0]["state"] == "done")
+        os.kill(notes()[0][1], signal.SIGKILL)
+        publish(f"work.apply_async([2], queue='{topic}')")
+        eventually(lambda: len(notes()) == 2)
 
 
 def test_a_wait_ends_also_if_a_signal_handler_outlasts_its_timeout() -> None:
@@ -492,7 +503,7 @@ def test_protocol_1_is_refused(server: Server, topic: str) -> None:
         "work | group(work, work) | work",
     ],
 )
-@pytest.mark.parametrize("options", [{}, {"serializer": "pickle", "compression": "gzip"}])
+@pytest.mark.parametrize("options", [{}, {"serializer": "pickle", "compression": "gzip"}, {"task_id": "same"}])
 def test_a_group_with_a_message_id_stores_each_of_its_tasks_once(
     server: Server, topic: str, member: str, options: dict[str, str]
 ) -> None:
@@ -503,6 +514,16 @@ def test_a_group_with_a_message_id_stores_each_of_its_tasks_once(
             members = [eval(member, {"work": app.signature("work"), "group": celery.group}) for _ in range(3)]
             celery.group(members, app=app).apply_async(queue=topic, message_id="batch", **options)
     assert len(server.tasks(topic)) == (6 if member.startswith("group") else 3)
+
+
+def test_a_frozen_group_and_members_with_ids_of_their_own_are_stored_once(server: Server, topic: str) -> None:
+    publish(
+        f"import celery; app.conf.task_default_queue = '{topic}'",
+        "frozen = celery.group(work.s(1), work.s(2)); frozen.freeze()",
+        "for _ in range(2): frozen.apply_async(message_id='frozen')",
+        "celery.group([work.s(3).set(message_id='own') for _ in range(2)]).delay()",
+    )
+    assert len(server.tasks(topic)) == 3
 
 
 def test_a_chord_with_a_message_id_is_refused(server: Server, topic: str) -> None:
@@ -562,13 +583,19 @@ def test_a_result_that_nobody_reads_expires(server: Server, topic: str) -> None:
     eventually(lambda: [task["state"] for task in server.tasks(replies)] == ["expired"])
 
 
-def test_a_celery_that_defers_acknowledgements_does_not_pause_between_tasks(topic: str) -> None:
-    # As in Celery 5.4 to 5.6. With a pause of two seconds after each task, the wait would time out.
-    deferring = "from celery.worker.consumer import Consumer\nConsumer.call_soon_ack = Consumer.call_soon"
-    count = int(PATIENCE / 2) + 5
+@pytest.mark.parametrize("pool", ["threads", "gevent"])
+def test_a_celery_that_defers_acknowledgements_does_not_pause_between_tasks(topic: str, pool: str) -> None:
+    # As in Celery 5.4 to 5.6. With a pause of a second after each task, the wait would time out.
+    deferring = """
+from celery.worker.consumer import Consumer
+from kombu.asynchronous.hub import _Waker
+Consumer.call_soon_ack = Consumer.call_soon
+_Waker.wake = lambda _: None
+"""
+    count = int(PATIENCE) + 5
     publish(f"for n in range({count}): work.apply_async([n], queue='{topic}')")
     Path("tasks.py").write_text(TASKS + deferring)
-    with working("tasks", topic, "--concurrency", "1"):
+    with working("tasks", topic, "--concurrency", "1", "--pool", pool):
         eventually(lambda: len(notes()) == count)
 
 

@@ -4,7 +4,6 @@
 
 from __future__ import annotations
 
-import queue
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -61,6 +60,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def __init__(self, connection: Transport, **arguments: Any) -> None:
         super().__init__(connection, **arguments)
         self._client = connection.ebbmark
+        self._announce = partial(connection.announce, self)
         self._consumers_by_queue: dict[str, Callable[[Any], object]] = {}
         self._unacknowledged: set[str] = set()
         """Queues whose consumers want no acknowledgements."""
@@ -72,7 +72,6 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return self._client._use()
 
     def forget_leases(self) -> None:
-        self._arrived: queue.Queue[Channel] = self.connection.arrived
         self._changing = Lock()
         """Celery acknowledges on other threads than it receives."""
         self._leasing: Leasing | None = None
@@ -144,7 +143,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def basic_qos(self, *arguments: Any, **options: Any) -> None:
         super().basic_qos(*arguments, **options)
-        self._take()
+        self.take()
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
         leasing = self.connection.ebbmark.subscriber(queue, lease_time=self.connection.lease_time)._use()
@@ -164,7 +163,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         with self._receiving:
             self._waiters += 1
         try:
-            self._take(is_waiting=True)
+            self.take(is_waiting=True)
             yield
         finally:
             with self._receiving:
@@ -186,7 +185,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                     self._arrive()
                 self._stop_taking()
 
-    def _take(self, is_waiting: bool = False) -> None:
+    def take(self, is_waiting: bool = False) -> None:
         """Asks for as many messages as the consumers may have now."""
         with self._changing:
             if self.closed or not self._active_queues or (self._consumes_results and not is_waiting):
@@ -205,7 +204,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         for taker in takers:
             taker.add_done_callback(partial(self._took, leasing))
         # Together, so that one call leases for all of them.
-        self._core.engine.submit(lambda: [leasing.take(taker) for taker in takers])
+        if takers:
+            self._core.engine.submit(lambda: [leasing.take(taker) for taker in takers])
 
     def deliver(self) -> None:
         """Calls the consumers of the messages that are here, as the users of kombu expect.
@@ -217,7 +217,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 self._deliver_next()
         finally:
             if self._ready:
-                self._arrived.put(self)
+                self._announce()
 
     def _deliver_next(self) -> None:
         try:
@@ -319,7 +319,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if self.closed:
             self._give_back()
         else:
-            self._arrived.put(self)
+            self._announce()
 
     # ── settling ────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -333,7 +333,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             elif not leased[1].signal.aborted:
                 self._settle(leased, "ack")
         self.qos.ack(delivery_tag)
-        self._take()
+        self.take()
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         """With `requeue`, the message comes back at once, and the attempt counts. Else it is a dead letter."""
@@ -345,7 +345,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             is_peek = requeue and message.is_polled
             fields = message.failure + (encode_fields(delayMs=0) if requeue else encode_fields(dead=True))
             wait_for(self._settle(leased, "release") if is_peek else self._settle(leased, "nack", fields))
-        self._take()
+        self.take()
 
     def _restore(self, message: Any) -> None:
         """Gives back a message that was not worked on."""

@@ -1,27 +1,23 @@
 """Chooses the message id of a task. Celery copies the options of a group to all its tasks, which are no duplicates.
 
 Celery's `group_index` cannot tell them apart: it restarts in a nested group, and the first task of a chain has none.
-But one thread publishes the tasks of a group in a fixed order, so their number in that order can.
+But one call publishes the tasks of a group in a fixed order, so their number in that order can. No field of a message
+names that call, since a caller can repeat the group's id and the tasks' ids. So this module finds it on the stack.
 """
 # kombu has no types.
 # pyright: basic
 
 from __future__ import annotations
 
-from contextvars import ContextVar
-from typing import Any, NamedTuple
+import sys
+from traceback import walk_stack
+from typing import Any
+from weakref import WeakKeyDictionary
 
 from kombu.serialization import loads
 
-
-class _Member(NamedTuple):
-    group: str
-    message_id: str
-    task_id: str
-    number: int
-
-
-_latest: ContextVar[_Member | None] = ContextVar("latest_member", default=None)
+_numbers: WeakKeyDictionary[object, dict[str, int]] = WeakKeyDictionary()
+"""For each running publish of a group, the numbers of its tasks by their ids. Kombu repeats a task after an error."""
 
 
 def message_id_of(fields: dict[str, Any], channel: Any) -> str | None:
@@ -35,18 +31,24 @@ def message_id_of(fields: dict[str, Any], channel: Any) -> str | None:
             raise _refusal_in_chord(inherited)
     if id is None or "task" not in headers:
         return id
-    last = _last_options(_body_of(fields, channel))
-    if last.get("chord"):
+    if _last_options(_body_of(fields, channel)).get("chord"):
         raise _refusal_in_chord(id)
-    group = headers.get("group") or last.get("group_id")
-    if group is None:
+    if (publish := _group_publish_with(id)) is None:
         return id
-    latest, number = _latest.get(), 0
-    if latest is not None and (latest.group, latest.message_id) == (group, id):
-        # Kombu repeats a publish after an error, with the same task id.
-        number = latest.number if latest.task_id == headers["id"] else latest.number + 1
-    _latest.set(_Member(group, id, headers["id"], number))
+    numbers = _numbers.setdefault(publish, {})
+    number = numbers.setdefault(headers["id"], len(numbers))
     return f"{id}:group-member-{number}" if number else id
+
+
+def _group_publish_with(id: str) -> object | None:
+    """An object that lives as long as the outermost running `group.apply_async` that has this message id."""
+    canvas = sys.modules.get("celery.canvas")
+    if canvas is None:
+        return None
+    frames = [frame for frame, _ in walk_stack(sys._getframe()) if frame.f_globals is vars(canvas)]
+    calls = [frame.f_locals for frame in reversed(frames) if frame.f_code.co_name == "apply_async"]
+    groups = [call for call in calls if isinstance(call["self"], canvas.group)]
+    return next((call["tasks"] for call in groups if call["options"].get("message_id") == id), None)
 
 
 def _refusal_in_chord(id: str) -> ValueError:
@@ -62,7 +64,7 @@ def _body_of(fields: dict[str, Any], channel: Any) -> Any:
 
 
 def _last_options(body: Any) -> Any:
-    """The options of the last task in a message's chain. Only that task knows the group or the chord of the chain."""
+    """The options of the last task in a message's chain. Only that task knows the chord of the chain."""
     embedded = body[2] or {}
     if not embedded.get("chain"):
         return embedded

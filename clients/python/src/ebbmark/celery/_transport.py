@@ -22,13 +22,11 @@ from .._errors import ClientClosedError, EbbmarkError, QueueError, ServerUnreach
 from .._log import log
 from ._attempts import follow_attempts
 from ._channel import Channel
+from ._event_loop import ACK_POLL_SECONDS, EventLoopReader
 from ._messages import is_in_worker
-from ._pool import protect_pool
 from ._revocations import DEFAULT_TOPIC, Revocations
 
 _END_SECONDS = 10.0
-_ACK_POLL_SECONDS = 0.02
-"""Celery 5.4 to 5.6 acknowledges only between two calls of `drain_events`, each of which may wait two seconds."""
 
 
 class Transport(virtual.Transport):  # type: ignore[misc]
@@ -38,6 +36,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     can_parse_url = True
     driver_type = "ebbmark"
     driver_name = "ebbmark"
+    implements = virtual.Transport.implements.extend(asynchronous=True)
     connection_errors = (*virtual.Transport.connection_errors, ServerUnreachableError, ClientClosedError)
     channel_errors = (*virtual.Transport.channel_errors, QueueError)
 
@@ -47,10 +46,10 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         # Not `SimpleQueue`: its `get` waits for ever if a signal handler, such as Celery's, outlasts the timeout.
         self.arrived: queue.Queue[Channel] = queue.Queue()
         """Channels that have messages to deliver."""
+        self.event_loop: EventLoopReader | None = None
         self.ebbmark: Client
         self.revocations: Revocations
         _transports.add(self)
-        protect_pool()
         follow_attempts()
 
     def establish_connection(self) -> Any:
@@ -63,7 +62,23 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         wait_for(core.engine.start(core.request("GET", "/v1/topics?limit=1")))
         return super().establish_connection()
 
+    def register_with_event_loop(self, connection: Any, loop: Any) -> None:
+        self._leave_event_loop()
+        self.event_loop = EventLoopReader(self, loop)
+
+    def _leave_event_loop(self) -> None:
+        reader, self.event_loop = self.event_loop, None
+        if reader is not None:
+            reader.close()
+
+    def announce(self, channel: Channel) -> None:
+        """Reports that a channel has messages to deliver. Any thread may call this."""
+        self.arrived.put(channel)
+        if reader := self.event_loop:
+            reader.wake()
+
     def close_connection(self, connection: Any) -> None:
+        self._leave_event_loop()
         super().close_connection(connection)
         try:
             self.ebbmark.drain(timeout=_END_SECONDS)
@@ -76,7 +91,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             for channel in self.channels or ():
                 stack.enter_context(channel.receiving())
                 if channel.has_unsettled and timeout is not None and is_in_worker():
-                    timeout = min(timeout, _ACK_POLL_SECONDS)
+                    timeout = min(timeout, ACK_POLL_SECONDS)
             try:
                 self.arrived.get(timeout=timeout).deliver()
             except queue.Empty:
@@ -98,6 +113,7 @@ def _leave_leases_to_parent() -> None:
     """A forked process keeps kombu's connections, for example under `gunicorn --preload`."""
     for transport in _transports:
         transport.arrived = queue.Queue()
+        transport.event_loop = None
         for channel in transport.channels or ():
             channel.forget_leases()
 

@@ -1,0 +1,65 @@
+"""Delivers messages in the event loop of a Celery worker.
+
+Only with an event loop does Celery give each process of its prefork pool a pipe of its own. Otherwise they share a
+lock, and a process that is killed while it holds the lock stops all others.
+"""
+# kombu has no types.
+# pyright: basic
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from ._transport import Transport
+
+ACK_POLL_SECONDS = 0.02
+"""Celery 5.4 to 5.6 sends the acknowledgements of other threads only between two waits, each of a second or two."""
+
+
+class EventLoopReader:
+    """Connects a transport to kombu's `Hub`, until `close`."""
+
+    def __init__(self, transport: Transport, hub: Any) -> None:
+        self._transport = transport
+        self._hub = hub
+        self._has_timer = False
+        self._reader, self._writer = socket.socketpair()
+        self._writer.setblocking(False)
+        hub.add_reader(self._reader, self._deliver)
+        hub.on_tick.add(self._take)
+
+    def wake(self) -> None:
+        """Makes the loop deliver a message. Any thread may call this."""
+        # A full socket is readable already, and a closed one has no reader.
+        with suppress(OSError):
+            self._writer.send(b"\0")
+
+    def close(self) -> None:
+        self._hub.on_tick.discard(self._take)
+        self._hub.remove(self._reader)
+        self._reader.close()
+        self._writer.close()
+
+    def _take(self) -> None:
+        for channel in self._transport.channels or ():
+            channel.take()
+
+    def _deliver(self) -> None:
+        self._reader.recv(4096)
+        arrived = self._transport.arrived
+        try:
+            # The hub ignores `Empty`.
+            arrived.get_nowait().deliver()
+        finally:
+            if not arrived.empty():
+                self.wake()
+        if not self._has_timer:
+            self._poll_acks()
+
+    def _poll_acks(self) -> None:
+        self._has_timer = any(channel.has_unsettled for channel in self._transport.channels or ())
+        if self._has_timer:
+            self._hub.call_later(ACK_POLL_SECONDS, self._poll_acks)
