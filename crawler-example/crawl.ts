@@ -77,7 +77,6 @@ async function main(seeds: readonly string[], flags: Flags): Promise<void> {
 function faultOf(results: Results, row: PageRow | undefined): string | null | undefined {
   if (!row?.status) return row?.error;
   if (row.status < 300) return null;
-  if (row.status >= 400) return `status ${row.status}`;
   if (row.error !== null) return row.error;
   const faults = results.startPages().map((target) => faultOf(results, target));
   return faults.every(Boolean) ? faults[0] : null;

@@ -5,8 +5,8 @@
 import { Client, QueueError, type Task, UnrecoverableError } from '../src/client/index.ts';
 import type { Queue } from '../src/index.ts';
 import { type Get, PageError } from './fetch.ts';
-import { loopError, reopenLoops } from './loops.ts';
-import type { Results } from './results.ts';
+import { loopError, reopenSources } from './redirects.ts';
+import { REOPENED, type Results } from './results.ts';
 import { fetchRobots, parseRobots, type RobotsRules } from './robots.ts';
 import { type Link, leadsFurther, Scope, type ScopeOptions, topicOf } from './scope.ts';
 import { type PageHook, visit } from './visit.ts';
@@ -104,6 +104,7 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     }
     if (subscriber.draining) return task.release();
 
+    if (row?.error && row.error !== REOPENED) await reopenSources(queue, results, url);
     if (++fetches >= maxPages) subscriber.startDraining();
     const page = await visit(link, get, options.onPage, task.signal);
     // First the links, then the page, then the acknowledgement. A crash in between repeats the task and loses nothing.
@@ -132,6 +133,7 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
 
   async function work(task: Task): Promise<void> {
     const link = task.payload as Link;
+    if (!URL.canParse(link?.url) || !Array.isArray(link.via)) throw new UnrecoverableError('the payload is no link');
     try {
       await crawlPage(task, link).catch((error) => fail(task, link, error));
     } catch (error) {
@@ -147,7 +149,6 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     if (options.retryFailed || options.seeds.every((url) => results.find(url)?.error)) {
       // A host that has banned the crawler has also refused robots.txt.
       results.forgetRobots();
-      await reopenLoops(queue, results);
       await queue.redrive(ALL_HOSTS);
     }
     await Promise.all(scope.seeds.map(add));

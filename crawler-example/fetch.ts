@@ -79,7 +79,7 @@ export function newGet({ contact, allowPrivate, timeoutMs = 60_000, maxBytes: li
     try {
       const { statusCode: status, headers: raw, body } = await request(url, { dispatcher, headers: sent, signal });
       const headers = trimmed(raw);
-      const hasContent = status < 300 && headers['content-length'] !== '0';
+      const hasContent = status < 300 && status !== 204 && headers['content-length'] !== '0';
       if (!hasContent) await body.dump();
       if (status >= 500 || status === 429 || status === 408) {
         const waitMs = parseRetryAfter(String(headers['retry-after']), Date.now());

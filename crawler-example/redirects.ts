@@ -1,6 +1,6 @@
 /**
- * Loops of redirects. The queue drops the last redirect of a loop as a duplicate, so its pages would be missing without a
- * failure. The page that closes the loop therefore fails.
+ * Redirects that lead nowhere. A page that redirects counts as done, and the queue drops a known target as a duplicate.
+ * So pages would be missing without a failure if they redirect in a loop, or to a maintenance page during an outage.
  */
 import type { Queue } from '../src/index.ts';
 import type { Results } from './results.ts';
@@ -15,14 +15,10 @@ export function loopError(results: Results, { url, via }: Link, location: string
   return results.redirectsOf(location).some(leadsBack) ? LOOP : null;
 }
 
-/** Enqueues the other pages of each loop again, because the site may have mended any of them. Call this before a redrive. */
-export async function reopenLoops(queue: Queue, results: Results): Promise<void> {
-  for (const failed of results.failedWith(LOOP)) {
-    const rows = results.redirectsOf(failed).flatMap((url) => results.find(url) ?? []);
-    for (const { url } of rows.filter(({ error }) => error === null)) {
-      const { payload } = await queue.taskByMessageId(topicOf(url), url);
-      await queue.enqueue(topicOf(url), [{ payload, messageId: url, onDuplicate: 'again' }]);
-    }
-    for (const { url, depth } of rows) results.save({ url, depth, error: 'waits for a retry' });
+/** Enqueues the pages again whose redirects lead to a failed page. Call this before each retry of that page. */
+export async function reopenSources(queue: Queue, results: Results, failed: string): Promise<void> {
+  for (const url of results.markSourcesOf(failed)) {
+    const { payload } = await queue.taskByMessageId(topicOf(url), url);
+    await queue.enqueue(topicOf(url), [{ payload, messageId: url, onDuplicate: 'again' }]);
   }
 }

@@ -25,6 +25,8 @@ export interface DeferredLink {
   readonly depth: number;
 }
 
+/** The error of a page whose redirect has led to a failed page. */
+export const REOPENED = 'waits for a retry';
 /** RFC 9309 §2.4. */
 const ROBOTS_KEPT_MS = 24 * 3_600_000;
 
@@ -43,6 +45,7 @@ export class Results {
       PRAGMA synchronous = FULL;
       CREATE TABLE IF NOT EXISTS pages (
         url TEXT PRIMARY KEY, depth INT, status INT, title TEXT, bytes INT, location TEXT, error TEXT, warcOffset INT);
+      CREATE INDEX IF NOT EXISTS pages_location ON pages (location) WHERE location NOT NULL;
       CREATE TABLE IF NOT EXISTS robots (origin TEXT PRIMARY KEY, text TEXT, expiresAt INT);
       CREATE TABLE IF NOT EXISTS deferred (host TEXT, url TEXT, depth INT, PRIMARY KEY (host, url));
       CREATE TABLE IF NOT EXISTS archive AS SELECT ${fstatSync(this.#archive).size} AS bytes`);
@@ -53,15 +56,22 @@ export class Results {
     return this.#db.prepare<string, PageRow>('SELECT * FROM pages WHERE url = ?').get(url);
   }
 
-  /** A URL, and the URLs to which its stored redirects lead. */
+  /** A URL, and the URLs to which its stored redirects lead. A reopened redirect no longer counts. */
   redirectsOf(url: string | null): readonly string[] {
     const urls = new Set<string>();
-    for (let next = url; next !== null && !urls.has(next); next = this.find(next)?.location ?? null) urls.add(next);
+    for (let next = url; next !== null && !urls.has(next); ) {
+      urls.add(next);
+      const row = this.find(next);
+      next = row?.error === REOPENED ? null : (row?.location ?? null);
+    }
     return [...urls];
   }
 
-  failedWith(error: string): readonly string[] {
-    return this.#db.prepare<string, string>('SELECT url FROM pages WHERE error = ?').pluck().all(error);
+  /** Marks the pages as `REOPENED` whose redirects lead to a URL, also over several hops. @returns their URLs */
+  markSourcesOf(url: string): readonly string[] {
+    const sql = `WITH RECURSIVE chain (url) AS (SELECT :url UNION SELECT p.url FROM pages p JOIN chain c ON p.location = c.url)
+      UPDATE pages SET error = :error WHERE url IN chain AND url != :url AND coalesce(error, :error) = :error RETURNING url`;
+    return this.#db.prepare<object, string>(sql).pluck().all({ url, error: REOPENED });
   }
 
   /** The start pages at which redirects have ended. */

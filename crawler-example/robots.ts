@@ -98,7 +98,9 @@ export async function fetchRobots(get: Get, origin: string, signal?: AbortSignal
     for (let hop = 0; hop < REDIRECTS && answer.location !== null; hop++) {
       answer = await get(answer.location, { maxBytes: BYTES, signal });
     }
-    return answer.body.toString();
+    const text = answer.body.toString();
+    // A cut rule would cover more paths than the whole one.
+    return answer.isTruncated ? text.slice(0, Math.max(text.lastIndexOf('\n'), text.lastIndexOf('\r'), 0)) : text;
   } catch (error) {
     if (!(error instanceof PageError)) throw error;
     throw new PageError(`robots.txt: ${error.message}`, error.remedy, error.retryAfterMs);

@@ -25,7 +25,8 @@ const MISSING = [404, 410];
 export async function visit(link: Link, get: Get, onPage: PageHook | undefined, lost: AbortSignal): Promise<Page> {
   const { url, namedBy } = link;
   const answer = await get(url, { signal: lost });
-  if (answer.status >= 400 && !MISSING.includes(answer.status)) throw new PageError(`status ${answer.status}`, 'none');
+  const isMissing = MISSING.includes(answer.status) && link.depth > 0;
+  if (answer.status >= 400 && !isMissing) throw new PageError(`status ${answer.status}`, 'none');
   if (answer.status === 206) throw new PageError('status 206, a part of the page', 'retry');
   if (answer.status >= 300 && answer.status < 400 && !hasTarget(answer)) {
     throw new PageError(`status ${answer.status} without a valid Location`, 'none');

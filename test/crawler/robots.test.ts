@@ -99,8 +99,9 @@ describe('fetchRobots', () => {
     expect(await fetchRobots(get, origin)).toBe('');
   });
 
-  it('reads the first 500 KiB', async () => {
-    const { origin } = await serve((_, r) => send(r, { body: '#'.repeat(600 * 1024) }));
-    expect(await fetchRobots(get, origin)).toHaveLength(500 * 1024);
+  it('reads the whole lines of the first 500 KiB', async () => {
+    const whole = '#'.repeat(500 * 1024 - 12);
+    const { origin } = await serve((_, r) => send(r, { body: `${whole}\nDisallow: /private` }));
+    expect(await fetchRobots(get, origin)).toHaveLength(whole.length);
   });
 });

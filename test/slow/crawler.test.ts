@@ -123,6 +123,24 @@ describe('a crawl', () => {
     expect(await run()).toEqual({ '/': 200, '/%D0%BF': 302, '/%d0%bf': 200, '/a': 404 });
   });
 
+  it.each([moved('/'), { status: 503 }])(
+    'fetches pages again that an outage has redirected: %#',
+    async (afterwards) => {
+      const isDown = (): boolean => web.count('/maintenance') < 2;
+      const page = () => (isDown() ? moved('/hop') : links());
+      const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
+        site({
+          '/': links('/1', '/2'),
+          '/1': page,
+          '/2': page,
+          '/hop': moved('/maintenance'),
+          '/maintenance': () => (isDown() ? { status: 503 } : afterwards),
+        }),
+      );
+      expect(await web.run()).toMatchObject({ '/1': 200, '/2': 200, '/hop': 302 });
+    },
+  );
+
   it('tries a start page again that robots.txt has forbidden', async () => {
     let body = 'User-agent: *\nDisallow: /';
     const { run } = await newCrawl(site({ '/robots.txt': () => ({ body }), '/': links() }));
