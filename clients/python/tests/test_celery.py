@@ -356,6 +356,23 @@ def test_a_worker_goes_on_after_an_idle_process_of_its_pool_is_killed(server: Se
         eventually(lambda: len(notes()) == 2)
 
 
+def test_a_failed_look_up_of_a_revocation_causes_no_reconnect(server: Server, topic: str) -> None:
+    failing_once = """
+from ebbmark import ServerUnreachableError
+from ebbmark.celery._revocations import Revocations
+def fail(*_):
+    Revocations._has = has
+    raise ServerUnreachableError.__new__(ServerUnreachableError)
+has, Revocations._has = Revocations._has, fail
+"""
+    publish(f"work.apply_async([1], queue='{topic}')")
+    Path("tasks.py").write_text(TASKS + failing_once)
+    with working("tasks", topic, "--pool", "solo", "--loglevel", "info", "--logfile", "log"):
+        eventually(notes)
+    log = Path("log").read_text()
+    assert ("gave it back" in log, log.count("Connected to")) == (True, 1)
+
+
 def test_a_wait_ends_also_if_a_signal_handler_outlasts_its_timeout() -> None:
     publish(
         "import contextlib, signal",

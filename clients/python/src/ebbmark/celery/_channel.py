@@ -256,11 +256,14 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if not is_in_worker():
             consumer(message)
             return
-        self.connection.revocations.apply(message)
         try:
+            self.connection.revocations.apply(message)
             consumer(message)
-        except self.connection.connection_errors:
-            raise
+        except self.connection.connection_errors as error:
+            # Celery would reconnect. Before 5.7, it then forgets its time limits, and which processes are busy.
+            log.warning("failed to pass a task to Celery, and gave it back: %s", error)
+            self._restore(message)
+            self.qos.ack(message.delivery_tag)
         except Exception as error:
             # The error would end this worker, and then each other one.
             self._fail(message, error)
