@@ -5,8 +5,8 @@
 import { Client, QueueError, type Task, UnrecoverableError } from '../src/client/index.ts';
 import type { Queue } from '../src/index.ts';
 import { type Get, PageError } from './fetch.ts';
-import { loopError, reopenSources } from './redirects.ts';
-import { REOPENED, type Results } from './results.ts';
+import { loopError, reopenSources, reopenTemporary } from './redirects.ts';
+import { FORBIDDEN, REOPENED, type Results } from './results.ts';
 import { fetchRobots, parseRobots, type RobotsRules } from './robots.ts';
 import { type Link, leadsFurther, Scope, type ScopeOptions, topicOf } from './scope.ts';
 import { type PageHook, visit } from './visit.ts';
@@ -29,7 +29,6 @@ export interface CrawlOptions extends ScopeOptions {
 }
 
 export const ALL_HOSTS = 'crawl/*';
-const FORBIDDEN = 'forbidden by robots.txt';
 const MAX_HOPS = 10;
 /** The attempts at a page that fails while its host is up. */
 const PAGE_ATTEMPTS = 5;
@@ -56,7 +55,8 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
 
   async function add(link: Link): Promise<void> {
     const topic = topicOf(link.url);
-    const common = { messageId: link.url, priority: Math.max(0, 9 - link.depth) };
+    // The target of a redirect comes first, so that the crawler notices a maintenance page while it fails.
+    const common = { messageId: link.url, priority: link.via.length > 0 ? 9 : Math.max(0, 9 - link.depth) };
     const { deduplicated } = await publisher.publish(topic, link, common);
     if (!deduplicated || (options.maxDepth === undefined && !link.namedBy && link.depth > 0)) return;
     // A retry or a slow host can reveal the shortest path last, or that a linked feed is a sitemap.
@@ -145,6 +145,14 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     }
   }
 
+  /** @returns false if the crawl stops first */
+  async function untilDrained(): Promise<boolean> {
+    while (!fatal && !subscriber.draining && !options.signal?.aborted) {
+      if ((await queue.drained(ALL_HOSTS, { timeoutMs: 1_000 })) && !(await scope.addDeferred(add))) return true;
+    }
+    return false;
+  }
+
   try {
     if (options.retryFailed || options.seeds.every((url) => results.find(url)?.error)) {
       // A host that has banned the crawler has also refused robots.txt.
@@ -154,8 +162,9 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     await Promise.all(scope.seeds.map(add));
     subscriber.run(work, { concurrency }).catch((error) => (fatal ??= error));
     options.signal?.addEventListener('abort', () => subscriber.startDraining());
-    while (!fatal && !subscriber.draining && !options.signal?.aborted) {
-      if ((await queue.drained(ALL_HOSTS, { timeoutMs: 1_000 })) && !(await scope.addDeferred(add))) break;
+    if (await untilDrained()) {
+      await reopenTemporary(queue, results);
+      await untilDrained();
     }
     await subscriber.drain();
     if (fatal) throw fatal;

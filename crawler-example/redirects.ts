@@ -16,8 +16,18 @@ export function loopError(results: Results, { url, via }: Link, location: string
 }
 
 /** Enqueues the pages again whose redirects lead to a failed page. Call this before each retry of that page. */
-export async function reopenSources(queue: Queue, results: Results, failed: string): Promise<void> {
-  for (const url of results.markSourcesOf(failed)) {
+export const reopenSources = (queue: Queue, results: Results, failed: string): Promise<void> =>
+  enqueueAgain(queue, results.markSourcesOf(failed));
+
+/**
+ * Enqueues the other pages with a temporary redirect again. Call this before the crawl ends: a maintenance page never
+ * fails if it is stored already, or forbidden.
+ */
+export const reopenTemporary = (queue: Queue, results: Results): Promise<void> =>
+  enqueueAgain(queue, results.markTemporaryRedirects());
+
+async function enqueueAgain(queue: Queue, urls: readonly string[]): Promise<void> {
+  for (const url of urls) {
     const { payload } = await queue.taskByMessageId(topicOf(url), url);
     await queue.enqueue(topicOf(url), [{ payload, messageId: url, onDuplicate: 'again' }]);
   }

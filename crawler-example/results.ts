@@ -25,7 +25,8 @@ export interface DeferredLink {
   readonly depth: number;
 }
 
-/** The error of a page whose redirect has led to a failed page. */
+export const FORBIDDEN = 'forbidden by robots.txt';
+/** The error of a page whose redirect may stem from an outage. */
 export const REOPENED = 'waits for a retry';
 /** RFC 9309 §2.4. */
 const ROBOTS_KEPT_MS = 24 * 3_600_000;
@@ -69,9 +70,22 @@ export class Results {
 
   /** Marks the pages as `REOPENED` whose redirects lead to a URL, also over several hops. @returns their URLs */
   markSourcesOf(url: string): readonly string[] {
-    const sql = `WITH RECURSIVE chain (url) AS (SELECT :url UNION SELECT p.url FROM pages p JOIN chain c ON p.location = c.url)
-      UPDATE pages SET error = :error WHERE url IN chain AND url != :url AND coalesce(error, :error) = :error RETURNING url`;
-    return this.#db.prepare<object, string>(sql).pluck().all({ url, error: REOPENED });
+    return this.#mark('SELECT :url', 'url IN chain AND url != :url', { url });
+  }
+
+  /** Marks the temporary redirects as `REOPENED`, unless they lead to a failed page. @returns their URLs */
+  markTemporaryRedirects(): readonly string[] {
+    const failed = 'SELECT url FROM pages WHERE error NOT IN (:reopened, :forbidden)';
+    const isTemporary = 'location NOT NULL AND status IN (302, 303, 307)';
+    return this.#mark(failed, `${isTemporary} AND url NOT IN chain`, { forbidden: FORBIDDEN });
+  }
+
+  /** In `condition`, the table `chain` has the URLs of the query `targets`, and those whose redirects lead to them. */
+  #mark(targets: string, condition: string, values: object): readonly string[] {
+    const sql = `WITH RECURSIVE chain (url) AS (${targets} UNION SELECT p.url FROM pages p JOIN chain c ON p.location = c.url)
+      UPDATE pages SET error = :reopened WHERE ${condition} AND coalesce(error, :reopened) = :reopened RETURNING url`;
+    const statement = this.#db.prepare<object, string>(sql).pluck();
+    return statement.all({ ...values, reopened: REOPENED });
   }
 
   /** The start pages at which redirects have ended. */

@@ -141,6 +141,19 @@ describe('a crawl', () => {
     },
   );
 
+  it.each(['', 'Disallow: /maintenance'])('fetches a temporary redirect again before it ends: %#', async (rule) => {
+    const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
+      site({
+        '/robots.txt': { body: `User-agent: *\n${rule}` },
+        '/': links('/maintenance', '/1', '/moved'),
+        '/1': () => (web.count('/1') > 1 ? links('/2') : moved('/maintenance')),
+        '/moved': moved('/'),
+      }),
+    );
+    expect(await web.run()).toMatchObject({ '/1': 200, '/2': 404, '/moved': 302 });
+    expect(web.count('/moved')).toBe(2);
+  });
+
   it('tries a start page again that robots.txt has forbidden', async () => {
     let body = 'User-agent: *\nDisallow: /';
     const { run } = await newCrawl(site({ '/robots.txt': () => ({ body }), '/': links() }));
