@@ -71,7 +71,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         if reader is not None:
             reader.close()
 
-    def announce(self, channel: Channel) -> None:
+    def announce(self, channel: Any) -> None:
         """Reports that a channel has messages to deliver. Any thread may call this."""
         self.arrived.put(channel)
         if reader := self.event_loop:
