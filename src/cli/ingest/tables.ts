@@ -198,9 +198,10 @@ interface Column {
 function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown {
   if (value === null || (isCsv && value === '' && column.category !== 'S')) return null;
   if (column.category === 'A' && Array.isArray(value)) {
+    if (!column.isJson) return arrayLiteral(value, dimensionsOf(value), column, isCsv);
     // In a column of type `json[]`, a nested array is one JSON element, not a further dimension.
-    if (column.isJson) return `{${value.map((item) => arrayElement(item === null ? null : jsonOf(item)))}}`;
-    return arrayLiteral(value, dimensionsOf(value), column, isCsv);
+    const element = { ...column, category: 'U' };
+    return `{${value.map((item) => arrayElement(postgresValue(item, element, isCsv)))}}`;
   }
   if (column.isJson && !(isCsv && typeof value === 'string')) return jsonOf(value);
   // pg sends bytes in binary form, so a column of another type would take them as its internal representation.
