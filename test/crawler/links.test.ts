@@ -149,7 +149,8 @@ describe('readLinks', () => {
     ['<meta name="robots" content="nofollow">', false, true],
     ['<meta name="ROBOTS" content="NONE">', true, true],
     ['<meta name="ebbmark-crawler" content="noindex">', true, false],
-    ['<meta name="robots" content="max-image-preview:none, max-snippet=none">', false, false],
+    ['<meta name="robots" content="max-image-preview:none, max-snippet:none">', false, false],
+    ['<meta name="robots" content="max-image-preview=none, max-snippet=none">', false, false],
     ['<meta name="otherbot" content="noindex,nofollow">', false, false],
   ])('%s', (html, noindex, nofollow) => {
     const page = parse(`${html}<title>t</title><a href="b"></a>`);
@@ -275,9 +276,16 @@ describe('readLinks', () => {
       expect(parse(html).links).toEqual([]);
     }
     // A parser with a stack of open elements would take minutes for these.
-    for (const tags of ['<b>'.repeat(500_000), '<b>'.repeat(5_000) + '</i>'.repeat(300_000), '<dd><p>'.repeat(9_000)]) {
+    for (const tags of [
+      '<b>'.repeat(500_000),
+      '<b>'.repeat(5_000) + '</i>'.repeat(1_000_000),
+      '<dd><p>'.repeat(9_000),
+    ]) {
       expect(parse(`${tags}<a href="x">`)).toMatchObject({ links: ['http://docs.test/a/x'], error: null });
     }
+    expect(parse(`<iframe srcdoc="${'<b>'.repeat(6_000)}<a href=x>"></iframe>`).links).toEqual([
+      'http://docs.test/a/x',
+    ]);
     expect(parse('<noframes>'.repeat(50_000)).error).toBeNull();
     const many = parse(Array.from({ length: 50_001 }, (_, i) => `<a href="${i}"></a>`).join(''));
     expect([many.links.length, many.error]).toEqual([50_000, 'more than 50000 links']);
