@@ -52,6 +52,17 @@ describe('Q6 a producer', () => {
     expect(await ready(world.queue)).toBe(0);
   });
 
+  test('gets the first answer again for a duplicate, also after its dedup window', async () => {
+    const { queue, lease } = await testQueue();
+    await queue.configure('t/0', { dedupWindowMs: 0 });
+    const tasks = [{ topic: 't/0', payload: 1, messageId: 'm' }];
+    await queue.enqueueMany(tasks);
+    const first = await queue.enqueueMany(tasks, at(0));
+    await ackAll(queue, await lease());
+    expect(await queue.enqueueMany(tasks, at(0))).toEqual(first);
+    expect(await ready(queue)).toBe(0);
+  });
+
   test.each(['refused', 'died before', 'died after'] as const)('stores a call once if the commit %s', async (fault) => {
     const server = await started();
     await server.queue.enqueueMany(spread(4), at(0));

@@ -109,7 +109,7 @@ export class Receipt {
   #stored: Stored | null = null;
   readonly #entries: Entry[] = [];
   #hasNewEntries = false;
-  #hasChangedTasks = false;
+  #hasAccepted = false;
 
   /** @throws CacheMiss */
   constructor(state: State, key: KeyOf<'producer'>, now: number) {
@@ -130,7 +130,7 @@ export class Receipt {
     if (this.#isNew(sequence)) {
       const result = enqueue();
       this.#hasNewEntries = true;
-      this.#hasChangedTasks ||= result.id !== null && (!result.deduplicated || result.replaced === true);
+      this.#hasAccepted ||= result.id !== null;
       this.#entries.push([sequence, checksum, outcomeOf(result)]);
       return { result, isRepeat: false };
     }
@@ -148,8 +148,9 @@ export class Receipt {
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(): void {
-    // A call that has changed no task does not create a receipt. Otherwise refused calls could fill the store (Q10).
-    if (!this.#hasNewEntries || (this.#row === null && !this.#hasChangedTasks)) return;
+    // Refusals alone create no receipt, so that they cannot fill the store (Q10). A duplicate does: its retry can come
+    // after the dedup window.
+    if (!this.#hasNewEntries || (this.#row === null && !this.#hasAccepted)) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {
       ...this.#key,
