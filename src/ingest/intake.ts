@@ -132,7 +132,9 @@ export class Intake {
   }
 
   async #contentsOf({ message }: Delivery): Promise<Contents> {
-    const { preprocess, filter, metrics } = this.#context;
+    const { preprocess, filter, metrics, name: pipeline, warnThrottled } = this.#context;
+    if (message.warning !== undefined)
+      warnThrottled({ pipeline, message: message.id, reason: message.warning }, 'received a flawed message');
     let contents: Contents;
     try {
       contents = await preprocess(message);

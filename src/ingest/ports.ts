@@ -23,6 +23,8 @@ export interface Message {
   readonly attempt: number;
   /** Strings that came with the payload, including the trace context. */
   readonly metadata: Readonly<Record<string, string>>;
+  /** A flaw that does not stop the message. The pipeline logs it. */
+  readonly warning?: string;
 }
 
 /**

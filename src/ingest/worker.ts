@@ -254,7 +254,7 @@ export class Worker<R, T> {
 
   /** Decides how to continue after the last batch of a read. */
   #after(work: ActiveInput<R>, filled: ReadBatch<R>, state: InputState, committed: Committed): void {
-    const { metrics, log, name } = this.#context;
+    const { metrics, log, name, warnThrottled } = this.#context;
     const fields = { pipeline: name, input: work.input.name };
     if (committed.is === 'given up') this.#end(work, { is: 'open', afterMs: 0 });
     else if (committed.is === 'overtaken') this.#dispatch(work, committed.standing);
@@ -262,6 +262,8 @@ export class Worker<R, T> {
     else if (committed.is === 'refused') this.#bisect(work, filled, committed.error);
     else if (state === 'done') {
       metrics.count('done');
+      // An error page of one line is a valid CSV header.
+      if (filled.steps.length === 0 && positionOf(work) === null) warnThrottled(fields, 'an input has no records');
       this.#end(work, { is: 'done' });
     } else if (state === 'dead') {
       metrics.count('dead');

@@ -28,6 +28,17 @@ describe.each(KINDS)('%s', (kind) => {
   });
 });
 
+test('an input without records is done, with a warning', async () => {
+  const { publish, pipeline: make, warnings } = await startWorld();
+  const pipeline = make({ messages: named, read: counting(0) });
+  await publish('empty');
+  const running = pipeline.run();
+  await eventually(() => hasCounted(pipeline, { done: 1, acknowledged: 1 }));
+  await pipeline.drain();
+  await running;
+  expect(warnings).toEqual([expect.stringContaining('an input has no records')]);
+});
+
 test('one bad record is found, and its input marked as dead before it; a redrive goes on there', async () => {
   const { texts, publish, pipeline: make, warnings } = await startWorld();
   let isMended = false;

@@ -77,6 +77,9 @@ describe.skipIf(fault !== null)(`SQS${fault === null ? '' : ` (not: ${fault})`}`
     const { MessageId } = await client.sendMessage({ QueueUrl, MessageBody: '2' });
     const messages = await receiveAll(sqs({ queueUrl: QueueUrl, client, idAttribute: 'key' }), 3);
     expect(messages.map(({ id }) => id).sort()).toEqual([MessageId, 'order-1', 'order-1'].sort());
+    expect(messages.filter(({ warning }) => warning)).toMatchObject([
+      { id: MessageId, warning: expect.stringContaining('no text attribute "key"') },
+    ]);
   });
 
   it('needs at most one call for four messages', async () => {

@@ -183,7 +183,7 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
 
 interface Column {
   readonly name: string;
-  /** `S` for strings, `A` for arrays, `U` for JSON and others. */
+  /** `S` for strings, `A` for arrays, `D` for dates and times, `U` for JSON and others. */
   readonly category: string;
   /**
    * Whether the column holds JSON, or an array of JSON. The query checks the type's output function, so that it also
@@ -193,6 +193,8 @@ interface Column {
   /** The same for `bytea`. */
   readonly isBytes: boolean;
 }
+
+const UNIX_TIME = /^\s*\d{9,}(?:\.\d*)?\s*$/;
 
 /** Converts a value to the text that PostgreSQL parses as the type of its column. */
 function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown {
@@ -207,6 +209,12 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
   // pg sends bytes in binary form, so a column of another type would take them as its internal representation.
   if (value instanceof Uint8Array && (column.isBytes || column.category === 'S')) return value;
   const text = textOf(value);
+  // PostgreSQL reads the Unix time 1700000315 as 15 March of the year 170000.
+  if (column.category === 'D' && UNIX_TIME.test(text)) {
+    throw new UnrecoverableError(
+      `the column ${show(column.name)} takes a time such as "2026-03-15T12:00:00Z", not ${text}; use bigint for a Unix time`,
+    );
+  }
   if (!column.isBytes) return text;
   // As a text for `bytea`, a backslash would begin an escape.
   checkText(text);

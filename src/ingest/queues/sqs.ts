@@ -1,4 +1,4 @@
-import { invalid } from '../../core/errors.ts';
+import { invalid, show } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { within } from '../../transaction/handle.ts';
 import type { Message, QueuePort } from '../ports.ts';
@@ -183,20 +183,24 @@ class SqsQueue implements QueuePort {
 
 const hiddenS = (ms: number): number => Math.min(HIDDEN_S, Math.max(0, Math.ceil(ms / 1_000)));
 
-const messageOf = (
-  { MessageId, ReceiptHandle, Body, Attributes, MessageAttributes = {} }: SqsMessage,
+function messageOf(
+  { MessageId = '', ReceiptHandle = '', Body = '', Attributes, MessageAttributes = {} }: SqsMessage,
   idAttribute: string | undefined,
-): Message => ({
-  receipt: ReceiptHandle ?? '',
-  id: (idAttribute && MessageAttributes[idAttribute]?.StringValue) || (MessageId ?? ''),
-  payload: Body ?? '',
-  attempt: Number(Attributes?.ApproximateReceiveCount ?? 1),
-  metadata: Object.fromEntries(
-    Object.entries(MessageAttributes).flatMap(([name, { StringValue }]) =>
-      StringValue === undefined ? [] : [[name, StringValue]],
+): Message {
+  const id = idAttribute === undefined ? MessageId : MessageAttributes[idAttribute]?.StringValue;
+  return {
+    receipt: ReceiptHandle,
+    id: id || MessageId,
+    payload: Body,
+    attempt: Number(Attributes?.ApproximateReceiveCount ?? 1),
+    metadata: Object.fromEntries(
+      Object.entries(MessageAttributes).flatMap(([name, { StringValue }]) =>
+        StringValue === undefined ? [] : [[name, StringValue]],
+      ),
     ),
-  ),
-});
+    ...(!id && { warning: `it has no text attribute ${show(idAttribute)}, so a redrive in SQS can store it twice` }),
+  };
+}
 
 interface Entry {
   readonly ReceiptHandle: string;
