@@ -98,11 +98,12 @@ test('a waiting page that robots.txt forbids becomes a dead letter', async () =>
      import { EbbmarkRequestManager } from 'ebbmark-crawlee';
      const requestQueue = new EbbmarkRequestManager({ name: 'forbidden', url: '${server.url}' });
      await requestQueue.addRequest({ url: '${origin}/' });
+     await requestQueue.addRequest({ url: '${origin}/retried', loadedUrl: '${origin}/retried' });
      await new CheerioCrawler({ requestQueue, respectRobotsTxtFile: true, requestHandler() {} }).run();`,
   );
   await project.node(program);
   const { tasks } = await server.queue.tasks('forbidden/127.0.0.1', { state: 'dead' });
-  expect(tasks).toMatchObject([{ reason: 'forbidden by robots.txt' }]);
+  expect(tasks).toMatchObject(Array(2).fill({ reason: 'forbidden by robots.txt' }));
 });
 
 test('a killed crawler loses no request and no result', async () => {

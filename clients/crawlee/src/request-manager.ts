@@ -145,6 +145,8 @@ export class EbbmarkRequestManager {
       return this.fetchNextRequest();
     }
     request.id = task.id;
+    // Only a fetch in this attempt tells a skipped redirect from a forbidden page.
+    delete request.loadedUrl;
     const deadline = performance.now() + 1000 * this.requestLockSecs + this.internalTimeoutMillis;
     this.#leases.active.set(task.id, { ...task, request, deadline });
     return request as R;
