@@ -66,7 +66,8 @@ async function main(seeds: readonly string[], flags: Flags): Promise<void> {
     const progress = await readProgress(queue);
     const faults = seeds.map((url) => faultOf(results, results.find(url)));
     if (progress.waiting === 0 && faults.every(Boolean)) throw new Error(`${seeds[0]}: ${faults[0]}`);
-    console.log(summarise(progress, redirected, flags.retryFailed));
+    const forbidden = results.forbiddenByOrigin().reduce((sum, { pages }) => sum + pages, 0);
+    console.log(summarise(progress, redirected, forbidden, flags.retryFailed));
     if (progress.failed > 0) process.exitCode = INCOMPLETE;
   } finally {
     hideProgress();
@@ -92,7 +93,7 @@ await new Command('npm run crawl --')
   .option('--max-depth <n>', 'Follow at most so many links from a start page.', atLeast(0))
   .option('--max-bytes <n>', 'Keep at most so many bytes of a page.', atLeast(1), 50 * 1024 * 1024)
   .option('--on-page <file>', 'A module whose default export gets each page.')
-  .option('--retry-failed', 'Try the pages again that earlier runs gave up, and those with a temporary redirect.')
+  .option('--retry-failed', 'Try the pages again that failed, had a temporary redirect, or were forbidden.')
   .option('--any-host', 'Follow links to all hosts, and not only to those of the start pages.')
   .option('--allow-private', 'Also fetch from private and loopback addresses.')
   .option('--concurrency <n>', 'Most hosts to fetch from at the same time.', atLeast(1), 8)

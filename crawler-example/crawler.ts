@@ -6,7 +6,7 @@ import { Client, QueueError, type Task, UnrecoverableError } from '../src/client
 import type { Queue } from '../src/index.ts';
 import { type Get, isTemporaryRedirect, PageError } from './fetch.ts';
 import { loopError, Redirects, unlessGone } from './redirects.ts';
-import { REOPENED, type Results } from './results.ts';
+import { FORBIDDEN, REOPENED, type Results } from './results.ts';
 import { fetchRobots, parseRobots, type RobotsRules, robotsUrlOf } from './robots.ts';
 import { type Link, leadsFurther, Scope, type ScopeOptions, topicOf } from './scope.ts';
 import { type PageHook, visit } from './visit.ts';
@@ -29,7 +29,6 @@ export interface CrawlOptions extends ScopeOptions {
 }
 
 export const ALL_HOSTS = 'crawl/*';
-const FORBIDDEN = 'forbidden by robots.txt';
 const MAX_HOPS = 10;
 /** The attempts at a page that fails while its host is up. */
 const PAGE_ATTEMPTS = 5;
@@ -89,6 +88,8 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     const isRecheck = isRobotsRecheck(link);
     if (detour !== null) await redirects.note({ ...link, url, depth: 1, isRecheck }, detour);
     else if (results.hasProvisionalRobots(origin)) await redirects.forget(url);
+    // An earlier file may have forbidden too much.
+    if (detour === null) await redirects.reopen(results.forbiddenAt(origin).filter(robots.allows));
     results.saveRobots(origin, text, detour !== null);
     // The host needs its pause after robots.txt, too. A release counts no attempt.
     if (!isRecheck) await task.release();
@@ -121,7 +122,7 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     await Promise.all([...sitemaps, ...scope.linksOf(link, page)].map(add));
     const error = loopError(results, link, page.location) ?? page.error;
     if (error === null && isTemporaryRedirect(page)) await redirects.note(link, page.location);
-    else if (row?.location) await redirects.forget(url);
+    else if (row?.location || row?.error === FORBIDDEN) await redirects.forget(url);
     results.save({ ...page, depth, bytes: page.body.length, error }, warcRecord(url, page));
     log(`${page.status} ${url}${error === null ? '' : ` is incomplete: ${error}`}`);
     if (error !== null) await task.fail(new UnrecoverableError(error));
@@ -131,7 +132,9 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
   async function fail(task: Task, { url, depth }: Link, error: unknown): Promise<void> {
     if (!(error instanceof PageError)) throw error;
     const { message, remedy, retryAfterMs } = error;
-    if (results.find(url)?.error !== null) results.save({ url, depth, error: message });
+    const row = results.find(url);
+    // A stored page keeps its row if a second fetch fails.
+    if (row?.error !== null || row.location) results.save({ url, depth, error: message });
     const isLast =
       remedy === 'none' || task.attempt >= Math.min(maxAttempts, remedy === 'retry' ? PAGE_ATTEMPTS : Infinity);
     log(`failed to crawl ${url}: ${message}; ${isLast ? 'giving up' : 'will retry'}`);
@@ -163,7 +166,11 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
       results.forgetRobots();
       await queue.redrive(ALL_HOSTS);
     }
-    if (options.retryFailed) await redirects.retry();
+    if (options.retryFailed) {
+      await redirects.retry();
+      // One page is enough to make the crawler read its robots.txt again.
+      await redirects.reopen(results.forbiddenByOrigin().map(({ url }) => url));
+    }
     await Promise.all(scope.seeds.map(add));
     subscriber.run(work, { concurrency }).catch((error) => (fatal ??= error));
     options.signal?.addEventListener('abort', () => subscriber.startDraining());

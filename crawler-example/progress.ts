@@ -30,13 +30,22 @@ const adviseOn = ({ pages, example }: Redirected): string =>
   `Pages with only a temporary redirect: ${pages}, such as ${example.link.url} to ${example.target}. ` +
   'If the site was down, add --retry-failed.';
 
-/** The last words of a run. */
-export function summarise(progress: Progress, redirected: Redirected | null, hasRetried = false): string {
+/** The last words of a run. @param forbidden the number of pages that robots.txt forbids */
+export function summarise(
+  progress: Progress,
+  redirected: Redirected | null,
+  forbidden: number,
+  hasRetried = false,
+): string {
   const again = `To continue, run the same command again${hasRetried ? ', without --retry-failed' : ''}.`;
   const advice = [
     ...(progress.waiting > 0 ? [again] : []),
     ...(progress.failed > 0 ? ['To try the failed pages again, add --retry-failed. pages.db has their errors.'] : []),
     ...(redirected !== null && progress.waiting === 0 ? [adviseOn(redirected)] : []),
   ];
-  return `${describe(progress)}. ${advice.join(' ') || 'The crawl is complete.'}`;
+  const end =
+    forbidden === 0
+      ? 'The crawl is complete.'
+      : `Pages that robots.txt forbids: ${forbidden}. If that file was wrong, add --retry-failed.`;
+  return `${describe(progress)}. ${advice.join(' ') || end}`;
 }

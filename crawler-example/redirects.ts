@@ -82,7 +82,7 @@ export class Redirects {
     await this.#move(TWICE, (note) => this.#put(ONCE, note));
   }
 
-  /** Enqueues pages again that redirect to a failed page, whatever their status. */
+  /** Enqueues pages again that count as done, such as those that redirect to a failed page. */
   async reopen(urls: readonly string[]): Promise<void> {
     for (const url of urls) {
       const { payload } = await this.#queue.taskByMessageId(topicOf(url), url);

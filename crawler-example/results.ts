@@ -27,6 +27,9 @@ export interface DeferredLink {
 
 /** The error of a page whose redirect may stem from an outage. */
 export const REOPENED = 'waits for a retry';
+export const FORBIDDEN = 'forbidden by robots.txt';
+/** A forbidden start page is a dead letter instead. */
+const IS_FORBIDDEN = `error = '${FORBIDDEN}' AND depth > 0`;
 /** RFC 9309 §2.4. */
 const ROBOTS_KEPT_MS = 24 * 3_600_000;
 
@@ -46,6 +49,7 @@ export class Results {
       CREATE TABLE IF NOT EXISTS pages (
         url TEXT PRIMARY KEY, depth INT, status INT, title TEXT, bytes INT, location TEXT, error TEXT, warcOffset INT);
       CREATE INDEX IF NOT EXISTS pages_location ON pages (location) WHERE location NOT NULL;
+      CREATE INDEX IF NOT EXISTS pages_forbidden ON pages (url) WHERE ${IS_FORBIDDEN};
       CREATE TABLE IF NOT EXISTS robots (origin TEXT PRIMARY KEY, text TEXT, expiresAt INT, provisionalUses INT);
       CREATE TABLE IF NOT EXISTS deferred (host TEXT, url TEXT, depth INT, PRIMARY KEY (host, url));
       CREATE TABLE IF NOT EXISTS archive AS SELECT ${fstatSync(this.#archive).size} AS bytes`);
@@ -73,6 +77,19 @@ export class Results {
       UPDATE pages SET error = :reopened WHERE url IN chain AND url != :url AND coalesce(error, :reopened) = :reopened
       RETURNING url`;
     return this.#db.prepare<object, string>(sql).pluck().all({ url, reopened: REOPENED });
+  }
+
+  /** The pages of an origin that robots.txt has forbidden. */
+  forbiddenAt(origin: string): readonly string[] {
+    const sql = `SELECT url FROM pages WHERE ${IS_FORBIDDEN} AND url >= :origin || '/' AND url < :origin || '0'`;
+    return this.#db.prepare<object, string>(sql).pluck().all({ origin });
+  }
+
+  /** For each origin with forbidden pages: one of them, and their number. */
+  forbiddenByOrigin(): readonly { readonly url: string; readonly pages: number }[] {
+    const origin = "substr(url, 1, instr(substr(url, 9), '/') + 7)";
+    const sql = `SELECT min(url) AS url, count(*) AS pages FROM pages WHERE ${IS_FORBIDDEN} GROUP BY ${origin}`;
+    return this.#db.prepare<[], { url: string; pages: number }>(sql).all();
   }
 
   /** The start pages at which redirects have ended. */

@@ -481,6 +481,26 @@ describe('a crawl', () => {
     expect(await run({ retryFailed: true })).toEqual({ '/': 200, '/no': 'forbidden by robots.txt' });
   });
 
+  it('fetches the forbidden pages that a later robots.txt allows', async () => {
+    let rules = 'Disallow: /a\nDisallow: /no';
+    const robots = () => ({ body: `User-agent: *\n${rules}` });
+    const { run, pages } = await newCrawl(
+      site({ '/robots.txt': robots, '/': links('/a', '/a2', '/no'), '/a': links(), '/a2': links('/b'), '/b': links() }),
+    );
+    await run();
+    expect(pages.forbiddenByOrigin()).toMatchObject([{ pages: 3 }]);
+    rules = 'Disallow: /no';
+    const allowed = { '/': 200, '/a': 200, '/a2': 200, '/b': 200 };
+    expect(await run({ retryFailed: true })).toEqual({ ...allowed, '/no': 'forbidden by robots.txt' });
+  });
+
+  it('records the error of a page that fails after a temporary redirect', async () => {
+    const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
+      site({ '/': links('/a'), '/a': () => (web.count('/a') > 1 ? { status: 403 } : moved('/')) }),
+    );
+    expect(await web.run()).toEqual({ '/': 200, '/a': 'status 403' });
+  });
+
   it('reads the sitemap of a start page whose target another site has linked to first', async () => {
     const other = await serve(site({ '/': () => links(`${web.origin}/en/`) }));
     const web: Awaited<ReturnType<typeof newCrawl>> = await newCrawl(
