@@ -24,11 +24,11 @@ export interface Result<R> {
   readonly rowCount: number | null;
 }
 
-/** Runs user code with a handle of the transaction. The handle ends when the code has returned or thrown. */
+/**
+ * Runs user code with a handle of the transaction, and then checks its deferred constraints. The handle ends when the code
+ * has returned or thrown.
+ */
 export type Lend<C> = <A>(work: (handle: C) => A) => Promise<Awaited<A>>;
-
-/** PostgreSQL refused a COMMIT, so the transaction is rolled back for certain. */
-export class RolledBackError extends Error {}
 
 /**
  * The SQL that begins a transaction, in one round trip. It overrides `synchronous_commit = off`. With that setting, a
@@ -47,6 +47,10 @@ const CONNECT_MS = 30_000;
 const READ_ONLY = '25006';
 /** A statement that fails, and so aborts the transaction up to its latest savepoint. */
 const ABORT = 'SELECT 1 / 0';
+/** The SQLSTATE of each statement after a failed one. */
+const ABORTED = '25P02';
+
+const ignoredError = (): Error => new Error('a statement failed, and the function ignored its error');
 
 export class Postgres<C extends PostgresClient> {
   readonly #pool: PostgresPool<C>;
@@ -98,7 +102,7 @@ export class Postgres<C extends PostgresClient> {
         const answer = await work(client, (use) => lend(client, isConnected, use));
         const { command } = await client.query('COMMIT');
         // PostgreSQL answers a COMMIT with ROLLBACK if an earlier statement of the transaction has failed.
-        if (command !== 'COMMIT') throw new RolledBackError('a statement failed, and the function ignored its error');
+        if (command !== 'COMMIT') throw ignoredError();
         return answer;
       } catch (error) {
         // A ROLLBACK fails only on a broken connection, which the pool discards.
@@ -195,6 +199,11 @@ async function lend<C extends PostgresClient, A>(
     // Refuses to commit while statements still run. The handle is about to end and would refuse any follow-up
     // statements, so only a part of the work would be stored.
     if (running > 0) throw new Error('the function returned before its statements had ended; await each of them');
+    isLent = false;
+    // A COMMIT would run these checks without the statement time-out, and could wait for a lock for ever.
+    await client.query('SET CONSTRAINTS ALL IMMEDIATE').catch((error: unknown) => {
+      throw Object(error).code === ABORTED ? ignoredError() : error;
+    });
     return answer;
   } finally {
     isLent = false;

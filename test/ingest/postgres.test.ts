@@ -100,6 +100,18 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
     expect(await ingest(write)).toEqual(NUMBERS.filter((n) => n !== 5));
   });
 
+  test('PostgreSQL ends a deferred check that waits for a lock', async () => {
+    const other = await pool.connect();
+    onTestFinished(() => other.release(true));
+    await other.query('BEGIN; INSERT INTO numbers VALUES (55)');
+    const committing = new Postgres<pg.PoolClient>(pool).transaction(1_000, (_, lend) =>
+      lend((handle) => insert(handle, 55)),
+    );
+    await expect(committing).rejects.toThrow();
+    const waiting = `SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'`;
+    await eventually(async () => (await pool.query(waiting)).rowCount === 0);
+  });
+
   test('a pool gets a time-out for connecting, unless it has one', () => {
     const pools = [new pg.Pool(), new pg.Pool({ connectionTimeoutMillis: 5 })];
     for (const one of pools) postgres(one);

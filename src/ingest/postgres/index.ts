@@ -1,7 +1,7 @@
 /** `ebbmark/ingest/postgres` stores records and positions in the user's PostgreSQL database. */
 import type { Pool, PoolClient } from 'pg';
 import { TimeoutError } from '../../transaction/handle.ts';
-import { Postgres, RolledBackError } from '../../transaction/postgres.ts';
+import { Postgres } from '../../transaction/postgres.ts';
 import {
   type Input,
   type InputInfo,
@@ -77,25 +77,23 @@ class PostgresSink implements SinkPort<PoolClient> {
   }
 
   async commit(owner: Owner, moves: readonly Move[], write: WriteMoves<PoolClient>): Promise<ReadonlySet<string>> {
-    let phase = 'guard' as 'guard' | 'write' | 'commit';
+    let isWriting = false;
     try {
       return await this.#postgres.transaction(owner.commitTimeoutMs, async (client, lend) => {
         const passed = await guard(client, owner, moves);
         if (passed.size === 0) return passed;
         for (const move of moves) if (passed.has(move.key)) await storeRejects(client, owner, move);
-        phase = 'write';
+        isWriting = true;
         await lend((handle) => write(handle, passed)).catch((error: unknown) => {
           throw TRANSIENT_SQLSTATE.test(codeOf(error)) ? error : writeError(error);
         });
-        phase = 'commit';
+        isWriting = false;
         return passed;
       });
     } catch (error) {
       // A time-out of the COMMIT is no WriteError, because its outcome is unknown.
-      const isOverdue = phase === 'write' && (error instanceof TimeoutError || codeOf(error) === IDLE_TOO_LONG);
-      const isRefused =
-        phase === 'commit' && (error instanceof RolledBackError || DEFERRED_SQLSTATE.test(codeOf(error)));
-      throw isOverdue || isRefused ? writeError(error) : error;
+      const isOverdue = isWriting && (error instanceof TimeoutError || codeOf(error) === IDLE_TOO_LONG);
+      throw isOverdue ? writeError(error) : error;
     }
   }
 
@@ -217,7 +215,5 @@ const TRANSIENT_SQLSTATE = /^(?:(?:08(?!P01)|40|53|55|58)[\dA-Z]{3}|57P[\dA-Z]{2
  * (23503) is excluded, because the referenced row may still arrive.
  */
 const BAD_DATA_SQLSTATE = /^(?:(?:22|23(?!503))[\dA-Z]{3}|54000)$/;
-/** SQLSTATEs with which a deferred constraint or trigger refuses a COMMIT. */
-const DEFERRED_SQLSTATE = /^(?:22|23|P0)[\dA-Z]{3}$/;
 
 const writeError = (error: unknown): WriteError => new WriteError(error, BAD_DATA_SQLSTATE.test(codeOf(error)));
