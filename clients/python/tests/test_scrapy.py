@@ -180,6 +180,31 @@ def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
         assert seconds < lease_seconds + 2
 
 
+CHAIN = """
+    async def parse(self, response):
+        import asyncio, os, signal
+        for link in response.follow_all(css="a", dont_filter=True):
+            yield link
+        open(f"parsed{response.url[-1]}".rstrip("/"), "w").close()
+        if response.url.endswith("/1") and not os.path.exists("killed"):
+            while not os.path.exists("parsed2"):
+                await asyncio.sleep(0.01)
+            open("killed", "w").close()
+            os.kill(os.getpid(), signal.SIGKILL)
+"""
+
+
+def test_a_repeated_page_does_not_repeat_its_unfiltered_links(server: Server, topic: str) -> None:
+    with site_of({"/": ["/1"], "/1": ["/2"], "/2": ["/3", "/3"], "/3": []}):
+        Path("quotes.py").write_text(Path("quotes.py").read_text() + CHAIN)
+        with crawling(topic, "EBBMARK_LEASE_TIME=2", "DOWNLOAD_DELAY=0") as crawler:
+            assert crawler.wait(PATIENCE) < 0
+        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+            log_of(crawler)
+    paths = [urlparse(task["payload"]["url"]).path for task in server.tasks(f"{topic}/127.0.0.1")]
+    assert sorted(paths) == ["/", "/1", "/2", "/3", "/3"]
+
+
 def test_a_crawler_stops_leasing_while_its_links_are_not_stored(client: Client, server: Server, topic: str) -> None:
     frontier = Frontier(client, topic)
     server.call("POST", f"{frontier.path_of('a')}/tasks", {"tasks": [{"payload": 1}] * 100})

@@ -6,6 +6,7 @@ import hashlib
 import json
 from collections import Counter, OrderedDict
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 from scrapy.utils.request import RequestFingerprinter
 
@@ -13,9 +14,29 @@ if TYPE_CHECKING:
     from scrapy import Request
     from scrapy.utils.request import RequestFingerprinterProtocol
 
+    from .. import _wire as wire
+
 _CACHED_KEYS = 50_000
 _STARTED = "_ebbmark_started"
 """Marks a start request that the engine has got. Its retries and redirects copy its `meta`, but are no duplicates."""
+
+
+class _Source:
+    """Gives ids to the unfiltered requests of one source: the start of a crawler, or one attempt at a page.
+
+    A source that runs again gives the same ids. But its own requests are never duplicates of each other: they may
+    differ only in their cookie jars, or not at all.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._counts: Counter[bytes] = Counter()
+        """How often each request has come. An evicted count would begin again at a known message id."""
+
+    def next_id(self, payload: object) -> str:
+        key = hashlib.sha256(json.dumps([self._name, payload]).encode()).digest()
+        self._counts[key] += 1
+        return f"unfiltered:{key.hex()}:{self._counts[key]}"
 
 
 class Duplicates:
@@ -23,8 +44,11 @@ class Duplicates:
         self._fingerprinter = fingerprinter
         self._has_plain_fingerprints = type(fingerprinter) is RequestFingerprinter
         self._latest_keys: OrderedDict[str, None] = OrderedDict()
-        self._starts: Counter[bytes] = Counter()
-        """How often each start request has come. An evicted count would begin again at a known message id."""
+        self._start = _Source("start")
+        self._pages: WeakKeyDictionary[Request, _Source] = WeakKeyDictionary()
+        """The pages in progress."""
+        self._links: WeakKeyDictionary[Request, _Source] = WeakKeyDictionary()
+        """The page of each unfiltered link. Without an id, each repeat of a page would start another chain of pages."""
 
     def is_known(self, request: Request) -> bool:
         """Whether this crawler has had the request recently."""
@@ -47,17 +71,18 @@ class Duplicates:
     def message_id(self, request: Request, payload: object) -> str | None:
         if not request.dont_filter:
             return self._fingerprint(request)
-        if not request.meta.get("is_start_request") or _STARTED in request.meta:
-            return None
-        # Each crawler begins with the same requests, also after a restart. But the start requests of one crawler are
-        # never duplicates of each other: they may differ only in their cookie jars, or not at all.
-        key = hashlib.sha256(json.dumps(payload).encode()).digest()
-        self._starts[key] += 1
-        return f"start:{key.hex()}:{self._starts[key]}"
+        is_start = request.meta.get("is_start_request") and _STARTED not in request.meta
+        source = self._start if is_start else self._links.pop(request, None)
+        return source.next_id(payload) if source else None
 
-    def mark_started(self, request: Request) -> None:
+    def mark_started(self, request: Request, task: wire.LeasedTask) -> None:
+        self._pages[request] = _Source(f"{task['topic']} {task['id']} {task['enqueuedAt']}")
         if request.meta.get("is_start_request"):
             request.meta[_STARTED] = True
+
+    def mark_link(self, link: Request, page: Request | None) -> None:
+        if link.dont_filter and page is not None and page in self._pages:
+            self._links[link] = self._pages[page]
 
     def _fingerprint(self, request: Request) -> str:
         return self._fingerprinter.fingerprint(request).hex()

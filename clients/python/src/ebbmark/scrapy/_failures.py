@@ -40,6 +40,9 @@ class Failures:
         self._process_item, scraper.start_itemproc_async = scraper.start_itemproc_async, self._on_item
         crawler.signals.connect(self._on_item_error, signals.item_error)
 
+    def request_of(self, response: object) -> Request | None:
+        return self._requests.get(response)
+
     def fail_page(self, response: object, error: object) -> None:
         """Reports that an item is not stored. Ignores an item without a response, such as one from `start`."""
         if response in self._requests:

@@ -207,7 +207,7 @@ class Prefetcher:
                     await asyncio.sleep(_PAUSE_SECONDS)
             self.is_drained = True
         except EbbmarkError as error:
-            if not isinstance(error, ClientClosedError):
+            if not self._core.is_closed:
                 log.warning("failed to find out whether the crawl is over: %s", error)
         finally:
             self._is_watching = False

@@ -13,7 +13,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
-from scrapy import signals
+from scrapy import Request, signals
 from scrapy.core.scheduler import BaseScheduler
 from scrapy.core.scheduler import Scheduler as MemoryScheduler
 from scrapy.utils.asyncio import call_later, is_asyncio_available
@@ -35,7 +35,7 @@ from ._sessions import Sessions
 from ._slots import drop_inherited_slot, mark_default_slot, slot_of
 
 if TYPE_CHECKING:
-    from scrapy import Request, Spider
+    from scrapy import Spider
     from scrapy.crawler import Crawler
     from typing_extensions import Self
 
@@ -84,6 +84,9 @@ class Scheduler(BaseScheduler):
         self._duplicates = Duplicates(self.crawler.request_fingerprinter)
         self._sessions = Sessions(self.crawler)
         self._failures = Failures(self.crawler, self._fail_request)
+        scraper = cast("Any", self.crawler.engine).scraper
+        self._process_output = scraper._process_spidermw_output_async
+        scraper._process_spidermw_output_async = self._on_output
         self.crawler.signals.connect(self._store_item, signals.item_scraped)
         self.crawler.signals.connect(self._redirects.on_request, signals.request_scheduled)
         self._client = Client(settings.get("EBBMARK_URL"), retry_for=PATIENCE)
@@ -187,7 +190,7 @@ class Scheduler(BaseScheduler):
             self._is_waiting = False
             self._has_worked = True
             self._count("scheduler/dequeued/ebbmark")
-            self._duplicates.mark_started(request)
+            self._duplicates.mark_started(request, lease.task)
             mark_default_slot(request)
             self._working[request] = lease
             return request
@@ -211,6 +214,12 @@ class Scheduler(BaseScheduler):
         """A request leaves `inprogress` when the engine has all its links, and the pipelines have stored its items."""
         for request in [request for request in self._working if request not in self._slot.inprogress]:
             self._prefetcher.done(self._working.pop(request))
+
+    async def _on_output(self, output: object, response: object) -> None:
+        """Gets each item and request of a callback. No signal tells from which page a request comes."""
+        if isinstance(output, Request):
+            self._duplicates.mark_link(output, self._failures.request_of(response))
+        await self._process_output(output, response)
 
     def _store_item(self, item: object, response: object) -> None:
         try:
