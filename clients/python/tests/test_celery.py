@@ -373,6 +373,28 @@ has, Revocations._has = Revocations._has, fail
     assert ("gave it back" in log, log.count("Connected to")) == (True, 1)
 
 
+def test_a_task_waits_for_the_server_when_it_opens_a_connection(server: Server, topic: str) -> None:
+    connecting = """
+from ebbmark import ServerUnreachableError
+from ebbmark._core import Core
+request = Core.request
+async def fail_once(self, method, path, *others):
+    if path != "/v1/topics?limit=1":
+        return await request(self, method, path, *others)
+    Core.request = request
+    raise ServerUnreachableError(str(self), "refuses the connection", False, False)
+@app.task(name="connect")
+def connect():
+    Core.request = fail_once
+    app.connection_for_write().transport.establish_connection()
+"""
+    publish(f"app.send_task('connect', queue='{topic}')")
+    Path("tasks.py").write_text(TASKS + connecting)
+    with working("tasks", topic, "--pool", "threads"):
+        eventually(lambda: server.tasks(topic)[0]["state"] in ("done", "dead"))
+    assert server.tasks(topic)[0]["state"] == "done"
+
+
 def test_a_wait_ends_also_if_a_signal_handler_outlasts_its_timeout() -> None:
     publish(
         "import contextlib, signal",

@@ -195,6 +195,16 @@ def test_a_data_set_that_a_restart_would_empty_is_refused() -> None:
         asyncio.run(start())
 
 
+def test_a_key_value_store_before_a_named_queue_warns(caplog: pytest.LogCaptureFixture) -> None:
+    async def start() -> None:
+        storage = EbbmarkStorageClient()
+        await storage.create_kvs_client()
+        await storage.create_rq_client(name="late")
+
+    asyncio.run(start())
+    assert "each start empties the key-value store" in caplog.text
+
+
 def test_a_client_that_does_not_get_the_data_set_warns(caplog: pytest.LogCaptureFixture) -> None:
     asyncio.run(EbbmarkStorageClient().create_rq_client(name="alone"))
     assert "a restart will empty the default data set" in caplog.text

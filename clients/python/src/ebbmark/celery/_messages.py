@@ -115,3 +115,8 @@ def message_of(task: Mapping[str, Any], channel: Any) -> Any:
 def is_in_worker() -> bool:
     """Whether this process is a worker of Celery, and not another user of kombu."""
     return "celery.worker.consumer" in sys.modules
+
+
+def is_in_task() -> bool:
+    """Whether this thread runs a task of Celery, or stores its result."""
+    return is_in_worker() and sys.modules["celery._state"].get_current_worker_task() is not None

@@ -23,7 +23,7 @@ from .._log import log
 from ._attempts import follow_attempts
 from ._channel import Channel
 from ._event_loop import ACK_POLL_SECONDS, EventLoopReader
-from ._messages import is_in_worker
+from ._messages import is_in_task, is_in_worker
 from ._revocations import DEFAULT_TOPIC, Revocations
 
 _END_SECONDS = 10.0
@@ -59,7 +59,9 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         )
         self.revocations = Revocations(self.ebbmark, options.get("revocations", DEFAULT_TOPIC))
         core = self.ebbmark._use()
-        wait_for(core.engine.start(core.request("GET", "/v1/topics?limit=1")))
+        # A running task waits for the server, because an error would fail it. Others retry by Celery's own settings.
+        probe = core.ask if is_in_task() else core.request
+        wait_for(core.engine.start(probe("GET", "/v1/topics?limit=1")))
         return super().establish_connection()
 
     def register_with_event_loop(self, connection: Any, loop: Any) -> None:

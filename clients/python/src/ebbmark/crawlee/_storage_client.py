@@ -43,6 +43,8 @@ class EbbmarkStorageClient(StorageClient):
         self._has_named_queue = False
         self._purges_results = False
         """Whether this program has opened a data set that Crawlee empties at each start."""
+        self._purges_values = False
+        """The same for a key-value store."""
 
     def get_storage_client_cache_key(self, configuration: Configuration) -> Hashable:
         return id(self), self._others.get_storage_client_cache_key(configuration)
@@ -56,8 +58,7 @@ class EbbmarkStorageClient(StorageClient):
         configuration: Configuration | None = None,
     ) -> DatasetClient:
         configuration = self._keep_results(configuration)
-        is_purged = (configuration or Configuration.get_global_configuration()).purge_on_start
-        self._purges_results |= is_purged and id is None and name is None
+        self._purges_results |= _is_purged(id, name, configuration)
         return await self._others.create_dataset_client(id=id, name=name, alias=alias, configuration=configuration)
 
     async def create_kvs_client(
@@ -69,6 +70,7 @@ class EbbmarkStorageClient(StorageClient):
         configuration: Configuration | None = None,
     ) -> KeyValueStoreClient:
         configuration = self._keep_results(configuration)
+        self._purges_values |= _is_purged(id, name, configuration)
         return await self._others.create_kvs_client(id=id, name=name, alias=alias, configuration=configuration)
 
     async def create_rq_client(
@@ -84,6 +86,8 @@ class EbbmarkStorageClient(StorageClient):
                 f"a restart would empty the data set, but go on with the queue {name}; "
                 f'call RequestQueue.open(name="{name}") before Dataset.open()'
             )
+        if name is not None and self._purges_values and not self._has_queue:
+            log.warning("each start empties the key-value store; to keep its values, open the queue %s first", name)
         configuration = configuration or Configuration.get_global_configuration()
         if alias is not None and self._has_named_queue and configuration.purge_on_start:
             raise RuntimeError(
@@ -112,3 +116,8 @@ class EbbmarkStorageClient(StorageClient):
         if not self._has_named_queue:
             return configuration
         return (configuration or Configuration.get_global_configuration()).model_copy(update={"purge_on_start": False})
+
+
+def _is_purged(id: str | None, name: str | None, configuration: Configuration | None) -> bool:
+    """Whether Crawlee empties a storage at each start."""
+    return id is None and name is None and (configuration or Configuration.get_global_configuration()).purge_on_start
