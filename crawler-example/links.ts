@@ -18,6 +18,8 @@ const PROLOG_BYTES = 16 * 1024;
 /** The groups are the prefix of the sitemap's namespace, and the name of its root element. */
 const SITEMAP_ROOT = /<((?:\w+:)?)(urlset|sitemapindex)[\s/>]/;
 const MARKUP = /^(\xef\xbb\xbf)?\s*</;
+const TAG = /<[a-z!]/i;
+const CSS_RULE = /@import\s|\{\s*[\w-]+\s*:/;
 const HTML_TYPE = /^(text\/html|application\/xhtml\+xml|image\/svg\+xml)/i;
 const XHTML = 'http://www.w3.org/1999/xhtml';
 const FEED_ROOT = /<(rss|feed)[\s>]/;
@@ -58,7 +60,7 @@ export function readLinks(
   let parsed: Parsed = { hrefs: [] };
   if (isSitemap) parsed = unzipped ? readZipped(body, readSitemap) : readSitemap(decode(body, '').text);
   else if (/^text\/css/i.test(type)) parsed = readText(body, type, (css) => new Hrefs(cssLinks(css)).parsed());
-  else if (HTML_TYPE.test(type) && (!expectsEntries || /<[a-z!]/i.test(start))) {
+  else if (HTML_TYPE.test(type) && (!expectsEntries || TAG.test(start))) {
     parsed = readText(body, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
   } else if (expectsEntries) parsed = { hrefs: [], error: 'not a sitemap in UTF-8' };
 
@@ -81,7 +83,9 @@ function typeOf(url: string, headers: Answer['headers'], start: string): string 
   if (declared === '' && isMarkup) return 'text/html';
   const parameters = /;.*/.exec(declared)?.[0] ?? '';
   if (/^\w+\/xml/i.test(declared) && start.includes(XHTML)) return `text/html${parameters}`;
-  return !isMarkup && new URL(url).pathname.endsWith('.css') ? `text/css${parameters}` : declared;
+  // PHP sends each script's output as HTML, unless the script names another type.
+  const looksLikeCss = /^(text\/html|$)/i.test(declared) && CSS_RULE.test(start) && !TAG.test(start);
+  return looksLikeCss || (!isMarkup && new URL(url).pathname.endsWith('.css')) ? `text/css${parameters}` : declared;
 }
 
 /** Normalises links, up to the limits of one page. */

@@ -234,6 +234,7 @@ describe('readLinks', () => {
   it.each([
     ['a.css', 'text/plain', 'p { background: url(/a) }', 1],
     ['a', 'application/xml', '<html xmlns="http://www.w3.org/1999/xhtml"><a href="/a"/></html>', 1],
+    ['style.php', 'text/html', 'p { background: url(/a) }', 1],
     ['a', '*/*', '<a href="/a">', 1],
     ['a.js', 'text/javascript', 'write("<urlset >")', 0],
   ])('reads %s with the type %s', (name, type, text, count) => {
