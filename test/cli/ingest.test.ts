@@ -119,7 +119,7 @@ test.skipIf(noPostgres !== null)(
     // A column that is added while the command runs takes its field. JSON keeps its types in a domain and in an array.
     const table = await openTable(settings.into.database, { table: 'Logs.events', columns: null, isCsv: false });
     await pool.query(
-      'CREATE DOMAIN doc AS jsonb; CREATE DOMAIN docs AS jsonb[]; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[], ADD docs docs, ADD raw bytea, ADD raws bytea[], ADD grid text[], ADD seen timestamptz',
+      'CREATE DOMAIN doc AS jsonb; CREATE DOMAIN docs AS jsonb[]; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[], ADD docs docs, ADD raw bytea, ADD raws bytea[], ADD grid text[], ADD seen timestamptz, ADD span interval, ADD spans interval[]',
     );
     const added = {
       note: '12',
@@ -133,7 +133,11 @@ test.skipIf(noPostgres !== null)(
     await table.write([{ id: 4, ...added, raw: '\\x41', raws: ['é'] }], pool);
     for (const grid of ['[[[1,2],[3,4]],[5,6]]', '[[[1]],[null]]', '[[1],[[2]]]', '[1,[2]]', '[[],[]]'])
       await expect(table.write([{ id: 5, grid: JSON.parse(grid) }], pool)).rejects.toThrow('differ in length or depth');
-    await expect(table.write([{ id: 5, seen: 1700000315 }], pool)).rejects.toThrow('use bigint for a Unix time');
+    for (const seen of [1700000315, '@1700000315'])
+      await expect(table.write([{ id: 5, seen }], pool)).rejects.toThrow('use bigint for a Unix time');
+    for (const row of [{ span: { days: 30 } }, { spans: [{ days: 2 }] }, { seen: [2024, 3, 15] }, { grid: {} }])
+      await expect(table.write([{ id: 5, ...row }], pool)).rejects.toThrow('takes no object or array');
+    await table.write([{ id: 6, seen: '2026-03-15T12:00:00.123456789Z', spans: ['P2D'], grid: [{ a: 1 }] }], pool);
     await table.close();
     expect(
       (await pool.query('SELECT note, notes, docs, raw, raws, grid FROM "Logs".events WHERE id = 4')).rows,

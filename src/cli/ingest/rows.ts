@@ -26,7 +26,8 @@ export interface Layout {
   readonly isCsv: boolean;
 }
 
-const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
+/** Whether a value is an object or an array of JSON. */
+export const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null && !(value instanceof JsonNumber) && !(value instanceof Uint8Array);
 
 /**

@@ -9,7 +9,7 @@ import { postgres } from '../../ingest/postgres/index.ts';
 import { sqlite } from '../../ingest/sqlite/index.ts';
 import { checkText } from '../../transaction/handle.ts';
 import { CommandError, usage } from '../failure.ts';
-import { JsonNumber, jsonOf, type Layout, quoted, rowMaker, textOf } from './rows.ts';
+import { isObject, JsonNumber, jsonOf, type Layout, quoted, rowMaker, textOf } from './rows.ts';
 
 export interface Table<T> {
   readonly into: SinkPort<T>;
@@ -144,7 +144,7 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
   const table = layout.table.split('.').map(quoted).join('.');
   // pg accepts `query_timeout` for a single query, but its types do not know that.
   const query = {
-    text: `SELECT attname AS name, t.typcategory AS category,
+    text: `SELECT attname AS name, t.typcategory AS category, element.typcategory AS "elementCategory",
         coalesce(element.typoutput, t.typoutput)::text IN ('json_out', 'jsonb_out') AS "isJson",
         coalesce(element.typoutput, t.typoutput)::text = 'byteaout' AS "isBytes"
       FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_type element ON element.oid = (
@@ -185,6 +185,8 @@ interface Column {
   readonly name: string;
   /** `S` for strings, `A` for arrays, `D` for dates and times, `U` for JSON and others. */
   readonly category: string;
+  /** The category of an array's elements. */
+  readonly elementCategory: string | null;
   /**
    * Whether the column holds JSON, or an array of JSON. The query checks the type's output function, so that it also
    * recognises domains over JSON.
@@ -194,16 +196,24 @@ interface Column {
   readonly isBytes: boolean;
 }
 
-const UNIX_TIME = /^\s*\d{9,}(?:\.\d*)?\s*$/;
+/** The categories of text and JSON. `U` also has the types of extensions, such as vectors and GeoJSON. */
+const TAKES_JSON = ['S', 'U'];
+const UNIX_TIME = /(?<![.\d])\d{9}/;
 
 /** Converts a value to the text that PostgreSQL parses as the type of its column. */
 function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown {
   if (value === null || (isCsv && value === '' && column.category !== 'S')) return null;
   if (column.category === 'A' && Array.isArray(value)) {
-    if (!column.isJson) return arrayLiteral(value, dimensionsOf(value), column, isCsv);
+    const element = { ...column, category: column.elementCategory! };
+    if (!column.isJson) return arrayLiteral(value, dimensionsOf(value), element, isCsv);
     // In a column of type `json[]`, a nested array is one JSON element, not a further dimension.
-    const element = { ...column, category: 'U' };
     return `{${value.map((item) => arrayElement(postgresValue(item, element, isCsv)))}}`;
+  }
+  // Other types skip what they do not understand: as an interval, `{"days":30}` is 30 seconds.
+  if (isObject(value) && !TAKES_JSON.includes(column.category)) {
+    throw new UnrecoverableError(
+      `the column ${show(column.name)} takes no object or array; use the type jsonb, or pick a field with columns`,
+    );
   }
   if (column.isJson && !(isCsv && typeof value === 'string')) return jsonOf(value);
   // pg sends bytes in binary form, so a column of another type would take them as its internal representation.
