@@ -12,15 +12,17 @@ const MAX_INNER_LEVELS = 4;
 
 /** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
 const URL_ATTRIBUTES = ['src', 'lowsrc', 'poster', 'background', 'xlink:href'] as const;
+/** These hold CSS. All but `style` belong to SVG. */
+const CSS_ATTRIBUTES = ['style', 'fill', 'stroke', 'mask', 'filter', 'clip-path'] as const;
 const ATTRIBUTES = [
   ...URL_ATTRIBUTES,
+  ...CSS_ATTRIBUTES,
   'href',
   'data',
   'code',
   'srcset',
   'imagesrcset',
   'srcdoc',
-  'style',
   'rel',
   'name',
   'content',
@@ -74,7 +76,9 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
       hrefs.add(elementLinks(tag, attributes));
       if (tag === 'style') hrefs.add(cssLinks(text));
       // Browsers follow the links in `srcdoc`. wget follows those in text, such as the fallback in `<noframes>`.
-      const inner = tag === 'style' ? [] : [srcdoc, text].filter((one) => one.includes('<'));
+      // In SVG, a `<style>` without an end tag ends with the image.
+      const markup = tag === 'style' ? (/<\/svg>(?!["')])([\s\S]*)/i.exec(text)?.[1] ?? '') : text;
+      const inner = [srcdoc, markup].filter((one) => one.includes('<'));
       if (level < MAX_INNER_LEVELS) for (const one of inner) read(one, level + 1);
       // Without an attribute or a style sheet, there is no link.
       else if (inner.some((one) => /=|<style/i.test(one))) error ??= `more than ${level} levels of HTML inside HTML`;
@@ -104,13 +108,7 @@ function directivesForThisCrawler(value: string): string[] {
 }
 
 function* elementLinks(tag: string, attributes: Tag<Attribute>['attributes']): Generator<string> {
-  const {
-    rel = '',
-    srcset = attributes.imagesrcset ?? '',
-    style = '',
-    content = '',
-    'http-equiv': header = '',
-  } = attributes;
+  const { rel = '', srcset = attributes.imagesrcset ?? '', content = '', 'http-equiv': header = '' } = attributes;
   if (NOT_FOLLOWED.test(rel)) return;
   const names = [
     ...(LINK_ELEMENTS.includes(tag) ? (['href'] as const) : (OTHER_LINKS.get(tag) ?? [])),
@@ -118,7 +116,7 @@ function* elementLinks(tag: string, attributes: Tag<Attribute>['attributes']): G
   ];
   yield* names.flatMap((name) => attributes[name] ?? []);
   if (srcset) yield* linksIn(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1]);
-  if (style) yield* cssLinks(style);
+  for (const css of CSS_ATTRIBUTES.flatMap((name) => attributes[name] ?? [])) yield* cssLinks(css);
   if (tag === 'meta' && header.toLowerCase() === 'refresh') yield* refreshLinks(content);
 }
 

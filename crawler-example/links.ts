@@ -21,8 +21,12 @@ const MARKUP = /^(\xef\xbb\xbf)?\s*</;
 const TAG = /<[a-z!]/i;
 const CSS_RULE = /@import\s|\{\s*[\w-]+\s*:/;
 const HTML_TYPE = /^(text\/html|application\/xhtml\+xml|image\/svg\+xml)/i;
+const KNOWN_TYPE = /^\s*\w[^;]*\/(?!unknown)/;
+const DEFAULT_TYPE = /^(text\/plain|application\/octet-stream)/i;
 const XHTML = 'http://www.w3.org/1999/xhtml';
 const FEED_ROOT = /<(rss|feed)[\s>]/;
+const XML_STYLE_SHEET = /^(?:\xef\xbb\xbf)?\s*(?:<\?xml\s[^<>]*>\s*)?<\?xml-stylesheet\s[^<>]*?href=["']([^"']*)/;
+const LOADED = /\brel="?[a-z ]{0,64}(?:stylesheet|preload|prefetch)\b/i;
 const CUT = 'the sitemap ends too early';
 
 export interface PageLinks {
@@ -47,10 +51,10 @@ export function readLinks(
 ): PageLinks {
   const unzipped = unzipStart(body);
   const start = (unzipped ?? body).toString('latin1', 0, PROLOG_BYTES);
-  const type = typeOf(url, headers, start);
+  const type = typeOf(url, { headers, body }, start);
   // Servers send sitemaps with all kinds of names and content types, so the root element decides.
   const sniffed = start
-    .replace(/<!--[\s\S]*?(?:-->|$)|<(?:html|!doctype html|head|body|script)[\s>][\s\S]*/gi, '')
+    .replace(/<!--[\s\S]*?(?:-->|$)|<(?:html|!doctype html|head|body|script|textarea)[\s>][\s\S]*/gi, '')
     .replace(/\s+/g, ' ')
     .slice(0, isNamedSitemap ? PROLOG_BYTES : SNIFFED_BYTES);
   const mayBeSitemap = isNamedSitemap || MARKUP.test(start) || /xml|html/i.test(type);
@@ -64,7 +68,8 @@ export function readLinks(
     parsed = readText(body, type, (html) => parseHtml(html, [headers['x-robots-tag'] ?? []].flat()));
   } else if (expectsEntries) parsed = { hrefs: [], error: 'not a sitemap in UTF-8' };
 
-  const hrefs = [...refreshLinks(escapeBytes(String(headers.refresh))), ...parsed.hrefs];
+  const styleSheet = isSitemap ? undefined : XML_STYLE_SHEET.exec(start)?.[1];
+  const hrefs = [...headerLinks(url, headers), ...(styleSheet ? [decodeXML(styleSheet)] : []), ...parsed.hrefs];
   const { links, error } = normalise(hrefs, normaliseUrl(parsed.base ?? url, url) ?? url);
   return {
     title: parsed.title ?? null,
@@ -75,17 +80,30 @@ export function readLinks(
   };
 }
 
+/** The target of a Refresh header, and the resources in a Link header (RFC 8288) that a browser loads. */
+function headerLinks(url: string, { refresh, link }: Answer['headers']): string[] {
+  const resources = [...escapeBytes(String(link)).matchAll(/<([^<>]*)>([^<]*)/g)]
+    .filter(([, , parameters]) => LOADED.test(parameters!))
+    .flatMap(([, href]) => normaliseUrl(href!, url) ?? []);
+  return [...refreshLinks(escapeBytes(String(refresh))), ...resources];
+}
+
 /** The declared type, unless the name or the beginning of the document shows a type with links. */
-function typeOf(url: string, headers: Answer['headers'], start: string): string {
-  const declared = [headers['content-type']].flat().findLast((value) => /^\s*\w[^;]*\//.test(value ?? '')) ?? '';
+function typeOf(url: string, { headers, body }: Pick<Answer, 'headers' | 'body'>, start: string): string {
+  const declared =
+    String(headers['content-type'])
+      .split(/,\s*(?=[\w*]+\/)/)
+      .findLast((value) => KNOWN_TYPE.test(value)) ?? '';
   const isMarkup = MARKUP.test(start);
   // Browsers take a response without a type as HTML, if it begins with a tag.
   if (declared === '' && isMarkup) return 'text/html';
   const parameters = /;.*/.exec(declared)?.[0] ?? '';
   if (/^\w+\/xml/i.test(declared) && start.includes(XHTML)) return `text/html${parameters}`;
-  // PHP sends each script's output as HTML, unless the script names another type.
-  const looksLikeCss = /^(text\/html|$)/i.test(declared) && CSS_RULE.test(start) && !TAG.test(start);
-  return looksLikeCss || (!isMarkup && new URL(url).pathname.endsWith('.css')) ? `text/css${parameters}` : declared;
+  const { pathname } = new URL(url);
+  // PHP sends each script's output as HTML, and a server cannot tell the type of a file without an extension.
+  const isGuessed = /^(text\/html|$)/i.test(declared) || (DEFAULT_TYPE.test(declared) && !/\.[^/]*$/.test(pathname));
+  const looksLikeCss = isGuessed && CSS_RULE.test(start) && !TAG.test(start) && !body.includes('</');
+  return looksLikeCss || (!isMarkup && pathname.endsWith('.css')) ? `text/css${parameters}` : declared;
 }
 
 /** Normalises links, up to the limits of one page. */

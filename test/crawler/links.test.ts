@@ -235,11 +235,26 @@ describe('readLinks', () => {
     ['a.css', 'text/plain', 'p { background: url(/a) }', 1],
     ['a', 'application/xml', '<html xmlns="http://www.w3.org/1999/xhtml"><a href="/a"/></html>', 1],
     ['style.php', 'text/html', 'p { background: url(/a) }', 1],
+    ['style?v=1', 'application/octet-stream', 'p { background: url(/a) }', 1],
+    ['notes.txt', 'text/plain', 'p { background: url(/a) }', 0],
+    ['a', 'text/html', '<svg><rect fill="url(/a#b)" mask="url(/b#c)"/></svg>', 2],
+    ['a', 'text/html', '<svg><style>a{}</svg><a href="/a">', 1],
+    ['a', 'text/xml', '<?xml version="1.0"?>\n<?xml-stylesheet type="text/css" href="/a"?><b/>', 1],
+    ['a', 'text/html', `Warning: {a: 1}${' '.repeat(20_000)}<a href="/a">a</a>`, 1],
+    ['a', 'text/html', '<textarea><urlset></urlset></textarea><a href="/a">', 1],
+    ['a', 'text/plain, text/html', '<a href="/a">', 1],
+    ['a', 'unknown/unknown', '<a href="/a">', 1],
     ['a', '*/*', '<a href="/a">', 1],
     ['a.js', 'text/javascript', 'write("<urlset >")', 0],
   ])('reads %s with the type %s', (name, type, text, count) => {
     const found = readLinks(`http://docs.test/${name}`, { headers: { 'content-type': type }, body: Buffer.from(text) });
     expect([found.links.length, found.error]).toEqual([count, null]);
+  });
+
+  it('follows the resources of a Link header', () => {
+    const link = '<a.css>; rel=stylesheet, <//cdn.test>; rel=preconnect, </b.js>; as=script; rel="modulepreload"';
+    const { links } = readLinks('http://docs.test/', { headers: { link }, body: Buffer.from('<base href="/x/">') });
+    expect(links).toEqual(['http://docs.test/a.css', 'http://docs.test/b.js']);
   });
 
   it('ends the target of a refresh only at the quote that began it', () => {
