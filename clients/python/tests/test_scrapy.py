@@ -271,6 +271,16 @@ def test_a_resumed_crawl_continues_its_table(server: Server, topic: str) -> None
         assert Path("items.csv").read_text() == 'url,title\nold,"two\nlines"\n' + f"{site.url},/\n" * 2
 
 
+def test_a_resumed_table_without_a_header_warns(server: Server, topic: str) -> None:
+    feeds = {"items.csv": {"format": "csv", "item_export_kwargs": {"include_headers_line": False}}}
+    with site_of({"/": []}) as site:
+        path = f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks"
+        server.call("POST", path, {"tasks": [{"payload": {"url": site.url}}]})
+        Path("items.csv").write_text("old,row\n")
+        with crawling(topic, "DOWNLOAD_DELAY=0", f"FEEDS={json.dumps(feeds)}") as crawler:
+            assert "its new rows may have other columns" in log_of(crawler)
+
+
 OWN_EXPORTER = "\nfrom scrapy.exporters import CsvItemExporter\nclass Own(CsvItemExporter): ...\n"
 
 

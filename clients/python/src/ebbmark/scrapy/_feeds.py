@@ -159,7 +159,11 @@ def _continue_table(path: Path, options: dict[str, Any], is_stock: bool) -> None
         _drop_torn_row(path)
     elif not _ends_with_line_end(path):
         raise ValueError(f"{path} ends inside a row; delete that row, or name another file with -o")
-    if path.stat().st_size == 0 or not arguments.get("include_headers_line", True):
+    if path.stat().st_size == 0:
+        return
+    if not arguments.get("include_headers_line", True):
+        if not options["fields"]:
+            log.warning("%s has no header, so its new rows may have other columns; set FEED_EXPORT_FIELDS", path)
         return
     with path.open(encoding=encoding, newline="") as file:
         options["fields"] = options["fields"] or next(csv.reader(file, **dialect))
