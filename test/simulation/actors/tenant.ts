@@ -53,11 +53,16 @@ export class Tenant extends Client<World> {
     const ack: { readonly leaseId: string }[] = [];
     const leaseAll = async (id: string): Promise<number> => {
       const key = { ...KEY, id };
-      const tasks = await this.#ask((queue) =>
-        (queue.onBehalfOf?.(key) ?? queue).lease({ topics: [topic], max: 100, key }),
-      ).catch((error: QueueError) => (error.code === 'busy' ? [] : Promise.reject(error)));
-      ack.push(...tasks.map(({ leaseId }) => ({ leaseId })));
-      return tasks.length;
+      const before = ack.length;
+      // A server that has not heard of the new owner yet gives an empty answer. The owner gives tasks, or refuses.
+      await this.#expect("the owner's answer", true, async (queue) => {
+        const tasks = await (queue.onBehalfOf?.(key) ?? queue)
+          .lease({ topics: [topic], max: 100, key })
+          .catch((error: QueueError) => (error.code === 'busy' ? null : Promise.reject(error)));
+        ack.push(...(tasks ?? []).map(({ leaseId }) => ({ leaseId })));
+        return tasks?.length !== 0;
+      });
+      return ack.length - before;
     };
     const first = await leaseAll(HOSTILE);
     await this.#mayKill();
