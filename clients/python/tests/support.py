@@ -101,7 +101,7 @@ class Site:
         self.held: list[str] = []
         """Pages that were asked for while the site kept its answers back."""
         self.detours: list[tuple[int, str]] = []
-        """Status and location of the next answers, which replace their pages."""
+        """Status and location of the next answers, which replace their pages. `refresh:/a` is a meta refresh."""
         self.robots: str | None = None
         self.redirects: dict[str, str] = {}
         """The pages that always answer 302, and their targets."""
@@ -127,10 +127,15 @@ class Site:
                 if site.detours or self.path in site.redirects:
                     status, location = site.detours.pop(0) if site.detours else (302, site.redirects[self.path])
                     self.send_response(status)
-                    if location:
+                    is_refresh = location.startswith("refresh:")
+                    html = f'<meta http-equiv="refresh" content="30; url={location[8:]}">' if is_refresh else ""
+                    if is_refresh:
+                        self.send_header("content-type", "text/html")
+                    elif location:
                         self.send_header("location", location)
-                    self.send_header("content-length", "0")
+                    self.send_header("content-length", str(len(html)))
                     self.end_headers()
+                    self.wfile.write(html.encode())
                     return
                 if self.path == "/robots.txt" and site.robots is not None:
                     self.send_response(200)

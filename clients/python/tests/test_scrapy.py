@@ -94,7 +94,8 @@ def test_a_start_request_is_repeated_after_an_error_or_a_redirect(topic: str, st
 
 
 @pytest.mark.parametrize(
-    ("status", "target"), [(302, "/maintenance"), (307, "http://status.invalid/"), (301, "/maintenance")]
+    ("status", "target"),
+    [(302, "/maintenance"), (307, "http://status.invalid/"), (301, "/maintenance"), (200, "refresh:/maintenance")],
 )
 def test_a_crawler_warns_of_temporary_redirects(topic: str, status: int, target: str) -> None:
     with site_of({"/maintenance": []}) as site:
@@ -105,6 +106,16 @@ def test_a_crawler_warns_of_temporary_redirects(topic: str, status: int, target:
         with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
             log = log_of(crawler)
     assert log.count("3 pages count as done after a temporary redirect") == (status != 301)
+
+
+@pytest.mark.parametrize("status", [503, 403])
+def test_an_error_page_with_a_meta_refresh_becomes_a_dead_letter(server: Server, topic: str, status: int) -> None:
+    with site_of({"/": [], "/maintenance": []}) as site:
+        site.detours = [(status, "refresh:/maintenance")]
+        with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+            assert "1 pages failed and are dead letters" in log_of(crawler)
+    dead = [task for task in server.tasks(f"{topic}/127.0.0.1") if task["state"] == "dead"]
+    assert [task["reason"] for task in dead] == [f"status {status}, with a meta refresh"]
 
 
 def test_a_page_that_robots_txt_forbids_becomes_a_dead_letter(server: Server, topic: str) -> None:

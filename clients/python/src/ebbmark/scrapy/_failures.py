@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from scrapy import Request
     from scrapy.crawler import Crawler
 
-_FINAL = (304, 404, 410)
+FINAL = (304, 404, 410)
 """After another status, such as 403 for a lost session or a ban, the page may still have content to fetch."""
 _FAILURES = ("max redirections reached", "Forbidden by robots.txt")
 
@@ -108,4 +108,4 @@ def _is_on_purpose(error: BaseException) -> bool:
 
 def _is_final(response: Response) -> bool:
     """Whether a status that the spider does not handle is a real answer. A redirect without a target is none."""
-    return response.status in _FINAL or (response.status < 400 and bool(response.headers.get("Location")))
+    return response.status in FINAL or (response.status < 400 and bool(response.headers.get("Location")))

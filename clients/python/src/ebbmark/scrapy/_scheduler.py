@@ -55,7 +55,7 @@ class Scheduler(BaseScheduler):
         self.crawler = crawler
         self._working: dict[Request, Lease] = {}
         self._dead_letters = 0
-        self._redirects = TemporaryRedirects(self._working)
+        self._redirects = TemporaryRedirects(self._working, self._fail_request)
         self._is_gathering = False
         self._has_worked = False
         self._is_waiting = False
@@ -88,6 +88,7 @@ class Scheduler(BaseScheduler):
         self._process_output = scraper._process_spidermw_output_async
         scraper._process_spidermw_output_async = self._on_output
         self.crawler.signals.connect(self._store_item, signals.item_scraped)
+        self.crawler.signals.connect(self._redirects.on_response, signals.response_downloaded)
         self.crawler.signals.connect(self._redirects.on_request, signals.request_scheduled)
         self._client = Client(settings.get("EBBMARK_URL"), retry_for=PATIENCE)
         self._name: str = settings.get("EBBMARK_CRAWL") or spider.name
