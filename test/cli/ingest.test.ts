@@ -133,8 +133,8 @@ test.skipIf(noPostgres !== null)(
     await table.write([{ id: 4, ...added, raw: '\\x41', raws: ['é'] }], pool);
     for (const grid of ['[[[1,2],[3,4]],[5,6]]', '[[[1]],[null]]', '[[1],[[2]]]', '[1,[2]]', '[[],[]]'])
       await expect(table.write([{ id: 5, grid: JSON.parse(grid) }], pool)).rejects.toThrow('differ in length or depth');
-    for (const seen of [1700000315, '@1700000315'])
-      await expect(table.write([{ id: 5, seen }], pool)).rejects.toThrow('use bigint for a Unix time');
+    for (const seen of [1700000315, '@1700000315', '2026-03-15 12:00:00 GMT+01:00'])
+      await expect(table.write([{ id: 5, seen }], pool)).rejects.toThrow('PostgreSQL would misread');
     for (const row of [{ span: { days: 30 } }, { spans: [{ days: 2 }] }, { seen: [2024, 3, 15] }, { grid: {} }])
       await expect(table.write([{ id: 5, ...row }], pool)).rejects.toThrow('takes no object or array');
     await table.write([{ id: 6, seen: '2026-03-15T12:00:00.123456789Z', spans: ['P2D'], grid: [{ a: 1 }] }], pool);

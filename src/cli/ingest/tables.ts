@@ -198,7 +198,8 @@ interface Column {
 
 /** The categories of text and JSON. `U` also has the types of extensions, such as vectors and GeoJSON. */
 const TAKES_JSON = ['S', 'U'];
-const UNIX_TIME = /(?<![.\d])\d{9}/;
+/** The Unix time 1700000315 would be a day of the year 170000. `GMT+1` would be west of Greenwich, as in POSIX. */
+const MISREAD_TIME = /(?<![.\d])\d{9}|(?:GMT|UTC)[+-][0:]*[1-9]/i;
 
 /** Converts a value to the text that PostgreSQL parses as the type of its column. */
 function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown {
@@ -219,10 +220,9 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
   // pg sends bytes in binary form, so a column of another type would take them as its internal representation.
   if (value instanceof Uint8Array && (column.isBytes || column.category === 'S')) return value;
   const text = textOf(value);
-  // PostgreSQL reads the Unix time 1700000315 as 15 March of the year 170000.
-  if (column.category === 'D' && UNIX_TIME.test(text)) {
+  if (column.category === 'D' && MISREAD_TIME.test(text)) {
     throw new UnrecoverableError(
-      `the column ${show(column.name)} takes a time such as "2026-03-15T12:00:00Z", not ${text}; use bigint for a Unix time`,
+      `PostgreSQL would misread ${show(text)} in the column ${show(column.name)}; send a time such as "2026-03-15T12:00:00+01:00", or use the type text`,
     );
   }
   if (!column.isBytes) return text;
