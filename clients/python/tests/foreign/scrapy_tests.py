@@ -67,7 +67,11 @@ class Reopened:
         crawler.settings.set("EBBMARK_CRAWL", jobdir)
         crawler.engine._slot = SimpleNamespace(inprogress=set(), nextcall=SimpleNamespace(schedule=lambda: None))
         crawler.engine.scraper = SimpleNamespace(
-            enqueue_scrape=None, call_spider_async=None, handle_spider_error=None, start_itemproc_async=None
+            enqueue_scrape=None,
+            call_spider_async=None,
+            handle_spider_error=None,
+            start_itemproc_async=None,
+            _process_spidermw_output_async=None,
         )
         crawler.engine.downloader.middleware = SimpleNamespace(middlewares=())
         crawler.extensions = SimpleNamespace(middlewares=())
