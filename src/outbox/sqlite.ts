@@ -1,5 +1,11 @@
 import { randomUUID } from 'node:crypto';
-import { lend, type SqliteDatabase, type SqliteStatement, serialized, transaction } from '../transaction/sqlite.ts';
+import {
+  isolatedTransaction,
+  lend,
+  type SqliteDatabase,
+  type SqliteStatement,
+  serialized,
+} from '../transaction/sqlite.ts';
 import { type OutboxDatabase, WAITING_BYTES, type Waiting } from './database.ts';
 
 const TABLES = /* sql */ `
@@ -94,15 +100,13 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
   }
 
   once(task: string, timeoutMs: number, work: (transaction: D) => Promise<string>): Promise<string> {
-    return serialized(this.#database, () =>
-      transaction(this.#database, async () => {
-        const known = this.#sql(SQL.result).get(task) as { readonly result: string } | undefined;
-        if (known !== undefined) return known.result;
-        const result = await lend(this.#database, timeoutMs, work);
-        this.#sql(SQL.end).run(task, result, Date.now());
-        return result;
-      }),
-    );
+    return isolatedTransaction(this.#database, async () => {
+      const known = this.#sql(SQL.result).get(task) as { readonly result: string } | undefined;
+      if (known !== undefined) return known.result;
+      const result = await lend(this.#database, timeoutMs, work);
+      this.#sql(SQL.end).run(task, result, Date.now());
+      return result;
+    });
   }
 
   prune(keepMs: number, limit: number): Promise<number> {

@@ -1,4 +1,5 @@
 /** Transactions on the user's SQLite database. A connection has only one transaction, so all calls on it take turns. */
+import { setImmediate } from 'node:timers/promises';
 import { checkStatement, checkText, intercepted, transactionEnded, within } from './handle.ts';
 
 export interface SqliteStatement {
@@ -42,6 +43,13 @@ export async function serialized<R>(database: SqliteDatabase, call: () => R | Pr
   lastCalls.set(key, ended);
   return answer;
 }
+
+/**
+ * Runs a transaction with user code, in its turn. It begins when no promise callbacks are pending. Otherwise those of
+ * unrelated code would run inside an asynchronous transaction, and its rollback would lose their writes.
+ */
+export const isolatedTransaction = <R>(database: SqliteDatabase, work: () => R | Promise<R>): Promise<R> =>
+  serialized(database, () => setImmediate().then(() => transaction(database, work)));
 
 /** Runs a transaction. If `work` is synchronous, so is this function, and no other code can join the transaction. */
 export function transaction<R>(database: SqliteDatabase, work: () => R | Promise<R>): R | Promise<R> {

@@ -108,3 +108,20 @@ test('full topics hold up no other, even if trying all of them takes longer than
   });
   expect(await queue.lease({ topics: ['free'], waitMs: 20_000 })).toMatchObject([{ payload: 'last' }]);
 });
+
+test('a handler that fails rolls back no write that follows another handler', async () => {
+  const database = new Database(':memory:').exec('CREATE TABLE notes (id)');
+  const outbox = new Outbox(sqlite(database));
+  await outbox.prepare();
+  const charge = outbox.once(({ id }) => {
+    if (Number(id) % 2 === 1) throw new Error('declined');
+  });
+  await Promise.allSettled(
+    Array.from({ length: 40 }, async (_, id) => {
+      await charge({ topic: 'orders', id: String(id) });
+      for (let turn = 0; turn < id / 2; turn++) await null;
+      database.prepare('INSERT INTO notes VALUES (?)').run(id);
+    }),
+  );
+  expect(database.prepare('SELECT count(*) FROM notes').pluck().get()).toBe(20);
+});
