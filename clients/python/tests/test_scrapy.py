@@ -194,7 +194,7 @@ def test_a_killed_crawler_loses_no_request(topic: str, is_long: bool) -> None:
 CHAIN = """
     async def parse(self, response):
         import asyncio, os, signal
-        for link in response.follow_all(css="a", dont_filter=True):
+        for link in response.follow_all(css="a", dont_filter=True, meta=response.meta):
             yield link
         open(f"parsed{response.url[-1]}".rstrip("/"), "w").close()
         if response.url.endswith("/1") and not os.path.exists("killed"):

@@ -20,7 +20,9 @@ _ADDING_DEFAULTS = (DefaultHeadersMiddleware, DownloadTimeoutMiddleware, UserAge
 
 
 def drop_defaults(request: Request, crawler: Crawler) -> None:
-    """Removes the values that Scrapy's middlewares will add again."""
+    """Removes the values that Scrapy's downloader will add again."""
+    # It differs with each fetch, and would give the link of a repeated page a new message id.
+    request.meta.pop("download_latency", None)
     if "retry_times" not in request.meta and "redirect_times" not in request.meta:
         return
     assert crawler.engine is not None
