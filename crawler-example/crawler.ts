@@ -87,9 +87,11 @@ export async function crawl(queue: Queue, results: Results, get: Get, options: C
     const url = robotsUrlOf(origin);
     const isRecheck = isRobotsRecheck(link);
     if (detour !== null) await redirects.note({ ...link, url, depth: 1, isRecheck }, detour);
-    else if (results.hasProvisionalRobots(origin)) await redirects.forget(url);
-    // An earlier file may have forbidden too much.
-    if (detour === null) await redirects.reopen(results.forbiddenAt(origin).filter(robots.allows));
+    else {
+      if (results.hasProvisionalRobots(origin)) await redirects.forget(url);
+      // An earlier file may have forbidden too much.
+      await redirects.reopen(results.forbiddenAt(origin).filter(robots.allows));
+    }
     results.saveRobots(origin, text, detour !== null);
     // The host needs its pause after robots.txt, too. A release counts no attempt.
     if (!isRecheck) await task.release();
