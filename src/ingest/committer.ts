@@ -57,6 +57,8 @@ export class Committer<R, T> {
   /** Aborted when a stopping worker gives up on a database that does not answer. */
   readonly #givingUp: AbortSignal;
   readonly #waiting: Waiting<R>[] = [];
+  /** The inputs whose pending batch releases them. */
+  readonly #releasing = new Set<string>();
   /** The latest timestamp that the database reported, on its own clock. */
   at = 0;
   #isRunning = false;
@@ -73,7 +75,14 @@ export class Committer<R, T> {
 
   commit(batch: Batch<R>): Promise<Committed> {
     this.#bytes += batch.bytes;
-    const committed = new Promise<Committed>((answer) => this.#waiting.push({ ...batch, answer }));
+    if (batch.state === 'waiting') this.#releasing.add(batch.work.key);
+    const committed = new Promise<Committed>((resolve) => {
+      const answer = (committed: Committed): void => {
+        this.#releasing.delete(batch.work.key);
+        resolve(committed);
+      };
+      this.#waiting.push({ ...batch, answer });
+    });
     if (!this.#isRunning) {
       this.#isRunning = true;
       // Defers the commit, so that it includes all batches of this event loop iteration.
@@ -223,7 +232,7 @@ export class Committer<R, T> {
   async open(keys: readonly string[], revive = false): Promise<ReadonlyMap<string, Standing> | null> {
     for (let failures = 1; ; failures++) {
       try {
-        return await this.ask(keys, revive);
+        return await this.#ask(keys, revive);
       } catch (error) {
         this.#warn(error, 'failed to look up inputs; will retry');
         if (this.#givingUp.aborted) return null;
@@ -232,14 +241,19 @@ export class Committer<R, T> {
     }
   }
 
+  /** Renews the ownership of inputs. It skips those that a commit releases, because a look-up would take them again. */
+  async renew(keys: readonly string[]): Promise<void> {
+    await this.#ask(keys.filter((key) => !this.#releasing.has(key)));
+  }
+
   /** Looks up inputs, with a single attempt. */
-  async ask(keys: readonly string[], revive = false): Promise<ReadonlyMap<string, Standing>> {
+  async #ask(keys: readonly string[], revive = false): Promise<ReadonlyMap<string, Standing>> {
     const { at, standings } = await this.#context.sink.open(this.#owner, keys, revive);
     this.at = Math.max(this.at, at);
     return standings;
   }
 
-  /** Gives the event loop a turn now and then. On SQLite, thousands of commits in a row would block all heartbeats. */
+  /** Gives the event loop a turn now and then. Otherwise a sink that answers at once would block all heartbeats. */
   async #yield(): Promise<void> {
     const { environment } = this.#context;
     if (environment.monotonic() - this.#yieldedAt < YIELD_MS) return;

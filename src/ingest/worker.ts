@@ -120,7 +120,7 @@ export class Worker<R, T> {
   /** Renews the ownership of the worker's inputs, and reads the database's time. Call this four times per commit time-out. */
   async heartbeat(): Promise<void> {
     const keys = [...this.#inputs.values()].filter(({ standing }) => standing.is === 'mine').map(({ key }) => key);
-    await this.#committer.ask(keys);
+    await this.#committer.renew(keys);
   }
 
   /** Stops taking inputs. Inputs in progress are committed up to their current position, and then released. */

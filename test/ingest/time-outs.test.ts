@@ -1,4 +1,5 @@
 /** Tests what a pipeline does with calls that get no answer. */
+import { EventEmitter, once } from 'node:events';
 import { describe, expect, test } from 'vitest';
 import { type QueuePort, type Reader, topic } from '../../src/ingest/index.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
@@ -21,6 +22,27 @@ describe('a call that gets no answer', () => {
     await stalled.drain();
     await healthy.redrive();
     expect(texts()).toEqual(range('a', 9));
+  });
+
+  test('a heartbeat does not take back an input that a commit has released', async () => {
+    const { database, publish, pipeline: make } = await startWorld();
+    await publish('a');
+    const into = sqlite(database);
+    const [open, commit] = [into.open.bind(into), into.commit.bind(into)];
+    const calls = new EventEmitter();
+    into.open = (...args) => open(...args).finally(() => calls.emit('open'));
+    into.commit = async (owner, moves, write) => {
+      const passed = await commit(owner, moves, write);
+      // The answer comes after the next heartbeat.
+      if (moves[0]!.state === 'waiting') await once(calls, 'open');
+      return passed;
+    };
+    const read = counting(9, (at) => (at === 4 && calls.emit('stall') ? never() : undefined));
+    const pipeline = make({ into, messages: named, read, commitTimeoutMs: 20_000, batch: { records: 2 } });
+    void pipeline.run();
+    await once(calls, 'stall');
+    await pipeline.drain();
+    expect((await pipeline.inputs()).inputs).toMatchObject([{ state: 'waiting' }]);
   });
 
   test('an input on which every reader stalls becomes dead', async () => {
