@@ -1,8 +1,10 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { Client } from '../../src/client/index.ts';
 import { files, lines, topic, UnrecoverableError } from '../../src/ingest/index.ts';
+import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { KINDS } from '../client/support/queue.ts';
 import { eventually } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
@@ -175,6 +177,32 @@ test('write into SQLite may be async, but must not wait for anything else', asyn
   expect(texts()).toEqual(['a']);
   const [dead] = (await pipeline.inputs({ state: 'dead' })).inputs;
   expect(dead!.error).toContain('write waited for something else than the database');
+});
+
+test('an async write that fails rolls back no write of other code on its connection', async () => {
+  const database = new Database(':memory:').exec('CREATE TABLE notes (turn)');
+  const sink = sqlite(database);
+  await sink.prepare('texts');
+  const owner = { pipeline: 'texts', token: 'one', commitTimeoutMs: 1_000 };
+  const input = { identity: ['a'], name: 'a', source: null };
+  const move = {
+    key: 'a',
+    input,
+    from: { is: 'new' },
+    since: Date.now(),
+    to: '1',
+    state: 'done',
+    error: null,
+    records: 1,
+    rejects: [],
+  } as const;
+  const failed = expect(sink.commit(owner, [move], () => Promise.reject(new Error('no')))).rejects.toThrow('no');
+  for (let turn = 0; turn < 20; turn++) {
+    await null;
+    database.prepare('INSERT INTO notes VALUES (?)').run(turn);
+  }
+  await failed;
+  expect(database.prepare('SELECT count(*) FROM notes').pluck().get()).toBe(20);
 });
 
 test('a pipeline takes a client, and leaves it open', async () => {

@@ -1,6 +1,13 @@
 /** `ebbmark/ingest/sqlite` stores records and positions in the user's SQLite database. */
 import { UnrecoverableError } from '../../client/errors.ts';
-import { fileOf, lend, type SqliteDatabase, serialized, transaction } from '../../transaction/sqlite.ts';
+import {
+  fileOf,
+  isolatedTransaction,
+  lend,
+  type SqliteDatabase,
+  serialized,
+  transaction,
+} from '../../transaction/sqlite.ts';
 import {
   type Input,
   type InputInfo,
@@ -76,7 +83,7 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
       return written === null ? passed : written.then(() => passed);
     };
     try {
-      return await serialized(this.#database, () => transaction(this.#database, work));
+      return await isolatedTransaction(this.#database, work);
     } catch (error) {
       // A deferred foreign key fails only at the COMMIT.
       throw codeOf(error) === FOREIGN_KEY && !(error instanceof WriteError) ? new WriteError(error) : error;

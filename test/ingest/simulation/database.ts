@@ -50,6 +50,8 @@ export class SimulatedDatabase {
   faults: DatabaseFaults;
   /** All calls fail until this time. */
   downUntil = 0;
+  /** The commits that wait in the real sink for a turn of the event loop. */
+  pendingCommits = 0;
 
   constructor(
     sink: SinkPort<Database>,
@@ -109,10 +111,14 @@ export class SimulatedDatabase {
   }
 
   async #commit(owner: Owner, moves: readonly Move[], write: WriteMoves<Database>): Promise<ReadonlySet<string>> {
-    const passed = await this.#sink.commit(owner, moves, write).catch((error: unknown) => {
-      // The sink does not recognise this failure as the fault of a record.
-      throw error instanceof WriteError && error.cause instanceof Crash ? error.cause : error;
-    });
+    this.pendingCommits++;
+    const passed = await this.#sink
+      .commit(owner, moves, write)
+      .catch((error: unknown) => {
+        // The sink does not recognise this failure as the fault of a record.
+        throw error instanceof WriteError && error.cause instanceof Crash ? error.cause : error;
+      })
+      .finally(() => this.pendingCommits--);
     for (const { key, from, state } of moves) {
       if (!passed.has(key)) continue;
       if (from.is === 'mine' && this.#owners.get(key)?.token !== owner.token) {

@@ -231,10 +231,14 @@ export async function simulate(seed: number): Promise<Simulated> {
     isOver = true;
   };
   let isRedriving = false;
-  // Pending promise callbacks must run before the clock moves on to a time-out.
-  await turn();
+  /** Pending promise callbacks and commits must run before the clock moves on to a time-out. */
+  const settle = async (): Promise<void> => {
+    do await turn();
+    while (sink.pendingCommits > 0);
+  };
+  await settle();
   while (!isOver && time.step()) {
-    await turn();
+    await settle();
     if (time.now > TROUBLE_MS + REST_MS) {
       complain(`it is not done: ${queue.isEmpty ? 'a redrive hangs' : 'messages are left'}`);
       break;
@@ -242,7 +246,7 @@ export async function simulate(seed: number): Promise<Simulated> {
     if (!isRedriving && isSettled()) {
       isRedriving = true;
       void redrive();
-      await turn();
+      await settle();
     }
   }
 
