@@ -133,8 +133,6 @@ test.skipIf(noPostgres !== null)(
     await table.write([{ id: 4, ...added, raw: '\\x41', raws: ['é'] }], pool);
     for (const grid of ['[[[1,2],[3,4]],[5,6]]', '[[[1]],[null]]', '[[1],[[2]]]', '[1,[2]]', '[[],[]]'])
       await expect(table.write([{ id: 5, grid: JSON.parse(grid) }], pool)).rejects.toThrow('differ in length or depth');
-    for (const seen of [1700000315, '@1700000315', '2026-03-15 12:00:00 GMT+01:00'])
-      await expect(table.write([{ id: 5, seen }], pool)).rejects.toThrow('PostgreSQL would misread');
     for (const row of [{ span: { days: 30 } }, { spans: [{ days: 2 }] }, { seen: [2024, 3, 15] }, { grid: {} }])
       await expect(table.write([{ id: 5, ...row }], pool)).rejects.toThrow('takes no object or array');
     await table.write([{ id: 6, seen: '2026-03-15T12:00:00.123456789Z', spans: ['P2D'], grid: [{ a: 1 }] }], pool);
@@ -142,6 +140,76 @@ test.skipIf(noPostgres !== null)(
     expect(
       (await pool.query('SELECT note, notes, docs, raw, raws, grid FROM "Logs".events WHERE id = 4')).rows,
     ).toEqual([{ ...added, raw: Buffer.from('\\x41'), raws: [Buffer.from('é')] }]);
+  },
+  90_000,
+);
+
+test.skipIf(noPostgres !== null)(
+  'a time, an interval or an amount of money reaches PostgreSQL as it was meant, or is refused',
+  async () => {
+    const server = await startPostgres('fsync=off');
+    const pool = server.pool();
+    onTestFinished(() => pool.end().then(server.stop));
+    const database = `postgres://postgres@/postgres?host=${server.connection.host}`;
+    await pool.query('CREATE TABLE facts (seen timestamptz, span interval, price money)');
+    const layout = { table: 'facts', columns: null, isCsv: true };
+    const table = await openTable(database, layout);
+    const dayFirst = await openTable(`${database}&options=-cdatestyle=DMY`, layout);
+    onTestFinished(async () => void (await Promise.all([table.close(), dayFirst.close()])));
+    const noon = '2026-04-03T12:00:00Z';
+    const accepted = [
+      [
+        'seen',
+        noon,
+        [
+          noon,
+          '20260403T120000Z',
+          '2026/04/03 1:00 PM +01',
+          '2026-04-03 14:00:00.0 Europe/Berlin',
+
+          'Fri, 03 Apr 2026 12:00:00 GMT',
+          '03/Apr/2026:07:00:00 -0500',
+          'April 3, 2026 12:00 UTC',
+        ],
+      ],
+      [
+        'span',
+        '90 minutes',
+        ['PT1H30M', '1h30m', '1.5 hours', '1 hour 30 mins', '01:30:00', '5400', '2 hours -30 min'],
+      ],
+      ['span', '-90 minutes', ['PT-1H-30M', '-01:30:00', '-1 hours -30 min']],
+      ['price', '1234.5', ['1234.50', '$1,234.50']],
+    ] as const;
+    /** Empties the table, and tells for each row whether it had the value. */
+    const takeRows = async (column: string, meant: string) =>
+      (await pool.query(`DELETE FROM facts RETURNING ${column} = $1 AS same`, [meant])).rows.map(({ same }) => same);
+    for (const [column, meant, texts] of accepted) {
+      await table.write(
+        texts.map((text) => ({ [column]: text })),
+        pool,
+      );
+      expect(await takeRows(column, meant), texts.join(' | ')).toEqual(texts.map(() => true));
+    }
+    await pool.query('SET datestyle = DMY');
+    await dayFirst.write([{ seen: '03.04.2026 12:00Z' }], pool);
+    expect(await takeRows('seen', noon)).toEqual([true]);
+    const refused = {
+      seen: [
+        '1700000315',
+        '@1700000315',
+        '2026-03-15 12:00 GMT+01:00',
+        '2026-03-15 12:00 EST-05:00',
+        '2026-03-15 12:00 CST',
+        '03.04.2026',
+        '26-04-03',
+        'now',
+      ],
+      span: ['-1h30m', '-1 hour 30 min', '1:30', '1-2', '1 2 hours'],
+      price: ['1,50', '1.234,50'],
+    };
+    for (const [column, texts] of Object.entries(refused))
+      for (const text of texts)
+        await expect(table.write([{ [column]: text }], pool), text).rejects.toThrow('could misread');
   },
   90_000,
 );

@@ -9,6 +9,7 @@ import { postgres } from '../../ingest/postgres/index.ts';
 import { sqlite } from '../../ingest/sqlite/index.ts';
 import { checkText } from '../../transaction/handle.ts';
 import { CommandError, usage } from '../failure.ts';
+import { type Format, formatsByOutput } from './postgres-formats.ts';
 import { isObject, JsonNumber, jsonOf, type Layout, quoted, rowMaker, textOf } from './rows.ts';
 
 export interface Table<T> {
@@ -145,8 +146,7 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
   // pg accepts `query_timeout` for a single query, but its types do not know that.
   const query = {
     text: `SELECT attname AS name, t.typcategory AS category, element.typcategory AS "elementCategory",
-        coalesce(element.typoutput, t.typoutput)::text IN ('json_out', 'jsonb_out') AS "isJson",
-        coalesce(element.typoutput, t.typoutput)::text = 'byteaout' AS "isBytes"
+        coalesce(element.typoutput, t.typoutput)::text AS output
       FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_type element ON element.oid = (
         WITH RECURSIVE base AS (SELECT t.typbasetype, t.typelem
           UNION SELECT p.typbasetype, p.typelem FROM pg_type p JOIN base ON p.oid = base.typbasetype)
@@ -155,8 +155,16 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
     values: [table],
     query_timeout: DESCRIBE_MS,
   };
+  const formats = formatsByOutput(/datestyle/i.test(connectionString));
+  const columnOf = ({ output, ...column }: CatalogColumn): Column => ({
+    ...column,
+    isJson: /^jsonb?_out$/.test(output),
+    isBytes: output === 'byteaout',
+    format: formats.get(output),
+  });
   const describe = async (connection: Pick<PoolClient, 'query'>) => {
-    const columns = new Map((await connection.query<Column>({ ...query })).rows.map((column) => [column.name, column]));
+    const { rows } = await connection.query<CatalogColumn>({ ...query });
+    const columns = new Map(rows.map((column) => [column.name, columnOf(column)]));
     return { columns, rowOf: rowMaker(layout, [...columns.keys()]) };
   };
   // Refuses a wrong table or column at the start.
@@ -181,25 +189,25 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
   };
 }
 
-interface Column {
+interface CatalogColumn {
   readonly name: string;
-  /** `S` for strings, `A` for arrays, `D` for dates and times, `U` for JSON and others. */
+  /** `S` for strings, `A` for arrays, `U` for JSON and others. */
   readonly category: string;
   /** The category of an array's elements. */
   readonly elementCategory: string | null;
-  /**
-   * Whether the column holds JSON, or an array of JSON. The query checks the type's output function, so that it also
-   * recognises domains over JSON.
-   */
+  /** The output function of the type, or of an array's elements. A domain has that of its base type. */
+  readonly output: string;
+}
+
+/** For an array, the last three fields describe its elements. */
+interface Column extends Omit<CatalogColumn, 'output'> {
   readonly isJson: boolean;
-  /** The same for `bytea`. */
   readonly isBytes: boolean;
+  readonly format: Format | undefined;
 }
 
 /** The categories of text and JSON. `U` also has the types of extensions, such as vectors and GeoJSON. */
 const TAKES_JSON = ['S', 'U'];
-/** The Unix time 1700000315 would be a day of the year 170000. `GMT+1` would be west of Greenwich, as in POSIX. */
-const MISREAD_TIME = /(?<![.\d])\d{9}|(?:GMT|UTC)[+-][0:]*[1-9]/i;
 
 /** Converts a value to the text that PostgreSQL parses as the type of its column. */
 function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown {
@@ -220,9 +228,9 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
   // pg sends bytes in binary form, so a column of another type would take them as its internal representation.
   if (value instanceof Uint8Array && (column.isBytes || column.category === 'S')) return value;
   const text = textOf(value);
-  if (column.category === 'D' && MISREAD_TIME.test(text)) {
+  if (column.format?.accepts(text) === false) {
     throw new UnrecoverableError(
-      `PostgreSQL would misread ${show(text)} in the column ${show(column.name)}; send a time such as "2026-03-15T12:00:00+01:00", or use the type text`,
+      `PostgreSQL could misread ${show(text)} in the column ${show(column.name)}; send a value such as ${column.format.example}, or use the type text`,
     );
   }
   if (!column.isBytes) return text;

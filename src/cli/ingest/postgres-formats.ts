@@ -1,0 +1,54 @@
+/**
+ * The spellings of times, intervals and money that PostgreSQL reads as their writer meant them. It takes many others
+ * without an error: `03.04.2026` is in March, `GMT+1` is west of Greenwich, `-1h30m` is minus half an hour, and `1,50`
+ * is 150 dollars.
+ */
+
+export interface Format {
+  accepts(text: string): boolean;
+  /** What to send instead of a text that is not accepted. */
+  readonly example: string;
+}
+
+const whole = (pattern: string): RegExp => new RegExp(`^(?:${pattern})$`, 'i');
+
+const MONTH = '(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*';
+const WEEKDAY = '(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*';
+const YEAR_FIRST = String.raw`\d{4}[-/.]\d\d?[-/.]\d\d?|\d{8}`;
+const NAMED_MONTH = String.raw`(?:${WEEKDAY},? )?(?:\d\d?[ /-]${MONTH}[ /-]|${MONTH} \d\d?, ?|${MONTH} \d\d? )\d{4}`;
+const YEAR_LAST = String.raw`\d\d?[-/.]\d\d?[-/.]\d{4}`;
+/** Most abbreviations name several zones, such as CST and IST. Names such as `Etc/GMT+1` mean what they say. */
+const ZONE = String.raw`z|utc|gmt|[+-]\d\d?(?::?\d\d){0,2}|[a-z]+/[a-z][\w/+-]*`;
+const CLOCK = String.raw`(?:\d\d?:\d\d(?::\d\d(?:\.\d+)?)?|(?<=t)\d{6}(?:\.\d+)?)(?: ?[ap]m)?(?: ?(?:${ZONE}))?`;
+
+const timeOf = (date: string): RegExp => whole(`(?:${date})(?:(?:[t:]|,? )${CLOCK}|z)?(?: bc)?|${CLOCK}|-?infinity`);
+const TIME = timeOf(`${YEAR_FIRST}|${NAMED_MONTH}`);
+const TIME_BY_DATE_STYLE = timeOf(YEAR_LAST);
+
+const AMOUNT = String.raw`\d+(?:\.\d+)?(?: ?[a-z]+)?|\d+:\d\d:\d\d(?:\.\d+)?`;
+const ISO_INTERVAL = /^P(?:-?\d+(?:\.\d+)?[YMWD])*(?:T(?:-?\d+(?:\.\d+)?[HMS])+)?$/;
+/** A sign belongs to one field. So after a negative field, each needs its own. */
+const INTERVAL = whole(String.raw`(?:\+?(?:${AMOUNT})(?:(?<=[a-z]) ?|$))*(?:[+-](?:${AMOUNT})(?: |$))*`);
+const MONEY = /^-?\$?-?(?:\d+|\d{1,3}(?:,\d{3})+)(?:\.\d+)?$/;
+/** No time, interval or amount is longer. The limit bounds the work of the patterns. */
+const LONGEST = 100;
+
+const format = (example: string, ...patterns: readonly RegExp[]): Format => ({
+  example,
+  accepts: (text) => text.length <= LONGEST && patterns.some((pattern) => pattern.test(text.trim())),
+});
+
+/**
+ * The formats, by the name of the type's output function. That also recognises domains.
+ * @param hasDateStyle whether the user has said if the day or the month comes first
+ */
+export function formatsByOutput(hasDateStyle: boolean): ReadonlyMap<string, Format> {
+  const time = hasDateStyle
+    ? format('"2026-03-15T12:00:00+01:00"', TIME, TIME_BY_DATE_STYLE)
+    : format('"2026-03-15T12:00:00+01:00" (for "15/03/2026", add ?options=-cdatestyle=DMY to the address)', TIME);
+  return new Map([
+    ...['date', 'time', 'timetz', 'timestamp', 'timestamptz'].map((type) => [`${type}_out`, time] as const),
+    ['interval_out', format('"PT1H30M" or "-90 minutes"', ISO_INTERVAL, INTERVAL)],
+    ['cash_out', format('"1234.50"', MONEY)],
+  ]);
+}
