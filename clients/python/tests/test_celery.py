@@ -721,3 +721,14 @@ def test_the_size_of_more_than_a_thousand_queues(server: Server, topic: str) -> 
         sizes = [channel.queue_declare(f"{topic}/{name}").message_count for name in ("*", "q*", "q1", "x", "x/*")]
         assert sizes == [1001, 1001, 1, 0, 0]
         assert channel.queue_purge(f"{topic}/*") == 1001
+
+
+def test_a_purge_leaves_running_tasks_and_dead_letters(server: Server, topic: str) -> None:
+    path = f"/v1/topics/{topic.replace('/', '%2F')}/tasks"
+    server.call("POST", path, {"tasks": [{"payload": 1}] * 252 + [{"payload": 2, "delayMs": 60_000}]})
+    dead, _ = server.call("POST", "/v1/leases", {"topics": [topic], "max": 2})["tasks"]
+    server.call("POST", "/v1/leases/settle", {"nack": [{"leaseId": dead["leaseId"], "dead": True}]})
+    with connect(server) as connection:
+        assert connection.channel().queue_purge(topic) == 251
+    counts = server.call("GET", path.removesuffix("/tasks"))["counts"]
+    assert [counts[state] for state in ("ready", "delayed", "leased", "dead")] == [0, 0, 1, 1]
