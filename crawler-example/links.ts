@@ -19,6 +19,7 @@ const PROLOG_BYTES = 16 * 1024;
 const SITEMAP_ROOT = /<((?:\w+:)?)(urlset|sitemapindex)[\s/>]/;
 const MARKUP = /^(\xef\xbb\xbf)?\s*</;
 const TAG = /<[a-z!]/i;
+const HTML_TAG = /<(?:html|body|a\s)/i;
 const CSS_RULE = /@import\s|\{\s*[\w-]+\s*:/;
 const HTML_TYPE = /^(text\/html|application\/xhtml\+xml|image\/svg\+xml)/i;
 const KNOWN_TYPE = /^\s*\w[^;]*\/(?!unknown)/;
@@ -95,8 +96,8 @@ function typeOf(url: string, { headers, body }: Pick<Answer, 'headers' | 'body'>
       .split(/,\s*(?=[\w*]+\/)/)
       .findLast((value) => KNOWN_TYPE.test(value)) ?? '';
   const isMarkup = MARKUP.test(start);
-  // Browsers take a response without a type as HTML, if it begins with a tag.
-  if (declared === '' && isMarkup) return 'text/html';
+  // wget takes each response without a type as HTML. Text, such as a warning of PHP, can come before the first tag.
+  if (declared === '' && (isMarkup || HTML_TAG.test(start))) return 'text/html';
   const parameters = /;.*/.exec(declared)?.[0] ?? '';
   if (/^\w+\/xml/i.test(declared) && start.includes(XHTML)) return `text/html${parameters}`;
   const { pathname } = new URL(url);

@@ -136,9 +136,11 @@ describe('readLinks', () => {
     expect(readLinks('http://docs.test/dump.xml.gz', { headers: {}, body })).toMatchObject({ links: [], error: null });
   });
 
-  it('takes a response without a type as HTML, if it begins with a tag', () => {
+  it('takes a response without a type as HTML, if it begins with a tag or has a link', () => {
     const linksOf = (text: string) => parse(text, { 'content-type': undefined }).links;
-    expect([linksOf('\n<a href=x>'), linksOf('text <a href=x>')]).toEqual([['http://docs.test/a/x'], []]);
+    for (const html of ['\n<img src=x>', 'Warning: text <a href=x>'])
+      expect(linksOf(html)).toEqual(['http://docs.test/a/x']);
+    expect(linksOf('text <img src=x>')).toEqual([]);
   });
 
   it('leaves out what rel=nofollow marks', () => {
