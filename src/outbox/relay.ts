@@ -10,6 +10,7 @@ import { randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { EnqueueResult, TaskInput } from '../api/queue.ts';
+import { AdaptiveLimit } from '../client/adaptive-limit.ts';
 import type { Backend } from '../client/backend.ts';
 import type { Connection } from '../client/connection.ts';
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
@@ -65,6 +66,7 @@ export class Relay {
   readonly #signal: AbortSignal;
   readonly #report: (error: unknown) => void;
   readonly #name = randomUUID();
+  readonly #passTasks = new AdaptiveLimit(PASS_TASKS);
   /** Topics that refuse tasks for now, for example because they are full. The passes skip them until `#unblockAt`. */
   readonly #blocked = new Set<string>();
   #unblockAt = Number.POSITIVE_INFINITY;
@@ -116,7 +118,7 @@ export class Relay {
       this.#unblockAt = Number.POSITIVE_INFINITY;
     }
     const skipped = [...this.#blocked];
-    const rows = await this.#database.waiting(PASS_TASKS, skipped);
+    const rows = await this.#database.waiting(this.#passTasks.value, skipped);
     const readMs = performance.now() - startedAt;
     await this.#relay(rows);
     // Starts the retry timer only once a pass finds no new blocked topic. If topics were unblocked earlier, thousands
@@ -128,13 +130,17 @@ export class Relay {
   }
 
   async #relay(rows: readonly Waiting[]): Promise<void> {
+    const startedAt = performance.now();
     const queue = [...groupBy(rows, ({ topic }) => topic).values()];
     const relayTopics = async (): Promise<void> => {
       for (let next = queue.pop(); next !== undefined; next = queue.pop()) await this.#relayTopic(next);
     };
     // All calls must end before the connection is closed, even if one fails.
     const ended = await Promise.allSettled(Array.from({ length: CALLS_AT_ONCE }, relayTopics));
-    for (const one of ended) if (one.status === 'rejected') throw one.reason;
+    const failure = ended.find((one) => one.status === 'rejected');
+    if (failure === undefined) return this.#passTasks.succeeded(rows.length, performance.now() - startedAt);
+    this.#passTasks.failed(rows.length);
+    throw failure.reason;
   }
 
   /** Enqueues the tasks of one topic, one call after another. So they keep their order. */

@@ -54,6 +54,15 @@ describe('a call that gets no answer', () => {
     expect((await pipeline.inputs()).inputs).toMatchObject([{ error: expect.stringContaining('no data for 200 ms') }]);
   });
 
+  test('a backlog gets through a link on which large leases time out', async () => {
+    const { queue, texts, publish, pipeline: make } = await startWorld();
+    await publish(...range('a', 300));
+    const lease: typeof queue.lease = (request) =>
+      request!.max! > 20 ? Promise.reject(new Error('no answer')) : queue.lease(request);
+    void make({ from: topic({ lease, settle: queue.settle.bind(queue) } as typeof queue, 'texts/*') }).run();
+    await eventually(() => texts().length === 300);
+  });
+
   const CALLS = ['receive', 'acknowledge', 'open', 'commit', 'partlyStored', 'identify'] as const;
 
   /** A pipeline in which one call gets no answer, `times` times. */

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { setTimeout as latency, setImmediate as nextTurn } from 'node:timers/promises';
 import Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { openQueue } from '../../src/index.ts';
+import { openQueue, type TaskInput } from '../../src/index.ts';
 import { Outbox, sqlite } from '../../src/outbox/index.ts';
 import { tempDir } from '../support/temp.ts';
 import { outboxTests } from './outbox.ts';
@@ -107,6 +107,22 @@ test('full topics hold up no other, even if trying all of them takes longer than
     await queue.stop();
   });
   expect(await queue.lease({ topics: ['free'], waitMs: 20_000 })).toMatchObject([{ payload: 'last' }]);
+});
+
+test('a backlog gets through a link on which large calls time out', async () => {
+  const { database, outbox } = await start();
+  const queue = await openQueue({ store: 'sqlite::memory:' });
+  for (let index = 0; index < 300; index++) outbox.publish(database, 'work', index);
+  const enqueue = (topic: string, tasks: readonly TaskInput[]) =>
+    tasks.length > 100 ? Promise.reject(new Error('no answer')) : queue.enqueue(topic, tasks);
+  const stop = new AbortController();
+  const ended = outbox.relay({ enqueue } as typeof queue, { signal: stop.signal, onError() {} });
+  onTestFinished(async () => {
+    stop.abort();
+    await ended;
+    await queue.stop();
+  });
+  await expect.poll(() => queue.status().ready, { timeout: 20_000 }).toBe(300);
 });
 
 test('a handler that fails rolls back no write that follows another handler', async () => {

@@ -1,5 +1,6 @@
 import { hostname } from 'node:os';
 import type { SettleItem, SettleRequest } from '../../api/queue.ts';
+import { AdaptiveLimit } from '../../client/adaptive-limit.ts';
 import type { Backend } from '../../client/backend.ts';
 import { Connection } from '../../client/connection.ts';
 import { type BackendOptions, openBackend, type QueueSource } from '../../client/open-backend.ts';
@@ -31,6 +32,7 @@ class TopicQueue implements QueuePort {
   readonly #disconnect: (() => void) | null;
   readonly #connection: Connection;
   readonly #closing = new AbortController();
+  readonly #leaseTasks = new AdaptiveLimit(LEASE_TASKS);
 
   /** @param disconnect closes the connections. Null for an embedded queue, which the caller stops itself */
   constructor(backend: Backend, topics: readonly string[], disconnect: (() => void) | null) {
@@ -40,15 +42,23 @@ class TopicQueue implements QueuePort {
     this.#connection = new Connection(disconnect !== null, () => {});
   }
 
-  async receive(max: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]> {
-    const tasks = await this.#backend.lease({
-      topics: this.#topics,
-      max: Math.min(max, LEASE_TASKS),
-      waitMs: WAIT_MS,
-      leaseMs: leaseMs(deadlineMs),
-      worker: `${hostname()}:${process.pid}`.slice(-WORKER_BYTES),
-      signal,
-    });
+  async receive(room: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]> {
+    const max = Math.min(room, this.#leaseTasks.value);
+    const startedAt = performance.now();
+    const tasks = await this.#backend
+      .lease({
+        topics: this.#topics,
+        max,
+        waitMs: WAIT_MS,
+        leaseMs: leaseMs(deadlineMs),
+        worker: `${hostname()}:${process.pid}`.slice(-WORKER_BYTES),
+        signal,
+      })
+      .catch((error: unknown) => {
+        this.#leaseTasks.failed(max);
+        throw error;
+      });
+    this.#leaseTasks.succeeded(tasks.length, performance.now() - startedAt);
     return tasks.map(({ leaseId, topic, id, payload, attempt, metadata }) => ({
       receipt: leaseId,
       id: `${topic} ${id}`,
