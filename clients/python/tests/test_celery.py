@@ -461,6 +461,17 @@ def test_revoked_foreign_and_odd_tasks(server: Server, topic: str) -> None:
     assert [reason for reason in dead if "no message of Celery" not in reason] == []
 
 
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_a_task_that_the_pool_cannot_take_frees_its_slot(server: Server, topic: str, pool: str) -> None:
+    publish(f"work.apply_async(['good'], queue='{topic}')")
+    (model,) = [task["payload"] for task in server.tasks(topic)]
+    faults: list[dict[str, Any]] = [{"timelimit": ["30", None]}, {"stamped_headers": 7}, {"shadow": ["x"]}] * 2
+    tasks = [{"payload": {**model, "headers": {**model["headers"], **fault}}, "priority": 9} for fault in faults]
+    server.call("POST", f"/v1/topics/{topic.replace('/', '%2F')}/tasks", {"tasks": tasks})
+    with working("tasks", topic, "--pool", pool, "--concurrency", "1", "--prefetch-multiplier", "3"):
+        eventually(lambda: Counter(task["state"] for task in server.tasks(topic)) == {"dead": 6, "done": 1})
+
+
 def test_a_state_that_cannot_be_stored_fails_its_task_and_not_the_worker(server: Server, topic: str) -> None:
     publish(
         f"app.conf.task_default_queue = '{topic}'",

@@ -16,7 +16,7 @@ from threading import Timer
 from typing import Any
 
 from .._errors import EbbmarkError
-from .._failure import error_fields, failure_fields
+from .._failure import error_fields
 from .._lease import Lease
 from .._log import log
 from ._messages import Message
@@ -81,6 +81,14 @@ def _describe_failure(exception: BaseException, einfo: Any = None, **_: object) 
         einfo.ebbmark_failure = error_fields(sys.exc_info()[1] or exception)
 
 
+def _check_fields(request: Any) -> None:
+    """Raises TypeError for a field on which the pool would fail later, where no error reaches the transport."""
+    if not _are_limits(request.time_limits):
+        raise TypeError(f"{request.time_limits!r:.80} are no two time limits in seconds")
+    if not isinstance(request.name, str):
+        raise TypeError(f"its shadow {request.name!r:.80} is no text")
+
+
 def _are_limits(limits: Any) -> bool:
     def is_limit(limit: object) -> bool:
         return limit is None or isinstance(limit, float) or (isinstance(limit, int) and abs(limit) <= sys.maxsize)
@@ -102,29 +110,31 @@ class _Attempt:
         request.on_success = partial(self._on_success, request.on_success)
         request.on_failure = partial(self._on_failure, request.on_failure)
         request.on_timeout = partial(self._on_timeout, request.on_timeout)
-        if not _are_limits(request.time_limits):
-            request.execute_using_pool = self._refuse_limits
-        elif request.task.rate_limit:
-            request.execute_using_pool = partial(self._after_rate_limit, request.execute_using_pool)
+        request.execute_using_pool = partial(self._execute, request.execute_using_pool)
         self._lease.signal._on_abort(lambda: request.request_dict.update({_HAS_ENDED: True}))
 
-    def _refuse_limits(self, _pool: object) -> None:
-        """Makes the task a dead letter. The pool would end the worker when it adds such a limit to the time."""
+    def _execute(self, proceed: Callable[..., object], *arguments: object, **options: object) -> object:
+        """Passes the task to the pool. The worker has taken a slot for it, which only `TaskRevokedError` frees."""
         request = self._request
-        reason = f"the payload is no message of Celery: {request.time_limits!r:.80} are no two time limits in seconds"
-        log.error("failed to run task %s, which becomes a dead letter: %s", request.humaninfo(), reason)
-        request.message.failure = failure_fields(reason)
-        self._state.task_ready(request)
-        request.reject()
+        try:
+            _check_fields(request)
+            if request.task.rate_limit:
+                self._look_up_revocation()
+            return proceed(*arguments, **options)
+        except self._errors.TaskRevokedError:
+            raise
+        except Exception as error:
+            self._state.task_ready(request)
+            request.message.channel.handle_error(request.message, error)
+            raise self._errors.TaskRevokedError(request.id) from error
 
-    def _after_rate_limit(self, proceed: Callable[..., object], *arguments: object, **options: object) -> object:
+    def _look_up_revocation(self) -> None:
         """The task has waited in the worker, and may have been revoked meanwhile."""
         message = self._request.message
         try:
             message.channel.connection.revocations.apply(message)
         except EbbmarkError as error:
             log.warning("failed to look up whether task %s is revoked: %s", self._request.humaninfo(), error)
-        return proceed(*arguments, **options)
 
     # ── the task ends first ─────────────────────────────────────────────────────────────────────────────────────────
 

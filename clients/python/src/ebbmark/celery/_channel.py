@@ -259,14 +259,19 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         try:
             self.connection.revocations.apply(message)
             consumer(message)
-        except self.connection.connection_errors as error:
+        except Exception as error:
+            self.handle_error(message, error)
+
+    def handle_error(self, message: Any, error: Exception) -> None:
+        """Settles a message that Celery has failed to take. The error would end one worker after another."""
+        if isinstance(error, self.connection.connection_errors):
             # Celery would reconnect. Before 5.7, it then forgets its time limits, and which processes are busy.
             log.warning("failed to pass a task to Celery, and gave it back: %s", error)
             self._restore(message)
             self.qos.ack(message.delivery_tag)
-        except Exception as error:
-            # The error would end this worker, and then each other one.
+        else:
             self._fail(message, error)
+        self.take()
 
     def _fail(self, message: Any, error: Exception) -> None:
         """Celery trusts the fields of a message. It also stores the state of a revoked task here, which can fail."""
