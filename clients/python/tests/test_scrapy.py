@@ -216,6 +216,23 @@ def test_a_repeated_page_does_not_repeat_its_unfiltered_links(server: Server, to
     assert sorted(paths) == ["/", "/1", "/2", "/3", "/3"]
 
 
+REFETCH = """
+    async def parse(self, response):
+        await self.crawler.engine.download_async(response.request)
+        # The scheduler looks for pages that have ended.
+        self.crawler.engine._slot.scheduler.has_pending_requests()
+        raise ValueError("no item")
+"""
+
+
+def test_a_page_that_downloads_its_own_request_again_stays_in_progress(server: Server, topic: str) -> None:
+    with site_of({"/": []}):
+        Path("quotes.py").write_text(Path("quotes.py").read_text() + REFETCH)
+        with crawling(topic) as crawler:
+            crawler.communicate(timeout=PATIENCE)
+    assert [task["state"] for task in server.tasks(f"{topic}/127.0.0.1")] == ["dead"]
+
+
 def test_a_crawler_stops_leasing_while_its_links_are_not_stored(client: Client, server: Server, topic: str) -> None:
     frontier = Frontier(client, topic)
     server.call("POST", f"{frontier.path_of('a')}/tasks", {"tasks": [{"payload": 1}] * 100})

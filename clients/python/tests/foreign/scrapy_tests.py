@@ -65,7 +65,9 @@ class Reopened:
     async def create_scheduler(self, jobdir):
         crawler = MockCrawler(self.priority_queue_cls, None)
         crawler.settings.set("EBBMARK_CRAWL", jobdir)
-        crawler.engine._slot = SimpleNamespace(inprogress=set(), nextcall=SimpleNamespace(schedule=lambda: None))
+        crawler.engine._slot = SimpleNamespace(
+            inprogress=set(), add_request=None, remove_request=None, nextcall=SimpleNamespace(schedule=lambda: None)
+        )
         crawler.engine.scraper = SimpleNamespace(
             enqueue_scrape=None,
             call_spider_async=None,

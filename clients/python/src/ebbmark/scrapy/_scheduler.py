@@ -28,6 +28,7 @@ from ._defaults import drop_defaults
 from ._duplicates import Duplicates
 from ._failures import Failures
 from ._feeds import Feeds
+from ._in_progress import count_downloads
 from ._prefetcher import Prefetcher
 from ._redirects import TemporaryRedirects
 from ._requests import RequestCodec
@@ -76,6 +77,7 @@ class Scheduler(BaseScheduler):
         if not hasattr(self._slot, "inprogress") or not hasattr(self._slot, "nextcall"):
             # Scrapy has no public way to tell that a request is done.
             raise RuntimeError("ebbmark.scrapy.Scheduler does not know this release of Scrapy; use 2.14 to 2.19")
+        count_downloads(self._slot)
         self._soon = _caller()
         self._codec = RequestCodec(spider)
         self._feeds = Feeds(self.crawler, spider)
