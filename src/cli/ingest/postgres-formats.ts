@@ -18,7 +18,7 @@ const YEAR_FIRST = String.raw`\d{4}[-/.]\d\d?[-/.]\d\d?|\d{8}`;
 const NAMED_MONTH = String.raw`(?:${WEEKDAY},? )?(?:\d\d?[ /-]${MONTH}[ /-]|${MONTH} \d\d?, ?|${MONTH} \d\d? )\d{4}`;
 const YEAR_LAST = String.raw`\d\d?[-/.]\d\d?[-/.]\d{4}`;
 /** Most abbreviations name several zones, such as CST and IST. Names such as `Etc/GMT+1` mean what they say. */
-const ZONE = String.raw`z|utc|gmt|[+-]\d\d?(?::?\d\d){0,2}|[a-z]+/[a-z][\w/+-]*`;
+const ZONE = String.raw`z|utc|gmt|[+-]\d\d?(?::?\d\d){0,2}|[a-z]+/[a-z_/-]+|etc/gmt[+-]\d\d?`;
 const CLOCK = String.raw`(?:\d\d?:\d\d(?::\d\d(?:\.\d+)?)?|(?<=t)\d{6}(?:\.\d+)?)(?: ?[ap]m)?(?: ?(?:${ZONE}))?`;
 
 const timeOf = (date: string): RegExp => whole(`(?:${date})(?:(?:[t:]|,? )${CLOCK}|z)?(?: bc)?|${CLOCK}|-?infinity`);

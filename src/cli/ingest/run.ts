@@ -55,7 +55,8 @@ export async function ingest(path: string, flags: IngestFlags, env: Environment)
       isStopped = true;
       void pipeline.drain();
     };
-    for (const signal of SIGNALS) process.once(signal, stop);
+    // npx can pass a signal on a second time. That must not cut the drain short, which has a deadline of its own.
+    for (const signal of SIGNALS) process.on(signal, stop);
     if (listing !== null) report(await pipeline.backfill(listing), isStopped);
     else if (flags.redrive) report(await pipeline.redrive(), isStopped);
     else {
