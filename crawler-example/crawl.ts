@@ -48,8 +48,12 @@ interface Flags extends Omit<CrawlOptions, 'seeds' | 'log' | 'onPage'>, FetchOpt
 async function main(seeds: readonly string[], flags: Flags): Promise<void> {
   if (!flags.contact) console.error('Add --contact me@example.org, so that owners of websites can reach you.');
   const stop = new AbortController();
-  // A second Ctrl-C finds no listener, and ends the process at once.
-  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => stop.abort());
+  const onSignal = (signal: NodeJS.Signals): void => {
+    stop.abort();
+    // npm passes the terminal's signal on, so it comes twice. A later Ctrl-C finds no listener, and ends the process.
+    setTimeout(() => process.off(signal, onSignal), 500).unref();
+  };
+  process.on('SIGINT', onSignal).on('SIGTERM', onSignal);
 
   const { data, peerAddress, store = `sqlite:${join(data, 'queue.db')}` } = flags;
   const onPage = flags.onPage === undefined ? undefined : await loadHook(flags.onPage);

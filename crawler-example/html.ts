@@ -13,7 +13,18 @@ const MAX_INNER_LEVELS = 4;
 /** These attributes hold a URL in each element that has them. `href` does not: in `<base>`, it is no link. */
 const URL_ATTRIBUTES = ['src', 'lowsrc', 'poster', 'background', 'xlink:href'] as const;
 /** These hold CSS. All but `style` belong to SVG. */
-const CSS_ATTRIBUTES = ['style', 'fill', 'stroke', 'mask', 'filter', 'clip-path'] as const;
+const CSS_ATTRIBUTES = [
+  'style',
+  'fill',
+  'stroke',
+  'mask',
+  'filter',
+  'clip-path',
+  'cursor',
+  'marker-start',
+  'marker-mid',
+  'marker-end',
+] as const;
 const ATTRIBUTES = [
   ...URL_ATTRIBUTES,
   ...CSS_ATTRIBUTES,
@@ -108,13 +119,14 @@ function directivesForThisCrawler(value: string): string[] {
 }
 
 function* elementLinks(tag: string, attributes: Tag<Attribute>['attributes']): Generator<string> {
-  const { rel = '', srcset = attributes.imagesrcset ?? '', content = '', 'http-equiv': header = '' } = attributes;
+  const { rel = '', content = '', 'http-equiv': header = '' } = attributes;
   if (NOT_FOLLOWED.test(rel)) return;
   const names = [
     ...(LINK_ELEMENTS.includes(tag) ? (['href'] as const) : (OTHER_LINKS.get(tag) ?? [])),
     ...URL_ATTRIBUTES,
   ];
   yield* names.flatMap((name) => attributes[name] ?? []);
+  const srcset = attributes.srcset || attributes.imagesrcset;
   if (srcset) yield* linksIn(srcset.matchAll(SRCSET_CANDIDATE), (match) => match[1]);
   for (const css of CSS_ATTRIBUTES.flatMap((name) => attributes[name] ?? [])) yield* cssLinks(css);
   if (tag === 'meta' && header.toLowerCase() === 'refresh') yield* refreshLinks(content);
