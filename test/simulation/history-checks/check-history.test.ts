@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import type { LeasedTask, PriorityCursors, ScheduleInfo, SettleResult, TaskInfo } from '../../../src/api/queue.ts';
 import { DEFAULT_SETTINGS, type TopicSettings } from '../../../src/core/settings.ts';
-import type { Answer, AnyCall, Call, CallKind, Calls, History, UnansweredRpc } from '../history.ts';
+import type { Answer, AnyCall, Call, CallKind, Calls, History, UnansweredRpc, UnseenLease } from '../history.ts';
 import { checkHistory } from './check-history.ts';
 
 const EPOCH = 1_700_000_000_000;
@@ -17,6 +17,7 @@ class HistoryBuilder {
     ['t', { ...DEFAULT_SETTINGS, leaseMs: LEASE_MS, maxAttempts: 3, backoffMs: 100, maxBackoffMs: 100 }],
   ]);
   readonly unansweredRpcs: UnansweredRpc[] = [];
+  readonly unseenLeases: UnseenLease[] = [];
   calm = true;
   quietFrom = 100_000;
   schedule: History['schedule'] = null;
@@ -112,6 +113,7 @@ class HistoryBuilder {
       calls: this.calls,
       calm: this.calm,
       unansweredRpcs: this.unansweredRpcs,
+      unseenLeases: this.unseenLeases,
       delayedLateMs: 250,
       epoch: EPOCH,
       setup: [],
@@ -438,7 +440,7 @@ describe('Q7 and Q8: order', () => {
     expect(story.finalListing({ 1: 'done', 2: 'done' }).broken()).toEqual(['Q7']);
   });
 
-  test('a topic that is skipped repeatedly, unless its higher priorities are served', () => {
+  test('a topic that is skipped repeatedly, unless its higher priorities are served or its task is leased', () => {
     const story = (isServed: boolean): HistoryBuilder => {
       const told = new HistoryBuilder().put(0, 1, { priority: 0 });
       told.settings.set('u', told.settings.get('t')!);
@@ -458,6 +460,13 @@ describe('Q7 and Q8: order', () => {
     };
     expect(story(false).broken()).toEqual(['Q8']);
     expect(story(true).broken()).toEqual([]);
+    const leasedUnseenUntil = (to: number): HistoryBuilder => {
+      const told = story(false);
+      told.unseenLeases.push({ uid: id(1), from: 1_000, to });
+      return told;
+    };
+    expect(leasedUnseenUntil(3_000).broken()).toEqual([]);
+    expect(leasedUnseenUntil(1_999).broken()).toEqual(['Q8']);
   });
 
   test('more than was asked for', () => {

@@ -58,7 +58,12 @@ export function noStarvation(facts: Facts): readonly string[] {
     for (const call of leases) {
       if (call.ended!.at >= to) break;
       if (served(call).some(({ topic }) => topic === task.topic)) skippedBy = [];
-      else if (isRoundRobin(call) && call.began.at > from + KNOWN_WHEN_CALM_MS) skippedBy.push(call);
+      else if (
+        isRoundRobin(call) &&
+        call.began.at > from + KNOWN_WHEN_CALM_MS &&
+        !wasLeasedUnseen(facts, task.id, call)
+      )
+        skippedBy.push(call);
       if (skippedBy.length <= maxSkips) continue;
       return [
         `Q8: ${skippedBy.length} leases skipped ${task.topic} while ${task.id} was ready in it (${name(skippedBy[0]!)} …)`,
