@@ -600,6 +600,19 @@ describe('the command', () => {
     expect((await crawler).stdout).toMatch(/^t\n200 .*The crawl is complete/s);
   });
 
+  it('stores the page in hand when npm repeats a Ctrl-C', async () => {
+    const { origin } = await serve(site({ '/': links('/next') }));
+    const dir = tempDir();
+    const hook = join(dir, 'hook.mjs');
+    writeFileSync(
+      hook,
+      `const interrupt = () => process.kill(process.pid, 'SIGINT');
+       export default () => new Promise((received) => process.once('SIGINT', received) && interrupt()).then(interrupt);`,
+    );
+    const { stdout } = await startCrawler([origin, '--data', dir, '--allow-private', '--on-page', hook]);
+    expect(stdout).toContain('1 done, 1 waiting, 0 failed');
+  });
+
   it('names an invalid argument', async () => {
     await expect(startCrawler(['ftp://a.test/'])).rejects.toThrow('must be an http or https URL');
     await expect(startCrawler(['http://a.test/', '--max-pages', '0'])).rejects.toThrow('1 or more');
