@@ -1,9 +1,13 @@
 /** `ebbmark ingest` as a process, between a real server and real databases. */
+
+import { execFile } from 'node:child_process';
 import { once } from 'node:events';
-import { writeFile } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { chmod, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { gzipSync } from 'node:zlib';
 import Database from 'better-sqlite3';
 import { expect, onTestFinished, test, vi } from 'vitest';
@@ -13,7 +17,7 @@ import { openTable } from '../../src/cli/ingest/tables.ts';
 import { blocksOf, readPage } from '../docs/support/markdown.ts';
 import { serverForTest } from '../http/support/server.ts';
 import { noPostgres, startPostgres } from '../support/postgres.ts';
-import { tempDirForFile } from '../support/temp.ts';
+import { tempDir, tempDirForFile } from '../support/temp.ts';
 import { run, start } from './support/run.ts';
 
 const directory = tempDirForFile();
@@ -151,11 +155,15 @@ test.skipIf(noPostgres !== null)(
     const pool = server.pool();
     onTestFinished(() => pool.end().then(server.stop));
     const database = `postgres://postgres@/postgres?host=${server.connection.host}`;
-    await pool.query('CREATE TABLE facts (seen timestamptz, span interval, price money)');
+    await pool.query(
+      `CREATE DOMAIN stay AS daterange;
+       CREATE TABLE facts (seen timestamptz, span interval, price money, days stay, shifts tstzrange[], sizes int4range)`,
+    );
     const layout = { table: 'facts', columns: null, isCsv: true };
     const table = await openTable(database, layout);
     const dayFirst = await openTable(`${database}&options=-cdatestyle=DMY`, layout);
-    onTestFinished(async () => void (await Promise.all([table.close(), dayFirst.close()])));
+    const noOrder = await openTable(`${database}&options=-cdatestyle=ISO`, layout);
+    onTestFinished(async () => void (await Promise.all([table.close(), dayFirst.close(), noOrder.close()])));
     const noon = '2026-04-03T12:00:00Z';
     const accepted = [
       [
@@ -166,7 +174,6 @@ test.skipIf(noPostgres !== null)(
           '20260403T120000Z',
           '2026/04/03 1:00 PM +01',
           '2026-04-03 14:00:00.0 Europe/Berlin',
-
           'Fri, 03 Apr 2026 12:00:00 GMT',
           '03/Apr/2026:07:00:00 -0500',
           'April 3, 2026 12:00 UTC',
@@ -175,10 +182,13 @@ test.skipIf(noPostgres !== null)(
       [
         'span',
         '90 minutes',
-        ['PT1H30M', '1h30m', '1.5 hours', '1 hour 30 mins', '01:30:00', '5400', '2 hours -30 min'],
+        ['PT1H30M', '1h30m', '1.5 hours', '1 hour 30 mins', '01:30:00', '90m0s', '5400s', '2 hours -30 min'],
       ],
       ['span', '-90 minutes', ['PT-1H-30M', '-01:30:00', '-1 hours -30 min']],
       ['price', '1234.5', ['1234.50', '$1,234.50']],
+      ['days', '[2026-04-03,)', ['[2026-04-03,)', '["April 3, 2026",)', '( 2026/04/02,)']],
+      ['days', 'empty', ['empty']],
+      ['sizes', '[1,5)', ['[1,4]']],
     ] as const;
     /** Empties the table, and tells for each row whether it had the value. */
     const takeRows = async (column: string, meant: string) =>
@@ -206,12 +216,39 @@ test.skipIf(noPostgres !== null)(
         '26-04-03',
         'now',
       ],
-      span: ['-1h30m', '-1 hour 30 min', '1:30', '1-2', '1 2 hours'],
-      price: ['1,50', '1.234,50'],
+      span: ['-1h30m', '-1 hour 30 min', '1:30', '1-2', '1 2 hours', '1h30', '1y6m', '3M', '5400', '500 mil'],
+      price: ['1,50', '1,500', '1.234,50'],
+      days: ['[03/04/2026,05/04/2026)', '[2026-04-03,"05/04/2026")'],
+      shifts: [['["2026-03-15 12:00 GMT+1",)']],
     };
     for (const [column, texts] of Object.entries(refused))
       for (const text of texts)
-        await expect(table.write([{ [column]: text }], pool), text).rejects.toThrow('could misread');
+        await expect(table.write([{ [column]: text }], pool), `${text}`).rejects.toThrow('could misread');
+    await expect(noOrder.write([{ seen: '03.04.2026' }], pool)).rejects.toThrow('could misread');
+  },
+  90_000,
+);
+
+const GERMAN = '/usr/share/i18n/locales/de_DE';
+
+// Needs PostgreSQL, and Debian's package `locales`.
+test.skipIf(noPostgres !== null || !existsSync(GERMAN))(
+  'money keeps its value in a database whose locale has a decimal comma',
+  async () => {
+    const locales = tempDir();
+    await chmod(locales, 0o755);
+    await promisify(execFile)('localedef', ['-i', GERMAN, '-f', 'UTF-8', join(locales, 'de_DE.UTF-8')]);
+    vi.stubEnv('LOCPATH', locales);
+    const server = await startPostgres('fsync=off', 'lc_monetary=de_DE.UTF-8').finally(vi.unstubAllEnvs);
+    const pool = server.pool();
+    onTestFinished(() => pool.end().then(server.stop));
+    await pool.query('CREATE DOMAIN price AS money; CREATE TABLE offers (price price, earlier money[])');
+    const database = `postgres://postgres@/postgres?host=${server.connection.host}`;
+    const table = await openTable(database, { table: 'offers', columns: null, isCsv: false });
+    onTestFinished(async () => void (await table.close()));
+    await table.write([{ price: 9.99, earlier: ['-1,234.50', null] }], pool);
+    const { rows } = await pool.query('SELECT price::text, earlier::numeric[]::text FROM offers');
+    expect(rows).toEqual([{ price: '9,99 €', earlier: '{-1234.50,NULL}' }]);
   },
   90_000,
 );

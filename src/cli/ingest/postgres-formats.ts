@@ -25,11 +25,22 @@ const timeOf = (date: string): RegExp => whole(`(?:${date})(?:(?:[t:]|,? )${CLOC
 const TIME = timeOf(`${YEAR_FIRST}|${NAMED_MONTH}`);
 const TIME_BY_DATE_STYLE = timeOf(YEAR_LAST);
 
-const AMOUNT = String.raw`\d+(?:\.\d+)?(?: ?[a-z]+)?|\d+:\d\d:\d\d(?:\.\d+)?`;
+const HOURS = 'h(?:rs?|ours?)?';
+const UNIT = [
+  'y(?:rs?|ears?)?|mon(?:th)?s?|w(?:eeks?)?|d(?:ays?)?',
+  HOURS,
+  // `m` can mean months, unless it follows hours or precedes seconds.
+  String.raw`min(?:ute)?s?|(?<=${HOURS} ?[\d.]+ ?)m|m(?= ?[\d.]+ ?s)`,
+  's(?:ec(?:ond)?s?)?|[mu]s|(?:milli|micro)seconds?',
+].join('|');
+const AMOUNT = String.raw`\d+(?:\.\d+)? ?(?:${UNIT})|\d+:\d\d:\d\d(?:\.\d+)?`;
 const ISO_INTERVAL = /^P(?:-?\d+(?:\.\d+)?[YMWD])*(?:T(?:-?\d+(?:\.\d+)?[HMS])+)?$/;
 /** A sign belongs to one field. So after a negative field, each needs its own. */
-const INTERVAL = whole(String.raw`(?:\+?(?:${AMOUNT})(?:(?<=[a-z]) ?|$))*(?:[+-](?:${AMOUNT})(?: |$))*`);
-const MONEY = /^-?\$?-?(?:\d+|\d{1,3}(?:,\d{3})+)(?:\.\d+)?$/;
+const INTERVAL = whole(String.raw`0|(?:\+?(?:${AMOUNT})(?:(?<=[a-z]) ?|$))*(?:[+-](?:${AMOUNT})(?: |$))*`);
+/** The comma of `1,500` alone could begin the decimals. */
+const MONEY = /^(?!-?\d+,\d+$)-?\$?-?(?:\d+|\d{1,3}(?:,\d{3})+)(?:\.\d+)?$/;
+/** A bound in the text of a range or a multirange. */
+const BOUND = /"([^"]*)"|[^\s"[\](){},][^"[\](){},]*/g;
 /** No time, interval or amount is longer. The limit bounds the work of the patterns. */
 const LONGEST = 100;
 
@@ -38,16 +49,30 @@ const format = (example: string, ...patterns: readonly RegExp[]): Format => ({
   accepts: (text) => text.length <= LONGEST && patterns.some((pattern) => pattern.test(text.trim())),
 });
 
+function rangeOf({ example, accepts }: Format): Format {
+  const acceptsBounds = (text: string): boolean => {
+    for (const [bound, unquoted] of text.matchAll(BOUND)) if (!accepts(unquoted ?? bound)) return false;
+    return true;
+  };
+  return {
+    example: `"[FROM,TO)" with bounds like ${example}`,
+    accepts: (text) => text === 'empty' || acceptsBounds(text),
+  };
+}
+
 /**
- * The formats, by the name of the type's output function. That also recognises domains.
- * @param hasDateStyle whether the user has said if the day or the month comes first
+ * The formats, by the name of the type's output function. That also recognises domains. The key of a range is `range`
+ * and the output function of its bounds.
+ * @param hasDateOrder whether the user has said if the day or the month comes first
  */
-export function formatsByOutput(hasDateStyle: boolean): ReadonlyMap<string, Format> {
-  const time = hasDateStyle
+export function formatsByOutput(hasDateOrder: boolean): ReadonlyMap<string, Format> {
+  const time = hasDateOrder
     ? format('"2026-03-15T12:00:00+01:00"', TIME, TIME_BY_DATE_STYLE)
     : format('"2026-03-15T12:00:00+01:00" (for "15/03/2026", add ?options=-cdatestyle=DMY to the address)', TIME);
+  const times = ['date', 'time', 'timetz', 'timestamp', 'timestamptz'].map((type) => [`${type}_out`, time] as const);
   return new Map([
-    ...['date', 'time', 'timetz', 'timestamp', 'timestamptz'].map((type) => [`${type}_out`, time] as const),
+    ...times,
+    ...times.map(([output]) => [`range ${output}`, rangeOf(time)] as const),
     ['interval_out', format('"PT1H30M" or "-90 minutes"', ISO_INTERVAL, INTERVAL)],
     ['cash_out', format('"1234.50"', MONEY)],
   ]);

@@ -137,6 +137,21 @@ function numberOf(text: string, type: SqliteType): bigint | number {
 /** PostgreSQL's limit of parameters in one statement. */
 const PARAMETERS = 65_535;
 const DESCRIBE_MS = 30_000;
+/**
+ * Selects a `CatalogColumn` for each column of a table. `layer` has the column's type, and the types within it: the base
+ * of a domain, and the element of an array. `to_jsonb` hides that PostgreSQL 13 has no multiranges.
+ */
+const COLUMNS = `SELECT attname AS name, t.typcategory AS category, element.typcategory AS "elementCategory",
+    coalesce('range ' || bound.typoutput::text, element.typoutput::text, t.typoutput::text) AS output
+  FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+  CROSS JOIN LATERAL (
+    WITH RECURSIVE layer AS (SELECT t.oid, t.typbasetype, t.typelem
+      UNION SELECT p.oid, p.typbasetype, p.typelem FROM layer JOIN pg_type p ON p.oid = greatest(layer.typbasetype, layer.typelem))
+    SELECT max(typelem) AS element, max(rngsubtype) AS bound
+    FROM layer LEFT JOIN pg_range r ON layer.oid IN (rngtypid, (to_jsonb(r) ->> 'rngmultitypid')::oid)) AS within
+  LEFT JOIN pg_type element ON element.oid = within.element
+  LEFT JOIN pg_type bound ON bound.oid = within.bound
+  WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum`;
 
 async function postgresTable(connectionString: string, layout: Layout): Promise<Table<PoolClient>> {
   const { Pool } = (await optional('pg', import('pg'))).default;
@@ -145,21 +160,16 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
   const table = layout.table.split('.').map(quoted).join('.');
   // pg accepts `query_timeout` for a single query, but its types do not know that.
   const query = {
-    text: `SELECT attname AS name, t.typcategory AS category, element.typcategory AS "elementCategory",
-        coalesce(element.typoutput, t.typoutput)::text AS output
-      FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_type element ON element.oid = (
-        WITH RECURSIVE base AS (SELECT t.typbasetype, t.typelem
-          UNION SELECT p.typbasetype, p.typelem FROM pg_type p JOIN base ON p.oid = base.typbasetype)
-        SELECT max(typelem) FROM base)
-      WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum`,
+    text: COLUMNS,
     values: [table],
     query_timeout: DESCRIBE_MS,
   };
-  const formats = formatsByOutput(/datestyle/i.test(connectionString));
+  const formats = formatsByOutput(/datestyle[^&]*(?:DMY|MDY)/i.test(connectionString));
   const columnOf = ({ output, ...column }: CatalogColumn): Column => ({
     ...column,
     isJson: /^jsonb?_out$/.test(output),
     isBytes: output === 'byteaout',
+    isMoney: output === 'cash_out',
     format: formats.get(output),
   });
   const describe = async (connection: Pick<PoolClient, 'query'>) => {
@@ -178,8 +188,10 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
       while (rows.length > 0) {
         const values: unknown[] = [];
         const tuples = rows.splice(0, Math.floor(PARAMETERS / names.length)).map((row) => {
-          const parameter = (name: string): string =>
-            `$${values.push(postgresValue(row.get(name), columns.get(name)!, layout.isCsv))}`;
+          const parameter = (name: string): string => {
+            const column = columns.get(name)!;
+            return `$${values.push(postgresValue(row.get(name), column, layout.isCsv))}${castOf(column)}`;
+          };
           return `(${names.map((name) => (row.has(name) ? parameter(name) : 'DEFAULT'))})`;
         });
         await transaction.query(`INSERT INTO ${table} (${names.map(quoted)}) VALUES ${tuples}`, values);
@@ -195,16 +207,20 @@ interface CatalogColumn {
   readonly category: string;
   /** The category of an array's elements. */
   readonly elementCategory: string | null;
-  /** The output function of the type, or of an array's elements. A domain has that of its base type. */
+  /** The key of the type, or of an array's elements, in `formatsByOutput`. */
   readonly output: string;
 }
 
-/** For an array, the last three fields describe its elements. */
+/** For an array, the last four fields describe its elements. */
 interface Column extends Omit<CatalogColumn, 'output'> {
   readonly isJson: boolean;
   readonly isBytes: boolean;
+  readonly isMoney: boolean;
   readonly format: Format | undefined;
 }
+
+/** Money goes as `numeric`. PostgreSQL would read its text by `lc_monetary`, and in German, `9.99` is 999 euros. */
+const castOf = ({ isMoney, category }: Column): string => (isMoney ? `::numeric${category === 'A' ? '[]' : ''}` : '');
 
 /** The categories of text and JSON. `U` also has the types of extensions, such as vectors and GeoJSON. */
 const TAKES_JSON = ['S', 'U'];
@@ -233,6 +249,7 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
       `PostgreSQL could misread ${show(text)} in the column ${show(column.name)}; send a value such as ${column.format.example}, or use the type text`,
     );
   }
+  if (column.isMoney) return text.replace(/[$,]/g, '');
   if (!column.isBytes) return text;
   // As a text for `bytea`, a backslash would begin an escape.
   checkText(text);
