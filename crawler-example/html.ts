@@ -69,6 +69,9 @@ const CSS_TOKEN = new RegExp(
 /** The start of an `image-set()`, with its inner functions. The bounds limit the cost of a set without an end. */
 const IMAGE_SET = /image-set\([^()]{0,4096}(?:\([^()]{0,4096}\)[^()]{0,4096}){0,16}/gi;
 
+/** A call of `document.write` with one string. The second group is the string's source. */
+const WRITTEN_STRING = /\bdocument\.write(?:ln)?\(\s*(["'])((?:\\.|(?!\1)[^\\\n]){0,4096})\1\s*\)/g;
+
 export function parseHtml(html: string, robotsTags: readonly string[], maxMs = MAX_PARSE_MS): Parsed {
   const hrefs = new Hrefs();
   let directives = robotsTags.flatMap(directivesForThisCrawler).join();
@@ -87,9 +90,7 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
       hrefs.add(elementLinks(tag, attributes));
       if (tag === 'style') hrefs.add(cssLinks(text));
       // Browsers follow the links in `srcdoc`. wget follows those in text, such as the fallback in `<noframes>`.
-      // In SVG, a `<style>` without an end tag ends with the image.
-      const markup = tag === 'style' ? (/<\/svg>(?!["')])([\s\S]*)/i.exec(text)?.[1] ?? '') : text;
-      const inner = [srcdoc, markup].filter((one) => one.includes('<'));
+      const inner = [srcdoc, markupIn(tag, text)].filter((one) => one.includes('<'));
       if (level < MAX_INNER_LEVELS) for (const one of inner) read(one, level + 1);
       // Without an attribute or a style sheet, there is no link.
       else if (inner.some((one) => /=|<style/i.test(one))) error ??= `more than ${level} levels of HTML inside HTML`;
@@ -107,6 +108,15 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
     title: /\b(noindex|none)\b/.test(words) ? null : title.replace(/\s+/g, ' ').trim().slice(0, TITLE_CHARS) || null,
     base,
   };
+}
+
+/** The part of an element's text that can have tags. */
+function markupIn(tag: string, text: string): string {
+  // In SVG, a `<style>` without an end tag ends with the image.
+  if (tag === 'style') return /<\/svg>(?!["')])([\s\S]*)/i.exec(text)?.[1] ?? '';
+  if (tag !== 'script') return text;
+  const written = Array.from(text.matchAll(WRITTEN_STRING), ([, , string]) => string);
+  return written.join('').replace(/\\(["'/])/g, '$1');
 }
 
 /** In X-Robots-Tag, a crawler's name applies to the directives after it. Some directives have a colon, too. */

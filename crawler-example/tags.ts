@@ -9,12 +9,12 @@ export interface Tag<Key extends string> {
   /** In lower case, as are the names of its attributes. */
   readonly name: string;
   readonly attributes: Readonly<Partial<Record<Key, string>>>;
-  /** The source of the content, if the element holds only text. Empty for other elements, and for scripts. */
+  /** The source of the content, if the element holds only text. Empty for other elements. */
   readonly text: string;
 }
 
 const SLICE_CHARS = 16_384;
-const TEXT_ELEMENTS = ['style', 'title', 'textarea', 'xmp', 'iframe', 'noembed', 'noframes', 'plaintext'];
+const TEXT_ELEMENTS = ['script', 'style', 'title', 'textarea', 'xmp', 'iframe', 'noembed', 'noframes', 'plaintext'];
 
 /**
  * Calls `onTag` for each start tag.

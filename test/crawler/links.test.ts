@@ -13,7 +13,7 @@ describe('readLinks', () => {
       <a href="b.html">b</a> <a href="b.html#part">b again</a> <A HREF='/c.html?utm_source=x'>c</A>
       <link rel="preconnect" href="/no"><form action="no"></form>
       <a href="mailto:x@y.z"></a><a href="javascript:void 0"></a><a name="no"></a><a href="page.html#self"></a>
-      <script>document.write('<a href="no.html">')</script><!-- <a href="no.html"> -->
+      <script>const link = '<a href="no.html">'; document.write('<a href="no' + id + '">')</script><!-- <a href="no.html"> -->
       <a href="i.html?a=1&amp;b=2">entities</a><noscript><a href="j.html"></a></noscript>`);
     expect(links.map((url) => url.replace('http://docs.test', ''))).toEqual([
       '/a/b.html',
@@ -39,6 +39,9 @@ describe('readLinks', () => {
     '<iframe src=x></iframe>',
     '<link rel=stylesheet href=x>',
     '<script src=x></script>',
+    `<script><!--\ndocument.write('<a href="x">Menu</a>') //--></script>`,
+    String.raw`<script>document.writeln("<script src=\"\/a\/x\"><\/script>")</script>`,
+    '<script src=x>',
     '<img src=" x ">',
     '<picture><source srcset="x 2x,x 640w, x"></picture>',
     '<video poster=x></video>',
@@ -332,9 +335,10 @@ describe('readLinks', () => {
       '"',
       '<loc>',
       '<loc><![CDATA[',
+      'document.write("',
     ]) {
       const text = unit.repeat(100_000);
-      const html = `<img srcset='${text}' style='${text}'><meta http-equiv=refresh content='${text}'>`;
+      const html = `<img srcset='${text}' style='${text}'><meta http-equiv=refresh content='${text}'><script>${text}`;
       for (const body of [html, `<urlset>${text}</urlset>`]) expect(parse(body).error).toBeNull();
     }
   });
