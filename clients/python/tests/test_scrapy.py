@@ -299,6 +299,14 @@ def test_a_resumed_crawl_continues_its_table(server: Server, topic: str) -> None
         assert Path("items.csv").read_text() == 'url,title\nold,"two\nlines"\n' + f"{site.url},/\n" * 2
 
 
+def test_a_crawler_warns_that_it_ignores_a_filter_of_duplicates(topic: str) -> None:
+    with site_of({"/": []}):
+        with crawling(topic, "DUPEFILTER_CLASS=scrapy.dupefilters.BaseDupeFilter") as crawler:
+            assert "ignoring DUPEFILTER_CLASS" in log_of(crawler)
+        with crawling(topic) as crawler:
+            assert "ignoring DUPEFILTER_CLASS" not in log_of(crawler)
+
+
 def test_a_resumed_table_without_a_header_warns(server: Server, topic: str) -> None:
     feeds = {"items.csv": {"format": "csv", "item_export_kwargs": {"include_headers_line": False}}}
     with site_of({"/": []}) as site:

@@ -84,6 +84,8 @@ class Scheduler(BaseScheduler):
         assert self.crawler.stats is not None and self.crawler.request_fingerprinter is not None
         self._count = self.crawler.stats.inc_value
         self._duplicates = Duplicates(self.crawler.request_fingerprinter)
+        if settings.getpriority("DUPEFILTER_CLASS"):
+            log.warning("ignoring DUPEFILTER_CLASS; use REQUEST_FINGERPRINTER_CLASS, or dont_filter=True on a request")
         self._sessions = Sessions(self.crawler)
         self._failures = Failures(self.crawler, self._fail_request)
         scraper = cast("Any", self.crawler.engine).scraper
