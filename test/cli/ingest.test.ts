@@ -83,7 +83,7 @@ test.skipIf(noPostgres !== null)(
     const pool = server.pool();
     onTestFinished(() => pool.end().then(server.stop));
     await pool.query(
-      `CREATE SCHEMA "Logs"; CREATE TABLE "Logs".events (id bigint, "user" text DEFAULT 'nobody', tags text[], event json)`,
+      `CREATE SCHEMA "Logs"; CREATE TABLE "Logs".events (id bigint, words tsvector, "user" text DEFAULT 'nobody', tags text[], event json)`,
     );
     const good = [
       '{"id":1780921717355446273,"by":{"name":1.0},"tags":["a,b",null]}',
@@ -91,7 +91,9 @@ test.skipIf(noPostgres !== null)(
     ];
     const trail = await file(
       'trail.json.gz',
-      gzipSync(`{"Records":[${good[0]},{"id":"x"},{"id":3,"by":{"name":"\\u0000"}},${good[1]}]}`),
+      gzipSync(
+        `{"Records":[${good[0]},{"id":"x"},{"id":5,"words":"'open"},{"id":3,"by":{"name":"\\u0000"}},${good[1]}]}`,
+      ),
     );
     const settings = {
       name: 'events',
@@ -104,13 +106,13 @@ test.skipIf(noPostgres !== null)(
       into: {
         database: `postgres://postgres@/postgres?host=${server.connection.host}`,
         table: 'Logs.events',
-        columns: { id: 'id', user: 'by.name', tags: 'tags', event: '.' },
+        columns: { id: 'id', user: 'by.name', tags: 'tags', words: 'words', event: '.' },
       },
     };
     const { code, out } = await ingest(await file('events.json', JSON.stringify(settings)), [trail, 'digest.json']);
     expect([code, out]).toEqual([
       0,
-      expect.stringContaining('Records stored: 2. Rejected: 2. Inputs marked as dead: 0.'),
+      expect.stringContaining('Records stored: 2. Rejected: 3. Inputs marked as dead: 0.'),
     ]);
     expect((await pool.query('SELECT id, "user", tags, event::text FROM "Logs".events ORDER BY id DESC')).rows).toEqual(
       [
@@ -119,7 +121,9 @@ test.skipIf(noPostgres !== null)(
       ],
     );
     const { rows } = await pool.query(`SELECT convert_from(data, 'UTF8') AS data FROM ebbmark_rejects `);
-    expect(rows.map(({ data }) => data).sort()).toEqual(['{"id":"x"}', '{"id":3,"by":{"name":"\\u0000"}}'].sort());
+    expect(rows.map(({ data }) => data).sort()).toEqual(
+      ['{"id":"x"}', '{"id":3,"by":{"name":"\\u0000"}}', `{"id":5,"words":"'open"}`].sort(),
+    );
     // A column that is added while the command runs takes its field. JSON keeps its types in a domain and in an array.
     const table = await openTable(settings.into.database, { table: 'Logs.events', columns: null, isCsv: false });
     await pool.query(

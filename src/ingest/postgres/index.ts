@@ -216,4 +216,10 @@ const TRANSIENT_SQLSTATE = /^(?:(?:08(?!P01)|40|53|55|58)[\dA-Z]{3}|57P[\dA-Z]{2
  */
 const BAD_DATA_SQLSTATE = /^(?:(?:22|23(?!503))[\dA-Z]{3}|54000)$/;
 
-const writeError = (error: unknown): WriteError => new WriteError(error, BAD_DATA_SQLSTATE.test(codeOf(error)));
+/** The context of an error in a parameter. Types such as `tsvector` and `hstore` report a bad value as a syntax error. */
+const IN_PARAMETER = /^[^\n]*\bportal [^\n]*parameter \$\d/;
+
+function writeError(error: unknown): WriteError {
+  const isBadText = codeOf(error) === '42601' && IN_PARAMETER.test((error as { where?: string }).where ?? '');
+  return new WriteError(error, isBadText || BAD_DATA_SQLSTATE.test(codeOf(error)));
+}
