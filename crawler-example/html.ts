@@ -69,8 +69,11 @@ const CSS_TOKEN = new RegExp(
 /** The start of an `image-set()`, with its inner functions. The bounds limit the cost of a set without an end. */
 const IMAGE_SET = /image-set\([^()]{0,4096}(?:\([^()]{0,4096}\)[^()]{0,4096}){0,16}/gi;
 
-/** A call of `document.write` with one string. The second group is the string's source. */
-const WRITTEN_STRING = /\bdocument\.write(?:ln)?\(\s*(["'])((?:\\.|(?!\1)[^\\\n]){0,4096})\1\s*\)/g;
+const JS_STRING = ['"', "'", '`'].map((quote) => String.raw`${quote}(?:\\.|[^${quote}\\]){0,4096}${quote}`).join('|');
+const JS_STRINGS = new RegExp(JS_STRING, 'gs');
+const JS_ESCAPES = /\\(?:x([\da-f]{2})|u([\da-f]{4})|[nrt\r\n]|(.))/gis;
+/** The strings with which the argument of `document.write` begins, up to its first computed part. */
+const WRITTEN = new RegExp(String.raw`\bdocument\.write(?:ln)?\((?:\s*(?:${JS_STRING})\s*[+,)]){1,64}`, 'gs');
 
 export function parseHtml(html: string, robotsTags: readonly string[], maxMs = MAX_PARSE_MS): Parsed {
   const hrefs = new Hrefs();
@@ -90,7 +93,7 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
       hrefs.add(elementLinks(tag, attributes));
       if (tag === 'style') hrefs.add(cssLinks(text));
       // Browsers follow the links in `srcdoc`. wget follows those in text, such as the fallback in `<noframes>`.
-      const inner = [srcdoc, markupIn(tag, text)].filter((one) => one.includes('<'));
+      const inner = [srcdoc, ...markupIn(tag, text)].filter((one) => one.includes('<'));
       if (level < MAX_INNER_LEVELS) for (const one of inner) read(one, level + 1);
       // Without an attribute or a style sheet, there is no link.
       else if (inner.some((one) => /=|<style/i.test(one))) error ??= `more than ${level} levels of HTML inside HTML`;
@@ -110,14 +113,24 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
   };
 }
 
-/** The part of an element's text that can have tags. */
-function markupIn(tag: string, text: string): string {
+/** The parts of an element's text that can have tags. */
+function markupIn(tag: string, text: string): string[] {
   // In SVG, a `<style>` without an end tag ends with the image.
-  if (tag === 'style') return /<\/svg>(?!["')])([\s\S]*)/i.exec(text)?.[1] ?? '';
-  if (tag !== 'script') return text;
-  const written = Array.from(text.matchAll(WRITTEN_STRING), ([, , string]) => string);
-  return written.join('').replace(/\\(["'/])/g, '$1');
+  if (tag === 'style') return /<\/svg>(?!["')])([\s\S]*)/i.exec(text)?.slice(1) ?? [];
+  if (tag !== 'script') return [text];
+  return Array.from(
+    text.matchAll(WRITTEN),
+    ([call]) => call.match(JS_STRINGS)!.map(valueOfString).join('').split('${')[0]!,
+  );
 }
+
+/** The value of a string of JavaScript. An escaped line end or tab becomes a space. */
+const valueOfString = (source: string): string =>
+  source
+    .slice(1, -1)
+    .replace(JS_ESCAPES, (_, byte, unit, character = ' ') =>
+      (byte ?? unit) ? String.fromCharCode(Number.parseInt(byte ?? unit, 16)) : character,
+    );
 
 /** In X-Robots-Tag, a crawler's name applies to the directives after it. Some directives have a colon, too. */
 function directivesForThisCrawler(value: string): string[] {

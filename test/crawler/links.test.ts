@@ -41,6 +41,8 @@ describe('readLinks', () => {
     '<script src=x></script>',
     `<script><!--\ndocument.write('<a href="x">Menu</a>') //--></script>`,
     String.raw`<script>document.writeln("<script src=\"\/a\/x\"><\/script>")</script>`,
+    String.raw`<script>document.write('\x3Cscr' + "ipt\nsrc=\u0078>")</script>`,
+    '<script>document.write(`<a href=x>` + title + "<a href=")</script>',
     '<script src=x>',
     '<img src=" x ">',
     '<picture><source srcset="x 2x,x 640w, x"></picture>',
