@@ -299,6 +299,20 @@ def test_a_resumed_crawl_continues_its_table(server: Server, topic: str) -> None
         assert Path("items.csv").read_text() == 'url,title\nold,"two\nlines"\n' + f"{site.url},/\n" * 2
 
 
+def test_a_resumed_table_refuses_other_columns_and_warns_of_dropped_fields(server: Server, topic: str) -> None:
+    with site_of({"/": []}) as site:
+        path = f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks"
+        server.call("POST", path, {"tasks": [{"payload": {"url": site.url}}]})
+        Path("items.csv").write_text("\ufeffurl\nold\n")
+        with crawling(topic, "FEED_EXPORT_FIELDS=title,url", run="quotes.py -o items.csv") as crawler:
+            assert (
+                "has the columns ['url'], but the feed has ['title', 'url']" in crawler.communicate(timeout=PATIENCE)[1]
+            )
+        with crawling(topic, "DOWNLOAD_DELAY=0", run="quotes.py -o items.csv") as crawler:
+            assert log_of(crawler).count("dropping the fields ['title']") == 1
+        assert Path("items.csv").read_text() == "\ufeffurl\nold\n" + f"{site.url}\n" * 2
+
+
 def test_a_crawler_warns_that_it_ignores_a_filter_of_duplicates(topic: str) -> None:
     with site_of({"/": []}):
         with crawling(topic, "DUPEFILTER_CLASS=scrapy.dupefilters.BaseDupeFilter") as crawler:

@@ -6,11 +6,13 @@ import codecs
 import csv
 import mmap
 import re
+from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import urlparse
 
+from itemadapter import ItemAdapter
 from scrapy import Spider, signals
 from scrapy.exporters import CsvItemExporter
 from scrapy.extensions.feedexport import FeedExporter
@@ -30,12 +32,17 @@ _DOCUMENTS = ("json", "xml")
 """Formats with one root element. A file with two of them cannot be parsed."""
 
 
+class _Header(list[str]):
+    """The columns of a feed, if they come from its file and not from the settings."""
+
+
 class Feeds:
     """Takes over the export of items, because Scrapy only logs the errors of a signal's handlers."""
 
     def __init__(self, crawler: Crawler, spider: Spider) -> None:
         self._spider = spider
         self._settings = crawler.settings
+        self._dropped_fields: set[str] = set()
         extensions = crawler.extensions.middlewares if crawler.extensions else ()
         self._exporters = [extension for extension in extensions if isinstance(extension, FeedExporter)]
         for exporter in self._exporters:
@@ -73,6 +80,18 @@ class Feeds:
             for slot in slots:
                 if slot.file is not None and "postprocessing" not in slot.feed_options and not slot.file.closed:
                     slot.file.flush()
+                self._warn_of_dropped_fields(slot, item)
+
+    def _warn_of_dropped_fields(self, slot: Any, item: object) -> None:
+        """Scrapy warns only if it has chosen the columns itself."""
+        columns = slot.feed_options["fields"]
+        if not isinstance(columns, _Header) or not slot.filter.accepts(item):
+            return
+        fields: set[str] = set(cast("Any", ItemAdapter(item)).field_names())
+        if dropped := fields.difference(columns, self._dropped_fields):
+            self._dropped_fields |= dropped
+            advice = "set FEED_EXPORT_FIELDS, and name another file with -o"
+            log.warning("dropping the fields %s, for which %s has no column; %s", sorted(dropped), slot.uri, advice)
 
 
 def _fill(parameters: dict[str, Any], match: re.Match[str]) -> str:
@@ -166,8 +185,22 @@ def _continue_table(path: Path, options: dict[str, Any], is_stock: bool) -> None
             log.warning("%s has no header, so its new rows may have other columns; set FEED_EXPORT_FIELDS", path)
         return
     with path.open(encoding=encoding, newline="") as file:
-        options["fields"] = options["fields"] or next(csv.reader(file, **dialect))
+        first, *others = next(csv.reader(file, **dialect)) or [""]
+    header = _Header([first.removeprefix("\ufeff"), *others])
+    if options["fields"]:
+        _check_header(path, header, options["fields"])
+    else:
+        options["fields"] = header
     options["item_export_kwargs"] = {**arguments, "include_headers_line": False}
+
+
+def _check_header(path: Path, header: list[str], fields: Mapping[str, str] | Iterable[str]) -> None:
+    """Compares only the words, because an exporter of its own can have any delimiter."""
+    titles = list(cast("Iterable[str]", fields.values()) if isinstance(fields, Mapping) else fields)
+    found, wanted = (re.findall(r"\w+", " ".join(names).lower()) for names in (header, titles))
+    if found != wanted:
+        advice = "restore its fields, or name another file with -o"
+        raise ValueError(f"{path} has the columns {header}, but the feed has {titles}; {advice}")
 
 
 def _ends_with_line_end(path: Path) -> bool:
