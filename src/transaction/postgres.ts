@@ -96,10 +96,10 @@ export class Postgres<C extends PostgresClient> {
    * time. So a paused process cannot keep its locks. The client ends the whole transaction after 1.5 times `timeoutMs`.
    */
   transaction<R>(timeoutMs: number, work: (client: C, lend: Lend<C>) => Promise<R>): Promise<R> {
-    return this.#connected(1.5 * timeoutMs, async (client, isConnected) => {
+    return this.#connected(1.5 * timeoutMs, async (client, checkout) => {
       await client.query(begin(this.#isolation, timeoutMs) + this.#restorePath);
       try {
-        const answer = await work(client, (use) => lend(client, isConnected, use));
+        const answer = await work(client, (use) => lend(client, checkout, use));
         const { command } = await client.query('COMMIT');
         // PostgreSQL answers a COMMIT with ROLLBACK if an earlier statement of the transaction has failed.
         if (command !== 'COMMIT') throw ignoredError();
@@ -113,20 +113,21 @@ export class Postgres<C extends PostgresClient> {
   }
 
   /** Runs `work` on a connection of the pool. A time-out closes the connection, which rolls back its transaction. */
-  async #connected<R>(ms: number, work: (client: C, isConnected: () => boolean) => Promise<R>): Promise<R> {
+  async #connected<R>(ms: number, work: (client: C, checkout: Checkout) => Promise<R>): Promise<R> {
     const connecting = this.#pool.connect();
     const client = await within(ms, 'connecting to PostgreSQL', connecting).catch((error: unknown) => {
       connecting.then((late) => late.release()).catch(() => {});
       throw error;
     });
     let broken: Error | null = null;
-    let [isWorking, isConnected] = [true, true];
+    let isWorking = true;
+    const checkout = { isReleased: false, isSpoiled: false };
     // A connection can break while no query is running. Without a listener, that would end the process.
     const onError = (error: Error): void => {
       broken ??= error;
     };
     client.on('error', onError);
-    const working = work(client, () => isConnected).finally(() => {
+    const working = work(client, checkout).finally(() => {
       isWorking = false;
     });
     try {
@@ -136,26 +137,33 @@ export class Postgres<C extends PostgresClient> {
       if ([error, Object(error).cause].some((one) => Object(one).code === READ_ONLY)) broken ??= error as Error;
       throw broken ?? error;
     } finally {
-      isConnected = false;
-      client.release(isWorking || broken !== null);
+      checkout.isReleased = true;
+      client.release(isWorking || broken !== null || checkout.isSpoiled);
       client.off('error', onError);
     }
   }
 }
 
+/** The state of a connection that was taken from the pool. */
+interface Checkout {
+  isReleased: boolean;
+  /** Whether the pool must discard the connection. */
+  isSpoiled: boolean;
+}
+
 async function lend<C extends PostgresClient, A>(
   client: C,
-  isConnected: () => boolean,
+  checkout: Checkout,
   work: (handle: C) => A,
 ): Promise<Awaited<A>> {
   let isLent = true;
   let running = 0;
   const onSettled = (): void => void running--;
   const checkOpen = (): void => {
-    if (!isLent || !isConnected()) throw transactionEnded();
+    if (!isLent || checkout.isReleased) throw transactionEnded();
   };
   const query = (args: readonly unknown[], call: (...args: unknown[]) => unknown): unknown => {
-    const config = args[0] as { text?: string; values?: unknown; submit?: unknown } | undefined;
+    const config = args[0] as { name?: string; text?: string; values?: unknown; submit?: unknown } | undefined;
     const check = (): void => {
       checkStatement(config?.text ?? config);
       checkText(Array.isArray(args[1]) ? args[1] : config?.values);
@@ -179,7 +187,12 @@ async function lend<C extends PostgresClient, A>(
       return call(...args.filter((arg) => typeof arg !== 'function'));
     })();
     running++;
-    answer.then(onSettled, onSettled);
+    answer.then(onSettled, (error: unknown) => {
+      onSettled();
+      // If pg cannot convert a value, it closes the named statement, but still takes it for prepared. Only errors of the
+      // server have a severity.
+      if (config?.name !== undefined && Object(error).severity === undefined) checkout.isSpoiled = true;
+    });
     if (typeof callback !== 'function') return answer;
     // Query builders such as Knex pass a callback. It gets errors as its argument, because a throw inside one of pg's
     // own callbacks would end the process.

@@ -1,7 +1,7 @@
 import { sql as ofDrizzle } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { Kysely, sql as ofKysely, PostgresDialect } from 'kysely';
-import type { Pool } from 'pg';
+import type { Pool, PoolClient } from 'pg';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { Outbox, postgres, taskText } from '../../src/outbox/index.ts';
 import { serverForTest } from '../http/support/server.ts';
@@ -85,6 +85,20 @@ describe.skipIf(noPostgres !== null)('PostgreSQL', () => {
     await single.query('SET default_transaction_read_only = on');
     await expect(database.remove([])).rejects.toThrow('read-only');
     await database.remove([]);
+  });
+
+  test('a value that pg cannot convert does not spoil a named statement for later tasks', async () => {
+    const single = server.pool();
+    onTestFinished(() => single.end());
+    const outbox = new Outbox(postgres(single));
+    await outbox.prepare();
+    const handler = outbox.once(async ({ id }, transaction) => {
+      const values = [{ id: id === 'bad' ? 1n : 1 }];
+      await (transaction as PoolClient).query({ name: 'parse', text: 'SELECT $1::jsonb', values });
+    });
+    await handler({ topic: 'named', id: 'first' });
+    await expect(handler({ topic: 'named', id: 'bad' })).rejects.toThrow('BigInt');
+    await handler({ topic: 'named', id: 'next' });
   });
 
   test('query builders publish with the SQL function', async () => {
