@@ -285,7 +285,8 @@ test.each([
 });
 
 test('requests are added even if they exceed the largest body together', async () => {
-  const server = await serverForTest();
+  // The default limit of nginx. It is below the size of the adapter's batches.
+  const server = await serverForTest({ maxBodyBytes: 1024 * 1024 });
   const program = await project.write(
     'large.mjs',
     `import { EbbmarkRequestManager } from 'ebbmark-crawlee';

@@ -284,7 +284,7 @@ export class EbbmarkRequestManager {
       // A full queue refuses single tasks. Each attempt sends only the requests that have no result yet.
       const waiting = requests.filter((request) => !infos.has(request));
       let refusal: Error | null = null;
-      for (const [index, result] of (await this.#queue.enqueueMany(waiting.map(toTask))).entries()) {
+      for (const [index, result] of (await this.#enqueue(waiting.map(toTask))).entries()) {
         const request = waiting[index]!;
         if (result.id === null) {
           if (!RETRIED_CODES.has(result.code)) throw new Error(`failed to add ${request.url}: ${result.detail}`);
@@ -298,6 +298,17 @@ export class EbbmarkRequestManager {
       if (refusal !== null) throw refusal;
     });
     return requests.map((request) => infos.get(request)!);
+  }
+
+  /** Halves a call that a proxy finds too large. nginx takes 1 MiB by default. */
+  async #enqueue(tasks: Parameters<HttpQueue['enqueueMany']>[0]): ReturnType<HttpQueue['enqueueMany']> {
+    try {
+      return await this.#queue.enqueueMany(tasks);
+    } catch (error) {
+      if (tasks.length === 1 || !(error instanceof QueueError && error.code === 'body-too-large')) throw error;
+      const half = tasks.length >> 1;
+      return [...(await this.#enqueue(tasks.slice(0, half))), ...(await this.#enqueue(tasks.slice(half)))];
+    }
   }
 
   /** Sets the limits on the queue's prefix, once. They apply to all sites, including future ones. */
