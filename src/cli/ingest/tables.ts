@@ -141,14 +141,16 @@ const DESCRIBE_MS = 30_000;
  * Selects a `CatalogColumn` for each column of a table. `layer` has the column's type, and the types within it: the base
  * of a domain, and the element of an array. `to_jsonb` hides that PostgreSQL 13 has no multiranges.
  */
-const COLUMNS = `SELECT attname AS name, t.typcategory AS category, element.typcategory AS "elementCategory",
+const COLUMNS = `WITH ranges AS MATERIALIZED (
+    SELECT rngtypid, (to_jsonb(r) ->> 'rngmultitypid')::oid AS multirange, rngsubtype FROM pg_range r)
+  SELECT attname AS name, t.typcategory AS category, element.typcategory AS "elementCategory",
     coalesce('range ' || bound.typoutput::text, element.typoutput::text, t.typoutput::text) AS output
   FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
   CROSS JOIN LATERAL (
     WITH RECURSIVE layer AS (SELECT t.oid, t.typbasetype, t.typelem
       UNION SELECT p.oid, p.typbasetype, p.typelem FROM layer JOIN pg_type p ON p.oid = greatest(layer.typbasetype, layer.typelem))
     SELECT max(typelem) AS element, max(rngsubtype) AS bound
-    FROM layer LEFT JOIN pg_range r ON layer.oid IN (rngtypid, (to_jsonb(r) ->> 'rngmultitypid')::oid)) AS within
+    FROM layer LEFT JOIN ranges ON layer.oid IN (rngtypid, multirange)) AS within
   LEFT JOIN pg_type element ON element.oid = within.element
   LEFT JOIN pg_type bound ON bound.oid = within.bound
   WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum`;
