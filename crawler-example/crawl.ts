@@ -4,13 +4,14 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Command, InvalidArgumentError } from 'commander';
-import { openQueue, serveDashboard } from '../src/index.ts';
+import { openQueue, type Queue, serveDashboard } from '../src/index.ts';
 import { type CrawlOptions, crawl } from './crawler.ts';
 import { credentialsOf } from './credentials.ts';
 import { type FetchOptions, newGet } from './fetch.ts';
 import { readProgress, showProgress, summarise } from './progress.ts';
-import { readRedirected } from './redirects.ts';
+import { readRedirected, unlessGone } from './redirects.ts';
 import { type PageRow, Results } from './results.ts';
+import { topicOf } from './scope.ts';
 import { normaliseUrl } from './url.ts';
 import type { PageHook } from './visit.ts';
 
@@ -62,6 +63,7 @@ async function main(seeds: readonly string[], flags: Flags): Promise<void> {
   const queue = await openQueue({ store, peerAddress, cassandra: credentialsOf(process.env) });
   const hideProgress = showProgress(queue, console.error);
   try {
+    await checkSameCrawl(queue, results, store, data);
     if (flags.dashboard) {
       console.error(`Dashboard: ${(await serveDashboard(queue, { port: flags.port })).url}`);
     }
@@ -78,6 +80,18 @@ async function main(seeds: readonly string[], flags: Flags): Promise<void> {
     await queue.stop();
     results.close();
   }
+}
+
+/** Refuses a queue and results of two crawls. Each would make the crawler skip pages that the other has never seen. */
+async function checkSameCrawl(queue: Queue, results: Results, store: string, data: string): Promise<void> {
+  const url = results.lastUrl();
+  if (url === undefined) {
+    // On Cassandra, other crawlers have the pages.
+    if (!store.startsWith('sqlite:') || (await readProgress(queue)).done === 0) return;
+    throw new Error(`${store} has done pages, but ${data} has none; restore them, or start with a new queue`);
+  }
+  if (await unlessGone(queue.taskByMessageId(topicOf(url), url))) return;
+  throw new Error(`${data} has ${url}, which the queue does not know; use its --store, or choose another --data`);
 }
 
 /** Why a start page leads nowhere. */

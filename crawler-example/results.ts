@@ -60,6 +60,11 @@ export class Results {
     return this.#db.prepare<string, PageRow>('SELECT * FROM pages WHERE url = ?').get(url);
   }
 
+  /** The URL of the row that was stored last. */
+  lastUrl(): string | undefined {
+    return this.#db.prepare<[], string>('SELECT url FROM pages ORDER BY rowid DESC LIMIT 1').pluck().get();
+  }
+
   /** A URL, and the URLs to which its stored redirects lead. A reopened redirect no longer counts. */
   redirectsOf(url: string | null): readonly string[] {
     const urls = new Set<string>();

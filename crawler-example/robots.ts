@@ -1,4 +1,5 @@
 /** robots.txt according to RFC 9309. Crawl-delay is not in the RFC, but many hosts use it. */
+import { legacyHookDecode } from '@exodus/bytes/encoding.js';
 import robotsParserModule from 'robots-parser';
 import { type Get, isTemporaryRedirect, PageError, PRODUCT } from './fetch.ts';
 import { normaliseEscapes, normaliseUrl } from './url.ts';
@@ -108,10 +109,11 @@ export async function fetchRobots(get: Get, origin: string, signal?: AbortSignal
       if (target !== null || isTemporaryRedirect(answer)) target = answer.location;
       answer = await get(answer.location, { maxBytes: BYTES, signal });
     }
-    const text = answer.body.toString();
+    // The RFC demands UTF-8, but editors on Windows also write UTF-16, with a byte order mark.
+    const text = legacyHookDecode(answer.body, 'utf-8');
     // A cut rule would cover more paths than the whole one.
     const end = answer.isTruncated ? Math.max(text.lastIndexOf('\n'), text.lastIndexOf('\r'), 0) : text.length;
-    const isRobots = /^\uFEFF?[ \t]*(?:user-agent|sitemap)[ \t]*:/im.test(text);
+    const isRobots = /^[ \t]*(?:user-agent|sitemap)[ \t]*:/im.test(text);
     const isOwn = target === null || (isRobots && new URL(target).host === new URL(origin).host);
     return { text: isOwn || isRobots ? text.slice(0, end) : '', detour: isOwn ? null : target };
   } catch (error) {

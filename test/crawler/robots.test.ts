@@ -99,6 +99,12 @@ describe('fetchRobots', () => {
     expect((await fetchRobots(get, origin)).text).toBe('');
   });
 
+  it.each(['utf8', 'utf16le'] as const)('reads a file in %s with a byte order mark', async (encoding) => {
+    const text = 'User-agent: *\nDisallow: /ä';
+    const { origin } = await serve((_, r) => send(r, { body: Buffer.from(`\uFEFF${text}`, encoding) }));
+    expect((await fetchRobots(get, origin)).text).toBe(text);
+  });
+
   it('reads the whole lines of the first 500 KiB', async () => {
     const whole = '#'.repeat(500 * 1024 - 12);
     const { origin } = await serve((_, r) => send(r, { body: `${whole}\nDisallow: /private` }));

@@ -567,6 +567,16 @@ describe('the command', () => {
     );
   });
 
+  it('refuses a queue and pages that belong to two crawls', async () => {
+    const { origin } = await serve(site({ '/': links('/1'), '/1': links() }));
+    const [data, store] = [tempDir(), `sqlite:${join(tempDir(), 'queue.db')}`];
+    const args = [origin, '--delay-ms', '0', '--allow-private', '--max-pages', '1'];
+    await startCrawler([...args, '--data', data, '--store', store]);
+    await expect(startCrawler([...args, '--data', data])).rejects.toThrow('which the queue does not know');
+    await expect(startCrawler([...args, '--data', tempDir(), '--store', store])).rejects.toThrow('has done pages');
+    expect((await startCrawler([...args, '--data', data, '--store', store])).stdout).toContain('complete');
+  });
+
   it('fails if its start page redirects to an error', async () => {
     const { origin } = await serve(site({ '/': moved('/en/'), '/en/': { status: 403 } }));
     const args = [origin, '--data', tempDir(), '--delay-ms', '0', '--allow-private'];
