@@ -19,7 +19,9 @@ const NAMED_MONTH = String.raw`(?:${WEEKDAY},? )?(?:\d\d?[ /-]${MONTH}[ /-]|${MO
 const YEAR_LAST = String.raw`\d\d?[-/.]\d\d?[-/.]\d{4}`;
 /** Most abbreviations name several zones, such as CST and IST. Names such as `Etc/GMT+1` mean what they say. */
 const ZONE = String.raw`z|utc|gmt|[+-]\d\d?(?::?\d\d){0,2}|[a-z]+/[a-z_/-]+|etc/gmt[+-]\d\d?`;
-const CLOCK = String.raw`(?:\d\d?:\d\d(?::\d\d(?:\.\d+)?)?|(?<=t)\d{6}(?:\.\d+)?)(?: ?[ap]m)?(?: ?(?:${ZONE}))?`;
+/** Without the space, PostgreSQL would take the `PM` of `PM-07:00` for the name of a zone. */
+const AFTER_CLOCK = `(?: ?[ap]m(?: (?:${ZONE}))?| ?(?:${ZONE}))?`;
+const CLOCK = String.raw`(?:\d\d?:\d\d(?::\d\d(?:\.\d+)?)?|(?<=t)\d{6}(?:\.\d+)?)${AFTER_CLOCK}`;
 
 const timeOf = (date: string): RegExp => whole(`(?:${date})(?:(?:[t:]|,? )${CLOCK}|z)?(?: bc)?|${CLOCK}|-?infinity`);
 const TIME = timeOf(`${YEAR_FIRST}|${NAMED_MONTH}`);
@@ -27,14 +29,15 @@ const TIME_BY_DATE_STYLE = timeOf(YEAR_LAST);
 
 const HOURS = 'h(?:rs?|ours?)?';
 const UNIT = [
-  'y(?:rs?|ears?)?|mon(?:th)?s?|w(?:eeks?)?|d(?:ays?)?',
+  'w(?:eeks?)?|d(?:ays?)?',
   HOURS,
   // `m` can mean months, unless it follows hours or precedes seconds.
   String.raw`min(?:ute)?s?|(?<=${HOURS} ?[\d.]+ ?)m|m(?= ?[\d.]+ ?s)`,
   's(?:ec(?:ond)?s?)?|[mu]s|(?:milli|micro)seconds?',
 ].join('|');
-const AMOUNT = String.raw`\d+(?:\.\d+)? ?(?:${UNIT})|\d+:\d\d:\d\d(?:\.\d+)?`;
-const ISO_INTERVAL = /^P(?:-?\d+(?:\.\d+)?[YMWD])*(?:T(?:-?\d+(?:\.\d+)?[HMS])+)?$/;
+/** PostgreSQL rounds a fraction of a year or a month. It drops the fractions of fields after a clock time. */
+const AMOUNT = String.raw`\d+ ?(?:y(?:rs?|ears?)?|mon(?:th)?s?)|\d+(?:\.\d+)? ?(?:${UNIT})|\d+:\d\d:\d\d(?:\.\d+)?$`;
+const ISO_INTERVAL = /^P(?:-?\d+(?:[YM]|(?:\.\d+)?[WD]))*(?:T(?:-?\d+(?:\.\d+)?[HMS])+)?$/;
 /** A sign belongs to one field. So after a negative field, each needs its own. */
 const INTERVAL = whole(String.raw`0|(?:\+?(?:${AMOUNT})(?:(?<=[a-z]) ?|$))*(?:[+-](?:${AMOUNT})(?: |$))*`);
 /** The comma of `1,500` alone could begin the decimals. */
