@@ -27,9 +27,9 @@ const keyFor = async (reader: Reader<unknown>, uri: string, id: string): Promise
   keyOf(await reader.identify!(rawUri({ id, payload: uri }).inputs[0]!, signal));
 
 it.each([
-  ['https://a.test/f?X-Amz-Date=1&X-Amz-Signature=2&x-id=GetObject', 'https://a.test/f'],
+  ['https://a.test/f?X-Amz-Date=1&X-Amz-Signature=2&file=a.csv', 'https://a.test/f?file=a.csv'],
   ['https://a.test/f?Expires=1&Signature=2', 'https://a.test/f'],
-  ['https://a.test/f?sig=2', 'https://a.test/f'],
+  ['https://a.test/f?se=1&sp=r&sig=2', 'https://a.test/f'],
   ['https://a.test/f?day=1&nosig=2', 'https://a.test/f?day=1&nosig=2'],
   ['/files/f?sig=2', '/files/f?sig=2'],
 ])('the input at %s has the name %s', (uri, name) => {

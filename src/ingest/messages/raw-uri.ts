@@ -1,11 +1,17 @@
 import type { Contents, Message } from '../ports.ts';
 import { textOf } from './json.ts';
 
-/**
- * The query of an address that S3, CloudFront, Google or Azure has signed. It differs for each message, so it is no
- * part of the name, by which the pipeline finds earlier versions.
- */
-const SIGNED_QUERY = /^(https?:[^?]*)\?(?:.*&)?(?:sig|(?:x-amz-|x-goog-)?signature)=.*/i;
+const SIGNED = /^https?:.*[?&](?:sig|(?:x-amz-|x-goog-)?signature)=/i;
+/** The parameters with which S3, CloudFront, Google and Azure sign an address. */
+const SIGNING = /^(?:x-amz-|x-goog-|(?:signature|expires|policy|key-pair-id|sig|s[eprtv]|spr|sk(?:[estv]|oid|tid))=)/i;
+
+/** An address without its signature, which differs for each message. The pipeline finds earlier versions by this name. */
+function nameOf(uri: string): string {
+  if (!SIGNED.test(uri)) return uri;
+  const [path, ...parameters] = uri.split(/[?&]/);
+  const query = parameters.filter((parameter) => !SIGNING.test(parameter)).join('&');
+  return query === '' ? path! : `${path}?${query}`;
+}
 
 /**
  * The preprocessor for messages that consist of one address: an `s3://` URL, an http URL, or a file path. The contents
@@ -15,5 +21,5 @@ const SIGNED_QUERY = /^(https?:[^?]*)\?(?:.*&)?(?:sig|(?:x-amz-|x-goog-)?signatu
 export function rawUri({ id, payload }: Pick<Message, 'id' | 'payload'>): Contents {
   const uri = textOf(payload)?.trim() ?? '';
   if (uri === '') return { inputs: [], malformed: 'the message is not an address; for example: s3://uploads/a.ndjson' };
-  return { inputs: [{ identity: ['uri', uri, id], name: uri.replace(SIGNED_QUERY, '$1'), source: { uri } }] };
+  return { inputs: [{ identity: ['uri', uri, id], name: nameOf(uri), source: { uri } }] };
 }
