@@ -4,7 +4,7 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Command, InvalidArgumentError } from 'commander';
-import { openQueue, type Queue, serveDashboard } from '../src/index.ts';
+import { openQueue, type Queue, type QueueLogger, serveDashboard } from '../src/index.ts';
 import { type CrawlOptions, crawl } from './crawler.ts';
 import { credentialsOf } from './credentials.ts';
 import { type FetchOptions, newGet } from './fetch.ts';
@@ -19,6 +19,11 @@ import type { PageHook } from './visit.ts';
 const INCOMPLETE = 2;
 /** How long a hook's remaining work may go on after the crawl. */
 const EXIT_MS = 5_000;
+
+const logProblem = ({ err }: { readonly err?: unknown }, message: string): void =>
+  console.error(err instanceof Error ? `${message}: ${err.message}` : message);
+/** The client retries while the store fails, so only the queue's log tells of a full disk. */
+const QUEUE_LOG: QueueLogger = { info() {}, warn: logProblem, error: logProblem };
 
 const atLeast = (min: number) => (text: string) => {
   if (/^\d{1,9}$/.test(text) && Number(text) >= min) return Number(text);
@@ -60,7 +65,7 @@ async function main(seeds: readonly string[], flags: Flags): Promise<void> {
   const onPage = flags.onPage === undefined ? undefined : await loadHook(flags.onPage);
   mkdirSync(data, { recursive: true });
   const results = new Results(data);
-  const queue = await openQueue({ store, peerAddress, cassandra: credentialsOf(process.env) });
+  const queue = await openQueue({ store, peerAddress, cassandra: credentialsOf(process.env), log: QUEUE_LOG });
   const hideProgress = showProgress(queue, console.error);
   try {
     await checkSameCrawl(queue, results, store, data);

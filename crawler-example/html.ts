@@ -159,7 +159,7 @@ function* elementLinks(tag: string, attributes: Tag<Attribute>['attributes']): G
 export function cssLinks(css: string): Iterable<string> {
   // In `image-set()`, a string is a URL, unless it is the argument of `type()`.
   const plain = css
-    .replace(/(?<![\w/-])type\([^()]*\)/gi, '')
+    .replace(/\btype\(\s*["'][^()]*\)/gi, '')
     .replace(IMAGE_SET, (set) => set.replace(/(?:url\(\s*)?("[^"]*"|'[^']*')/gi, 'url($1)'));
   return linksIn(plain.matchAll(CSS_TOKEN), ([, double, single, bare]) => unescapeCss(double || single || bare || ''));
 }

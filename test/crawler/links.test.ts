@@ -354,7 +354,7 @@ it('reads a location with attributes, and reports a named sitemap that it cannot
   expect(read(Buffer.alloc(0)).error).toBeNull();
 });
 
-it('keeps type(…) in the name of a file', () => {
-  const { links } = parse('a { b: url("file-type(2).png") }', { 'content-type': 'text/css' });
-  expect(links).toEqual(['http://docs.test/a/file-type(2).png']);
+it.each(['file-type(2).png', 'type(1).png'])('keeps type(…) in the name of the file %s', (name) => {
+  const { links } = parse(`a { b: url("${name}") }`, { 'content-type': 'text/css' });
+  expect(links).toEqual([`http://docs.test/a/${name}`]);
 });
