@@ -16,11 +16,12 @@ type Method = (...args: unknown[]) => unknown;
 export function intercepted<T extends object>(
   target: T,
   intercept: (method: string | symbol, args: readonly unknown[], call: Method) => unknown,
-  fields: object = {},
+  fields?: object,
 ): T {
-  const proxy = new Proxy(target, {
+  // A proxy must not replace a constant field of its own target. It may replace an inherited one.
+  const proxy: T = new Proxy(fields === undefined ? target : Object.create(target), {
     get(_, name) {
-      const member: unknown = Reflect.get(Object.hasOwn(fields, name) ? fields : target, name);
+      const member: unknown = Reflect.get(fields && Object.hasOwn(fields, name) ? fields : target, name);
       if (typeof member !== 'function' || name === 'constructor') return member;
       return (...args: unknown[]) => {
         const answer = intercept(name, args, (member as Method).bind(target));

@@ -4,6 +4,7 @@ import Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { openQueue, type TaskInput } from '../../src/index.ts';
 import { Outbox, sqlite } from '../../src/outbox/index.ts';
+import { lend, transaction } from '../../src/transaction/sqlite.ts';
 import { tempDir } from '../support/temp.ts';
 import { outboxTests } from './outbox.ts';
 
@@ -140,4 +141,17 @@ test('a handler that fails rolls back no write that follows another handler', as
     }),
   );
   expect(database.prepare('SELECT count(*) FROM notes').pluck().get()).toBe(20);
+});
+
+test('the database of a statement is the handle, which ends with its transaction', async () => {
+  const database = new Database(':memory:');
+  onTestFinished(() => void database.close());
+  const statement = await transaction(database, () =>
+    lend(database, 1_000, (handle) => {
+      const prepared = handle.prepare('SELECT 1');
+      expect(prepared.database === handle).toBe(true);
+      return prepared;
+    }),
+  );
+  expect(() => statement.database.exec('SELECT 1')).toThrow('the transaction has ended');
 });
