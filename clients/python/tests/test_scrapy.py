@@ -289,6 +289,22 @@ def test_a_killed_crawl_spider_keeps_its_requests_and_its_feed(server: Server, t
         assert log.count("is complete only after a clean stop") == 1
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_no_item_is_appended_to_a_torn_line(server: Server, topic: str, encoding: str) -> None:
+    kept, torn = '{"url": "kept"}\n'.encode(encoding), '{"url": "torn'.encode(encoding)
+    Path("items.jsonl").write_bytes(kept + torn)
+    with site_of({"/": []}) as site:
+        path = f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks"
+        server.call("POST", path, {"tasks": [{"payload": {"url": site.url}}]})
+        with crawling(topic, f"FEED_EXPORT_ENCODING={encoding}", run="quotes.py -o items.jsonl") as crawler:
+            log = crawler.communicate(timeout=PATIENCE)[1]
+    after = Path("items.jsonl").read_bytes()
+    if encoding == "utf-16":
+        assert "ends inside a line" in log and after == kept + torn
+    else:
+        assert [json.loads(line)["url"] for line in after.splitlines()] == ["kept", site.url, site.url]
+
+
 def test_a_resumed_crawl_continues_its_table(server: Server, topic: str) -> None:
     with site_of({"/": []}) as site:
         path = f"/v1/topics/{topic.replace('/', '%2F')}%2F127.0.0.1/tasks"
@@ -462,6 +478,10 @@ def test_a_resumed_crawl_refuses_a_feed_that_would_spoil_earlier_items(
     [
         ("-o %(batch_id)d.jsonl -s FEED_EXPORT_BATCH_ITEM_COUNT=1", None),
         ("-O %(batch_id)d.jsonl -s FEED_EXPORT_BATCH_ITEM_COUNT=1", "append with -o"),
+        (
+            '-s FEEDS={"2.jsonl":{"format":"jl","postprocessing":["scrapy.extensions.postprocessing.GzipPlugin"]}}',
+            "crash",
+        ),
         ("-o 2.jsonl:csv", "ends inside a quoted field"),
         ("-o 2.jsonl:csv -s FEED_EXPORT_ENCODING=cp1252", "ends inside a row"),
     ],

@@ -154,6 +154,8 @@ def _continue_file(uri: str, options: dict[str, Any], exporter: FeedExporter) ->
         raise ValueError(f"{uri} has the items of pages that this crawl will not fetch again; append with -o, not -O")
     if options["format"] in _DOCUMENTS:
         raise ValueError(f"{uri} is a complete document, and appending would spoil it; name another file with -o")
+    if "postprocessing" in options:
+        raise ValueError(f"a crash may have torn {uri}, so new items would be unreadable; name another file with -o")
     if options["format"] == "csv" and options["batch_item_count"]:
         raise ValueError(f"{uri} would get a second header; give each run its own files, with %(batch_time)s")
     if not _survives_crash(uri, options):
@@ -233,7 +235,9 @@ def _drop_torn_line(path: Path) -> None:
     """A crash can leave half an item, which would spoil the next line. Its page was not acknowledged."""
     with path.open("r+b") as file:
         with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            size, end = len(content), content.rfind(b"\n") + 1
-            is_torn = end < size and content[end : end + 1] == b"{"
+            end = content.rfind(b"\n") + 1
+            is_torn = content[end : end + 4].removeprefix(codecs.BOM_UTF8).startswith(b"{")
         if is_torn:
             file.truncate(end)
+    if not is_torn and not _ends_with_line_end(path):
+        raise ValueError(f"{path} ends inside a line; delete that line, or name another file with -o")
