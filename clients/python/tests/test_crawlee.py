@@ -11,7 +11,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -218,6 +218,22 @@ def test_a_further_queue_that_a_restart_would_empty_is_refused() -> None:
 
     with pytest.raises(RuntimeError, match="give it a name too"):
         asyncio.run(start())
+
+
+@pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+def test_a_retry_keeps_what_a_handler_has_assigned(in_queue: Callable[..., None]) -> None:
+    async def use(queue: RequestQueue) -> None:
+        data: Any = {"at": datetime(2026, 1, 2, tzinfo=timezone.utc), "pair": (1, 2)}
+        await queue.add_request("http://a.example/")
+        request = await queue.fetch_next_request()
+        assert request is not None
+        request.user_data.update(data)
+        for _ in range(2):
+            await queue.reclaim_request(request)
+            request = await queue.fetch_next_request()
+            assert request is not None and {key: request.user_data[key] for key in data} == data
+
+    in_queue(use)
 
 
 def test_requests_come_back_as_they_were(in_queue: Callable[..., None]) -> None:

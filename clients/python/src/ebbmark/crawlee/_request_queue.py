@@ -45,6 +45,7 @@ _WORKER = "autoscaled pool worker task"
 """A crawler fetches, handles and settles each request in one task with this name."""
 _NOT_REDIRECTED_AWAY = (RequestState.REQUEST_HANDLER, RequestState.DONE, RequestState.ERROR, RequestState.SKIPPED)
 """Crawlee has no state for a page that it skips after a redirect. `SKIPPED` means that robots.txt forbids the page."""
+_OWN_USER_DATA = ("__crawlee", "label")
 _JSON = TaggedJson()
 
 
@@ -301,7 +302,12 @@ def _payload_of(request: Request) -> Any:
 
 
 def _request_of(task: Mapping[str, Any]) -> Request:
-    request = Request.model_validate(_JSON.unpack(task.get("payload")))
+    fields = _JSON.unpack(task.get("payload"))
+    # Crawlee checks `user_data` only when it builds a request. A handler can assign any value later, such as a date.
+    data = fields.get("user_data", {})
+    assigned = {key: data.pop(key) for key in list(data) if key not in _OWN_USER_DATA}
+    request = Request.model_validate(fields)
+    request.user_data.update(assigned)
     if task.get("state") == "done":
         request.handled_at = datetime.fromtimestamp(task["settledAt"] / 1000, timezone.utc)
     return request
