@@ -65,6 +65,11 @@ class Price:
     tags: list[str] = field(init=False, default_factory=list)
 
 
+@dataclass
+class Trail(list[str]):
+    name: str = ""
+
+
 def one_more(count: int) -> int:
     return count + 1
 
@@ -164,7 +169,7 @@ def test_the_text_of_a_link_without_an_end_is_cut() -> None:
 def test_requests_that_would_not_come_back_are_refused() -> None:
     class Local(Item): ...
 
-    for value in (object(), defaultdict(list), Local()):
+    for value in (object(), defaultdict(list), Local(), Trail()):
         with pytest.raises(TypeError, match=type(value).__name__):
             CODEC.write(Request("http://a/", meta={"a": value}))
     with pytest.raises(ValueError, match="not an instance method"):

@@ -135,7 +135,9 @@ def _is_model(kind: Any) -> bool:
 
 def _is_item(kind: Any) -> bool:
     """Whether a class is an `Item`, a dataclass, or a class of attrs."""
-    return dataclasses.is_dataclass(kind) or hasattr(kind, "__attrs_attrs__") or issubclass(kind, Item)
+    has_fields = dataclasses.is_dataclass(kind) or hasattr(kind, "__attrs_attrs__") or issubclass(kind, Item)
+    # The elements of a container are not among its fields.
+    return has_fields and not issubclass(kind, (list, dict, set, tuple))
 
 
 def _path_of(kind: type) -> str:
