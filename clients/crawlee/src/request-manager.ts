@@ -18,6 +18,7 @@ import { RETRIED_CODES, retry } from './retry.ts';
 
 /** By default, the server takes 8 MiB in one call. Escapes and message ids can more than double a batch. */
 const MAX_BATCH_BYTES = 2 * 1024 * 1024;
+const YEAR_MS = 365 * 86_400_000;
 
 export interface RequestManagerOptions {
   /** The name of the queue. Crawlers with the same name share it. */
@@ -318,6 +319,8 @@ export class EbbmarkRequestManager {
       cooldownMs: this.#delayMs || null,
       // Keeps message ids for ever, so that no page is crawled twice.
       dedupWindowMs: null,
+      // So only a redrive can bring a failed page back.
+      deadRetentionMs: YEAR_MS,
     };
     this.#configured ??= retry(() => this.#queue.configure(this.#prefix, settings)).catch((error: unknown) => {
       this.#configured = null;

@@ -25,6 +25,7 @@ Limits = Mapping[str, int | None]
 """Settings of a topic, by their names in the API."""
 
 _LONGEST_NAME = 255
+_YEAR_MS = 365 * 86_400_000
 _PURGE_SECONDS = 600.0
 
 
@@ -40,6 +41,8 @@ def limits_for(delay: float, most: int | None) -> Limits:
         "cooldownMs": milliseconds or None,
         # A page that was crawled is never crawled again.
         "dedupWindowMs": None,
+        # So only a redrive can bring a failed page back.
+        "deadRetentionMs": _YEAR_MS,
     }
 
 
