@@ -84,6 +84,23 @@ def test_two_crawlers_share_a_crawl_and_its_pace(topic: str) -> None:
         assert len(site.fetched) == 10
 
 
+@pytest.mark.parametrize("is_start", [True, False])
+def test_a_second_run_skips_start_requests_aloud_unless_they_are_new_work(topic: str, is_start: bool) -> None:
+    pages = [f"/{number}" for number in range(30)]
+    with site_of({page: [] for page in pages}) as site:
+        start = f"""
+    async def start(self):
+        for page in {pages}:
+            await self.crawler.signals.wait_for(scrapy.signals.scheduler_empty)
+            yield scrapy.Request({site.url!r} + page[1:], dont_filter=True, meta={{"is_start_request": {is_start}}})
+"""
+        Path("quotes.py").write_text(Path("quotes.py").read_text() + start)
+        for run in range(2):
+            with crawling(topic, "DOWNLOAD_DELAY=0") as crawler:
+                assert log_of(crawler).count("skipping the start requests") == (run if is_start else 0)
+    assert Counter(path for path, _, _ in site.fetched) == dict.fromkeys(pages, 1 if is_start else 2)
+
+
 @pytest.mark.parametrize("status", [503, 302])
 def test_a_start_request_is_repeated_after_an_error_or_a_redirect(topic: str, status: int) -> None:
     with site_of({"/": ["/1"], "/1": []}) as site:

@@ -21,6 +21,11 @@ _STARTED = "_ebbmark_started"
 """Marks a start request that the engine has got. Its retries and redirects copy its `meta`, but are no duplicates."""
 
 
+def is_start(request: Request) -> bool:
+    """Whether a request comes straight from the spider's `start`."""
+    return bool(request.meta.get("is_start_request")) and _STARTED not in request.meta
+
+
 class _Source:
     """Gives ids to the unfiltered requests of one source: the start of a crawler, or one attempt at a page.
 
@@ -71,8 +76,7 @@ class Duplicates:
     def message_id(self, request: Request, payload: object) -> str | None:
         if not request.dont_filter:
             return self._fingerprint(request)
-        is_start = request.meta.get("is_start_request") and _STARTED not in request.meta
-        source = self._start if is_start else self._links.pop(request, None)
+        source = self._start if is_start(request) else self._links.pop(request, None)
         return source.next_id(payload) if source else None
 
     def mark_started(self, request: Request, task: wire.LeasedTask) -> None:

@@ -25,7 +25,7 @@ from .._errors import ClientClosedError
 from .._frontier import PATIENCE, Frontier, limits_for
 from .._log import log
 from ._defaults import drop_defaults
-from ._duplicates import Duplicates
+from ._duplicates import Duplicates, is_start
 from ._failures import Failures
 from ._feeds import Feeds
 from ._in_progress import count_downloads
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from scrapy.crawler import Crawler
     from typing_extensions import Self
 
+    from .. import _wire as wire
     from .._leasing import Lease
 
 _PRIORITIES = (-99, -9, -2, -1, 0, 1, 2, 10, 100)
@@ -59,6 +60,7 @@ class Scheduler(BaseScheduler):
         self._redirects = TemporaryRedirects(self._working, self._fail_request)
         self._is_gathering = False
         self._has_worked = False
+        self._has_skipped_start = False
         self._is_waiting = False
         """Whether the engine wants to be woken."""
 
@@ -174,6 +176,8 @@ class Scheduler(BaseScheduler):
             self._refuse(request, error)
             return False
         self._prefetcher.add(answer, partial(self._refuse, request))
+        if is_start(request):
+            answer.add_done_callback(partial(self._on_start_added, request))
         self._count("scheduler/enqueued/ebbmark")
         return True
 
@@ -275,6 +279,20 @@ class Scheduler(BaseScheduler):
     def _flush(self) -> None:
         self._is_gathering = False
         self._frontier.core.engine.wake()
+
+    def _on_start_added(self, request: Request, answer: Future[wire.Enqueued]) -> None:
+        """Runs on the client's thread."""
+        if answer.exception() is not None or not answer.result().get("deduplicated"):
+            return
+        self._wake()  # `start` may wait for the signal `scheduler_empty`.
+        if request.dont_filter and not self._has_skipped_start:
+            self._has_skipped_start = True
+            log.warning(
+                "skipping the start requests that the crawl %s already has, such as %.300s; "
+                'if start() yields new work with known addresses, add meta={"is_start_request": False}',
+                self._name,
+                request.url,
+            )
 
     def _wake(self) -> None:
         """Runs on the client's thread."""
