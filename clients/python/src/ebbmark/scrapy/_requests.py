@@ -135,9 +135,9 @@ def _is_model(kind: Any) -> bool:
 
 def _is_item(kind: Any) -> bool:
     """Whether a class is an `Item`, a dataclass, or a class of attrs."""
-    has_fields = dataclasses.is_dataclass(kind) or hasattr(kind, "__attrs_attrs__") or issubclass(kind, Item)
-    # The elements of a container are not among its fields.
-    return has_fields and not issubclass(kind, (list, dict, set, tuple))
+    if issubclass(kind, (list, dict, set, tuple)):
+        return False  # Its elements are not among its fields.
+    return dataclasses.is_dataclass(kind) or hasattr(kind, "__attrs_attrs__") or issubclass(kind, Item)
 
 
 def _path_of(kind: type) -> str:
