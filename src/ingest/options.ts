@@ -217,13 +217,19 @@ function checkChoice(choice: unknown): boolean {
 }
 
 /**
- * Handles two results of `write` that would commit without their records: it throws an Error, and it waits for the
- * promises of `records.map(async …)`. A synchronous `write` stays synchronous.
+ * Handles the results of `write` that would commit without their records: it throws an Error, refuses a generator, and
+ * waits for the promises of `records.map(async …)`. A synchronous `write` stays synchronous.
  */
 function outcomeOf(result: unknown): unknown {
   if (result instanceof Promise) return result.then(outcomeOf);
-  const error = [result].flat().find(isError);
+  const items = [result].flat();
+  const error = items.find(isError);
   if (error !== undefined) throw error;
+  if (items.some(types.isGeneratorObject)) {
+    throw new TypeError(
+      'write returned a generator, whose body has not run. Store the records in a plain or async function.',
+    );
+  }
   return Array.isArray(result) && result.some((item) => typeof item?.then === 'function')
     ? Promise.all(result).then(outcomeOf)
     : result;

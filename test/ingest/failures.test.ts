@@ -88,6 +88,15 @@ describe('one bad record among good ones', () => {
       (texts, transaction) =>
         texts.includes('a 5') ? new Error('no') : texts.map((text) => insert(transaction, text)),
     ],
+    'makes write return a generator': [
+      '',
+      (texts, transaction) => {
+        function* inserts() {
+          for (const text of texts) yield insert(transaction, text);
+        }
+        return texts.includes('a 5') ? inserts() : [...inserts()];
+      },
+    ],
     'throws in one of the promises that write returns': [
       '',
       async (texts, transaction) =>
