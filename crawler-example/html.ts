@@ -90,7 +90,7 @@ export function parseHtml(html: string, robotsTags: readonly string[], maxMs = M
         if (tag === 'base') base ??= href;
         if (tag === 'meta' && ['robots', PRODUCT].includes(name.toLowerCase())) directives += `,${content}`;
       }
-      hrefs.add(elementLinks(tag, attributes));
+      if (Object.keys(attributes).length > 0) hrefs.add(elementLinks(tag, attributes));
       if (tag === 'style') hrefs.add(cssLinks(text));
       // Browsers follow the links in `srcdoc`. wget follows those in text, such as the fallback in `<noframes>`.
       const inner = [srcdoc, ...markupIn(tag, text)].filter((one) => one.includes('<'));
