@@ -4,6 +4,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
+import { oneOf, whole } from '../support/arguments.ts';
 import { PROFILES, STORES } from './scenario.ts';
 import { type SimulationOptions, simulate } from './simulate.ts';
 import { Summary, type SummaryNumbers } from './summary.ts';
@@ -43,17 +44,6 @@ const { values: opt } = parseArgs({
   },
 });
 
-function whole(name: string, text: string): number {
-  if (!/^\d{1,9}$/.test(text)) throw new Error(`--${name} ${text} is not a whole number; for example: --${name} 42`);
-  return Number(text);
-}
-
-function oneOf<T extends string>(name: string, text: string, all: readonly T[]): T {
-  const found = all.find((one) => one === text);
-  if (found === undefined) throw new Error(`--${name} ${text} is not one of ${all.join(', ')}`);
-  return found;
-}
-
 async function main(): Promise<number> {
   // A seed creates thousands of errors, so collect their stack traces only with --trace.
   if (!opt.trace) Error.stackTraceLimit = 0;
@@ -62,14 +52,14 @@ async function main(): Promise<number> {
     return 0;
   }
   const options: SimulationOptions = {
-    ...(opt.store !== undefined && { store: oneOf('store', opt.store, STORES) }),
-    ...(opt.profile !== undefined && { profile: oneOf('profile', opt.profile, PROFILES) }),
+    ...(opt.store !== undefined && { store: oneOf('--store', opt.store, STORES) }),
+    ...(opt.profile !== undefined && { profile: oneOf('--profile', opt.profile, PROFILES) }),
     ...(opt.trace && { trace: console.log }),
   };
-  const first = whole('seed', opt.seed ?? opt.from);
-  const count = opt.seed === undefined ? whole('seeds', opt.seeds) : 1;
-  const jobs = Math.min(whole('jobs', opt.jobs), count);
-  const seconds = whole('seconds', opt.seconds);
+  const first = whole('--seed', opt.seed ?? opt.from);
+  const count = opt.seed === undefined ? whole('--seeds', opt.seeds, 1) : 1;
+  const jobs = Math.min(whole('--jobs', opt.jobs), count);
+  const seconds = whole('--seconds', opt.seconds);
   const summary =
     jobs > 1 ? await runInParallel(jobs, first, count, seconds) : await runSeeds(first, count, seconds, options);
   console.log(opt.json ? JSON.stringify(summary.numbers()) : summary.text());
@@ -78,7 +68,7 @@ async function main(): Promise<number> {
 
 async function runSeeds(first: number, count: number, seconds: number, options: SimulationOptions): Promise<Summary> {
   const end = performance.now() + seconds * 1_000;
-  const step = whole('step', opt.step);
+  const step = whole('--step', opt.step, 1);
   const summary = new Summary();
   for (let seed = first; seed < first + count && performance.now() < end; seed += step) {
     const report = await simulate(seed, options);

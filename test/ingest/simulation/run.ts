@@ -6,6 +6,7 @@
  *   npm run sim:ingest -- 200 5000    200 seeds from 5000 on
  *   npm run sim:ingest -- --mutants   all mutants, or those that are named after it
  */
+import { oneOf, whole } from '../../support/arguments.ts';
 import { caughtBy, MUTANTS } from './mutants.ts';
 import { simulate } from './simulate.ts';
 
@@ -22,6 +23,8 @@ async function runSeeds(count: number, from: number): Promise<number> {
 }
 
 async function runMutants(names: readonly string[]): Promise<number> {
+  const known = MUTANTS.map(({ name }) => name);
+  for (const name of names) oneOf('the mutant', name, known);
   const mutants = MUTANTS.filter(({ name }) => names.length === 0 || names.includes(name));
   let failed = 0;
   for (const mutant of mutants) {
@@ -35,5 +38,7 @@ async function runMutants(names: readonly string[]): Promise<number> {
 
 const [first, ...others] = process.argv.slice(2);
 const failed =
-  first === '--mutants' ? await runMutants(others) : await runSeeds(Number(first ?? 1_000), Number(others[0] ?? 1));
+  first === '--mutants'
+    ? await runMutants(others)
+    : await runSeeds(whole('the number of seeds', first ?? '1000', 1), whole('the first seed', others[0] ?? '1'));
 process.exitCode = failed === 0 ? 0 : 1;

@@ -1,11 +1,12 @@
 #!/usr/bin/env node
+/** Applies each mutant to a copy of the code, and checks that the simulator or a test catches it. */
 import { spawn } from 'node:child_process';
 import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { build } from 'esbuild';
-/** Applies each mutant to a copy of the code, and checks that the simulator or a test catches it. */
+import { whole } from '../../support/arguments.ts';
 import type { Broken } from '../summary.ts';
 import { misfits, mutate, readSources } from './apply.ts';
 import type { Mutant } from './define.ts';
@@ -106,7 +107,7 @@ async function simulate(root: string, scratch: string, mutant: Mutant, args: rea
 
 async function judge(mutant: Mutant, seconds: number): Promise<Verdict> {
   const began = performance.now();
-  const seeds = opt.seeds === undefined ? mutant.seeds : whole('seeds', opt.seeds);
+  const seeds = opt.seeds === undefined ? mutant.seeds : whole('--seeds', opt.seeds, 1);
   const scratch = mkdtempSync(join(tmpdir(), 'ebbmark-mutant-'));
   try {
     for (const path of COPIED) cpSync(join(ROOT, path), join(scratch, path), { recursive: true });
@@ -142,12 +143,6 @@ function row({ mutant, seeds, seconds, caught, failure, failedTest }: Verdict): 
   return `${mutant.name.padEnd(28)}${where.padEnd(30)}${String(mutant.test === undefined ? seeds : '–').padStart(6)}${seconds.toFixed(1).padStart(7)} s  ${by}`;
 }
 
-function whole(name: string, text: string): number {
-  if (!/^[1-9]\d{0,8}$/.test(text))
-    throw new Error(`--${name} ${text} is not a whole number; for example: --${name} 2`);
-  return Number(text);
-}
-
 function chosen(): readonly Mutant[] {
   if (opt.only === undefined) return MUTANTS;
   return opt.only.split(',').map((name) => {
@@ -169,7 +164,7 @@ async function main(): Promise<number> {
   }
   const faults = misfits(ROOT, mutants);
   if (faults.length > 0) throw new Error([...faults, 'test/simulation/mutants/README.md says what to do'].join('\n'));
-  const seconds = whole('seconds', opt.seconds);
+  const seconds = whole('--seconds', opt.seconds, 1);
   const began = performance.now();
   console.log(`${'mutant'.padEnd(28)}${'caught at seed'.padEnd(30)}${'within'.padStart(6)}${'took'.padStart(9)}  by`);
   const waiting = [...mutants];
@@ -182,7 +177,7 @@ async function main(): Promise<number> {
       if (opt.verbose) for (const text of verdict.caught?.violations ?? []) console.log(`    ${text}`);
     }
   };
-  await Promise.all(Array.from({ length: whole('at-once', opt['at-once']) }, work));
+  await Promise.all(Array.from({ length: whole('--at-once', opt['at-once'], 1) }, work));
   const took = ((performance.now() - began) / 1_000).toFixed(0);
   console.log(`${mutants.length - survivors} of ${mutants.length} caught in ${took} s`);
   return survivors === 0 ? 0 : 1;
