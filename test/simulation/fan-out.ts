@@ -1,17 +1,13 @@
 /** Measures what one task costs in calls between servers, in a simulated world without faults. */
 import { KNOBS } from '../../src/core/knobs.ts';
-import { Random } from './random.ts';
-import { ALL_TOPICS_FIT, drawScenario } from './scenario.ts';
-import { EventLoop } from './world/event-loop.ts';
-import { Faults, NO_FAULTS } from './world/faults.ts';
-import { KeyspaceDeployment } from './world/keyspace/deployment.ts';
-import { type Running, Servers } from './world/servers.ts';
+import { ALL_TOPICS_FIT } from './scenario.ts';
+import { inCalmCluster } from './world/calm-cluster.ts';
+import type { EventLoop } from './world/event-loop.ts';
+import type { Running, Servers } from './world/servers.ts';
 
-const SEED = 1;
 const TASKS = 40;
 /** The time in which a worker handles a task, and begins to wait for the next one. */
 const PACE_MS = 25;
-const MAX_STEPS = 5_000_000;
 /** The calls that a task can cause. Pings and the completion scanner run with or without tasks. */
 const CALLS = ['enqueue', 'ready', 'lease', 'settle'];
 
@@ -29,25 +25,15 @@ export interface FanOut {
   readonly pastBusyMs: number;
 }
 
-export async function measureFanOut(count: number): Promise<FanOut> {
-  const [loop, random] = [new EventLoop(), new Random(SEED)];
-  const drawn = drawScenario(random.fork(), { store: 'cassandra', profile: 'calm' });
+export function measureFanOut(servers: number): Promise<FanOut> {
   // The time scale keeps the completion scanner out of the measurement. All topics fit into memory.
-  const scenario = { ...drawn, shards: Math.max(32, count), timeScale: 1_000, topicBytes: ALL_TOPICS_FIT };
-  const context = { loop, faults: new Faults(loop, random.fork(), NO_FAULTS), scenario, trace() {} };
-  const servers = new Servers(context, new KeyspaceDeployment(context), random.fork());
-  let isOver = false;
-  const measuring = measure(loop, servers, count).finally(() => {
-    isOver = true;
-  });
-  measuring.catch(() => {});
-  await loop.run(() => isOver, MAX_STEPS);
-  if (!isOver || servers.violations.length > 0) throw new Error(servers.violations[0] ?? 'the run did not finish');
-  return measuring;
+  return inCalmCluster(
+    { servers, shards: Math.max(32, servers), timeScale: 1_000, topicBytes: ALL_TOPICS_FIT },
+    measure,
+  );
 }
 
-async function measure(loop: EventLoop, servers: Servers, count: number): Promise<FanOut> {
-  await servers.start(count);
+async function measure(loop: EventLoop, servers: Servers): Promise<FanOut> {
   // Lets each server learn of the last moves of shards.
   await loop.sleep(1_500);
   const { running } = servers;

@@ -1,7 +1,8 @@
 /** Runs the phases of a simulation: setup, load with faults, a drain without faults, and the final checks. */
-import { DEAD_TIER } from '../../src/core/bounds.ts';
+import { DEAD_TIER, WAIT_MS } from '../../src/core/bounds.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { Administrator } from './actors/administrator.ts';
+import { Backlog } from './actors/backlog.ts';
 import { Client, type World } from './actors/client.ts';
 import { Comparer } from './actors/comparer.ts';
 import { Inspector } from './actors/inspector.ts';
@@ -11,7 +12,7 @@ import { ScheduleKeeper } from './actors/schedule-keeper.ts';
 import { Tenant } from './actors/tenant.ts';
 import { Squatter, Worker } from './actors/worker.ts';
 import type { Random } from './random.ts';
-import type { Deployment } from './world/deployment.ts';
+import { DAY_MS, type Deployment } from './world/deployment.ts';
 import { type Faults, NO_FAULTS } from './world/faults.ts';
 
 /**
@@ -31,9 +32,14 @@ const LONG_PAUSE_MS = 12_000;
 const LEASE_GRACE_MS = 10_000;
 /** When no fault occurs, a waiting worker gets a new task within this time. */
 const WOKEN_MS = 1_500;
-const DAY_MS = 86_400_000;
 /** The deadline for each call after faults have stopped, including long polls. */
 const CALL_TIMEOUT_MS = 60_000;
+/** Half of the workers have an API key. Its limit is never reached, because the checkers expect no refusals. */
+const WORKER_KEYS = [
+  undefined,
+  undefined,
+  ...['c', 'd'].map((id) => ({ id: id.repeat(12), share: 0.5, limit: 100_000 })),
+];
 
 export class Phases {
   readonly #world: World;
@@ -115,6 +121,9 @@ export class Phases {
     const comparer = new Comparer('comparer', tenant.random.fork(), this.#world);
     // The reference queue needs clocks that do not jump.
     if (scenario.jumpEveryMs === 0 && comparer.random.chance(0.3)) await comparer.run();
+    const backlog = new Backlog('backlog', tenant.random.fork(), this.#world);
+    // The timer reader walks each period of an absence. Short periods would take too many steps.
+    if (scenario.knobs.timerPeriodMs === undefined && backlog.random.chance(0.25)) await backlog.run(this.#deployment);
     this.violations.push(...tenant.violations, ...comparer.violations);
     this.violations.push(...administrator.violations, ...(await this.#deployment.check()));
     this.violations.push(...(await this.#deployment.checkEnd(servers, this.#random)));
@@ -148,7 +157,7 @@ export class Phases {
       ),
     );
     const workers = many(scenario.workers, (index) =>
-      new Worker(`worker ${index}`, this.#random.fork(), this.#world).run(),
+      new Worker(`worker ${index}`, this.#random.fork(), this.#world).run(this.#random.pick(WORKER_KEYS)),
     );
     const operators = many(scenario.operators, (index) =>
       new Operator(`operator ${index}`, this.#random.fork(), this.#world).run(),
@@ -210,7 +219,10 @@ export class Phases {
     process.exit('kill');
   }
 
-  /** Checks that no wake-up is lost: several workers wait, one task is enqueued for each, and each must get a task. */
+  /**
+   * Checks that no wake-up is lost: several workers wait, one task is enqueued for each, and each must get a task.
+   * Sometimes shards move during the wait, because another server is replaced.
+   */
   async #checkWakeUps(): Promise<void> {
     const { servers, loop, scenario } = this.#world;
     const random = this.#random;
@@ -223,16 +235,23 @@ export class Phases {
       ordered: false,
     };
     await servers.direct((queue) => queue.configure(topic, limits));
+    const replaced = servers.running.length > 1 && random.chance(0.3) ? servers.pick(random) : null;
+    const staying = servers.running.filter((server) => server !== replaced);
     const workers = Array.from({ length: random.int(1, 4) }, async () => {
       const request = {
         max: random.pick([1, 10]),
         maxPerTopic: 1,
-        waitMs: 3 * WOKEN_MS,
+        waitMs: replaced === null ? 3 * WOKEN_MS : WAIT_MS,
         ...(random.chance(0.5) && { topics: [topic] }),
       };
-      return servers.direct((queue) => queue.lease(request));
+      return servers.direct((queue) => queue.lease(request), random.pick(staying));
     });
     await loop.sleep(random.exponential(50));
+    if (replaced !== null) {
+      if (random.chance(0.5)) replaced.process.exit('kill');
+      else await servers.stop(replaced, { isReplaced: true });
+      await servers.untilHealthy();
+    }
     await servers.direct((queue) =>
       queue.enqueue(
         topic,

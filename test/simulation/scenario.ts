@@ -51,6 +51,8 @@ export interface Scenario {
   readonly knobs: Partial<Knobs>;
   /** The budget for resident topics. A topic takes 1,000 to 3,000 bytes. */
   readonly topicBytes: number;
+  /** Fixes the budgets that each server would otherwise draw. */
+  readonly budgets?: { readonly cacheBytes: number; readonly spareTopics: number };
   /** The faults that the nemesis chooses from, and the mean interval between two of them. */
   readonly keyspaceFaults: readonly KeyspaceFault[];
   readonly keyspaceFaultEveryMs: number;

@@ -65,7 +65,9 @@ export class Client<W extends ActorWorld = ActorWorld> {
   }
 
   lease(request: Omit<LeaseRequest, 'signal'>) {
-    return this.call('lease', request, (queue, signal) => queue.lease({ ...request, ...abortedBy(signal) }));
+    return this.call('lease', request, (queue, signal) =>
+      ((request.key && queue.onBehalfOf?.(request.key)) ?? queue).lease({ ...request, ...abortedBy(signal) }),
+    );
   }
 
   settle(request: SettleRequest) {

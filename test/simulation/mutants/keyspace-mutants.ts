@@ -4,6 +4,7 @@ import { type Mutant, one } from './define.ts';
 const onKeyspace: typeof one = (name, note, find, replace, more) =>
   one(name, note, find, replace, { store: 'cassandra', seeds: 1_000, ...more });
 
+const MEMORY_FLOOR = 'test/simulation/memory-floor.test.ts';
 /** A line in a periodic job, after which a mutant can insert code of its own. */
 const CLEAN_UP = 'const owners = new Set(shards.map(({ owner }) => owner));';
 
@@ -85,6 +86,27 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'the chunks of replaced content are never deleted',
     'partition.chunkDeletions.set(deletionName(write.cells), write);',
     ';',
+  ),
+  onKeyspace(
+    'tasks-expire',
+    'Cassandra deletes a waiting task after a day',
+    "if (!expires(write.table)) return [{ kind: 'put', table, cells, time }];",
+    "if (!expires(write.table)) return [{ kind: 'put', table, cells, time, ttlS: write.table === 'task' ? 86_400 : undefined }];",
+    { seeds: 100 },
+  ),
+  onKeyspace(
+    'split-emoji',
+    'a chunk of a large payload ends inside a surrogate pair',
+    'if (isLowSurrogate(content.charCodeAt(to))) to--;',
+    '',
+    { seeds: 100 },
+  ),
+  onKeyspace(
+    'partitions-kept',
+    'the row buffer keeps the partitions whose rows are all written',
+    'this.#partitions.delete(partition.name);',
+    ';',
+    { test: MEMORY_FLOOR },
   ),
   onKeyspace(
     'index-erased-while-loading',
@@ -184,6 +206,22 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'if (tasks.length > 0 || leftMs === 0) return tasks;',
     'return tasks;',
     { seeds: 40 },
+  ),
+  onKeyspace(
+    'asleep-after-move',
+    'waiting workers do not ask the new owner of a shard',
+    'closeWatches(); for (const wake of [...this.#waiting]) wake();',
+    'closeWatches();',
+    { seeds: 100 },
+  ),
+  onKeyspace(
+    'selections-kept',
+    'a server keeps the watches of ended lease calls',
+    'this.#all.delete(selection.key);',
+    '',
+    {
+      test: MEMORY_FLOOR,
+    },
   ),
   onKeyspace(
     'lease-asks-all',

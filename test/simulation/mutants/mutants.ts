@@ -221,8 +221,8 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'retries-lost',
     'a restart loses the tasks that wait for a retry',
-    'if (isOpen(row)) open.push',
-    "if (row.status === 'leased') open.push",
+    'if (isOpen(row)) open.track',
+    "if (row.status === 'leased') open.track",
   ),
   one(
     'purge-given-up',

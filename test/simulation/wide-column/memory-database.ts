@@ -33,6 +33,11 @@ export const CASSANDRA_LIMITS = {
   pageRows: 500,
 };
 
+/** The largest value of a key column. */
+const KEY_BYTES = 65_535;
+/** The latest expiry that Cassandra stores in its default format, in seconds since 1970. */
+const LAST_EXPIRY_S = 2 ** 31 - 2;
+
 /** Yields each full page, and returns the last page. Each page is read when the caller asks for it. */
 export type Pages = Generator<readonly Cells[], readonly Cells[]>;
 
@@ -95,6 +100,7 @@ export class MemoryDatabase {
   write(mutations: readonly Mutation[], isReached = (): boolean => true): boolean {
     const partitions = mutations.map((mutation) => this.#partitionOf(mutation));
     const distinct = new Set(partitions);
+    for (const mutation of mutations) this.#checkValues(mutation);
     this.#checkSize(mutations, new Set(partitions.map(({ token }) => token)).size);
     const reached = [...distinct].filter(({ token }) => this.hasQuorum(token) && isReached());
     for (const [index, mutation] of mutations.entries()) {
@@ -199,11 +205,23 @@ export class MemoryDatabase {
     const { cells, ttlS } = mutation;
     const values: Record<string, Value> = ttlS === undefined ? { [ROW_MARKER]: true } : {};
     for (const column in cells) {
-      if (!table.partition.includes(column) && !table.clustering.includes(column)) values[column] = cells[column]!;
+      const isKey = table.partition.includes(column) || table.clustering.includes(column);
+      if (!isKey) values[column] = asStored(cells[column]!);
     }
     // Cassandra keeps expiry times in whole seconds.
     const expiresAt = ttlS ? (Math.floor(writtenAt / 1_000) + ttlS) * 1_000 : Number.POSITIVE_INFINITY;
     partition.put(prefixOf(table, cells), values, { time, writtenAt, expiresAt });
+  }
+
+  #checkValues(mutation: Mutation): void {
+    if (mutation.kind === 'delete') return;
+    const { table, cells, ttlS = 0 } = mutation;
+    if (!Number.isInteger(ttlS) || ttlS < 0 || (ttlS > 0 && this.#now() / 1_000 + ttlS > LAST_EXPIRY_S))
+      this.#fail(`a row of ${table.name} has a time to live of ${ttlS} s`);
+    for (const column of [...table.partition, ...table.clustering]) {
+      const value = cells[column];
+      if (typeof value === 'string' && Buffer.byteLength(value) > KEY_BYTES) this.#fail(`${column} is too long`);
+    }
   }
 
   /** @param partitions the number of distinct partition keys. Rows of different tables can share one */
@@ -277,6 +295,10 @@ export function allOf(pages: Pages): readonly Cells[] {
     if (done) return rows;
   }
 }
+
+/** Text is stored as UTF-8, which has no half of a surrogate pair. */
+const asStored = (value: Value): Value =>
+  typeof value === 'string' ? value.replace(/\p{Surrogate}/gu, '\ufffd') : value;
 
 const nameOf = ({ partition }: WideTable, key: Cells): string => partition.map((column) => key[column]).join('\n');
 

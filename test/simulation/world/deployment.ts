@@ -14,6 +14,8 @@ export interface Deployment extends ServerCode {
   readonly clockErrorMs: number;
   /** Injects one fault that only this kind of deployment has. Resolves when that fault has ended. */
   injectFault?(servers: Servers, random: Random): Promise<void>;
+  /** Lets the database purge its expired cells and old tombstones. */
+  compact?(): void;
   /** Checks the durable rows, and the servers' memory. It may run at any moment. */
   check(): Promise<readonly string[]>;
   /** Runs when faults have ended and all calls are answered, before the final drain. */
@@ -27,16 +29,18 @@ export interface Deployment extends ServerCode {
   unansweredRpcs?(): readonly UnansweredRpc[];
 }
 
+export const DAY_MS = 86_400_000;
 /** The retention of all topics in the simulator. */
 export const RETENTION_MS = 300_000;
 
 /** Draws the budgets of an engine. Small caches force it to evict and reload rows. */
-export const drawBudgets = (random: Random, { timeScale, topicBytes }: Scenario) => ({
+export const drawBudgets = (random: Random, { timeScale, topicBytes, budgets }: Scenario) => ({
   cacheBytes: random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]),
   spareTopics: random.pick([0, 1, 10_000]),
   topicBytes,
   scanner: { intervalMs: random.pick([300, 2_000, 10_000]) * timeScale },
   recordsHistory: random.chance(0.5),
+  ...budgets,
 });
 
 /** Lists the tasks and topics that remain in the servers' memory or in the tables. */

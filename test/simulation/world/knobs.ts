@@ -89,6 +89,11 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   ownerWaitMs: [300, 2_000, 8_000],
 };
 
+/** The first, and mostly smallest, value of each knob. */
+export const SMALLEST_KNOBS: Partial<Knobs> = Object.fromEntries(
+  Object.entries(SMALL).map(([name, [first]]) => [name, first]),
+);
+
 const DEFAULTS = { ...KNOBS };
 
 /** Each seed sets a random share of the knobs to small values. So some runs use only defaults, and some use none. */

@@ -175,9 +175,11 @@ export class Servers {
     this.#loop.after(this.#random.exponential(this.#context.scenario.restartMs), () => this.#boot());
   }
 
-  /** Calls a random server, without recording the call in the history. Use it only after the faults have ended. */
-  async direct<T>(invoke: (queue: ServerQueue) => Promise<T>): Promise<T> {
-    const { process, queue } = this.pick(this.#random)!;
+  /** Calls a server, by default a random one, outside the history. Use it only after the faults have ended. */
+  async direct<T>(
+    invoke: (queue: ServerQueue) => Promise<T>,
+    { process, queue } = this.pick(this.#random)!,
+  ): Promise<T> {
     return (await process.ask(() => invoke(queue))) as T;
   }
 

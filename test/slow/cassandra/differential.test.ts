@@ -5,7 +5,7 @@ import type { Keyspace } from '../../../src/storage/cassandra/keyspace.ts';
 import type { Cells, ConditionalMutation, Mutation } from '../../../src/storage/cassandra/wide-column.ts';
 import { ACTIVE, JOURNAL, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';
 import { Random } from '../../simulation/random.ts';
-import { allOf, MemoryDatabase } from '../../simulation/wide-column/memory-database.ts';
+import { allOf, CASSANDRA_LIMITS, MemoryDatabase } from '../../simulation/wide-column/memory-database.ts';
 import { database, sharedKeyspace } from './support/keyspace.ts';
 
 const TASK = wideTableOf('task');
@@ -13,6 +13,13 @@ const ROUNDS = 20;
 const OPERATIONS = 40;
 /** UTF-16 sorts the last two the other way round. */
 const TEXTS = ['', 'a', 'b', 'ab', '\uffee', '😀'];
+const HALF_AN_EMOJI = 'a\ud83d';
+
+const rowsOrNull = (read: () => Promise<readonly Cells[]>): Promise<number | null> =>
+  read().then(
+    (rows) => rows.length,
+    () => null,
+  );
 
 describe.skipIf(database === null)('the database in memory agrees with Cassandra', () => {
   const address = sharedKeyspace();
@@ -43,7 +50,7 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
     }
     const values = {
       version: random.pick([null, 0, 1, 300]),
-      ...(random.chance(0.5) && { payload: random.pick([null, ...TEXTS]) }),
+      ...(random.chance(0.5) && { payload: random.pick([null, ...TEXTS, HALF_AN_EMOJI]) }),
     };
     const ttl = random.chance(0.4) && { ttlS: random.pick([0, 1_000, 5_000]) };
     return { kind: 'put', table: TASK, cells: { ...log, id, part, ...values }, time, ...ttl };
@@ -124,6 +131,46 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
       await keyspace.database.read({ table: TASK, key }),
     ];
     await vi.waitFor(async () => expect(await both()).toEqual([[], []]), { timeout: 20_000 });
+  });
+
+  it.each([
+    ['a negative time to live', { ttlS: -1 }, ''],
+    ['an expiry after 2038', { ttlS: 19 * 365 * 86_400 }, ''],
+    ['a key of 64 KiB', {}, 'x'.repeat(65_536)],
+  ])('on refusing %s', async (_, ttl, part) => {
+    const cells = { topic: 'refused', segment: 0, tier: 0, id: 0, part, version: 1 };
+    const mutations: Mutation[] = [{ kind: 'put', table: TASK, cells, time: 1, ...ttl }];
+    expect(() => memory.write(mutations)).toThrow();
+    await expect(keyspace.database.write(mutations)).rejects.toThrow();
+  });
+
+  it.each([
+    ['fails beyond the limit of tombstones', TASK, { topic: 'tombstones', segment: 0, tier: 0 }, 'id', [0, null]],
+    ['passes tombstones whose grace period has ended', ACTIVE, { shard: 99, lane: 5, topic: 't' }, 'tier', [0, 0]],
+  ])('on a read that %s', async (_, table, key, column, expected) => {
+    const keyColumns = [...table.partition, ...table.clustering];
+    const nulls = table.columns.filter(([name]) => !keyColumns.includes(name)).map(([name]) => [name, null]);
+    const limit = CASSANDRA_LIMITS.tombstones(0);
+    const query = { table, key, from: null, isInclusive: true, limit: 1 };
+    const both = async () => [
+      await rowsOrNull(async () => allOf(memory.readRange(query))),
+      await rowsOrNull(() => keyspace.database.readRange(query)),
+    ];
+    let rows = 0;
+    for (const [index, tombstones] of [limit * 0.95, limit * 1.05].entries()) {
+      while (rows * nulls.length < tombstones) {
+        const cells = () => ({
+          ...Object.fromEntries(nulls),
+          ...(table === TASK && { part: '' }),
+          ...key,
+          [column]: rows++,
+        });
+        await write(Array.from({ length: 100 }, () => ({ kind: 'put', table, cells: cells(), time: 1, ttlS: 0 })));
+      }
+      await vi.waitFor(async () => expect(await both()).toEqual([expected[index], expected[index]]), {
+        timeout: 5_000,
+      });
+    }
   });
 
   it('on the size of a batch, which matters only if it spans partitions', async () => {

@@ -15,7 +15,7 @@ import { Ledger } from '../../store-checks/ledger.ts';
 import { UnseenAttempts } from '../../store-checks/unseen-attempts.ts';
 import { CASSANDRA_LIMITS } from '../../wide-column/memory-database.ts';
 import type { DeploymentContext } from '../context.ts';
-import { type Deployment, drawBudgets, leftovers, RETENTION_MS } from '../deployment.ts';
+import { DAY_MS, type Deployment, drawBudgets, leftovers, RETENTION_MS } from '../deployment.ts';
 import { describeChange } from '../faults.ts';
 import { EPOCH, type ServerProcess } from '../server-process.ts';
 import type { Servers } from '../servers.ts';
@@ -24,7 +24,6 @@ import { SimulatedConnection } from './connection.ts';
 import { Nemesis } from './nemesis.ts';
 import { Network } from './network.ts';
 
-const DAY_MS = 86_400_000;
 /**
  * The tombstone limit of a read, per row of its page size. It leaves room for null cells, and for both bounds of each
  * deleted range.
@@ -99,6 +98,10 @@ export class KeyspaceDeployment implements Deployment {
     return this.#nemesis.inject(servers, random);
   }
 
+  compact(): void {
+    this.#cassandra.data.compact();
+  }
+
   async check(): Promise<readonly string[]> {
     return (await auditTables(new MemoryStore(this.tables, () => 0))).map((fault) => `tables: ${fault}`);
   }
@@ -123,7 +126,7 @@ export class KeyspaceDeployment implements Deployment {
       await servers.freezeAll(ms);
       await loop.sleep(2_000);
     }
-    this.#cassandra.data.compact();
+    this.compact();
     // The next owner replays a journal that is weeks old.
     if (random.chance(0.5)) servers.pick(random)?.process.exit('kill');
     await servers.untilHealthy();

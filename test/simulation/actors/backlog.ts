@@ -1,0 +1,103 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { TaskInput } from '../../../src/api/queue.ts';
+import { DAY_MS, type Deployment, RETENTION_MS } from '../world/deployment.ts';
+import type { ServerQueue } from '../world/servers.ts';
+import { Client, type World } from './client.ts';
+
+export const BACKLOG_TOPIC = 'backlog';
+/** Each absence is longer than Cassandra's grace period of ten days. */
+const ABSENCE_MS = 12 * DAY_MS;
+/** The tasks that fell due during an absence are ready within this time after it. */
+const CAUGHT_UP_MS = 60_000;
+
+/** The tasks that wait, by their message ids. */
+const WAITING: Readonly<Record<string, Partial<TaskInput>>> = {
+  ready: {},
+  'due in the first absence': { delayMs: ABSENCE_MS / 2 },
+  'due in the second absence': { delayMs: ABSENCE_MS * 1.5 },
+  expiring: { ttlMs: ABSENCE_MS / 2 },
+  cancelled: {},
+  'cancelled while delayed': { delayMs: ABSENCE_MS / 2 },
+};
+
+/**
+ * An actor that leaves a task in each state, and lets weeks pass over them. It runs alone, after the faults have ended.
+ * Nothing that should stay may expire, and nothing that was deleted may return.
+ */
+export class Backlog extends Client<World> {
+  /** A large payload goes into chunks. */
+  readonly #filler = this.random.pick(['', '😀'.repeat(300)]);
+
+  /** @throws the first violation */
+  async run(deployment: Deployment): Promise<void> {
+    const settings = {
+      retentionMs: RETENTION_MS,
+      deadRetentionMs: 4 * ABSENCE_MS,
+      dedupWindowMs: null,
+      maxAttempts: 2,
+    };
+    await this.#ask((queue) => queue.configure(BACKLOG_TOPIC, settings));
+    await this.#enqueue({ done: {}, dead: {}, leased: {} });
+    const leaseOf = await this.#lease(['done', 'dead', 'leased']);
+    const [ack, nack] = [[{ leaseId: leaseOf.done! }], [{ leaseId: leaseOf.dead!, dead: true }]];
+    await this.#ask((queue) => queue.settle({ ack, nack }));
+    const ids = (await this.#enqueue(WAITING)).map(({ id }) => id!);
+    for (const id of ids.slice(-2)) await this.#ask((queue) => queue.cancel(BACKLOG_TOPIC, id));
+
+    await this.#stayAway(deployment);
+    await this.#complete(['leased', 'ready', 'due in the first absence']);
+    await this.#stayAway(deployment);
+    await this.#ask((queue) => queue.redrive(BACKLOG_TOPIC, {}));
+    await this.#complete(['dead', 'due in the second absence']);
+    const again = await this.#enqueue({ done: {}, dead: {}, ready: {} });
+    if (!again.every((result) => 'deduplicated' in result && result.deduplicated))
+      throw new Error(`backlog: a message id was forgotten: ${JSON.stringify(again)}`);
+  }
+
+  #enqueue(tasks: typeof WAITING) {
+    const inputs = Object.entries(tasks).map(([messageId, options]) => ({
+      ...{ messageId, payload: messageId + this.#filler },
+      ...options,
+    }));
+    return this.#ask((queue) => queue.enqueue(BACKLOG_TOPIC, inputs));
+  }
+
+  async #stayAway(deployment: Deployment): Promise<void> {
+    const { servers } = this.world;
+    await servers.freezeAll(ABSENCE_MS);
+    deployment.compact?.();
+    // The servers notice that they were presumed dead.
+    await this.sleep(2_000);
+    await servers.untilHealthy();
+    if (this.random.chance(0.3)) await servers.crash(this.random);
+  }
+
+  async #complete(messageIds: readonly string[]): Promise<void> {
+    const ack = Object.values(await this.#lease(messageIds)).map((leaseId) => ({ leaseId }));
+    await this.#ask((queue) => queue.settle({ ack }));
+  }
+
+  /** Leases all ready tasks, which must be these. @returns the lease of each, by its message id */
+  async #lease(messageIds: readonly string[]): Promise<Record<string, string>> {
+    const leases: Record<string, string> = {};
+    const payloads: unknown[] = [];
+    const wanted = messageIds.map((messageId) => messageId + this.#filler).sort();
+    const faults = await this.world.loop.until(CAUGHT_UP_MS, async () => {
+      const tasks = await this.#ask((queue) =>
+        queue.lease({ topics: [BACKLOG_TOPIC], max: 100, leaseMs: 2 * CAUGHT_UP_MS }),
+      );
+      for (const { messageId, leaseId, payload } of tasks) {
+        leases[messageId!] = leaseId;
+        payloads.push(payload);
+      }
+      if (isDeepStrictEqual(payloads.sort(), wanted)) return [];
+      return [`backlog: got ${JSON.stringify(payloads).replace(/😀+/gu, '…')} instead of ${messageIds.join(', ')}`];
+    });
+    if (faults.length > 0) throw new Error(faults[0]);
+    return leases;
+  }
+
+  #ask<T>(invoke: (queue: ServerQueue) => Promise<T>): Promise<T> {
+    return this.world.servers.direct(invoke);
+  }
+}

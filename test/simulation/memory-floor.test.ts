@@ -1,0 +1,69 @@
+/** Q10: finished work leaves nothing behind, anywhere in a server. The seeds check only topics, rows and timers. */
+
+import { LRUCache } from 'lru-cache';
+import { expect, onTestFinished, test } from 'vitest';
+import { Activity } from '../../src/engine/history/activity.ts';
+import { HistoryRecorder } from '../../src/engine/services/history-recorder.ts';
+import { countReachable } from '../support/reachable.ts';
+import { inCalmCluster } from './world/calm-cluster.ts';
+import { RETENTION_MS } from './world/deployment.ts';
+import { EventLoop } from './world/event-loop.ts';
+import { SimulatedConnection } from './world/keyspace/connection.ts';
+import { KeyspaceDeployment } from './world/keyspace/deployment.ts';
+import { Network } from './world/keyspace/network.ts';
+import { SMALLEST_KNOBS, setKnobs } from './world/knobs.ts';
+import { ServerProcess } from './world/server-process.ts';
+import { type ServerQueue, Servers } from './world/servers.ts';
+
+const TENANTS = 12;
+/** These grow up to fixed limits that this test does not reach. */
+const BOUNDED = [LRUCache, Activity, HistoryRecorder];
+const SIMULATOR = [EventLoop, KeyspaceDeployment, Network, ServerProcess, Servers, SimulatedConnection];
+
+/** Uses most features once, with names that no other tenant has. */
+async function visit(queue: ServerQueue, tenant: number): Promise<void> {
+  const [prefix, topic, name] = [`${tenant}/*`, `${tenant}/topic`, `schedule-${tenant}`];
+  const key = { id: tenant.toString(16).padStart(12, '0'), share: 0.5, limit: 1_000 };
+  const request = { topics: [prefix], max: 10, waitMs: 5_000, worker: `worker ${tenant}`, key };
+  const lease = () => queue.onBehalfOf!(key).lease(request);
+  await queue.setSchedule(name, { topic, pattern: '0 0 1 1 *', payload: null });
+  const waiting = lease();
+  await queue.enqueue(topic, [
+    { payload: 'x'.repeat(1_000), messageId: `id ${tenant}`, ttlMs: 86_400_000 },
+    { payload: 'later', delayMs: 86_400_000 },
+  ]);
+  const [first] = await waiting;
+  await queue.settle({ nack: [{ leaseId: first!.leaseId, reason: `reason ${tenant}`, delayMs: 10 }] });
+  const { leaseId } = (await lease())[0]!;
+  await queue.watchLeases({ leaseIds: [leaseId], waitMs: 10 });
+  await queue.settle({ extend: [{ leaseId, leaseMs: 3_600_000 }], progress: [{ leaseId, position: tenant }] });
+  await queue.settle({ ack: [{ leaseId, result: 'x'.repeat(1_000) }] });
+  await Promise.all([queue.tasks(topic, {}), queue.why(topic), queue.overview({ prefix: `${tenant}/` })]);
+  await queue.purge(topic);
+  await queue.drained(topic, { timeoutMs: 1_000 });
+  await queue.deleteSchedule(name);
+}
+
+test('no field of a server grows with the tenants that have left', { timeout: 300_000 }, async () => {
+  setKnobs(SMALLEST_KNOBS);
+  onTestFinished(() => setKnobs());
+  const budgets = { cacheBytes: 0, spareTopics: 0 };
+  const rounds = await inCalmCluster({ servers: 2, topicBytes: 0, timeScale: 30, budgets }, async (loop, servers) => {
+    await servers.direct((queue) => queue.configure('*', { retentionMs: RETENTION_MS, dedupWindowMs: 1_000 }));
+    const counts: ReadonlyMap<string, number>[] = [];
+    for (let tenant = 1; tenant <= 3 * TENANTS; tenant++) {
+      await servers.direct((queue) => visit(queue, tenant));
+      if (tenant % TENANTS > 0) continue;
+      await loop.sleep(2 * RETENTION_MS);
+      const queues = servers.running.map(({ queue }) => queue);
+      counts.push(
+        countReachable(queues, (object) => [...BOUNDED, ...SIMULATOR].some((kind) => object instanceof kind)),
+      );
+    }
+    return counts;
+  });
+  const growing = [...rounds[2]!.keys()]
+    .map((field) => ({ field, counts: rounds.map((counts) => counts.get(field) ?? 0) }))
+    .filter(({ counts: [first, second, third] }) => Math.min(second! - first!, third! - second!) >= TENANTS / 2);
+  expect(growing).toEqual([]);
+});

@@ -1,0 +1,32 @@
+/** A simulated cluster without faults and actors, for tests that measure its servers. */
+import { Random } from '../random.ts';
+import { drawScenario, type Scenario } from '../scenario.ts';
+import { EventLoop } from './event-loop.ts';
+import { Faults, NO_FAULTS } from './faults.ts';
+import { KeyspaceDeployment } from './keyspace/deployment.ts';
+import { Servers } from './servers.ts';
+
+const SEED = 1;
+const MAX_STEPS = 5_000_000;
+
+/** Starts the servers, and runs the simulation until `measure` has ended. @throws the first violation of a server */
+export async function inCalmCluster<T>(
+  fixed: Partial<Scenario>,
+  measure: (loop: EventLoop, servers: Servers) => Promise<T>,
+): Promise<T> {
+  const [loop, random] = [new EventLoop(), new Random(SEED)];
+  const scenario = { ...drawScenario(random.fork(), { store: 'cassandra', profile: 'calm' }), ...fixed };
+  const context = { loop, faults: new Faults(loop, random.fork(), NO_FAULTS), scenario, trace() {} };
+  const servers = new Servers(context, new KeyspaceDeployment(context), random.fork());
+  let isOver = false;
+  const measuring = servers
+    .start(scenario.servers)
+    .then(() => measure(loop, servers))
+    .finally(() => {
+      isOver = true;
+    });
+  measuring.catch(() => {});
+  await loop.run(() => isOver, MAX_STEPS);
+  if (!isOver || servers.violations.length > 0) throw new Error(servers.violations[0] ?? 'the run did not finish');
+  return measuring;
+}
