@@ -67,6 +67,8 @@ export type KeyCalls = {
 export interface StoredKeys {
   readonly version: number;
   readonly keys: readonly KeyRow[];
+  /** Whether `keys` may lack a change up to `version` that is not confirmed yet. A later read of this version can differ. */
+  readonly isProvisional?: boolean;
 }
 
 /** A compare-and-set of the API keys. It succeeds only if the stored version still equals `expect`. */
@@ -88,8 +90,7 @@ export interface KeyStore {
 }
 
 /** The cached keys. */
-interface Snapshot {
-  readonly version: number;
+interface Snapshot extends Omit<StoredKeys, 'keys'> {
   readonly byId: ReadonlyMap<string, KeyRow>;
   /** When the read began, by the monotonic clock. The keys were up to date then. */
   readonly asOf: number;
@@ -244,21 +245,25 @@ export class Keyring implements KeyCalls {
   async #refreshNow(): Promise<void> {
     const asOf = this.#env.monotonic();
     const known = this.#cache;
-    if (known === null || (await this.#store.readKeysVersion()) !== known.version) await this.#read();
+    if (known === null || known.isProvisional || (await this.#store.readKeysVersion()) !== known.version)
+      await this.#read();
     else this.#updateCache({ ...known, asOf });
   }
 
   async #read(): Promise<void> {
     const asOf = this.#env.monotonic();
-    const { version, keys } = await this.#store.readKeys();
-    this.#updateCache({ version, byId: new Map(keys.map((row) => [row.id, row])), asOf });
+    const { keys, ...read } = await this.#store.readKeys();
+    this.#updateCache({ ...read, byId: new Map(keys.map((row) => [row.id, row])), asOf });
   }
 
   /** Updates the cache. Reads may finish out of order, so it ignores an older version. */
   #updateCache(found: Snapshot): void {
     const known = this.#cache;
     if (known === null || found.version > known.version) this.#cache = found;
-    else if (found.version === known.version) this.#cache = { ...known, asOf: Math.max(known.asOf, found.asOf) };
+    else if (found.version === known.version) {
+      const isBetter = known.isProvisional && (!found.isProvisional || found.asOf >= known.asOf);
+      this.#cache = { ...(isBetter ? found : known), asOf: Math.max(known.asOf, found.asOf) };
+    }
   }
 }
 

@@ -2,10 +2,13 @@
  * The store of API keys in a cluster. A server reads the keys from the owner of shard 0, and from the tables if that
  * owner is slow. A revocation succeeds only when the tables have it. So a server that is cut off from its peers still
  * learns of each revocation.
+ *
+ * The write-behind can write the version of all keys before the row of a changed key. So a revocation waits for both
+ * rows, and a read from the tables is provisional.
  */
 
 import { within } from '../api/environment.ts';
-import type { KeyStore } from '../api/keys.ts';
+import type { KeyStore, StoredKeys } from '../api/keys.ts';
 import { KEYS_VERSION, keysIn } from '../engine/commands/api-keys.ts';
 import { toQueueError } from '../engine/store-errors.ts';
 import type { Membership } from './membership.ts';
@@ -17,11 +20,17 @@ import { untilWritten, writtenVersion } from './until-written.ts';
  * two seconds that the keyring allows for a refresh.
  */
 const OWNER_MS = 400;
+/** The least version of a revoked key's row. Only its creation comes before a revocation. */
+const REVOKED_VERSION = 2;
 
 export function sharedKeys(self: Membership, router: Router): KeyStore {
   const { env } = self;
   const storedVersion = () => writtenVersion(self, 'apiKey', KEYS_VERSION);
-  const storedKeys = async () => ({ version: await storedVersion(), keys: await keysIn(self.joined.store) });
+  const storedKeys = async (): Promise<StoredKeys> => ({
+    version: await storedVersion(),
+    keys: await keysIn(self.joined.store),
+    isProvisional: true,
+  });
   const read = async <T>(fromOwner: Promise<T> | null, fromTables: () => Promise<T>): Promise<T> => {
     const answer = fromOwner?.catch(() => null);
     const found = answer === undefined ? null : await within(env, OWNER_MS, answer, null);
@@ -33,9 +42,12 @@ export function sharedKeys(self: Membership, router: Router): KeyStore {
       isLatest ? router.of(null, 'readKeys', []) : read(router.once(0, 'readKeys', []), storedKeys),
     changeKeys: async (change) => {
       const isChanged = await router.of(null, 'changeKeys', [change]);
-      if (isChanged && change.put.revokedAt !== null)
-        await untilWritten(self, 'apiKey', KEYS_VERSION, change.expect + 1);
-      return isChanged;
+      if (!isChanged || change.put.revokedAt === null) return isChanged;
+      await Promise.all([
+        untilWritten(self, 'apiKey', KEYS_VERSION, change.expect + 1),
+        untilWritten(self, 'apiKey', { id: change.put.id }, REVOKED_VERSION),
+      ]);
+      return true;
     },
   };
 }

@@ -213,6 +213,20 @@ describe('several servers', () => {
     expect(await there.keys.check(key)).toBeNull();
   });
 
+  it('read the keys again after a provisional read, although their version is the same', async () => {
+    const { env, tables, server } = newWorld();
+    const [here, there] = [server(), server()];
+    const { id, key } = await here.keys.createKey(INPUT);
+    const { keys: before } = tables.keys;
+    await here.keys.revokeKey(id);
+    const { version, keys: after } = tables.keys;
+    tables.keys = { version, keys: before, isProvisional: true };
+    expect(await there.keys.check(key)).not.toBeNull();
+    tables.keys = { version, keys: after, isProvisional: true };
+    await env.advance(REVOKED_BY_MS);
+    expect(await there.keys.check(key)).toBeNull();
+  });
+
   it('know of a new key when they are called two seconds later', async () => {
     const { env, server } = newWorld();
     const [here, there] = [server(), server()];

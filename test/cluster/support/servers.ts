@@ -12,7 +12,8 @@ import { deferred } from '../../../src/engine/util/deferred.ts';
 import { createServer, type ServerOptions } from '../../../src/http/server.ts';
 import { systemRuntime } from '../../../src/storage/cassandra/cql/system-runtime.ts';
 import { startKeyspace } from '../../../src/storage/cassandra/keyspace.ts';
-import type { RowsQuery, WideColumnDatabase } from '../../../src/storage/cassandra/wide-column.ts';
+import type { Mutation, RowsQuery, WideColumnDatabase } from '../../../src/storage/cassandra/wide-column.ts';
+import { StoreUnavailableError } from '../../../src/storage/store.ts';
 import { connectTo } from '../../cassandra/memory-keyspace.ts';
 import { MemoryDatabase } from '../../simulation/wide-column/memory-database.ts';
 
@@ -23,14 +24,20 @@ type Server = Awaited<ReturnType<typeof startServer>>;
 
 /** Starts servers that require API keys, and waits until each owns its share of the shards. */
 export async function startServers(count: number, options: ServerOptions = {}) {
-  const direct = connectTo(new MemoryDatabase(Date.now));
+  const tables = new MemoryDatabase(Date.now);
+  const direct = connectTo(tables);
   let gate: (query: RowsQuery) => Promise<void> | null = () => null;
   const read: WideColumnDatabase['read'] = async (query) => {
     await gate(query);
     return direct.read(query);
   };
+  let failing = { times: 0, matches: (_: Mutation): boolean => false };
+  const write: WideColumnDatabase['write'] = async (mutations) => {
+    if (mutations.some(failing.matches) && failing.times-- > 0) throw new StoreUnavailableError('timed out');
+    return direct.write(mutations);
+  };
   const servers: Server[] = [];
-  const startOne = () => startServer({ ...direct, read }, options);
+  const startOne = () => startServer({ ...direct, read, write }, options);
   while (servers.length < count) {
     const server = await startOne();
     await server.queue.reachableAt(server.url);
@@ -44,6 +51,12 @@ export async function startServers(count: number, options: ServerOptions = {}) {
 
   return {
     servers,
+    tables,
+
+    /** Fails the next batches that have a matching mutation. */
+    failWrites(times: number, matches: (mutation: Mutation) => boolean): void {
+      failing = { times, matches };
+    },
 
     /** Starts one more server. It gets no shards until the test calls `reachableAt`. */
     startOne,
