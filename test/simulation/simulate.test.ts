@@ -2,17 +2,19 @@ import { expect, test } from 'vitest';
 import { PROFILES, SHARED_PROFILES, STORES } from './scenario.ts';
 import { simulate } from './simulate.ts';
 
-const RUNS = STORES.flatMap((store) =>
-  PROFILES.filter((profile) => store === 'cassandra' || !SHARED_PROFILES.includes(profile)).map((profile) => ({
-    store,
-    profile,
-  })),
-);
+const RUNS = STORES.flatMap(
+  (store) =>
+    PROFILES.filter((profile) => store === 'cassandra' || !SHARED_PROFILES.includes(profile)).map((profile) => ({
+      store,
+      profile,
+    })),
+  // With one seed, all runs would draw the same topics, knobs and actors.
+).map((run, index) => ({ ...run, seed: index + 1 }));
 
 // The suite `simulator` runs many more seeds, from a bundle that is several times faster.
-test.each(RUNS)('the promises hold: $store, $profile', { timeout: 120_000 }, async ({ store, profile }) => {
-  const { violations } = await simulate(1, { store, profile });
-  expect(violations, `npm run sim -- --seed 1 --store ${store} --profile ${profile} --trace`).toEqual([]);
+test.each(RUNS)('the promises hold: $store, $profile', { timeout: 120_000 }, async ({ seed, store, profile }) => {
+  const { violations } = await simulate(seed, { store, profile });
+  expect(violations, `npm run sim -- --seed ${seed} --store ${store} --profile ${profile} --trace`).toEqual([]);
 });
 
 test.each(STORES)('a seed always gives the same run: %s', { timeout: 120_000 }, async (store) => {

@@ -39,9 +39,13 @@ export class Tenant extends Client<World> {
     await this.#ask((queue) => queue.settle({ ack }));
     await this.#checkQueries(failed);
     await this.#mayKill();
+    const limit = failed.length - 1;
+    const { redriven } = await this.#ask((queue) => queue.redrive(ALL, { limit }));
+    await this.#expect('the redriven dead letters', limit, async () => redriven);
     const { discarded } = await this.#ask((queue) => queue.discardDeadLetters({ prefix: PREFIX, reason: 'broken' }));
-    await this.#expect('the discarded dead letters', failed.length, async () => discarded);
+    await this.#expect('the discarded dead letters', 1, async () => discarded);
     await this.#hoard();
+    await this.#forget();
     await this.#configure({ retentionMs: RETENTION_MS });
   }
 
@@ -69,7 +73,18 @@ export class Tenant extends Client<World> {
     const counts = [first, await leaseAll(HOSTILE), await leaseAll(HONEST)];
     if (!isDeepStrictEqual(counts, [4, 0, 2])) this.violations.push(`Q10: two keys got ${counts.join(', ')} leases`);
     await this.#ask((queue) => queue.settle({ ack }));
-    await this.#ask((queue) => queue.purge(topic));
+  }
+
+  /** A purge of the prefix frees the message ids of all its topics, also after a failover. */
+  async #forget(): Promise<void> {
+    const tasks = this.#topics.map((topic) => ({ topic, payload: 4, messageId: 'm' }));
+    for (const forget of [true, false]) {
+      const results = await this.#ask((queue) => queue.enqueueMany(tasks));
+      if (!results.every((result) => 'deduplicated' in result && !result.deduplicated))
+        this.violations.push(`prefix: a free message id was refused: ${JSON.stringify(results)}`);
+      await this.#ask((queue) => queue.purge(ALL, { forget }));
+      await this.#mayKill();
+    }
   }
 
   async #configure(patch: SettingsPatch): Promise<void> {
