@@ -1,6 +1,7 @@
 #!/usr/bin/env node
 /** The command line of the simulator. A seed determines the whole run, so a failure can be replayed on any machine. */
 import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
@@ -24,7 +25,8 @@ Half of the seeds run one server on a SQLite-like store. The others run one to f
   --keep-going     don't stop at the first seed that breaks a promise
   --json           print the summary and the violations as JSON
 
-If a seed breaks a promise, the command prints the seed and its violations, and exits with 1.`;
+If a seed breaks a promise, the command prints the seed and its violations, and exits with 1.
+If the simulator itself fails, it exits with 2.`;
 
 const { values: opt } = parseArgs({
   options: {
@@ -96,8 +98,15 @@ async function runInParallel(jobs: number, first: number, count: number, seconds
       const args = [...process.execArgv, fileURLToPath(import.meta.url), ...own, ...shared, ...only, ...keepGoing];
       const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] });
       children.push(child);
-      const out = (await child.stdout!.toArray()).join('');
-      if (out === '') return;
+      const [chunks, [code, signal]] = await Promise.all([child.stdout!.toArray(), once(child, 'exit')]);
+      const out = chunks.join('');
+      if (out === '' && child.killed) return;
+      if (out === '') {
+        for (const other of children) other.kill();
+        throw new Error(
+          `the process for the seeds from ${first + index} on ended with ${signal ?? code}, without a result`,
+        );
+      }
       const numbers = JSON.parse(out) as SummaryNumbers;
       summary.merge(numbers);
       if (numbers.failed > 0 && !opt['keep-going']) for (const other of children) other.kill();
