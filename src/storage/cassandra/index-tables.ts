@@ -128,7 +128,8 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
   const { shard, topic, timerAt, period } = cells as Required<Record<'shard' | 'timerAt' | 'period', number>> & Cells;
   switch (kind) {
     case 'listed':
-      return { kind: 'put', table: ACTIVE, cells, time };
+      // `ttlS: 0` makes the row last only as long as its cell. Otherwise it would remain after a marker has expired.
+      return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
       if (bucketOf(topic as string, KNOBS.deletionsPerMarker) > 0)
         return { kind: 'delete', table: ACTIVE, key: cells, time };
