@@ -19,6 +19,9 @@ import type { Cells, ConditionalMutation, Connection } from './wide-column.ts';
 import { JOURNAL } from './wide-tables.ts';
 
 const HEADER = -1;
+/** How long a server relies on having seen its journal open. It is far below the grace period of tombstones. */
+const TRUSTED_MS = 3_600_000;
+const FENCED = 'another server has taken the shards of this one';
 
 /**
  * Updates the header of a journal. Conditions refer only to the header, because Cassandra reads each row in a condition
@@ -39,6 +42,10 @@ export class Journal {
   #revision = 0;
   /** The latest time that `nextTime` returned, in microseconds. */
   #lastTime = 0;
+  /** Until when the server relies on its journal being open, by the monotonic clock. */
+  #trustedUntil = Number.NEGATIVE_INFINITY;
+  /** The running read of the header, which all waiting writes share. */
+  #checking: Promise<void> | null = null;
   /** The number of records that this server has written. */
   count = 0;
 
@@ -89,10 +96,41 @@ export class Journal {
     const cells = { server: this.name, slot, id, number: this.count, record };
     const mutations = record === null ? [header] : [header, { kind: 'put', table: JOURNAL, cells } as const];
     const wasApplied = () => (record === null ? this.#hasRevision(time) : this.#hasRecord(slot, id));
+    const sentAt = this.#connection.runtime.monotonic();
     const isApplied = await writeIf(this.#connection, mutations, wasApplied);
-    if (!isApplied) throw new FencedError('another server has taken the shards of this one');
+    if (!isApplied) throw new FencedError(FENCED);
+    this.#trustedUntil = sentAt + TRUSTED_MS;
     this.#revision = time;
     if (record !== null) this.count++;
+  }
+
+  /**
+   * Fences a write to the tables. A late write normally loses to the next owner's deletions, by its timestamp. But if a
+   * fenced server returns after Cassandra has purged those tombstones, its writes would restore deleted rows.
+   *
+   * So after a long silence, the write waits for a read of the header. It also does after a failed write, because the
+   * monotonic clock stands still while a machine is suspended.
+   * @throws FencedError if the journal is closed. The errors of `write`
+   */
+  async whileOpen(write: () => Promise<void>): Promise<void> {
+    while (this.#connection.runtime.monotonic() >= this.#trustedUntil) {
+      this.#checking ??= this.#checkOpen().finally(() => {
+        this.#checking = null;
+      });
+      await this.#checking;
+    }
+    try {
+      await write();
+    } catch (error) {
+      this.#trustedUntil = Number.NEGATIVE_INFINITY;
+      throw error;
+    }
+  }
+
+  async #checkOpen(): Promise<void> {
+    const sentAt = this.#connection.runtime.monotonic();
+    if ((await readRevisions(this.#connection, [this.name])).size === 0) throw new FencedError(FENCED);
+    this.#trustedUntil = sentAt + TRUSTED_MS;
   }
 
   /** Closes the journal and deletes its records. Call it only when the tables have all of its rows. */

@@ -8,13 +8,11 @@ import { IndexTables } from './index-tables.ts';
 import { agreeOnFormat, type Format, SCHEMA } from './meta.ts';
 import { ReadScheduler } from './read-scheduler.ts';
 import { TableReader } from './table-reader.ts';
-import { TableWriter } from './table-writer.ts';
 import type { Connection } from './wide-column.ts';
 
 export interface Keyspace extends Connection {
   readonly clock: DatabaseClock;
   readonly reader: TableReader;
-  readonly writer: TableWriter;
   readonly indexes: IndexTables;
   /** The number of shards. */
   readonly shards: number;
@@ -43,7 +41,6 @@ export async function startKeyspace(
     indexes,
     shards,
     reader: new TableReader(connection, reads),
-    writer: new TableWriter(connection, indexes, () => clock.now()),
     migration: { schema: SCHEMA, created: format.isNew },
     close: () => {
       clock.stop();

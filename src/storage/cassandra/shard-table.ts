@@ -18,6 +18,7 @@ import { writeIf } from './conditional.ts';
 import { closeJournal, type Journal, readJournal, readLastRevision, readRevisions } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite } from './record.ts';
+import type { TableWriter } from './table-writer.ts';
 import type { Cells, ConditionalMutation } from './wide-column.ts';
 import { JOURNAL, SERVER, SHARD } from './wide-tables.ts';
 
@@ -62,6 +63,7 @@ const KEEP_JOURNAL_MS = 86_400_000;
 export class ShardTable {
   readonly #keyspace: Keyspace;
   readonly #journal: Journal;
+  readonly #writer: TableWriter;
   /** Makes an empty commit, which fails if this server is fenced. */
   readonly #commit: () => Promise<void>;
   /** Maps each shard that this server owns to the version (`since`) of its row. */
@@ -74,9 +76,10 @@ export class ShardTable {
   /** The last read of the whole table. */
   #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
 
-  constructor(keyspace: Keyspace, journal: Journal, commit: () => Promise<void>) {
+  constructor(keyspace: Keyspace, journal: Journal, writer: TableWriter, commit: () => Promise<void>) {
     this.#keyspace = keyspace;
     this.#journal = journal;
+    this.#writer = writer;
     this.#commit = commit;
   }
 
@@ -110,7 +113,6 @@ export class ShardTable {
    * @returns the taken shards, or none if another server was faster
    */
   async take(shards: readonly Shard[], prepare?: () => Promise<void>): Promise<readonly number[]> {
-    const { writer } = this.#keyspace;
     const owner = shards[0]!.owner;
     await this.#commit();
     if (owner !== null) {
@@ -120,7 +122,7 @@ export class ShardTable {
       // their old writes could restore deleted rows.
       const taken = new Set(shards.map(({ shard }) => shard));
       const writes = all.filter((write) => taken.has(shardOfWrite(write, this.#keyspace.shards)));
-      await writer.writeAll(writes);
+      await this.#writer.writeAll(writes);
       this.#journal.advancePast(revision);
     }
     await prepare?.();

@@ -38,6 +38,7 @@ import { RecordBatcher } from './record-batcher.ts';
 import { RowBuffer } from './row-buffer.ts';
 import { type Shard, ShardTable } from './shard-table.ts';
 import { checkContent } from './table-reader.ts';
+import { TableWriter } from './table-writer.ts';
 import { TokenRangeWalk } from './token-range-walk.ts';
 import { META } from './wide-tables.ts';
 import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
@@ -69,7 +70,8 @@ export class CassandraStore implements AuditableStore {
   #closing: Promise<void> | null = null;
 
   constructor(keyspace: Keyspace, journal: Journal) {
-    const { database, runtime, writer } = keyspace;
+    const { database, runtime } = keyspace;
+    const writer = new TableWriter(keyspace, journal);
     this.#buffer = new RowBuffer(runtime.monotonic, keyspace.shards);
     this.description = database.name;
     this.shards = keyspace.shards;
@@ -77,8 +79,8 @@ export class CassandraStore implements AuditableStore {
     this.#journal = journal;
     this.checkpoints = new TokenRangeWalk(keyspace, this.#buffer, this);
     this.#large = new LargeContent(writer, runtime);
-    this.shardTable = new ShardTable(keyspace, journal, () => this.commit([], []));
-    this.#writeBehind = new WriteBehind(keyspace, journal, this.#buffer);
+    this.shardTable = new ShardTable(keyspace, journal, writer, () => this.commit([], []));
+    this.#writeBehind = new WriteBehind(keyspace, journal, writer, this.#buffer);
     this.#commits = new RecordBatcher(runtime, journal, this.#buffer, this.#large, () => {
       // Flushes early. Otherwise a few large tasks could fill the buffer during the write-behind's delay.
       const { bytes, retainedBytes } = this.#buffer;

@@ -16,9 +16,11 @@ import type { TrimmedRange } from '../store.ts';
 import { expires, type Table } from '../tables.ts';
 import { batched } from './combine-requests.ts';
 import type { IndexTables } from './index-tables.ts';
+import type { Journal } from './journal.ts';
+import type { Keyspace } from './keyspace.ts';
 import { hasParts, partitionName, placeOf, primaryKeyOf } from './layout.ts';
 import { type IndexWrite, isIndexWrite, type Write } from './record.ts';
-import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
+import type { Cells, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { GRACE_S, wideTableOf } from './wide-tables.ts';
 
 /** The limits of a batch that spans partitions. Cassandra logs a warning above them. */
@@ -33,17 +35,17 @@ const LAST_EXPIRY_S = 2 ** 31 - 2;
 type RowWrite = Exclude<Write, IndexWrite>;
 
 export class TableWriter {
-  readonly #database: WideColumnDatabase;
+  readonly #send: WideColumnDatabase['write'];
   readonly #indexes: IndexTables;
   readonly #now: () => number;
   readonly #slots = new Semaphore(KNOBS.concurrentBatches);
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<void>;
 
-  /** @param now the database's clock, in milliseconds since 1970 */
-  constructor({ database, runtime }: Connection, indexes: IndexTables, now: () => number) {
-    this.#database = database;
+  /** @param journal the writer stops when it is closed. Only index entries need no fence: a stale one just costs a read */
+  constructor({ database, runtime, indexes, clock }: Keyspace, journal: Journal) {
+    this.#send = (mutations) => journal.whileOpen(() => database.write(mutations));
     this.#indexes = indexes;
-    this.#now = now;
+    this.#now = () => clock.now();
     this.#writeShared = batched(runtime, SHARED.bytes, (partitions) => this.#writeBatch(partitions.flat()));
   }
 
@@ -69,7 +71,7 @@ export class TableWriter {
   }
 
   #writeBatch(writes: readonly RowWrite[]): Promise<void> {
-    return this.#slots.run(() => this.#database.write(writes.flatMap((write) => this.#mutationsOf(write))));
+    return this.#slots.run(() => this.#send(writes.flatMap((write) => this.#mutationsOf(write))));
   }
 
   /**
@@ -81,13 +83,13 @@ export class TableWriter {
       const cells = { ...primaryKeyOf(table, key), part: `${name}/${String(index).padStart(4, '0')}`, payload };
       return { kind: 'put', table: wideTableOf(table), cells, time };
     });
-    while (chunks.length > 0) await this.#database.write(chunks.splice(0, KNOBS.batchBytes / KNOBS.chunkCharacters));
+    while (chunks.length > 0) await this.#send(chunks.splice(0, KNOBS.batchBytes / KNOBS.chunkCharacters));
   }
 
   /** Deletes the chunks that `writePart` has written with this name and timestamp. */
   deletePart(table: Table, task: object, name: string, time: number): Promise<void> {
     const key = primaryKeyOf(table, task);
-    return this.#database.write([
+    return this.#send([
       { kind: 'delete', table: wideTableOf(table), key, range: partsOf(name), time },
       placeholder(table, { ...key, part: name }, time),
     ]);

@@ -8,12 +8,13 @@
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
-import { StoreUnavailableError } from '../store.ts';
+import { FencedError, StoreUnavailableError } from '../store.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import type { Partition } from './pending-writes.ts';
 import type { Write } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
+import type { TableWriter } from './table-writer.ts';
 
 /** The number of checks for due partitions in each `KNOBS.writeBehindMs`. */
 const TICKS = 4;
@@ -24,15 +25,17 @@ const FLUSH_POLL_MS = 10;
 export class WriteBehind {
   readonly #keyspace: Keyspace;
   readonly #journal: Journal;
+  readonly #writer: TableWriter;
   readonly #buffer: RowBuffer;
   #cancelTimer: (() => void) | null = null;
   #isStopped = false;
   /** The writes under way that have not failed so far. */
   #healthyWrites = 0;
 
-  constructor(keyspace: Keyspace, journal: Journal, buffer: RowBuffer) {
+  constructor(keyspace: Keyspace, journal: Journal, writer: TableWriter, buffer: RowBuffer) {
     this.#keyspace = keyspace;
     this.#journal = journal;
+    this.#writer = writer;
     this.#buffer = buffer;
   }
 
@@ -90,22 +93,23 @@ export class WriteBehind {
   }
 
   #writeDue(changedBefore: number, only?: Partition): void {
+    if (this.#isStopped) return;
     for (const partition of this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2)) {
       if (only !== undefined && partition !== only) continue;
-      // The write rejects only after `stop`, or after the connection has been closed.
+      // The write rejects only after `stop`, or after the connection or the journal has been closed.
       this.#buffer.write(partition, (writes) => this.#writeWithRetries(writes)).catch(() => this.stop());
     }
   }
 
   async #writeWithRetries(writes: readonly Write[]): Promise<void> {
-    const { database, runtime, writer } = this.#keyspace;
+    const { database, runtime } = this.#keyspace;
     for (let attempt = 1; ; attempt++) {
       const healthy = Number(attempt === 1);
       this.#healthyWrites += healthy;
       try {
-        return await writer.write(writes).finally(() => (this.#healthyWrites -= healthy));
+        return await this.#writer.write(writes).finally(() => (this.#healthyWrites -= healthy));
       } catch (error) {
-        if (this.#isStopped || database.isClosed) throw error;
+        if (this.#isStopped || database.isClosed || error instanceof FencedError) throw error;
         const fields = { err: error, attempt, unwrittenBytes: this.#buffer.bytes };
         database.warn(fields, 'failed to write rows from the journal to the tables; will retry');
         await pause(runtime, backoffMs(attempt, RETRY, runtime.random()));

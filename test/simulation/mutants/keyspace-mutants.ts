@@ -13,7 +13,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'journal-not-read',
     'a new owner reads the tables but not the journal',
-    'await writer.writeAll(writes);',
+    'await this.#writer.writeAll(writes);',
     '',
   ),
   onKeyspace(
@@ -68,6 +68,18 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'record !== null',
     { edits: [{ find: 'taken.has(shardOfWrite(write, this.#keyspace.shards))', replace: 'true' }] },
   ),
+  onKeyspace(
+    'fenced-server-writes',
+    'a fenced server that returns after weeks writes its old rows to the tables',
+    'journal.whileOpen(() => database.write(mutations))',
+    'database.write(mutations)',
+  ),
+  onKeyspace(
+    'wrong-node-followed',
+    "servers follow the clock that is furthest ahead, instead of the nodes' median",
+    'offsets[Math.floor((offsets.length - 1) / 2)]!',
+    'offsets.at(-1)!',
+  ),
   // ── reads and tables ──────────────────────────────────────────────────────────────────────────────────────────
   onKeyspace(
     'row-read-as-missing',
@@ -99,6 +111,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a chunk of a large payload ends inside a surrogate pair',
     'if (isLowSurrogate(content.charCodeAt(to))) to--;',
     '',
+    { seeds: 100 },
+  ),
+  onKeyspace(
+    'markers-stay',
+    'an entry of the active index outlives the marker that has replaced it',
+    'table: ACTIVE, cells, time, ttlS: 0 }',
+    'table: ACTIVE, cells, time }',
     { seeds: 100 },
   ),
   onKeyspace(
@@ -206,6 +225,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'if (tasks.length > 0 || leftMs === 0) return tasks;',
     'return tasks;',
     { seeds: 40 },
+  ),
+  onKeyspace(
+    'tiers-ignored',
+    'a lease in the order of priority begins at any server',
+    "request.order === 'priority' && sources.length > 1",
+    'false',
+    { seeds: 100 },
   ),
   onKeyspace(
     'asleep-after-move',
