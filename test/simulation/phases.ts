@@ -50,6 +50,8 @@ export class Phases {
   /** The sequence numbers of the calls that configured the topics initially. */
   setup: readonly number[] = [];
   quietFrom = Number.POSITIVE_INFINITY;
+  /** The spread of the clocks up to the last call of the history. The later weeks would inflate it, through drift. */
+  clockErrorMs = 0;
 
   constructor(world: World, random: Random, faults: Faults, deployment: Deployment) {
     this.#world = world;
@@ -113,6 +115,7 @@ export class Phases {
       await this.#drain();
     }
     await inspector.readFinalState();
+    this.clockErrorMs = this.#deployment.clockErrorMs;
     await this.#checkWakeUps();
     if (scenario.store === 'sqlite' && scenario.jumpEveryMs > 0) await this.#correctClock();
     await administrator.checkPrefix();

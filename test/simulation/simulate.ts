@@ -104,7 +104,7 @@ async function run(seed: number, scenario: Scenario, random: Random, options: Si
     epoch: EPOCH,
     setup: phases.setup,
     servers: servers.mostWanted,
-    clockErrorMs: deployment.clockErrorMs,
+    clockErrorMs: phases.clockErrorMs,
     quietFrom: phases.quietFrom,
     settings: settingsOf(scenario),
     schedule: scenario.schedule,

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { TaskInput } from '../../../src/api/queue.ts';
-import { DAY_MS, type Deployment, RETENTION_MS } from '../world/deployment.ts';
-import type { ServerQueue } from '../world/servers.ts';
+import { DAY_MS, type Deployment, RETENTION_MS, WRITE_BEHIND_MS } from '../world/deployment.ts';
+import { FAILOVER_MS, type Running, type ServerQueue } from '../world/servers.ts';
 import { Client, type World } from './client.ts';
 
 export const BACKLOG_TOPIC = 'backlog';
@@ -27,6 +27,7 @@ const WAITING: Readonly<Record<string, Partial<TaskInput>>> = {
 export class Backlog extends Client<World> {
   /** A large payload goes into chunks. */
   readonly #filler = this.random.pick(['', '😀'.repeat(300)]);
+  #frozen: Running | null = null;
 
   /** @throws the first violation */
   async run(deployment: Deployment): Promise<void> {
@@ -42,6 +43,7 @@ export class Backlog extends Client<World> {
     const [ack, nack] = [[{ leaseId: leaseOf.done! }], [{ leaseId: leaseOf.dead!, dead: true }]];
     await this.#ask((queue) => queue.settle({ ack, nack }));
     const ids = (await this.#enqueue(WAITING)).map(({ id }) => id!);
+    if (this.world.servers.running.length > 1 && this.random.chance(0.7)) await this.#freezeOne();
     for (const id of ids.slice(-2)) await this.#ask((queue) => queue.cancel(BACKLOG_TOPIC, id));
 
     await this.#stayAway(deployment);
@@ -62,10 +64,21 @@ export class Backlog extends Client<World> {
     return this.#ask((queue) => queue.enqueue(BACKLOG_TOPIC, inputs));
   }
 
+  /** Freezes a server that may have unwritten rows, until the end of the next absence. The others take its shards. */
+  async #freezeOne(): Promise<void> {
+    this.#frozen = this.world.servers.pick(this.random)!;
+    this.#frozen.process.pause();
+    await this.sleep(FAILOVER_MS);
+  }
+
   async #stayAway(deployment: Deployment): Promise<void> {
     const { servers } = this.world;
+    // Otherwise the deletions would reach the tables only after the absence.
+    if (this.#frozen !== null) await this.sleep(WRITE_BEHIND_MS);
     await servers.freezeAll(ABSENCE_MS);
     deployment.compact?.();
+    this.#frozen?.process.resume();
+    this.#frozen = null;
     // The servers notice that they were presumed dead.
     await this.sleep(2_000);
     await servers.untilHealthy();
@@ -98,6 +111,7 @@ export class Backlog extends Client<World> {
   }
 
   #ask<T>(invoke: (queue: ServerQueue) => Promise<T>): Promise<T> {
-    return this.world.servers.direct(invoke);
+    const { servers } = this.world;
+    return servers.direct(invoke, this.random.pick(servers.running.filter((server) => server !== this.#frozen)));
   }
 }

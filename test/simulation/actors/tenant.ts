@@ -46,6 +46,7 @@ export class Tenant extends Client<World> {
     await this.#expect('the discarded dead letters', 1, async () => discarded);
     await this.#hoard();
     await this.#forget();
+    await this.#leaseByPriority();
     await this.#configure({ retentionMs: RETENTION_MS });
   }
 
@@ -85,6 +86,19 @@ export class Tenant extends Client<World> {
       await this.#ask((queue) => queue.purge(ALL, { forget }));
       await this.#mayKill();
     }
+  }
+
+  /** `order: 'priority'` gives the most urgent task first, whichever server has it. */
+  async #leaseByPriority(): Promise<void> {
+    await this.#configure({ ordered: false });
+    const tasks = this.#topics.map((topic, index) => ({ topic, payload: 5, priority: index }));
+    await this.#ask((queue) => queue.enqueueMany(tasks));
+    for (const { priority } of tasks.toReversed()) {
+      const [task] = await this.#ask((queue) => queue.lease({ topics: [ALL], order: 'priority' }));
+      if (task?.priority !== priority)
+        this.violations.push(`Q7: got priority ${task?.priority} instead of ${priority}`);
+    }
+    await this.#ask((queue) => queue.purge(ALL));
   }
 
   async #configure(patch: SettingsPatch): Promise<void> {

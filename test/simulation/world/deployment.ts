@@ -32,6 +32,8 @@ export interface Deployment extends ServerCode {
 export const DAY_MS = 86_400_000;
 /** The retention of all topics in the simulator. */
 export const RETENTION_MS = 300_000;
+/** Longer than the longest `writeBehindMs` that a run can draw. */
+export const WRITE_BEHIND_MS = 5_000;
 
 /** Draws the budgets of an engine. Small caches force it to evict and reload rows. */
 export const drawBudgets = (random: Random, { timeScale, topicBytes, budgets }: Scenario) => ({

@@ -16,7 +16,7 @@ import { EPOCH, ServerProcess } from './server-process.ts';
 /** When no fault occurs, all servers are ready, and have even shares, within this time. */
 const HEALTHY_MS = 60_000;
 /** When no other fault occurs, each shard of a dead server has a new owner within this time (docs/promises.md). */
-const FAILOVER_MS = 15_000;
+export const FAILOVER_MS = 15_000;
 /** When no fault occurs, a graceful stop takes at most this long. */
 const STOP_MS = 10_000;
 /** During faults, a supervisor kills a server that has not stopped within this time. */

@@ -5,6 +5,7 @@ import { ClusterQueue } from '../../../../src/cluster/queue.ts';
 import { throttledWarnings } from '../../../../src/core/throttled-warnings.ts';
 import { type Keyspace, startKeyspace } from '../../../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../../../src/storage/cassandra/open-store.ts';
+import { ACTIVE } from '../../../../src/storage/cassandra/wide-tables.ts';
 import { MemoryStore } from '../../../../src/storage/memory.ts';
 import { auditStore as auditTables } from '../../../engine/support/audit.ts';
 import type { AnyCall, UnansweredRpc, UnseenLease } from '../../history.ts';
@@ -15,7 +16,7 @@ import { Ledger } from '../../store-checks/ledger.ts';
 import { UnseenAttempts } from '../../store-checks/unseen-attempts.ts';
 import { CASSANDRA_LIMITS } from '../../wide-column/memory-database.ts';
 import type { DeploymentContext } from '../context.ts';
-import { DAY_MS, type Deployment, drawBudgets, leftovers, RETENTION_MS } from '../deployment.ts';
+import { DAY_MS, type Deployment, drawBudgets, leftovers, RETENTION_MS, WRITE_BEHIND_MS } from '../deployment.ts';
 import { describeChange } from '../faults.ts';
 import { EPOCH, type ServerProcess } from '../server-process.ts';
 import type { Servers } from '../servers.ts';
@@ -31,8 +32,11 @@ import { Network } from './network.ts';
 const TOMBSTONES_PER_ROW = 16;
 /** The tables have all durable rows within this time, when no fault occurs. */
 const WRITTEN_MS = 15_000;
-/** Longer than the longest `writeBehindMs` that a run can draw. */
-const WRITE_BEHIND_MS = 5_000;
+/**
+ * The largest spread of the servers' clocks during the faults. All nodes may jump by 5 s either way. One wrong node, which
+ * is 90 s off, must have no effect.
+ */
+const CLOCK_SPREAD_MS = 15_000;
 /** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
 const IDLE_TIMERS = 40;
 
@@ -109,6 +113,7 @@ export class KeyspaceDeployment implements Deployment {
   /** Compares the tables with the journals. Some runs also stop all servers, for `ebbmark audit`. */
   async checkRecovery(servers: Servers, random: Random): Promise<readonly string[]> {
     const { profile, servers: count } = this.#context.scenario;
+    if (this.clockErrorMs > CLOCK_SPREAD_MS) return [`clock: the servers' clocks were ${this.clockErrorMs} ms apart`];
     if (profile === 'calm' || random.chance(0.7)) return this.#compareTables();
     const violations = await this.#stopAndAudit(servers);
     await servers.start(count);
@@ -132,6 +137,8 @@ export class KeyspaceDeployment implements Deployment {
     await servers.untilHealthy();
     const queues = () => servers.running.map(({ queue }) => queue);
     violations.push(...(await loop.until(WRITTEN_MS, () => leftovers(queues(), this.tables))));
+    if (this.#cassandra.data.rowsOf(ACTIVE).some(({ listedAt }) => listedAt === null))
+      violations.push('tables: an expired marker has left a row in the active index');
     for (const { process } of servers.running) {
       if (process.timers > IDLE_TIMERS) violations.push(`memory: an idle server has ${process.timers} timers`);
     }
