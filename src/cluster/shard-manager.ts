@@ -60,6 +60,8 @@ export class ShardManager {
   #ownerNames: ReadonlySet<string | null> = new Set();
   #address: string | null = null;
   #isAnnounced = false;
+  /** A withdrawal that has begun must finish, also if the cut heals. Its failed write may have been applied. */
+  #isWithdrawing = false;
   #hasWithdrawn = false;
   /** Whether `isComplete` has been true at least once since the server joined. */
   #wasComplete = false;
@@ -235,7 +237,7 @@ export class ShardManager {
     if (hasRecovered || before.shards.some(({ owner }, index) => owner !== view.shards[index]!.owner))
       onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();
-    else if (this.links.isInMinority) this.#jobs.withdraw.trigger();
+    else if (this.#isWithdrawing || this.links.isInMinority) this.#jobs.withdraw.trigger();
     // Skips rebalancing if a shard move ended during the read, because the view may predate that move.
     if (moves === this.#mover.moves) this.#jobs.rebalance.trigger();
   }
@@ -259,7 +261,9 @@ export class ShardManager {
   async #withdraw(): Promise<void> {
     const { store, log } = this.#context;
     log.warn({ cut: this.links.cut }, 'giving all topics away, because this server is cut off from the others');
+    this.#isWithdrawing = true;
     await store.shardTable.announce(null, this.secret);
+    this.#isWithdrawing = false;
     this.#isAnnounced = false;
     this.#hasWithdrawn = true;
   }
