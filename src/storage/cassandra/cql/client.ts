@@ -30,6 +30,11 @@ const DEFINE_MS = 30_000;
 const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
+/**
+ * A call is not retried after this long, which only a frozen process or a suspended machine reaches. A write must then
+ * pass the journal's fence again (`Journal.whileOpen`).
+ */
+const RETRY_WITHIN_MS = ATTEMPTS * CALL_MS;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */
 const MAX_REQUESTS = 1_024;
 /** The default page size. With small payloads, a page stays below a megabyte. */
@@ -240,11 +245,13 @@ export class CqlClient {
   }
 
   async #withRetries<T>(send: () => Promise<T>): Promise<T> {
+    // Unlike the monotonic clock, the wall clock counts the time of a suspension.
+    const retryUntil = Date.now() + RETRY_WITHIN_MS;
     for (let left = ATTEMPTS - 1; ; left--) {
       try {
         return await this.#run(send);
       } catch (error) {
-        if (left === 0 || !isWorthAnotherTry(error)) throw storeError(error, this.name);
+        if (left === 0 || Date.now() > retryUntil || !isWorthAnotherTry(error)) throw storeError(error, this.name);
       }
     }
   }
