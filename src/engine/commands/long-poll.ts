@@ -239,7 +239,8 @@ export async function untilReady(
   signal: AbortSignal | undefined,
 ): Promise<readonly number[]> {
   const { state, env, feeder } = engine;
-  const deadline = env.monotonic() + request.waitMs;
+  const startedAt = env.monotonic();
+  const deadline = startedAt + request.waitMs;
   let counts: readonly number[] = [];
   let lacksTopics = false;
   const serve = (): boolean => {
@@ -264,6 +265,8 @@ export async function untilReady(
     try {
       const { wait } = await engine.execute(countOrWait, () => false);
       await wait?.ended.finally(wait.close);
+      if (wait === undefined && env.monotonic() < startedAt + CLEANUP_MS)
+        lacksTopics = mayFindHigherTier(engine, request, counts);
     } catch (error) {
       if (!(error instanceof TopicsUnavailableError)) throw error;
       engine.backOff(error);
@@ -271,6 +274,18 @@ export async function untilReady(
     }
   } while (lacksTopics);
   return counts;
+}
+
+/**
+ * Whether a report for `order: 'priority'` may lack a tier that should go first, because the feeder still searches it.
+ * The peer would then lease from a lower tier (Q7).
+ */
+function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: readonly number[]): boolean {
+  if (request.order !== 'priority') return false;
+  const isFull = counts.reduce((sum, count) => sum + count, 0) >= request.max;
+  const lowest = isFull ? counts.findIndex((count) => count > 0) : -1;
+  const tiers = [...(request.tiers ?? Array(TIERS).keys())].filter((tier) => tier > lowest && !counts[tier]);
+  return feeder.isSearching({ ...request, tiers: new Set(tiers) });
 }
 
 /** Counts the ready tasks of a request by tier. An empty list: there are none. @throws CacheMiss */
