@@ -44,6 +44,12 @@ export interface ShardManagerContext extends ShardMoverContext {
   onFenced(): void;
 }
 
+/**
+ * A server cycles through `joining`, `joined`, `withdrawing` and `withdrawn`. While it is `joining` or `withdrawing`, it
+ * writes its address. A failed write may have been applied, so the server repeats it, also if the links have changed.
+ */
+type JoinState = 'new' | 'joining' | 'joined' | 'withdrawing' | 'withdrawn';
+
 export class ShardManager {
   readonly name: string;
   /** Peers must send this secret with each call. */
@@ -59,10 +65,7 @@ export class ShardManager {
   /** The names of the owners in `#view`. Each lease call needs them. */
   #ownerNames: ReadonlySet<string | null> = new Set();
   #address: string | null = null;
-  #isAnnounced = false;
-  /** A withdrawal that has begun must finish, also if the cut heals. Its failed write may have been applied. */
-  #isWithdrawing = false;
-  #hasWithdrawn = false;
+  #state: JoinState = 'new';
   /** Whether `isComplete` has been true at least once since the server joined. */
   #wasComplete = false;
   /** When all shards last had a live owner. */
@@ -191,6 +194,10 @@ export class ShardManager {
     }
   }
 
+  get #isAnnounced(): boolean {
+    return this.#state === 'joined' || this.#state === 'withdrawing';
+  }
+
   get #isAllOwned(): boolean {
     const { shards } = this.#view;
     return shards.length > 0 && shards.every(({ shard }) => this.ownerOf(shard) !== null) && !this.#awaitsShards;
@@ -237,7 +244,7 @@ export class ShardManager {
     if (hasRecovered || before.shards.some(({ owner }, index) => owner !== view.shards[index]!.owner))
       onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();
-    else if (this.#isWithdrawing || this.links.isInMinority) this.#jobs.withdraw.trigger();
+    else if (this.#state === 'withdrawing' || this.links.isInMinority) this.#jobs.withdraw.trigger();
     // Skips rebalancing if a shard move ended during the read, because the view may predate that move.
     if (moves === this.#mover.moves) this.#jobs.rebalance.trigger();
   }
@@ -246,12 +253,14 @@ export class ShardManager {
     const { store, peers } = this.#context;
     const others = this.#announcedPeers;
     // If all servers have withdrawn, only the owner of shard 0 may join alone. Otherwise they would all join at once.
-    if (this.#address === null || (this.#hasWithdrawn && others.length === 0 && !store.owns(0))) return;
+    if (this.#address === null || (this.#state === 'withdrawn' && others.length === 0 && !store.owns(0))) return;
     const self = { name: this.name, address: this.#address, secret: this.secret };
-    await Promise.all(others.map((other) => peers.call(other, 'greet', [self], 2 * PEER_TIMEOUT_MS)));
+    if (this.#state !== 'joining')
+      await Promise.all(others.map((other) => peers.call(other, 'greet', [self], 2 * PEER_TIMEOUT_MS)));
     if (this.#isStopped) return;
+    this.#state = 'joining';
     await store.shardTable.announce(this.#address, this.secret);
-    this.#isAnnounced = true;
+    this.#state = 'joined';
     // Resets readiness, because a shard's owner may have died during the join. The server is ready once each shard has a
     // live owner.
     this.#wasComplete = false;
@@ -261,11 +270,9 @@ export class ShardManager {
   async #withdraw(): Promise<void> {
     const { store, log } = this.#context;
     log.warn({ cut: this.links.cut }, 'giving all topics away, because this server is cut off from the others');
-    this.#isWithdrawing = true;
+    this.#state = 'withdrawing';
     await store.shardTable.announce(null, this.secret);
-    this.#isWithdrawing = false;
-    this.#isAnnounced = false;
-    this.#hasWithdrawn = true;
+    this.#state = 'withdrawn';
   }
 
   async #accept(): Promise<void> {

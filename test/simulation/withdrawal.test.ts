@@ -1,35 +1,62 @@
-import { expect, onTestFinished, test, vi } from 'vitest';
+/** A server writes its address when it joins, and when it withdraws. Such a write can be applied, and still time out. */
+import { afterEach, expect, test, vi } from 'vitest';
 import { SERVER } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
 import { SimulatedConnection } from './world/keyspace/connection.ts';
 import { type LinkFault, Network } from './world/keyspace/network.ts';
+import type { Servers } from './world/servers.ts';
 
-test('a server joins again if its withdrawal is applied but times out, and the cut heals meanwhile', async () => {
-  onTestFinished(() => void vi.restoreAllMocks());
+afterEach(() => void vi.restoreAllMocks());
+
+/** Runs a story on two servers. `setLinks` acts on the links of the newest one. @returns the shards of each server */
+function sharesAfter(story: (servers: Servers, setLinks: (fault: LinkFault | null) => void) => Promise<void>) {
   const listen = vi.spyOn(Network.prototype, 'listen');
-  const { write } = SimulatedConnection.prototype;
-  const owned = await inCalmCluster({ servers: 2, shards: 8, timeScale: 1_000 }, async (loop, servers) => {
+  return inCalmCluster({ servers: 2, shards: 8, timeScale: 1_000 }, async (loop, servers) => {
     const network = listen.mock.contexts[0] as Network;
-    const [a, b] = servers.running.map(({ process }) => process);
-    const setLink = (fault: LinkFault | null): void => {
-      network.setFault(a!, b!, fault);
-      network.setFault(b!, a!, fault);
-    };
-    setLink('refused');
-    await new Promise<void>((resolve) => {
-      const writes = vi.spyOn(SimulatedConnection.prototype, 'write');
-      writes.mockImplementation(async function (this: SimulatedConnection, mutations) {
-        await write.call(this, mutations);
-        if (mutations[0]!.table !== SERVER) return;
-        writes.mockRestore();
-        setLink(null);
-        resolve();
-        throw new StoreUnavailableError('timed out');
-      });
+    await story(servers, (fault) => {
+      const [newest, ...others] = listen.mock.calls.map(([, process]) => process).toReversed();
+      for (const other of others) {
+        network.setFault(newest!, other, fault);
+        network.setFault(other, newest!, fault);
+      }
     });
     await loop.sleep(60_000);
     return servers.running.map(({ queue }) => queue.status().shards.owned);
   });
-  expect(owned).toEqual([4, 4]);
+}
+
+/** Lets the next join or withdrawal time out after it has been applied. */
+function timeOutNext(change: 'join' | 'withdrawal'): Promise<void> {
+  const { write } = SimulatedConnection.prototype;
+  const writes = vi.spyOn(SimulatedConnection.prototype, 'write');
+  return new Promise((resolve) => {
+    writes.mockImplementation(async function (this: SimulatedConnection, mutations) {
+      await write.call(this, mutations);
+      const [first] = mutations;
+      if (first?.kind !== 'put' || first.table !== SERVER || (first.cells.address === null) === (change === 'join'))
+        return;
+      writes.mockRestore();
+      resolve();
+      throw new StoreUnavailableError('timed out');
+    });
+  });
+}
+
+test('a server joins again if its withdrawal times out, and the cut heals meanwhile', async () => {
+  const shares = await sharesAfter(async (_, setLinks) => {
+    setLinks('refused');
+    await timeOutNext('withdrawal');
+    setLinks(null);
+  });
+  expect(shares).toEqual([4, 4]);
+});
+
+test('a server withdraws if its join times out, and a cut begins meanwhile', async () => {
+  const shares = await sharesAfter(async (servers, setLinks) => {
+    servers.add();
+    await timeOutNext('join');
+    setLinks('refused');
+  });
+  expect(shares).toEqual([4, 4, 0]);
 });
