@@ -218,6 +218,7 @@ export class MemoryDatabase {
     const { table, cells, ttlS = 0 } = mutation;
     if (!Number.isInteger(ttlS) || ttlS < 0 || (ttlS > 0 && this.#now() / 1_000 + ttlS > LAST_EXPIRY_S))
       this.#fail(`a row of ${table.name} has a time to live of ${ttlS} s`);
+    if (nameOf(table, cells) === '') this.#fail(`a row of ${table.name} has an empty partition key`);
     for (const column of [...table.partition, ...table.clustering]) {
       const value = cells[column];
       if (typeof value === 'string' && Buffer.byteLength(value) > KEY_BYTES) this.#fail(`${column} is too long`);

@@ -51,11 +51,15 @@ function covers({ prefix, range }: Tombstone, key: Key): boolean {
   return range === undefined || (compareValues(next, range.from) >= 0 && compareValues(next, range.to) < 0);
 }
 
+const isNegative = ({ value }: Cell): boolean => typeof value === 'number' && value < 0;
+
 /** Whether `a` replaces `b`, by the rules of Cassandra's `Cells.reconcile`. */
 function wins(a: Cell, b: Cell): boolean {
   if (a.time !== b.time) return a.time > b.time;
   if (a.value === null || b.value === null) return a.value === null;
-  if (a.expiresAt === b.expiresAt) return compareValues(a.value, b.value) > 0;
+  // Cassandra compares the bytes of the values, so a negative number beats a positive one.
+  if (a.expiresAt === b.expiresAt)
+    return isNegative(a) === isNegative(b) ? compareValues(a.value, b.value) > 0 : isNegative(a);
   // A cell that expires beats one that does not. Otherwise the later expiry wins.
   return Number.isFinite(a.expiresAt) && (a.expiresAt > b.expiresAt || !Number.isFinite(b.expiresAt));
 }

@@ -49,7 +49,7 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
       return { kind: 'delete', table: TASK, key, time };
     }
     const values = {
-      version: random.pick([null, 0, 1, 300]),
+      version: random.pick([null, -300, -1, 0, 1, 300]),
       ...(random.chance(0.5) && { payload: random.pick([null, ...TEXTS, HALF_AN_EMOJI]) }),
     };
     const ttl = random.chance(0.4) && { ttlS: random.pick([0, 1_000, 5_000]) };
@@ -142,6 +142,14 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
     const mutations: Mutation[] = [{ kind: 'put', table: TASK, cells, time: 1, ...ttl }];
     expect(() => memory.write(mutations)).toThrow();
     await expect(keyspace.database.write(mutations)).rejects.toThrow();
+  });
+
+  it('on refusing an empty partition key', async () => {
+    const mutations: Mutation[] = [
+      { kind: 'put', table: JOURNAL, cells: { server: '', slot: 0, record: 'a' }, time: 1 },
+    ];
+    expect(() => memory.write(mutations)).toThrow('empty');
+    await expect(keyspace.database.write(mutations)).rejects.toThrow('empty');
   });
 
   it.each([
