@@ -3,6 +3,7 @@
  * input.
  */
 import type {
+  Blocker,
   EnqueueResult,
   LeasedTask,
   LeaseRequest,
@@ -59,6 +60,7 @@ export interface Calls {
   task: { args: { topic: string; id: string }; value: TaskInfo };
   list: { args: { topic: string; state: TaskState | null }; value: readonly TaskInfo[] };
   counts: { args: { topic: string }; value: TopicCounts };
+  why: { args: { topic: string }; value: readonly Blocker[] };
   setSchedule: { args: { name: string; input: ScheduleInput }; value: ScheduleInfo };
   schedule: { args: { name: string }; value: ScheduleInfo };
   deleteSchedule: { args: { name: string }; value: null };
@@ -119,6 +121,8 @@ export interface History {
   readonly servers: number;
   /** The maximum difference between the clocks of two servers. */
   readonly clockErrorMs: number;
+  /** How far the `clock` of a moment may be from the clock that the topic's owner has at that moment. */
+  readonly momentErrorMs: number;
   /** The simulation time at which the final drain began. No faults occur after it. */
   readonly quietFrom: number;
   /** The initial settings of each topic. Later changes appear as `configure` calls. */

@@ -12,7 +12,7 @@ import { ScheduleKeeper } from './actors/schedule-keeper.ts';
 import { Tenant } from './actors/tenant.ts';
 import { Squatter, Worker } from './actors/worker.ts';
 import type { Random } from './random.ts';
-import { DAY_MS, type Deployment } from './world/deployment.ts';
+import type { Deployment } from './world/deployment.ts';
 import { type Faults, NO_FAULTS } from './world/faults.ts';
 
 /**
@@ -117,7 +117,6 @@ export class Phases {
     await inspector.readFinalState();
     this.clockErrorMs = this.#deployment.clockErrorMs;
     await this.#checkWakeUps();
-    if (scenario.store === 'sqlite' && scenario.jumpEveryMs > 0) await this.#correctClock();
     await administrator.checkPrefix();
     const tenant = new Tenant('tenant', this.#random.fork(), this.#world);
     if (tenant.random.chance(0.3)) await tenant.run();
@@ -267,19 +266,6 @@ export class Phases {
     // The acks come last, because each would wake another worker.
     const ack = (await leased).flat().map(({ leaseId }) => ({ leaseId }));
     await servers.direct((queue) => queue.settle({ ack }));
-  }
-
-  /** Lets the server work with a clock that is a day ahead, and then restarts it with a correct clock. */
-  async #correctClock(): Promise<void> {
-    const { servers, loop } = this.#world;
-    const { process } = servers.running[0]!;
-    process.jump(DAY_MS);
-    // The server's clock accepts a jump only after it has lasted ten seconds.
-    for (let second = 0; second <= 11; second++) await loop.sleep(1_000).then(process.environment.now);
-    await this.#checkWakeUps();
-    process.exit('kill');
-    await servers.untilHealthy();
-    await this.#checkWakeUps();
   }
 
   /** Leases and acks tasks until no more appear. */

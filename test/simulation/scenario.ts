@@ -187,6 +187,8 @@ export function drawScenario(
   const rate = (on: boolean, mean: number): number => (on ? random.between(mean / 3, mean * 2) : 0);
   const delayMs = random.pick([0.3, 1, 3]);
   const isFlaky = has('unavailable') && random.chance(isShared ? 0.5 : 1);
+  // A server's clock never goes back. Only its successor can find stored times that lie in the future.
+  const hasCrashes = has('crashes') || hours || (has('clocks') && !isShared);
   const rates: FaultRates = {
     ...NO_FAULTS,
     delayMs,
@@ -200,8 +202,8 @@ export function drawScenario(
     unknownLater: rate(has('unknown'), 0.006),
     laterMs: random.pick([20, 500, 4000]),
     crashes: random.int(2, 8),
-    crashBefore: rate(has('crashes') || hours, hours ? 0.0004 : 0.0015),
-    crashAfter: rate(has('crashes') || has('zombies') || hours, hours ? 0.0008 : 0.003),
+    crashBefore: rate(hasCrashes, hours ? 0.0004 : 0.0015),
+    crashAfter: rate(hasCrashes || has('zombies'), hours ? 0.0008 : 0.003),
   };
   const limits = random.chance(0.3);
   const names = random.pick([['a'], ['a', 'b'], ['a/x', 'a/y', 'b'], ['a/x', 'a/y', 'b/x', 'b/y', 'c']]);

@@ -10,6 +10,9 @@ const ABSENCE_MS = 12 * DAY_MS;
 /** The tasks that fell due during an absence are ready within this time after it. */
 const CAUGHT_UP_MS = 60_000;
 
+/** Fires in July. Each run begins in November, and ends before. */
+const SCHEDULE = { topic: BACKLOG_TOPIC, pattern: '0 0 1 7 *', payload: 'scheduled' };
+
 /** The tasks that wait, by their message ids. */
 const WAITING: Readonly<Record<string, Partial<TaskInput>>> = {
   ready: {},
@@ -21,7 +24,7 @@ const WAITING: Readonly<Record<string, Partial<TaskInput>>> = {
 };
 
 /**
- * An actor that leaves a task in each state, and lets weeks pass over them. It runs alone, after the faults have ended.
+ * An actor that leaves a schedule and a task in each state, and lets weeks pass over them. It runs alone, after the faults have ended.
  * Nothing that should stay may expire, and nothing that was deleted may return.
  */
 export class Backlog extends Client<World> {
@@ -43,8 +46,10 @@ export class Backlog extends Client<World> {
     const [ack, nack] = [[{ leaseId: leaseOf.done! }], [{ leaseId: leaseOf.dead!, dead: true }]];
     await this.#ask((queue) => queue.settle({ ack, nack }));
     const ids = (await this.#enqueue(WAITING)).map(({ id }) => id!);
+    for (const name of ['kept', 'deleted']) await this.#ask((queue) => queue.setSchedule(name, SCHEDULE));
     if (this.world.servers.running.length > 1 && this.random.chance(0.7)) await this.#freezeOne();
     for (const id of ids.slice(-2)) await this.#ask((queue) => queue.cancel(BACKLOG_TOPIC, id));
+    await this.#ask((queue) => queue.deleteSchedule('deleted'));
 
     await this.#stayAway(deployment);
     await this.#complete(['leased', 'ready', 'due in the first absence']);
@@ -54,6 +59,8 @@ export class Backlog extends Client<World> {
     const again = await this.#enqueue({ done: {}, dead: {}, ready: {} });
     if (!again.every((result) => 'deduplicated' in result && result.deduplicated))
       throw new Error(`backlog: a message id was forgotten: ${JSON.stringify(again)}`);
+    const names = (await this.#ask((queue) => queue.schedules())).schedules.map(({ name }) => name);
+    if (!isDeepStrictEqual(names, ['kept'])) throw new Error(`backlog: the schedules are ${JSON.stringify(names)}`);
   }
 
   #enqueue(tasks: typeof WAITING) {

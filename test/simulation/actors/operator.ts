@@ -26,6 +26,7 @@ export class Operator extends Client {
       redrive: 6,
       pause: 3,
       limits: this.world.scenario.limits ? 4 : 0,
+      why: this.world.scenario.limits ? 20 : 0,
       purge: 1,
     });
     switch (action) {
@@ -84,6 +85,9 @@ export class Operator extends Client {
         return;
       case 'limits':
         await this.configure(topic, drawLimits(random));
+        return;
+      case 'why':
+        await this.call('why', { topic }, async (queue) => (await queue.why(topic)).blockers);
         return;
       case 'purge': {
         const target = this.#topicOrPrefix(topic);

@@ -119,6 +119,7 @@ class HistoryBuilder {
       setup: [],
       servers: 1,
       clockErrorMs: 0,
+      momentErrorMs: 0,
       quietFrom: this.quietFrom,
       settings: this.settings,
       schedule: this.schedule,
@@ -529,6 +530,14 @@ describe('Q9: limits', () => {
         .lease(110, [{ index: earlier === 'ack' ? 2 : 1, attempt: 2 }]);
     expect(story('nack').broken()).not.toContain('Q9');
     expect(story('ack').broken()).toContain('Q9');
+  });
+  test.each([
+    [60, []],
+    [70, ['Q9']],
+  ])('an interval of 50 ms that is reported at 10 ms to end at %i ms', (at, broken) => {
+    const blocker = { code: 'interval', detail: '', remedy: '', leases: [], until: EPOCH + at } as const;
+    const story = limited({ minIntervalMs: 50 }).call('why', 10, { topic: 't' }, ok([blocker]));
+    expect(story.broken()).toEqual(broken);
   });
   test('a lease of a paused topic', () => {
     const story = limited({});

@@ -10,7 +10,7 @@ import { oneTaskPerMessageId } from './dedup.ts';
 import { Facts } from './facts.ts';
 import { highestFirst, matchesRequest, noMissedTasks, noStarvation } from './fairness.ts';
 import { fenced, lostForGood, oneLease } from './fence.ts';
-import { limitsHold } from './limits.ts';
+import { limitsEnd, limitsHold } from './limits.ts';
 import { noPhantomTasks, nothingLost, purgedIsGone } from './loss.ts';
 import { firedOnce } from './schedules.ts';
 
@@ -29,6 +29,7 @@ const RULES: readonly ((facts: Facts) => readonly string[])[] = [
   noMissedTasks,
   matchesRequest,
   limitsHold,
+  limitsEnd,
   neverEarly,
   attemptsCount,
   drainedIsDrained,

@@ -64,6 +64,27 @@ export function limitsHold(facts: Facts): readonly string[] {
   return violations;
 }
 
+/** A limit holds a topic back for at most its own length, whatever has happened to the servers and their clocks. */
+export function limitsEnd(facts: Facts): readonly string[] {
+  return facts.calls('why').flatMap((call) => {
+    if (call.answer?.kind !== 'ok') return [];
+    const { args, began, ended } = call;
+    const values = <K extends Limit>(key: K) => valuesOf(facts, args.topic, key, began.at, ended!.at);
+    const lengths: Readonly<Record<string, readonly (number | null | undefined)[]>> = {
+      interval: values('minIntervalMs'),
+      cooldown: values('cooldownMs'),
+      rate: values('rate').map((rate) => rate && Math.ceil(rate.perMs / rate.tasks)),
+    };
+    return call.answer.value.flatMap(({ code, until }) => {
+      if (until === null || !(code in lengths)) return [];
+      const [leftMs, lengthMs] = [until - ended!.clock, Math.max(...lengths[code]!.map((ms) => ms ?? 0))];
+      // Allow a millisecond, because the API rounds times.
+      if (leftMs <= lengthMs + facts.history.momentErrorMs + 1) return [];
+      return [`Q9: ${name(call)} says that the ${code} of ${args.topic}, ${lengthMs} ms, ends in ${leftMs} ms`];
+    });
+  });
+}
+
 /** Whether the topic had this limit at any time. */
 const isEverSet = (facts: Facts, topic: string, key: Limit): boolean =>
   Boolean(facts.settings(topic)[key]) ||

@@ -49,6 +49,28 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     },
   ),
   onKeyspace(
+    'journals-kept',
+    'the journals of former servers are never deleted',
+    'if (!hasLeft && clock.now() - last < KEEP_JOURNAL_MS) continue;',
+    'continue;',
+    { seeds: 100 },
+  ),
+  onKeyspace(
+    'timers-kept',
+    'old partitions of the timer index are never deleted',
+    'length: periodOf(after.timersFrom) - first',
+    'length: 0',
+    { seeds: 40 },
+  ),
+  onKeyspace(
+    'schedule-expires',
+    'a schedule vanishes if it has not fired for a day',
+    "if (!expires(write.table)) return [{ kind: 'put', table, cells, time }];",
+    `if (!expires(write.table))
+      return [{ kind: 'put', table, cells, time, ...(write.table === 'schedule' && { ttlS: 86_400 }) }];`,
+    { seeds: 100 },
+  ),
+  onKeyspace(
     'record-overwritten',
     'the journal overwrites a record whose rows the tables lack',
     'if (first <= overwritten) moved.add(partition);',
@@ -232,6 +254,12 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     "request.order === 'priority' && sources.length > 1",
     'false',
     { seeds: 100 },
+  ),
+  onKeyspace(
+    'tiers-reported-early',
+    'a server reports its ready tiers while its feeder still searches a higher one',
+    'lacksTopics = mayFindHigherTier(engine, request, counts);',
+    ';',
   ),
   onKeyspace(
     'asleep-after-move',

@@ -2,10 +2,11 @@
 import type { QueueLogger } from '../../../../src/api/logger.ts';
 import { auditStore } from '../../../../src/audit/audit.ts';
 import { ClusterQueue } from '../../../../src/cluster/queue.ts';
+import { KNOBS } from '../../../../src/core/knobs.ts';
 import { throttledWarnings } from '../../../../src/core/throttled-warnings.ts';
 import { type Keyspace, startKeyspace } from '../../../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../../../src/storage/cassandra/open-store.ts';
-import { ACTIVE } from '../../../../src/storage/cassandra/wide-tables.ts';
+import { ACTIVE, JOURNAL, WAKE, wideTableOf } from '../../../../src/storage/cassandra/wide-tables.ts';
 import { MemoryStore } from '../../../../src/storage/memory.ts';
 import { auditStore as auditTables } from '../../../engine/support/audit.ts';
 import type { AnyCall, UnansweredRpc, UnseenLease } from '../../history.ts';
@@ -32,6 +33,8 @@ import { Network } from './network.ts';
 const TOMBSTONES_PER_ROW = 16;
 /** The tables have all durable rows within this time, when no fault occurs. */
 const WRITTEN_MS = 15_000;
+/** Rows that nothing needs are deleted within this time. It allows for two passes of the journal cleaner. */
+const GARBAGE_MS = 40_000;
 /**
  * The largest spread of the servers' clocks during the faults. All nodes may jump by 5 s either way. One wrong node, which
  * is 90 s off, must have no effect.
@@ -137,8 +140,7 @@ export class KeyspaceDeployment implements Deployment {
     await servers.untilHealthy();
     const queues = () => servers.running.map(({ queue }) => queue);
     violations.push(...(await loop.until(WRITTEN_MS, () => leftovers(queues(), this.tables))));
-    if (this.#cassandra.data.rowsOf(ACTIVE).some(({ listedAt }) => listedAt === null))
-      violations.push('tables: an expired marker has left a row in the active index');
+    violations.push(...(await loop.until(GARBAGE_MS, () => this.#garbage())));
     for (const { process } of servers.running) {
       if (process.timers > IDLE_TIMERS) violations.push(`memory: an idle server has ${process.timers} timers`);
     }
@@ -176,6 +178,32 @@ export class KeyspaceDeployment implements Deployment {
       return time;
     };
     return keyspace;
+  }
+
+  /** Lists the kinds of rows that should be gone, and that the ledger does not model. */
+  #garbage(): readonly string[] {
+    const { data } = this.#cassandra;
+    const roots = data.rowsOf(wideTableOf('prefixCount')).filter(({ timersFrom }) => timersFrom !== null);
+    const timersFrom = new Map(roots.map(({ shard, timersFrom }) => [shard, timersFrom as number]));
+    // With its default period, the journal cleaner would need too many steps.
+    const isCleanerFast = this.#context.scenario.knobs.journalCleanerMs !== undefined;
+    const kinds = {
+      'an expired marker has left a row in the active index': data
+        .rowsOf(ACTIVE)
+        .some(({ listedAt }) => listedAt === null),
+      'the timer index has a partition that its reader has passed': data
+        .rowsOf(WAKE)
+        .some(
+          ({ shard, period }) =>
+            ((period as number) + 1) * KNOBS.timerPeriodMs <= (timersFrom.get(shard!) ?? Number.POSITIVE_INFINITY),
+        ),
+      'a journal remains two days after its last commit':
+        isCleanerFast &&
+        data
+          .rowsOf(JOURNAL)
+          .some(({ revision }) => revision !== null && (revision as number) / 1_000 < this.clockOf() - 2 * DAY_MS),
+    };
+    return Object.entries(kinds).flatMap(([what, isFound]) => (isFound ? `tables: ${what}` : []));
   }
 
   async #compareTables(): Promise<readonly string[]> {

@@ -86,7 +86,8 @@ export class ActorLoad {
     for (const queue of this.#queues) queue.close();
     return {
       ...{ calls: this.#calls, setup: this.#setup, quietFrom, epoch: Date.now() - performance.now() },
-      ...{ calm: false, servers: this.#servers.length, clockErrorMs: CLOCK_ERROR_MS, schedule: null },
+      ...{ calm: false, servers: this.#servers.length, schedule: null },
+      ...{ clockErrorMs: CLOCK_ERROR_MS, momentErrorMs: CLOCK_ERROR_MS },
       ...{ settings: settingsOf(this.#world.scenario), delayedLateMs: Number.POSITIVE_INFINITY },
     };
   }
