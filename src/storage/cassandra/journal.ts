@@ -15,20 +15,25 @@ import { KNOBS } from '../../core/knobs.ts';
 import { FencedError } from '../store.ts';
 import { writeIf } from './conditional.ts';
 import { fromRecord, type Write } from './record.ts';
-import type { Cells, ConditionalMutation, Connection } from './wide-column.ts';
+import type { Cells, Connection } from './wide-column.ts';
 import { JOURNAL } from './wide-tables.ts';
 
 const HEADER = -1;
 /** How long a server relies on having seen its journal open. It is far below the grace period of tombstones. */
 const TRUSTED_MS = 3_600_000;
+/**
+ * A new journal expires after this long, unless it gets a commit. A server that dies right after opening it is not in the
+ * table `server`, so no peer could delete it.
+ */
+const UNUSED_TTL_S = 86_400;
 const FENCED = 'another server has taken the shards of this one';
 
 /**
  * Updates the header of a journal. Conditions refer only to the header, because Cassandra reads each row in a condition
  * in full.
  */
-const updateHeader = (server: string, cells: Cells, expect: Cells): ConditionalMutation => ({
-  kind: 'put',
+const updateHeader = (server: string, cells: Cells, expect: Cells) => ({
+  kind: 'put' as const,
   table: JOURNAL,
   cells: { server, slot: HEADER, ...cells },
   expect,
@@ -59,9 +64,9 @@ export class Journal {
   static async open(connection: Connection, now: () => number): Promise<Journal> {
     const journal = new Journal(connection, now);
     journal.#revision = journal.nextTime();
-    const header = { revision: journal.#revision, open: true };
+    const header = updateHeader(journal.name, { revision: journal.#revision, open: true }, { revision: null });
     // The name is random, so a refusal can only mean that an earlier attempt succeeded.
-    await writeIf(connection, [updateHeader(journal.name, header, { revision: null })]);
+    await writeIf(connection, [{ ...header, ttlS: UNUSED_TTL_S }]);
     return journal;
   }
 
@@ -90,7 +95,8 @@ export class Journal {
     const [id, slot] = [this.#connection.runtime.token(), this.count % KNOBS.journalRecords];
     const header = updateHeader(
       this.name,
-      { revision: time, number: Math.min(needed, this.count) },
+      // Writing `open` again ends its expiry.
+      { revision: time, open: true, number: Math.min(needed, this.count) },
       { revision: this.#revision, open: true },
     );
     const cells = { server: this.name, slot, id, number: this.count, record };

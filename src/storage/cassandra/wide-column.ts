@@ -85,7 +85,7 @@ export interface Delete {
 export type Mutation = (Put | Delete) & { readonly time: number };
 
 /** A part of a conditional write. The database chooses its timestamp. A missing row has null in each expected cell. */
-export type ConditionalMutation = (Omit<Put, 'ttlS'> & { readonly expect?: Cells }) | Delete;
+export type ConditionalMutation = (Put & { readonly expect?: Cells }) | Delete;
 
 /** `unknown`: the request timed out. The database may have applied it, or may apply it later. */
 export type Outcome = { readonly kind: 'applied' | 'refused' } | { readonly kind: 'unknown'; readonly error: unknown };

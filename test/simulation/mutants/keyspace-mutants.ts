@@ -56,6 +56,19 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     { seeds: 100 },
   ),
   onKeyspace(
+    'unused-journal-kept',
+    'a server that dies right after opening its journal leaves it behind for ever',
+    'ttlS: UNUSED_TTL_S',
+    'ttlS: 0',
+  ),
+  onKeyspace(
+    'journal-expires',
+    'the journal of a running server expires after a day',
+    '{ revision: time, open: true,',
+    '{ revision: time,',
+    { seeds: 100 },
+  ),
+  onKeyspace(
     'timers-kept',
     'old partitions of the timer index are never deleted',
     'length: periodOf(after.timersFrom) - first',

@@ -125,7 +125,7 @@ export class MemoryDatabase {
     if (!mutations.every(holds)) return false;
     partition.ballot = Math.max(Math.floor(this.#now() * 1_000), partition.ballot + 1);
     // A conditional put is an update, so it sets no row marker.
-    for (const mutation of mutations) this.#apply(partition, { ...mutation, ttlS: 0 } as Mutation, partition.ballot);
+    for (const mutation of mutations) this.#apply(partition, { ttlS: 0, ...mutation } as Mutation, partition.ballot);
     return true;
   }
 

@@ -133,6 +133,22 @@ describe.skipIf(database === null)('the database in memory agrees with Cassandra
     await vi.waitFor(async () => expect(await both()).toEqual([[], []]), { timeout: 20_000 });
   });
 
+  it('on the expiry of a conditional write, which a later one ends cell by cell', async () => {
+    const key = { server: 'expiring', slot: -1 };
+    const mutations: ConditionalMutation[] = [
+      { kind: 'put', table: JOURNAL, cells: { ...key, revision: 1, open: true }, expect: { revision: null }, ttlS: 5 },
+      { kind: 'put', table: JOURNAL, cells: { ...key, revision: 2 }, expect: { revision: 1 } },
+    ];
+    for (const mutation of mutations) {
+      memory.writeIf([mutation]);
+      await keyspace.database.writeIf([mutation]);
+    }
+    const query = { table: JOURNAL, key, columns: ['revision', 'open'] };
+    const both = async () => [...allOf(memory.read(query)), ...(await keyspace.database.read(query))];
+    const left = { revision: 2, open: null };
+    await vi.waitFor(async () => expect(await both()).toEqual([left, left]), { timeout: 20_000 });
+  });
+
   it.each([
     ['a negative time to live', { ttlS: -1 }, ''],
     ['an expiry after 2038', { ttlS: 19 * 365 * 86_400 }, ''],

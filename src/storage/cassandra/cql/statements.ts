@@ -84,8 +84,8 @@ export class Statements {
 
   conditional(mutation: ConditionalMutation): Statement {
     if (mutation.kind === 'delete') return this.#delete(mutation, '', []);
-    const { table, cells, expect } = mutation;
-    const { query, params } = this.#update(table, cells, '', []);
+    const { table, cells, expect, ttlS = 0 } = mutation;
+    const { query, params } = this.#update(table, cells, ' USING TTL ?', [ttlS]);
     if (expect === undefined) return { query, params };
     return {
       query: `${query} IF ${equal(Object.keys(expect), ' AND ')}`,

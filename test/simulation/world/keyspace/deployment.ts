@@ -185,8 +185,9 @@ export class KeyspaceDeployment implements Deployment {
     const { data } = this.#cassandra;
     const roots = data.rowsOf(wideTableOf('prefixCount')).filter(({ timersFrom }) => timersFrom !== null);
     const timersFrom = new Map(roots.map(({ shard, timersFrom }) => [shard, timersFrom as number]));
-    // With its default period, the journal cleaner would need too many steps.
-    const isCleanerFast = this.#context.scenario.knobs.journalCleanerMs !== undefined;
+    // Waiting for a slow journal cleaner takes too many steps. So does any wait while the timer reader walks short periods.
+    const { journalCleanerMs, timerPeriodMs } = this.#context.scenario.knobs;
+    const isCleanerFast = journalCleanerMs !== undefined && timerPeriodMs === undefined;
     const kinds = {
       'an expired marker has left a row in the active index': data
         .rowsOf(ACTIVE)
