@@ -117,7 +117,7 @@ export class Phases {
     await inspector.readFinalState();
     this.clockErrorMs = this.#deployment.clockErrorMs;
     await this.#checkWakeUps();
-    await administrator.checkPrefix();
+    await Promise.all([administrator.checkPrefix(), administrator.checkKey()]);
     const tenant = new Tenant('tenant', this.#random.fork(), this.#world);
     if (tenant.random.chance(0.3)) await tenant.run();
     const comparer = new Comparer('comparer', tenant.random.fork(), this.#world);

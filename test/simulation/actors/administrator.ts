@@ -4,7 +4,7 @@ import { Client, type World } from './client.ts';
 
 /** Each server refuses a revoked key after this time. The documentation promises five seconds. */
 const REVOKED_MS = 5_000;
-/** Each server applies a prefix's new settings within this time after faults have ended. */
+/** Each server applies a prefix's new settings, and accepts a new key, within this time after faults have ended. */
 const SETTINGS_MS = 15_000;
 /**
  * A quota that no topic reaches. So setting it on a prefix changes no behaviour that the history checker would need to
@@ -56,6 +56,17 @@ export class Administrator extends Client<World> {
         if (settings.maxWaiting !== maxWaiting) faults.push(`settings: ${name} lacks the new settings of its prefix`);
       }
       return faults;
+    });
+    this.violations.push(...faults);
+  }
+
+  /** Checks that each server accepts a new key. Runs at the end. */
+  async checkKey(): Promise<void> {
+    const { servers, loop } = this.world;
+    const { key } = await servers.direct((queue) => queue.keys.createKey({ name: 'last', roles: ['produce'] }));
+    const faults = await loop.until(SETTINGS_MS, async () => {
+      const rows = await Promise.all(servers.running.map((one) => servers.direct(({ keys }) => keys.check(key), one)));
+      return rows.includes(null) ? ['keys: a server refuses a valid key'] : [];
     });
     this.violations.push(...faults);
   }

@@ -640,13 +640,18 @@ describe('a schedule that fires', () => {
     ...changed,
   });
   /** Delivers the given firings, reads the schedule 3.5 s after its creation, and deletes it. */
-  const story = (firings: Readonly<Record<number, number>>, changed: Partial<ScheduleInfo> = {}): HistoryBuilder => {
+  const story = (
+    firings: Readonly<Record<number, number>>,
+    changed: Partial<ScheduleInfo> = {},
+    payload = 1,
+  ): HistoryBuilder => {
     const all = new HistoryBuilder();
     all.schedule = { topic: 't', periodMs: 1_000 };
     const input = { topic: 't', pattern: '* * * * * *', payload: 1 };
     all.call('setSchedule', 17, { name: 's', input }, ok(told({})));
     const tasks = Object.entries(firings).map(([index, ms]) => ({
       index: Number(index),
+      payload,
       messageId: `fired ${index}`,
       metadata: { 'ebbmark-fired-for': new Date(EPOCH + ms).toISOString() },
     }));
@@ -669,6 +674,9 @@ describe('a schedule that fires', () => {
     ['after it was deleted', 4_000, 'Q1 schedule'],
   ])('%s', (_, extraFiring, rule) => {
     expect(story({ 1: 1_000, 2: 2_000, 3: 3_000, 4: extraFiring }).broken()).toEqual([rule]);
+  });
+  test('with another payload', () => {
+    expect(story({ 1: 1_000, 2: 2_000, 3: 3_000 }, {}, 2).broken()).toEqual(['Q1 schedule']);
   });
   test('with one time missing', () => {
     expect(story({ 1: 1_000, 3: 3_000 }).broken()).toEqual(['Q1 schedule']);

@@ -2,7 +2,9 @@
  * A schedule creates exactly one task for each of its times, from its creation until its last read. From then until its
  * deletion, it creates at most one. It may skip no time, because its `catchUpMs` exceeds each outage.
  */
+import { isDeepStrictEqual } from 'node:util';
 import type { LeasedTask, TaskInfo } from '../../../src/api/queue.ts';
+import type { Call } from '../history.ts';
 import { type Facts, name } from './facts.ts';
 
 export function firedOnce(facts: Facts): readonly string[] {
@@ -16,6 +18,12 @@ export function firedOnce(facts: Facts): readonly string[] {
     if (ids.size > 1) violations.push(`Q6 schedule: ${at} was fired as ${[...ids].join(' and ')}`);
     if (at % schedule.periodMs !== 0) violations.push(`Q1 schedule: ${at} does not match the pattern`);
     if (at <= createdAt) violations.push(`Q1 schedule: ${at} was fired, though it was created only at ${createdAt}`);
+  }
+  for (const { topic, task, call } of facts.deliveries) {
+    const isItsPayload = ({ args, began }: Call<'setSchedule'>): boolean =>
+      began.at < call.ended!.at && isDeepStrictEqual(args.input.payload, task.payload);
+    if (topic === schedule.topic && !facts.calls('setSchedule').some(isItsPayload))
+      violations.push(`Q1 schedule: ${name(call)} got a payload that the schedule never had`);
   }
   for (const call of facts.calls('schedule')) {
     if (call.answer?.kind !== 'ok') continue;
