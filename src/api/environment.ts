@@ -1,4 +1,5 @@
 import { randomFillSync } from 'node:crypto';
+import { uptime } from 'node:os';
 import { encodeTime, ulid } from 'ulid';
 import { eventLoopYielder } from './event-loop-yielder.ts';
 
@@ -122,7 +123,11 @@ export function systemEnvironment(): Environment {
   // Gives the ULID library pooled random bytes. By default it makes a system call per character: 72 µs per id instead of 1 µs.
   const nextUlid = risingUlids(() => pool[take(1)]! / 256);
   return {
-    now: steadyClock(Date.now, () => performance.now()),
+    now: steadyClock(
+      Date.now,
+      () => performance.now(),
+      () => uptime() * 1_000,
+    ),
     monotonic: () => performance.now(),
     random: Math.random,
     token: () => {
@@ -159,11 +164,15 @@ function risingUlids(random: () => number): (at: number) => string {
  * of the wall clock ends no lease. After the wall clock is set back, this clock runs at half speed until they agree.
  * It does not stop, because that would delay all lease expiries and retries.
  *
+ * A suspension of the machine looks like a jump, but the uptime confirms it. So the clock follows it at once.
+ *
  * @param wall the machine's clock, in milliseconds since 1970
- * @param monotonic milliseconds since an arbitrary moment
+ * @param monotonic milliseconds since an arbitrary moment, without the time of suspensions
+ * @param uptime the same, but with that time. It is slow, so the clock reads it only when a jump begins
  */
-export function steadyClock(wall: () => number, monotonic: () => number): () => number {
+export function steadyClock(wall: () => number, monotonic: () => number, uptime: () => number): () => number {
   let offset = wall() - monotonic();
+  let suspendedMs = uptime() - monotonic();
   let [last, lastElapsed] = [0, monotonic()];
   let jumpSeenAt: number | null = null;
   return () => {
@@ -173,7 +182,10 @@ export function steadyClock(wall: () => number, monotonic: () => number): () => 
       offset += drift;
       jumpSeenAt = null;
     } else if (jumpSeenAt === null) {
-      jumpSeenAt = elapsed;
+      const newlySuspendedMs = uptime() - elapsed - suspendedMs;
+      suspendedMs += newlySuspendedMs;
+      if (Math.abs(drift - newlySuspendedMs) <= JUMP_MS) offset += drift;
+      else jumpSeenAt = elapsed;
     } else if (elapsed - jumpSeenAt > JUMP_LASTS_MS) {
       offset += drift;
       jumpSeenAt = null;

@@ -170,6 +170,8 @@ export class Membership {
     queue.stop().catch(() => {});
     for (let failures = 1; !this.isStopped; failures++) {
       try {
+        // If a virtual machine was paused, none of its clocks may show that time has passed.
+        await keyspace.clock.sync();
         await this.#join(keyspace);
         return;
       } catch (error) {

@@ -1,7 +1,9 @@
-/** A runtime gives code its timers, its monotonic clock and its randomness. The simulator passes in its own. */
+/** A runtime gives code its timers, its clocks and its randomness. The simulator passes in its own. */
 export interface Runtime {
-  /** Milliseconds since an arbitrary moment. Clock corrections do not affect it. */
+  /** Milliseconds since an arbitrary moment. Clock corrections do not affect it. It stands still while the machine is suspended. */
   monotonic(): number;
+  /** The machine's clock, in milliseconds since 1970. It may be wrong or jump, but it counts the time of a suspension. */
+  wall(): number;
   /** A number from 0 up to 1, for jitter. */
   random(): number;
   /** Returns a random name that no other call returns. It has no slash. */

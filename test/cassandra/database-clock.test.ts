@@ -1,12 +1,13 @@
+import { setImmediate } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import { DatabaseClock } from '../../src/storage/cassandra/database-clock.ts';
 
 /** A database clock whose monotonic time and node times the test controls. */
 function clockOf() {
-  const world = { ours: 1_000, nodes: [1_700_000_000_000], spreads: [] as object[], tookMs: 0 };
+  const world = { ours: 1_000, suspendedMs: 0, nodes: [1_700_000_000_000], spreads: [] as object[], tookMs: 0 };
   const clock = new DatabaseClock(
     async () => world.nodes.map((theirs) => ({ theirs, sentAt: world.ours, answeredAt: world.ours + world.tookMs })),
-    { monotonic: () => world.ours, timer: () => () => {} },
+    { monotonic: () => world.ours, wall: () => world.ours + world.suspendedMs, timer: () => () => {} },
     { warn: (fields) => world.spreads.push(fields) },
   );
   const pass = async (ms: number, jumpMs = 0) => {
@@ -18,6 +19,20 @@ function clockOf() {
 }
 
 describe("the database's clock", () => {
+  it.each([
+    ['a suspension', 600_000],
+    ["a jump of the machine's clock", 0],
+  ])('vouches for no time between %s and its next sync', async (_, passedMs) => {
+    const { clock, world } = clockOf();
+    await clock.start();
+    expect(clock.vouch()).toBe(true);
+    world.suspendedMs = 600_000;
+    world.nodes = [1_700_000_000_000 + passedMs];
+    expect([clock.vouch(), clock.vouch()]).toEqual([false, false]);
+    await setImmediate();
+    expect([clock.vouch(), clock.vouch(), clock.now()]).toEqual([false, true, 1_700_000_000_000 + passedMs]);
+  });
+
   it('is unsure until it was measured', async () => {
     const { clock } = clockOf();
     expect(clock.isSure).toBe(false);

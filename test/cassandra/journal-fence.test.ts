@@ -6,10 +6,7 @@ import { memoryKeyspace } from './memory-keyspace.ts';
 async function newJournal() {
   const { keyspace } = await memoryKeyspace();
   const clock = { ms: 0 };
-  const journal = await Journal.open(
-    { ...keyspace, runtime: { ...keyspace.runtime, monotonic: () => clock.ms } },
-    Date.now,
-  );
+  const journal = await Journal.open({ ...keyspace, runtime: { ...keyspace.runtime, wall: () => clock.ms } }, Date.now);
   await journal.append(null, journal.nextTime(), 0);
   return { journal, clock, fence: () => closeJournal(keyspace, journal.name) };
 }

@@ -28,7 +28,7 @@ async function leaseOnIdleServer() {
     readClocks: async () => [{ theirs: env.now(), sentAt: env.monotonic(), answeredAt: env.monotonic() }],
   };
   const format = { shards: 2, consistency: 'global', isNew: true } as const;
-  const open = () => startKeyspace({ database, runtime: env, log: silentLogger }, format);
+  const open = () => startKeyspace({ database, runtime: { ...env, wall: env.now }, log: silentLogger }, format);
   const transport = new HttpTransport({}, silentLogger);
   const settled = async <T>(call: Promise<T>): Promise<T> => (await Promise.all([call, env.advance(1_000)]))[0];
   const queue = await settled(ClusterQueue.start(open, { env, log: silentLogger, transport }));

@@ -42,7 +42,7 @@ async function outage(memory: object, isAffected: (query: Query) => boolean, del
     readClocks: async () => [{ theirs: env.now(), sentAt: env.monotonic(), answeredAt: env.monotonic() }],
   };
   const format = { shards: 2, consistency: 'global', isNew: true } as const;
-  const open = () => startKeyspace({ database, runtime: env, log: silentLogger }, format);
+  const open = () => startKeyspace({ database, runtime: { ...env, wall: env.now }, log: silentLogger }, format);
   const transport = new HttpTransport({}, silentLogger);
   const settled = async <T>(call: Promise<T>): Promise<T> => {
     let isSettled = false;

@@ -20,12 +20,13 @@ it('ids are ULIDs that rise, also within a millisecond and if the time goes back
 });
 
 describe('the steady clock', () => {
-  const at = { wall: 1_000_000, monotonic: 0 };
+  const at = { wall: 1_000_000, monotonic: 0, suspended: 0 };
   const clock = () => {
-    Object.assign(at, { wall: 1_000_000, monotonic: 0 });
+    Object.assign(at, { wall: 1_000_000, monotonic: 0, suspended: 0 });
     return steadyClock(
       () => at.wall,
       () => at.monotonic,
+      () => at.monotonic + at.suspended,
     );
   };
   const pass = (ms: number): void => {
@@ -38,6 +39,17 @@ describe('the steady clock', () => {
     expect(now()).toBe(1_000_000);
     pass(5_000);
     expect(now()).toBe(1_005_000);
+  });
+
+  it('follows each suspension at once, but not a later jump of the same size', () => {
+    const now = clock();
+    for (const expected of [1_600_000, 2_200_000]) {
+      at.suspended += 600_000;
+      at.wall += 600_000;
+      expect(now()).toBe(expected);
+    }
+    at.wall += 600_000;
+    expect(now()).toBe(2_200_000);
   });
 
   it('never goes back', () => {

@@ -11,6 +11,9 @@
  *
  *     unsure ──the first measurement, or 3 that agree within 2 s──▶ sure
  *     sure ──a measurement that is 2 s off, or none for 60 s──▶ unsure
+ *
+ * The monotonic clock stands still while the machine is suspended, so this clock is behind afterwards. A task that got
+ * such a time would expire or fall due early. `vouch` keeps these times out of the store.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Runtime } from '../../core/runtime.ts';
@@ -22,7 +25,7 @@ const STALE_MS = 60_000;
 
 export class DatabaseClock {
   readonly #read: () => Promise<readonly ClockReading[]>;
-  readonly #runtime: Pick<Runtime, 'monotonic' | 'timer'>;
+  readonly #runtime: Pick<Runtime, 'monotonic' | 'wall' | 'timer'>;
   readonly #log: Pick<StoreLog, 'warn'>;
   #cancelTimer: (() => void) | null = null;
   /** The database's time minus the monotonic time. Null: not measured yet. */
@@ -33,11 +36,15 @@ export class DatabaseClock {
   /** The time that `now` returned last, and the monotonic time of that call. */
   #last = { time: 0, at: 0 };
   #warnedSpreadMs = 0;
+  /** The wall clock minus the monotonic clock, when it was last checked. A suspension raises it. */
+  #wallLeadMs = Number.POSITIVE_INFINITY;
+  /** The progress of the recovery from a suspension. Null: there is none. */
+  #recovery: 'needed' | 'running' | 'done' | null = null;
 
   /** @param read reads the nodes' clocks. It rejects if no node answers */
   constructor(
     read: () => Promise<readonly ClockReading[]>,
-    runtime: Pick<Runtime, 'monotonic' | 'timer'>,
+    runtime: Pick<Runtime, 'monotonic' | 'wall' | 'timer'>,
     log: Pick<StoreLog, 'warn'>,
   ) {
     this.#read = read;
@@ -45,9 +52,11 @@ export class DatabaseClock {
     this.#log = log;
   }
 
-  /** Whether the clock was measured recently, and no unconfirmed jump is pending. Otherwise the server is not ready. */
+  /** Whether the clock was measured recently, and no jump or suspension is pending. Otherwise the server is not ready. */
   get isSure(): boolean {
-    return this.#outliers.length === 0 && this.#runtime.monotonic() - this.#measuredAt < STALE_MS;
+    this.#noteSuspension();
+    const isSteady = this.#outliers.length === 0 && this.#recovery === null;
+    return isSteady && this.#runtime.monotonic() - this.#measuredAt < STALE_MS;
   }
 
   /**
@@ -63,9 +72,42 @@ export class DatabaseClock {
 
   /** Measures now, and then every few seconds until `stop`. @throws the error of the first measurements */
   async start(): Promise<void> {
-    // Measures several times, because a single slow answer would leave the first offset seconds too low.
-    for (let count = 0; count <= AGREEING; count++) await this.measure();
+    await this.sync();
     this.#schedule();
+  }
+
+  /** Measures often enough to follow a jump at once. One slow answer could also leave the offset seconds too low. */
+  async sync(): Promise<void> {
+    this.#noteSuspension();
+    for (let count = 0; count <= AGREEING; count++) await this.measure();
+  }
+
+  /**
+   * Whether all times since the last call can be trusted. They cannot if the machine may have been suspended. The clock
+   * then syncs in the background.
+   */
+  vouch(): boolean {
+    this.#noteSuspension();
+    const recovery = this.#recovery;
+    // The first call after the recovery still fails, because it covers times from before.
+    if (recovery === 'done') this.#recovery = null;
+    if (recovery === 'needed') void this.#recover();
+    return recovery === null;
+  }
+
+  #noteSuspension(): void {
+    const leadMs = this.#runtime.wall() - this.#runtime.monotonic();
+    if (leadMs > this.#wallLeadMs + JUMP_MS) this.#recovery = 'needed';
+    this.#wallLeadMs = leadMs;
+  }
+
+  async #recover(): Promise<void> {
+    this.#recovery = 'running';
+    const next = await this.sync().then(
+      () => (this.#outliers.length === 0 ? 'done' : 'needed'),
+      () => 'needed' as const,
+    );
+    if (this.#recovery === 'running') this.#recovery = next;
   }
 
   stop(): void {

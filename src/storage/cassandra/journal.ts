@@ -47,7 +47,7 @@ export class Journal {
   #revision = 0;
   /** The latest time that `nextTime` returned, in microseconds. */
   #lastTime = 0;
-  /** Until when the server relies on its journal being open, by the monotonic clock. */
+  /** Until when the server relies on its journal being open, by the wall clock. */
   #trustedUntil = Number.NEGATIVE_INFINITY;
   /** The running read of the header, which all waiting writes share. */
   #checking: Promise<void> | null = null;
@@ -102,7 +102,7 @@ export class Journal {
     const cells = { server: this.name, slot, id, number: this.count, record };
     const mutations = record === null ? [header] : [header, { kind: 'put', table: JOURNAL, cells } as const];
     const wasApplied = () => (record === null ? this.#hasRevision(time) : this.#hasRecord(slot, id));
-    const sentAt = this.#connection.runtime.monotonic();
+    const sentAt = this.#connection.runtime.wall();
     const isApplied = await writeIf(this.#connection, mutations, wasApplied);
     if (!isApplied) throw new FencedError(FENCED);
     this.#trustedUntil = sentAt + TRUSTED_MS;
@@ -114,12 +114,12 @@ export class Journal {
    * Fences a write to the tables. A late write normally loses to the next owner's deletions, by its timestamp. But if a
    * fenced server returns after Cassandra has purged those tombstones, its writes would restore deleted rows.
    *
-   * So after a long silence, the write waits for a read of the header. It also does after a failed write, because the
-   * monotonic clock stands still while a machine is suspended.
+   * So after a long silence, the write waits for a read of the header. It also does after a failed write, because all
+   * clocks of a paused virtual machine may stand still.
    * @throws FencedError if the journal is closed. The errors of `write`
    */
   async whileOpen(write: () => Promise<void>): Promise<void> {
-    while (this.#connection.runtime.monotonic() >= this.#trustedUntil) {
+    while (this.#connection.runtime.wall() >= this.#trustedUntil) {
       this.#checking ??= this.#checkOpen().finally(() => {
         this.#checking = null;
       });
@@ -134,7 +134,7 @@ export class Journal {
   }
 
   async #checkOpen(): Promise<void> {
-    const sentAt = this.#connection.runtime.monotonic();
+    const sentAt = this.#connection.runtime.wall();
     if ((await readRevisions(this.#connection, [this.name])).size === 0) throw new FencedError(FENCED);
     this.#trustedUntil = sentAt + TRUSTED_MS;
   }

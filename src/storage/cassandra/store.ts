@@ -79,7 +79,7 @@ export class CassandraStore implements AuditableStore {
     this.#journal = journal;
     this.checkpoints = new TokenRangeWalk(keyspace, this.#buffer, this);
     this.#large = new LargeContent(writer, runtime);
-    this.shardTable = new ShardTable(keyspace, journal, writer, () => this.commit([], []));
+    this.shardTable = new ShardTable(keyspace, journal, writer, () => this.#commit([], []));
     this.#writeBehind = new WriteBehind(keyspace, journal, writer, this.#buffer);
     this.#commits = new RecordBatcher(runtime, journal, this.#buffer, this.#large, () => {
       // Flushes early. Otherwise a few large tasks could fill the buffer during the write-behind's delay.
@@ -250,6 +250,13 @@ export class CassandraStore implements AuditableStore {
   }
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused = () => {}): Promise<void> {
+    if (this.#commits.fenced !== null || this.#keyspace.clock.vouch()) return this.#commit(changes, trimmed, onRefused);
+    onRefused();
+    const why = 'the machine was suspended, or its clock has jumped; the server is reading the time of the database';
+    return Promise.reject(new StoreUnavailableError(`${this.description}: ${why}`));
+  }
+
+  #commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused = () => {}): Promise<void> {
     if (this.#closing !== null) return Promise.reject(new StoreUnavailableError(`${this.description} is closed`));
     if (this.#commits.fenced !== null) return Promise.reject(this.#commits.fenced);
     const durable = this.#commits.add(this.#buffer.send(changes, trimmed), onRefused);
@@ -272,7 +279,7 @@ export class CassandraStore implements AuditableStore {
 
   /** Flushes all rows of released shards to the tables, and then makes the recipient their owner. */
   async give(shards: readonly Shard[], recipient: string): Promise<void> {
-    await this.commit([], []);
+    await this.#commit([], []);
     const given = new Set(shards.map(({ shard }) => shard));
     const isGiven = (table: Table, key: object) => given.has(shardOfRow(table, key, this.shards));
     await this.#writeBehind.flush(() => !this.#buffer.has(isGiven));

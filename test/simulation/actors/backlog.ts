@@ -82,7 +82,7 @@ export class Backlog extends Client<World> {
     const { servers } = this.world;
     // Otherwise the deletions would reach the tables only after the absence.
     if (this.#frozen !== null) await this.sleep(WRITE_BEHIND_MS);
-    await servers.freezeAll(ABSENCE_MS);
+    await servers.freezeAll(ABSENCE_MS, this.random.chance(0.5));
     deployment.compact?.();
     this.#frozen?.process.resume();
     this.#frozen = null;

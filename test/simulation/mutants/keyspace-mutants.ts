@@ -60,13 +60,21 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a server that dies right after opening its journal leaves it behind for ever',
     'ttlS: UNUSED_TTL_S',
     'ttlS: 0',
+    { test: 'test/cassandra/journal-expiry.test.ts' },
   ),
   onKeyspace(
     'journal-expires',
     'the journal of a running server expires after a day',
     '{ revision: time, open: true,',
     '{ revision: time,',
-    { seeds: 100 },
+    { test: 'test/cassandra/journal-expiry.test.ts' },
+  ),
+  onKeyspace(
+    'suspension-unnoticed',
+    'after its machine was suspended, a server stamps tasks with a time that is behind',
+    "if (leadMs > this.#wallLeadMs + JUMP_MS) this.#recovery = 'needed';",
+    '',
+    { profile: 'hours', seeds: 40 },
   ),
   onKeyspace(
     'timers-kept',

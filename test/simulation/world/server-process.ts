@@ -8,6 +8,9 @@ import { Troubles } from './troubles.ts';
 /** The wall-clock time at which each simulation starts. */
 export const EPOCH = 1_700_000_000_000;
 
+/** After a suspension, a server's time jumps forward within this time. */
+const CATCH_UP_MS = 15_000;
+
 /** The error of a process's clock. */
 export interface ClockFault {
   /** The initial offset, in milliseconds. */
@@ -31,6 +34,9 @@ export class ServerProcess {
   readonly #loop: EventLoop;
   readonly #clock: ClockFault;
   #jumped = 0;
+  /** The time that the machine has been suspended, which its monotonic clock and its timers do not count. */
+  #suspendedMs = 0;
+  #wokeAt = Number.NEGATIVE_INFINITY;
   #alive = true;
   #pausedSteps: (() => void)[] | null = null;
   readonly #onExit: ((how: Exit) => void)[] = [];
@@ -49,21 +55,25 @@ export class ServerProcess {
     this.troubles = new Troubles(loop);
     // A turn of the event loop takes time, so calls that arrive meanwhile join its commit.
     const turnMs = random.pick([0.01, 0.1, 0.5]);
-    const wall = (): number => EPOCH + this.#monotonic() + clock.ahead + this.#jumped;
+    const uptime = (): number => loop.now * (1 + clock.drift);
+    const wall = (): number => EPOCH + uptime() + clock.ahead + this.#jumped;
     const own = random.fork();
     const tokens = random.fork();
     const digits = random.fork();
     const ulid = monotonicFactory(() => digits.next());
     this.environment = {
-      now: steadyClock(wall, () => this.#monotonic()),
+      now: steadyClock(wall, () => this.#monotonic(), uptime),
       monotonic: () => this.#monotonic(),
+      wall,
       random: () => own.next(),
       token: () => tokens.token(),
       ulid,
       timer: (ms: number, call: () => void, options?: { readonly mayBeEarly: boolean }) => {
         // A real timer checks the clock each second. Without jumps, those checks would only cost time.
-        const limitMs = options?.mayBeEarly && clock.mayJump ? 1_000 : ms;
-        return this.#timer(Math.max(0, Math.min(ms, limitMs)) / (1 + clock.drift), call);
+        const mayBeEarly = options?.mayBeEarly ?? false;
+        const mayJump = clock.mayJump || loop.now < this.#wokeAt + CATCH_UP_MS;
+        const limitMs = mayBeEarly && mayJump ? 1_000 : ms;
+        return this.#timer(Math.max(0, Math.min(ms, limitMs)) / (1 + clock.drift), mayBeEarly, call);
       },
       soon: (call) => void this.after(turnMs, call),
     };
@@ -78,7 +88,7 @@ export class ServerProcess {
   }
 
   #monotonic(): number {
-    return this.#loop.now * (1 + this.#clock.drift);
+    return (this.#loop.now - this.#suspendedMs) * (1 + this.#clock.drift);
   }
 
   /** Sets a timer in this process. Returns a function that cancels it. */
@@ -93,17 +103,26 @@ export class ServerProcess {
     };
   }
 
-  #timer(ms: number, call: () => void): () => void {
+  /** A suspension postpones the timer, unless it may be early. */
+  #timer(ms: number, mayBeEarly: boolean, call: () => void): () => void {
     let isSet = true;
     const end = (): void => {
       if (isSet) this.timers--;
       isSet = false;
     };
     this.timers++;
-    const cancel = this.after(ms, () => {
+    let [dueAt, suspendedMs] = [this.#loop.now + ms, this.#suspendedMs];
+    const fire = (): void => {
+      if (!mayBeEarly && this.#suspendedMs > suspendedMs) {
+        const leftMs = Math.max(0, dueAt + this.#suspendedMs - suspendedMs - this.#loop.now);
+        [dueAt, suspendedMs] = [this.#loop.now + leftMs, this.#suspendedMs];
+        cancel = this.after(leftMs, fire);
+        return;
+      }
       end();
       call();
-    });
+    };
+    let cancel = this.after(ms, fire);
     return () => {
       end();
       cancel();
@@ -145,7 +164,10 @@ export class ServerProcess {
     this.#endPause = this.troubles.add('process');
   }
 
-  resume(): void {
+  /** @param suspendedMs for how much of the pause the whole machine was suspended */
+  resume(suspendedMs = 0): void {
+    this.#suspendedMs += suspendedMs;
+    if (suspendedMs > 0) this.#wokeAt = this.#loop.now;
     if (--this.#pauses > 0) return;
     const steps = this.#pausedSteps!;
     this.#pausedSteps = null;

@@ -158,13 +158,16 @@ export class Servers {
     await Promise.all(stopping);
   }
 
-  /** Freezes all servers for some time, and lets none start. Frozen servers take no simulation steps, so weeks can pass. */
-  async freezeAll(ms: number): Promise<void> {
+  /**
+   * Freezes all servers for some time, and lets none start. Frozen servers take no simulation steps, so weeks can pass.
+   * @param isSuspension whether their monotonic clocks stand still meanwhile
+   */
+  async freezeAll(ms: number, isSuspension = false): Promise<void> {
     const frozen = this.#all.filter(({ alive }) => alive);
     for (const process of frozen) process.pause();
     this.#frozenUntil = this.#loop.now + ms;
     await this.#loop.sleep(ms);
-    for (const process of frozen) process.resume();
+    for (const process of frozen) process.resume(isSuspension ? ms : 0);
   }
 
   /** Takes a process out of service, and starts a replacement. The old process may keep running. */

@@ -245,13 +245,13 @@ export class CqlClient {
   }
 
   async #withRetries<T>(send: () => Promise<T>): Promise<T> {
-    // Unlike the monotonic clock, the wall clock counts the time of a suspension.
-    const retryUntil = Date.now() + RETRY_WITHIN_MS;
+    const retryUntil = systemRuntime.wall() + RETRY_WITHIN_MS;
     for (let left = ATTEMPTS - 1; ; left--) {
       try {
         return await this.#run(send);
       } catch (error) {
-        if (left === 0 || Date.now() > retryUntil || !isWorthAnotherTry(error)) throw storeError(error, this.name);
+        if (left === 0 || systemRuntime.wall() > retryUntil || !isWorthAnotherTry(error))
+          throw storeError(error, this.name);
       }
     }
   }

@@ -102,7 +102,7 @@ export class Nemesis {
         return void clockErrors.fill(0);
       }
       case 'suspend':
-        return servers.freezeAll(random.between(100_000, 700_000));
+        return servers.freezeAll(random.between(100_000, 700_000), random.chance(0.5));
     }
   }
 
