@@ -167,7 +167,8 @@ class LongPoll {
    */
   #keepsSearching(): boolean {
     const request = this.#request;
-    return request.waitMs < CLEANUP_MS && this.#timeLeft(CLEANUP_MS) > 0 && this.#engine.feeder.isSearching(request);
+    if (request.waitMs >= CLEANUP_MS || this.#timeLeft(CLEANUP_MS) <= 0) return false;
+    return this.#engine.feeder.isSearching(request, KNOBS.searchSteps);
   }
 
   /** Tries to lease again after a wake-up, right before a commit. @returns whether the call has stopped waiting */
@@ -285,7 +286,7 @@ function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: re
   const isFull = counts.reduce((sum, count) => sum + count, 0) >= request.max;
   const lowest = isFull ? counts.findIndex((count) => count > 0) : -1;
   const tiers = [...(request.tiers ?? Array(TIERS).keys())].filter((tier) => tier > lowest && !counts[tier]);
-  return feeder.isSearching({ ...request, tiers: new Set(tiers) });
+  return feeder.isSearching({ ...request, tiers: new Set(tiers) }, KNOBS.prioritySteps);
 }
 
 /** Counts the ready tasks of a request by tier. An empty list: there are none. @throws CacheMiss */

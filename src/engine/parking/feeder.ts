@@ -78,11 +78,12 @@ export class Feeder {
     return all;
   }
 
-  /** Whether a feed of a request may soon find a topic, although its line is empty. */
-  isSearching(request: Request): boolean {
-    return this.#feedsOf(request).some(
-      (feed) => feed.line.size === 0 && feed.emptySteps < KNOBS.searchSteps && !feed.isComplete,
-    );
+  /**
+   * Whether a feed of a request may soon find a topic, although its line is empty.
+   * @param steps after this many empty steps in a row, a feed no longer counts
+   */
+  isSearching(request: Request, steps: number): boolean {
+    return this.#feedsOf(request).some((feed) => feed.line.size === 0 && feed.emptySteps < steps && !feed.isComplete);
   }
 
   /**

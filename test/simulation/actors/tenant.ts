@@ -91,7 +91,11 @@ export class Tenant extends Client<World> {
   /** `order: 'priority'` gives the most urgent task first, whichever server has it. */
   async #leaseByPriority(): Promise<void> {
     await this.#configure({ ordered: false });
-    const tasks = this.#topics.map((topic, index) => ({ topic, payload: 5, priority: index }));
+    // The search of a tier is bounded (docs/promises.md). The earlier tasks have left stale index entries at priority 5,
+    // which small pages do not get past in time.
+    const isSearchShort = this.world.scenario.knobs.indexPageTopics !== undefined;
+    const priorities = [0, 1, 2, 3, 4, 5, 6, 7].filter((priority) => priority !== 5 || !isSearchShort);
+    const tasks = this.#topics.map((topic, index) => ({ topic, payload: 5, priority: priorities[index]! }));
     await this.#ask((queue) => queue.enqueueMany(tasks));
     for (const { priority } of tasks.toReversed()) {
       const [task] = await this.#ask((queue) => queue.lease({ topics: [ALL], order: 'priority' }));

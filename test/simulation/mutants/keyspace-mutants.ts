@@ -281,6 +281,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a server reports its ready tiers while its feeder still searches a higher one',
     'lacksTopics = mayFindHigherTier(engine, request, counts);',
     ';',
+    { test: 'test/simulation/priority-order.test.ts' },
   ),
   onKeyspace(
     'asleep-after-move',
