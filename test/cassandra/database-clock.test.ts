@@ -80,6 +80,17 @@ describe("the database's clock", () => {
     expect([clock.isSure, clock.now()]).toEqual([true, 1_700_000_063_000]);
   });
 
+  it.each([
+    ['behind', 60_000, [false, false, false, true]],
+    ['ahead', -60_000, [true, true, true, true]],
+  ])('vouches for its times unless they are behind: measured as %s', async (_, jumpMs, expected) => {
+    const { clock, pass } = clockOf();
+    await clock.measure();
+    const answers: boolean[] = [];
+    for (const ms of [jumpMs, 0, 0, 0]) answers.push(await pass(1_000, ms).then(() => clock.vouch()));
+    expect(answers).toEqual(expected);
+  });
+
   it('ignores a single outlier', async () => {
     const { clock, pass } = clockOf();
     await clock.measure();

@@ -13,7 +13,8 @@
  *     sure ──a measurement that is 2 s off, or none for 60 s──▶ unsure
  *
  * The monotonic clock stands still while the machine is suspended, so this clock is behind afterwards. A task that got
- * such a time would expire or fall due early. `vouch` keeps these times out of the store.
+ * such a time would expire or fall due early. `vouch` keeps these times out of the store. It sees a suspension by the
+ * wall clock. If that stood still too, as in a paused virtual machine, only the next measurement shows it.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Runtime } from '../../core/runtime.ts';
@@ -39,7 +40,7 @@ export class DatabaseClock {
   /** The wall clock minus the monotonic clock, when it was last checked. A suspension raises it. */
   #wallLeadMs = Number.POSITIVE_INFINITY;
   /** The progress of the recovery from a suspension. Null: there is none. */
-  #recovery: 'needed' | 'running' | 'done' | null = null;
+  #recovery: 'needed' | 'running' | 'ending' | null = null;
 
   /** @param read reads the nodes' clocks. It rejects if no node answers */
   constructor(
@@ -83,14 +84,16 @@ export class DatabaseClock {
   }
 
   /**
-   * Whether all times since the last call can be trusted. They cannot if the machine may have been suspended. The clock
-   * then syncs in the background.
+   * Whether all times since the last call can be trusted. They cannot if the machine may have been suspended; the clock
+   * then syncs in the background. Nor can they while a measurement says that this clock is behind.
    */
   vouch(): boolean {
     this.#noteSuspension();
+    const isBehind = this.#outliers.some((offset) => offset > this.#offset!);
+    if (isBehind) this.#recovery ??= 'ending';
     const recovery = this.#recovery;
     // The first call after the recovery still fails, because it covers times from before.
-    if (recovery === 'done') this.#recovery = null;
+    if (recovery === 'ending' && !isBehind) this.#recovery = null;
     if (recovery === 'needed') void this.#recover();
     return recovery === null;
   }
@@ -104,7 +107,7 @@ export class DatabaseClock {
   async #recover(): Promise<void> {
     this.#recovery = 'running';
     const next = await this.sync().then(
-      () => (this.#outliers.length === 0 ? 'done' : 'needed'),
+      () => (this.#outliers.length === 0 ? 'ending' : 'needed'),
       () => 'needed' as const,
     );
     if (this.#recovery === 'running') this.#recovery = next;

@@ -250,9 +250,11 @@ export class CassandraStore implements AuditableStore {
   }
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused = () => {}): Promise<void> {
-    if (this.#commits.fenced !== null || this.#keyspace.clock.vouch()) return this.#commit(changes, trimmed, onRefused);
+    // A heartbeat stores no time. Refusing it would only make peers presume this server dead.
+    const isOnTime = this.#keyspace.clock.vouch() || changes.length + trimmed.length === 0;
+    if (isOnTime || this.#commits.fenced !== null) return this.#commit(changes, trimmed, onRefused);
     onRefused();
-    const why = 'the machine was suspended, or its clock has jumped; the server is reading the time of the database';
+    const why = 'the machine was suspended, or a clock has jumped; the server is reading the time of the database';
     return Promise.reject(new StoreUnavailableError(`${this.description}: ${why}`));
   }
 

@@ -8,6 +8,8 @@ import type { CqlClient, Row } from './client.ts';
 const OLDEST_MAJOR = 5;
 /** The maximum number of nodes that one measurement of the clock queries. */
 const CLOCK_NODES = 9;
+/** A silent node delays a measurement of the clock by only this long, because commits may wait for it. */
+const CLOCK_STRAGGLER_MS = 200;
 
 /** The advice that goes with each warning about too few copies. `replication.ts` gives the reason. */
 export const MORE_COPIES =
@@ -20,24 +22,31 @@ interface NodeAnswer extends Omit<ClockReading, 'theirs'> {
 
 /**
  * Queries each node separately. It skips nodes that fail, so one dead node cannot block the start of a server.
+ * @param stragglerMs once half of the nodes have answered, how long to wait for the others. Default: until they time out
  * @throws the first error if all nodes fail
  */
 export async function queryEach(
-  client: CqlClient,
+  client: Pick<CqlClient, 'rowsOf'>,
   hosts: readonly Host[],
   query: string,
+  stragglerMs?: number,
 ): Promise<readonly NodeAnswer[]> {
-  const answers = await Promise.allSettled(
-    hosts.map(async (host): Promise<NodeAnswer> => {
+  const [answers, errors]: [(NodeAnswer | undefined)[], unknown[]] = [[], []];
+  const answered = () => answers.filter((answer) => answer !== undefined);
+  let timer: NodeJS.Timeout | undefined;
+  await new Promise((resolve) => {
+    const ask = async (host: Host, index: number): Promise<void> => {
       const sentAt = performance.now();
       const rows = await client.rowsOf(host, query);
-      return { host, rows, sentAt, answeredAt: performance.now() };
-    }),
-  );
-  const answered = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
-  const failed = answers.find((answer) => answer.status === 'rejected');
-  if (answered.length === 0 && failed !== undefined) throw failed.reason;
-  return answered;
+      answers[index] = { host, rows, sentAt, answeredAt: performance.now() };
+      if (stragglerMs !== undefined && 2 * answered().length >= hosts.length)
+        timer ??= setTimeout(resolve, stragglerMs);
+    };
+    void Promise.all(hosts.map((host, index) => ask(host, index).catch((error) => errors.push(error)))).then(resolve);
+  });
+  clearTimeout(timer);
+  if (answered().length === 0 && errors.length > 0) throw errors[0];
+  return answered();
 }
 
 /** Checks the Cassandra version of each node. @throws QueueError `invalid-input` if a node is too old */
@@ -83,6 +92,6 @@ async function settingsOf(client: CqlClient, log: StoreLog): Promise<readonly No
 /** Reads the clock of each node. @throws the first error if all nodes fail */
 export async function readClocks(client: CqlClient): Promise<readonly ClockReading[]> {
   const query = 'SELECT toUnixTimestamp(now()) AS now FROM system.local';
-  const answered = await queryEach(client, client.hosts.slice(0, CLOCK_NODES), query);
+  const answered = await queryEach(client, client.hosts.slice(0, CLOCK_NODES), query, CLOCK_STRAGGLER_MS);
   return answered.map(({ rows, sentAt, answeredAt }) => ({ theirs: Number(String(rows[0]?.now)), sentAt, answeredAt }));
 }
