@@ -33,6 +33,13 @@ describe("the database's clock", () => {
     expect([clock.vouch(), clock.vouch(), clock.now()]).toEqual([false, true, 1_700_000_000_000 + passedMs]);
   });
 
+  it('vouches for no time after a suspension while no node is up', async () => {
+    const { clock, world } = clockOf();
+    await clock.start();
+    Object.assign(world, { suspendedMs: 600_000, nodes: [] });
+    for (let count = 0; count < 5; count++) expect(await setImmediate(clock.vouch())).toBe(false);
+  });
+
   it('is unsure until it was measured', async () => {
     const { clock } = clockOf();
     expect(clock.isSure).toBe(false);

@@ -2,8 +2,8 @@
  * The database clock is the time that all servers share for leases and due times. Their own clocks may therefore
  * differ.
  *
- * A server reads the nodes' clocks every few seconds and takes the median, so one wrong node has no effect. Between
- * measurements, the time advances with this machine's monotonic clock. It never goes back.
+ * A server reads the nodes' clocks every few seconds and takes the median, so one wrong node of three that answer has no
+ * effect. Between measurements, the time advances with this machine's monotonic clock. It never goes back.
  *
  * A node reads its clock at some moment between request and response. So a reading bounds the offset from both sides,
  * as in Cristian's algorithm. The server changes its offset only as far as those bounds require. So a slow answer,
@@ -18,6 +18,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Runtime } from '../../core/runtime.ts';
+import { StoreUnavailableError } from '../store.ts';
 import type { ClockReading, StoreLog } from './wide-column.ts';
 
 const JUMP_MS = 2_000;
@@ -42,7 +43,7 @@ export class DatabaseClock {
   /** The progress of the recovery from a suspension. Null: there is none. */
   #recovery: 'needed' | 'running' | 'ending' | null = null;
 
-  /** @param read reads the nodes' clocks. It rejects if no node answers */
+  /** @param read reads the nodes' clocks */
   constructor(
     read: () => Promise<readonly ClockReading[]>,
     runtime: Pick<Runtime, 'monotonic' | 'wall' | 'timer'>,
@@ -120,7 +121,7 @@ export class DatabaseClock {
 
   async measure(): Promise<void> {
     const readings = await this.#read();
-    if (readings.length === 0) return;
+    if (readings.length === 0) throw new StoreUnavailableError('no node of the database is up');
     // Clamps the known offset to each reading's bounds. Before the first measurement, this yields the lower bound. Too
     // low is the safe error: the clock can jump forward later, but cannot go back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;

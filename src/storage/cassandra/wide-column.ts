@@ -118,7 +118,7 @@ export interface WideColumnDatabase {
    * @throws StoreUnavailableError if the database has not applied the write, and never will
    */
   writeIf(mutations: readonly ConditionalMutation[]): Promise<Outcome>;
-  /** Reads the clock of each node that answers. It throws only if none does. */
+  /** Reads the clock of each node that answers. If none does, it throws, or returns no reading. */
   readClocks(): Promise<readonly ClockReading[]>;
   /** Waits for running requests, then disconnects. A second call does no harm. */
   close(): Promise<void>;
