@@ -97,7 +97,7 @@ const CHECK_CLOCK_MS = 1_000;
  * The largest change of the wall clock that `steadyClock` follows at once. A larger one, a jump, must first last for
  * JUMP_LASTS_MS.
  */
-const JUMP_MS = 2_000;
+export const JUMP_MS = 2_000;
 const JUMP_LASTS_MS = 10_000;
 
 /** The timers of a real process. */

@@ -21,6 +21,7 @@ import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
+import { watchForJump } from './clock-jump.ts';
 import { decisionBytes, MAX_WRITTEN_BYTES } from './commit-size.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
@@ -197,6 +198,7 @@ export class Engine {
     let unpin: (() => void) | null = null;
     let releaseMemory: (() => void) | null = null;
     let [reservedBytes, loadedBytes] = [0, 0];
+    let checkClock: (() => void) | undefined;
     try {
       for (let loads = 1; ; loads++) {
         let writtenBytes = 0;
@@ -216,6 +218,7 @@ export class Engine {
           else if (state.hasChanges || (loads > 1 && state.residents.isOverBudget)) void commits.join(writtenBytes);
           return answer;
         }
+        if (commits.isRemote) checkClock ??= watchForJump(this.env);
         // Releases the reserved memory before waiting for a write of large content. That write may belong to another
         // call, which could need this memory to finish.
         if (answer.requests.some((request) => 'written' in request)) {
@@ -244,6 +247,7 @@ export class Engine {
         }
         // SQLite answers synchronously, so a long chain of reads would block the event loop.
         if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
+        checkClock?.();
       }
     } catch (error) {
       if (revealsState(error, commits.isRemote)) await commits.join();

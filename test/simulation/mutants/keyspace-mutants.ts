@@ -77,6 +77,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     { profile: 'hours', seeds: 40 },
   ),
   onKeyspace(
+    'old-time-after-load',
+    'a call that loads rows while the clock catches up commits the time from before',
+    'checkClock?.();',
+    '',
+    { test: 'test/simulation/suspension.test.ts' },
+  ),
+  onKeyspace(
     'timers-kept',
     'old partitions of the timer index are never deleted',
     'length: periodOf(after.timersFrom) - first',

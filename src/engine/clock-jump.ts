@@ -1,0 +1,14 @@
+import { type Environment, JUMP_MS } from '../api/environment.ts';
+import { StoreUnavailableError } from '../storage/store.ts';
+
+/**
+ * Returns a check that throws if the clock has jumped forward since this call. Commands keep the time at which they began
+ * while they load rows. If that time was behind, as after a suspension, their tasks would expire or fall due early.
+ */
+export function watchForJump(env: Pick<Environment, 'now' | 'monotonic'>): () => void {
+  const offset = env.now() - env.monotonic();
+  return () => {
+    if (env.now() - env.monotonic() > offset + JUMP_MS)
+      throw new StoreUnavailableError("the server's clock has jumped during this call");
+  };
+}
