@@ -140,6 +140,8 @@ export class KeyspaceDeployment implements Deployment {
     await servers.untilHealthy();
     const queues = () => servers.running.map(({ queue }) => queue);
     violations.push(...(await loop.until(WRITTEN_MS, () => leftovers(queues(), this.tables))));
+    if (this.#cassandra.data.rowsOf(ACTIVE).some(({ listedAt }) => listedAt === null))
+      violations.push('tables: an expired marker has left a row in the active index');
     violations.push(...(await loop.until(GARBAGE_MS, () => this.#garbage())));
     for (const { process } of servers.running) {
       if (process.timers > IDLE_TIMERS) violations.push(`memory: an idle server has ${process.timers} timers`);
@@ -189,9 +191,6 @@ export class KeyspaceDeployment implements Deployment {
     const { journalCleanerMs, timerPeriodMs } = this.#context.scenario.knobs;
     const isCleanerFast = journalCleanerMs !== undefined && timerPeriodMs === undefined;
     const kinds = {
-      'an expired marker has left a row in the active index': data
-        .rowsOf(ACTIVE)
-        .some(({ listedAt }) => listedAt === null),
       'the timer index has a partition that its reader has passed': data
         .rowsOf(WAKE)
         .some(
