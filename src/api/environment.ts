@@ -1,6 +1,7 @@
 import { randomFillSync } from 'node:crypto';
 import { uptime } from 'node:os';
 import { encodeTime, ulid } from 'ulid';
+import { JUMP_MS } from '../core/runtime.ts';
 import { eventLoopYielder } from './event-loop-yielder.ts';
 
 /** Time, randomness and timers for the queue. The simulator provides its own. */
@@ -93,11 +94,7 @@ const POOL_BYTES = 8192;
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 /** The maximum delay of a timer with `mayBeEarly`. Its caller therefore checks the clock at least this often. */
 const CHECK_CLOCK_MS = 1_000;
-/**
- * The largest change of the wall clock that `steadyClock` follows at once. A larger one, a jump, must first last for
- * JUMP_LASTS_MS.
- */
-export const JUMP_MS = 2_000;
+/** `steadyClock` follows a jump of the wall clock when it has lasted this long. */
 const JUMP_LASTS_MS = 10_000;
 
 /** The timers of a real process. */

@@ -14,6 +14,9 @@ export interface Runtime {
   soon(call: () => void): void;
 }
 
+/** The largest change of a clock that servers follow at once. A larger one is a jump, which must first be confirmed. */
+export const JUMP_MS = 2_000;
+
 export const pause = ({ timer }: Pick<Runtime, 'timer'>, ms: number): Promise<void> =>
   new Promise((resolve) => timer(ms, resolve));
 

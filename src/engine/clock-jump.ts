@@ -1,4 +1,5 @@
-import { type Environment, JUMP_MS } from '../api/environment.ts';
+import type { Environment } from '../api/environment.ts';
+import { JUMP_MS } from '../core/runtime.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
 
 /**

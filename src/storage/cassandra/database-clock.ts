@@ -17,11 +17,10 @@
  * wall clock. If that stood still too, as in a paused virtual machine, only the next measurement shows it.
  */
 import { KNOBS } from '../../core/knobs.ts';
-import type { Runtime } from '../../core/runtime.ts';
+import { JUMP_MS, type Runtime } from '../../core/runtime.ts';
 import { StoreUnavailableError } from '../store.ts';
 import type { ClockReading, StoreLog } from './wide-column.ts';
 
-const JUMP_MS = 2_000;
 const AGREEING = 3;
 const STALE_MS = 60_000;
 
