@@ -52,7 +52,8 @@ export interface Calls {
     args: { topic: string; id: string; change: { priority?: number; delayMs?: number } };
     value: TaskInfo;
   };
-  configure: { args: { topic: string; patch: SettingsPatch }; value: null };
+  /** `prefix` is set if the call stands for a call on that prefix (`history-checks/per-topic-calls.ts`). */
+  configure: { args: { topic: string; patch: SettingsPatch; prefix?: string }; value: null };
   purge: { args: { topic: string }; value: null };
   redrive: { args: { topic: string; request: RedriveRequest }; value: RedriveResult };
   cursors: { args: { topic: string }; value: Omit<TopicCursors, 'scanner'> };

@@ -157,6 +157,9 @@ const PROFILE_WEIGHTS: Readonly<Record<Profile, number>> = {
 
 export const ALL_TOPICS_FIT = 2 ** 30;
 
+/** The longest prefix of a topic: `a/*` for `a/x`, and `*` for `a`. */
+export const prefixOf = (topic: string): string => topic.replace(/[^/]+$/, '*');
+
 const ALL_PRIORITIES = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
 
 /** Multipliers for the number of tasks in a call. Most exceed 1, so that batches cross segment boundaries. */

@@ -1,3 +1,4 @@
+import { prefixOf } from '../scenario.ts';
 import { Client } from './client.ts';
 
 /** The actor that sets the topics up, and reads them after the load. */
@@ -6,9 +7,12 @@ export class Inspector extends Client {
     for (const { name, patch } of this.world.scenario.topics) await this.configureWithRetry(name, patch);
   }
 
-  /** Resumes all topics, and waits until the last delayed task is due. */
+  /** Resumes all prefixes and topics, and waits until the last delayed task is due. */
   async prepareDrain(): Promise<void> {
-    for (const { name, patch } of this.world.scenario.topics) {
+    const { topics } = this.world.scenario;
+    for (const prefix of new Set(topics.map(({ name }) => prefixOf(name))))
+      await this.configureWithRetry(prefix, { paused: false });
+    for (const { name, patch } of topics) {
       // With `stopAtDead`, a dead letter would block the topic for ever.
       await this.configureWithRetry(name, { paused: false, ...(patch.stopAtDead ? { stopAtDead: false } : {}) });
     }

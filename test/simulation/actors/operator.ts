@@ -1,4 +1,4 @@
-import { drawLimits } from '../scenario.ts';
+import { drawLimits, prefixOf } from '../scenario.ts';
 import { Client } from './client.ts';
 
 /** An actor that makes random admin calls: it reads, cancels, reschedules, redrives, pauses and purges. */
@@ -78,11 +78,14 @@ export class Operator extends Client {
         await this.call('redrive', { topic: target, request }, (queue) => queue.redrive(target, request));
         return;
       }
-      case 'pause':
-        await this.configure(topic, { paused: true });
-        await this.sleep(random.exponential(300));
-        await this.configureWithRetry(topic, { paused: false });
+      case 'pause': {
+        const target = this.#topicOrPrefix(topic);
+        await this.configure(target, { paused: true });
+        // A long pause can span the move of a shard.
+        await this.sleep(random.exponential(random.pick([300, 300, 3_000])));
+        await this.configureWithRetry(target, { paused: false });
         return;
+      }
       case 'limits':
         await this.configure(topic, drawLimits(random));
         return;
@@ -100,6 +103,6 @@ export class Operator extends Client {
   }
 
   #topicOrPrefix(topic: string): string {
-    return topic.includes('/') && this.random.chance(0.3) ? topic.replace(/[^/]+$/, '*') : topic;
+    return topic.includes('/') && this.random.chance(0.3) ? prefixOf(topic) : topic;
   }
 }

@@ -544,6 +544,12 @@ describe('Q9: limits', () => {
     story.call('configure', 10, { topic: 't', patch: { paused: true } }, ok(null)).lease(20, [{ index: 1 }]);
     expect(story.broken()).toEqual(['Q9']);
   });
+  test('a lease of a topic that was resumed while its prefix is paused', () => {
+    const story = limited({})
+      .call('configure', 10, { topic: '*', patch: { paused: true } }, ok(null))
+      .call('configure', 15, { topic: 't', patch: { paused: false } }, ok(null));
+    expect(story.lease(20, [{ index: 1 }]).broken()).toEqual(['Q9']);
+  });
   test('the latest limit applies, or either of two concurrent limits', () => {
     const story = (secondAt: number): HistoryBuilder =>
       limited({})

@@ -11,20 +11,24 @@ import {
   type Settlement,
 } from './facts.ts';
 
-/** Returns all values that a setting may have had between two simulation times. */
+/**
+ * Returns all values that a setting may have had between two simulation times.
+ * @param prefix asks for the setting of this prefix of the topic, instead of the topic's own
+ */
 function valuesOf<K extends keyof TopicSettings>(
   facts: Facts,
   topic: string,
   key: K,
   from: number,
   to: number,
+  prefix?: string,
 ): readonly TopicSettings[K][] {
   let values: TopicSettings[K][] = [facts.settings(topic)[key]];
   // A new value takes effect at some time before its call ends. If the answer was lost, it may take effect later.
   const pending: { readonly value: TopicSettings[K]; readonly until: number }[] = [];
   for (const call of facts.calls('configure')) {
     const { patch } = call.args;
-    if (call.args.topic !== topic || !(key in patch) || call.began.at > to) continue;
+    if (call.args.topic !== topic || call.args.prefix !== prefix || !(key in patch) || call.began.at > to) continue;
     const value = (patch as Partial<TopicSettings>)[key] as TopicSettings[K];
     const isAcknowledged = call.answer?.kind === 'ok';
     const late = pending.flatMap((one) => (one.until > call.began.at ? [one.value] : []));
@@ -227,11 +231,13 @@ function cooldowns(facts: Facts, topic: string, deliveries: readonly Delivery[])
   });
 }
 
+/** A topic is paused while it is, or one of its prefixes. */
 function pauses(facts: Facts, topic: string, deliveries: readonly Delivery[]): readonly string[] {
+  const prefixes = new Set(facts.calls('configure').map(({ args }) => args.prefix));
   return deliveries.flatMap(({ call }) =>
-    valuesOf(facts, topic, 'paused', call.began.at, call.ended!.at).every((paused) => paused)
-      ? [`Q9: ${name(call)} got a task of ${topic}, which was paused`]
-      : [],
+    [...prefixes]
+      .filter((prefix) => valuesOf(facts, topic, 'paused', call.began.at, call.ended!.at, prefix).every(Boolean))
+      .map((prefix) => `Q9: ${name(call)} got a task of ${topic} while ${prefix ?? topic} was paused`),
   );
 }
 

@@ -12,9 +12,9 @@ export function perTopicCalls({ calls, settings }: History): readonly AnyCall[] 
       return call === tries[0] ? enqueuesOf(call, tries.at(-1)!) : [];
     }
     if (!('topic' in call.args) || !call.args.topic.endsWith('*')) return [call];
-    const prefix = call.args.topic.slice(0, -1);
-    const topics = [...settings.keys()].filter((topic) => topic.startsWith(prefix));
-    return topics.map((topic) => ({ ...call, args: { ...call.args, topic } }) as AnyCall);
+    const prefix = call.args.topic;
+    const topics = [...settings.keys()].filter((topic) => topic.startsWith(prefix.slice(0, -1)));
+    return topics.map((topic) => ({ ...call, args: { ...call.args, topic, prefix } }) as AnyCall);
   });
 }
 

@@ -178,6 +178,19 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     { test: MEMORY_FLOOR },
   ),
   onKeyspace(
+    'prefix-not-broadcast',
+    'a pause of a prefix returns before the other owners know of it',
+    "await written.finally(() => rows[0] && router.each('applyPrefix', [rows[0]]));",
+    'await written;',
+  ),
+  onKeyspace(
+    'prefixes-not-read',
+    'a server takes a shard without reading the settings of prefixes',
+    'prepare: () => queue.refreshPrefixes(this.#log),',
+    'prepare: async () => {},',
+    { test: 'test/cluster/prefix-settings.test.ts' },
+  ),
+  onKeyspace(
     'index-erased-while-loading',
     'a periodic job deletes the index entries of topics that are not in memory, also during a load',
     'run(() => refreshPrefixes(engine, log))',
