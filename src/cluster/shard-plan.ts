@@ -28,7 +28,8 @@ export function plan(self: string, shards: readonly Shard[], alive: readonly Ser
   const counts = new Map(owners.map((name) => [name, 0]));
   for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
   const give = new Map<string, number[]>();
-  for (const { shard, owner } of shards) {
+  // Shard 0 goes last, because its move also interrupts schedules, API keys and the settings of prefixes.
+  for (const { shard, owner } of shards.toReversed()) {
     if (owner !== self) continue;
     const [recipient, least] = [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
     // A server without an address is not in `counts`. It counts as overloaded, and so gives all its shards away.

@@ -41,6 +41,11 @@ describe('shard plans', () => {
     expect(countsOf(four)).toEqual({ a: 8, b: 8, c: 8, d: 8 });
   });
 
+  it('leave shard 0 with its owner when servers join', () => {
+    const servers = ['a', 'b', 'c'].map((name) => server(name));
+    expect(settle(held('c', 'c', 'c'), servers)[0]).toBe('c');
+  });
+
   it('give no shard to a server without an address, unless no server has one', () => {
     expect(settle(held('a', 'a', 'a'), [server('a', null), server('b')])).toEqual(['b', 'b', 'b']);
     expect(settle(held(null, null), [server('a', null), server('b', null)])).toEqual(['a', 'a']);
