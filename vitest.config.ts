@@ -5,7 +5,7 @@ import { defineConfig } from 'vitest/config';
 
 const BUILT = ['test/support/build.ts'];
 /** Several Cassandra nodes and servers at once, nodes that are killed and paused: `npm run test:all -- cluster`. */
-const CLUSTER = ['faults', 'outage', 'queue'].map((name) => `test/slow/cassandra/${name}.test.ts`);
+const CLUSTER = ['clock-step', 'faults', 'outage', 'queue'].map((name) => `test/slow/cassandra/${name}.test.ts`);
 /** These install and start servers that speak S3 and SQS. */
 const AWS = ['test/ingest/{s3-*,sqs,conformance/queues}.test.ts'];
 /** These start the command line, each test in processes of its own. */

@@ -27,6 +27,8 @@ export interface NodeOptions {
   readonly heapMb?: number;
   /** Replaces or adds lines of cassandra.yaml. */
   readonly settings?: Readonly<Record<string, string>>;
+  /** Adds environment variables. */
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 export interface CassandraNode {
@@ -56,7 +58,8 @@ export async function startNode(options: NodeOptions): Promise<CassandraNode> {
   await mkdir(conf, { recursive: true });
   await writeFile(join(conf, 'cassandra.yaml'), yaml(options));
   await writeFile(join(conf, 'logback.xml'), LOGBACK);
-  const child = spawn('java', javaArguments(options, conf, jars), { stdio: ['ignore', 'pipe', 'pipe'] });
+  const env = { ...process.env, ...options.env };
+  const child = spawn('java', javaArguments(options, conf, jars), { env, stdio: ['ignore', 'pipe', 'pipe'] });
   const ended = once(child, 'exit').then(() => {});
   await ready(child, options.address);
   // The node logs that it is ready just before it binds the port.
@@ -80,7 +83,7 @@ export async function startNode(options: NodeOptions): Promise<CassandraNode> {
 export async function startCluster(
   directory: string,
   count: number,
-  options: Pick<NodeOptions, 'heapMb' | 'settings'> = {},
+  options: Pick<NodeOptions, 'heapMb' | 'settings' | 'env'> = {},
 ): Promise<{ readonly nodes: readonly CassandraNode[]; readonly options: readonly NodeOptions[] }> {
   const [cqlPort, storagePort] = [await freePort(), await freePort()];
   const shared = { ...options, cqlPort, storagePort, seed: '127.0.0.1' };

@@ -91,7 +91,8 @@ async function settingsOf(client: CqlClient, log: StoreLog): Promise<readonly No
 
 /** Reads the clock of each node. @throws the first error if all nodes fail */
 export async function readClocks(client: CqlClient): Promise<readonly ClockReading[]> {
-  const query = 'SELECT toUnixTimestamp(now()) AS now FROM system.local';
+  // Not CQL's `now()`: after a clock has been set back, that function stands still until the clock has caught up.
+  const query = 'SELECT toUnixTimestamp(currentTimestamp()) AS now FROM system.local';
   const answered = await queryEach(client, client.hosts.slice(0, CLOCK_NODES), query, CLOCK_STRAGGLER_MS);
   return answered.map(({ rows, sentAt, answeredAt }) => ({ theirs: Number(String(rows[0]?.now)), sentAt, answeredAt }));
 }
