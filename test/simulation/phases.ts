@@ -270,11 +270,13 @@ export class Phases {
 
   /** Leases and acks tasks until no more appear. */
   async #drain(): Promise<void> {
-    const { loop } = this.#world;
+    const { loop, scenario } = this.#world;
+    // After the database's clock has jumped back, a new server finds leases and delays that end late by the jump.
+    const idleMs = DRAIN_IDLE_MS + (scenario.store === 'cassandra' ? this.#deployment.clockErrorMs : 0);
     let lastAt = loop.now;
     const workers = ['last worker 1', 'last worker 2'].map(async (name) => {
       const client = new Client(name, this.#random.fork(), this.#world);
-      while (loop.now - lastAt < DRAIN_IDLE_MS) {
+      while (loop.now - lastAt < idleMs) {
         const answer = await client.lease({ max: 100, maxPerTopic: 100, waitMs: DRAIN_SETTLED_MS, worker: name });
         // A failed call does not show that the queue is empty, so it restarts the wait.
         if (answer.kind !== 'ok' || answer.value.length > 0) lastAt = loop.now;

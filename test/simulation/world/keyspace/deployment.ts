@@ -35,11 +35,8 @@ const TOMBSTONES_PER_ROW = 16;
 const WRITTEN_MS = 15_000;
 /** Rows that nothing needs are deleted within this time. It allows for two passes of the journal cleaner. */
 const GARBAGE_MS = 40_000;
-/**
- * The largest spread of the servers' clocks during the faults. All nodes may jump by 5 s either way. One wrong node, which
- * is 90 s off, must have no effect.
- */
-const CLOCK_SPREAD_MS = 15_000;
+/** The largest spread of the servers' clocks, beyond the jumps of all nodes together. One wrong node must have no effect. */
+const CLOCK_SPREAD_MS = 5_000;
 /** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
 const IDLE_TIMERS = 40;
 
@@ -116,7 +113,9 @@ export class KeyspaceDeployment implements Deployment {
   /** Compares the tables with the journals. Some runs also stop all servers, for `ebbmark audit`. */
   async checkRecovery(servers: Servers, random: Random): Promise<readonly string[]> {
     const { profile, servers: count } = this.#context.scenario;
-    if (this.clockErrorMs > CLOCK_SPREAD_MS) return [`clock: the servers' clocks were ${this.clockErrorMs} ms apart`];
+    const jumpsMs = this.#nemesis.commonJumpsMs;
+    if (this.clockErrorMs > CLOCK_SPREAD_MS + Math.max(...jumpsMs) - Math.min(...jumpsMs))
+      return [`clock: the servers' clocks were ${this.clockErrorMs} ms apart`];
     if (profile === 'calm' || random.chance(0.7)) return this.#compareTables();
     const violations = await this.#stopAndAudit(servers);
     await servers.start(count);

@@ -14,6 +14,8 @@ const MAX_SERVERS = 5;
 
 export class Nemesis {
   readonly violations: string[] = [];
+  /** The errors that the clocks of all nodes have had together. */
+  readonly commonJumpsMs = [0];
   readonly #context: DeploymentContext;
   readonly #cassandra: SimulatedCassandra;
   readonly #network: Network;
@@ -96,7 +98,8 @@ export class Nemesis {
       case 'database clock': {
         // One wrong node must have no effect. If all nodes jump, the servers follow.
         const nodes = random.chance(0.5) ? [random.int(1, 2)] : [0, 1, 2];
-        const jumpMs = random.pick(nodes.length === 1 ? [-90_000, 90_000] : [-5_000, -1_500, -200, 200, 1_500, 5_000]);
+        const jumpMs = random.pick([-1, 1]) * random.pick(nodes.length === 1 ? [90_000] : [200, 1_500, 5_000, 60_000]);
+        if (nodes.length > 1) this.commonJumpsMs.push(jumpMs);
         for (const node of nodes) clockErrors[node] = jumpMs;
         await loop.sleep(ms);
         return void clockErrors.fill(0);
