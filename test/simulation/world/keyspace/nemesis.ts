@@ -8,8 +8,8 @@ import type { LinkFault, Network } from './network.ts';
 
 /** The mean lengths of a fault. The longest outlasts each time-out of a server. */
 const LENGTHS_MS = [300, 3_000, 3_000, 10_000, 10_000, 45_000];
-/** A server must notice a cut link within this time. */
-const NOTICED_MS = 20_000;
+/** A server must notice a cut link within this time. docs/cassandra.md says «about ten seconds». */
+const NOTICED_MS = 12_000;
 const MAX_SERVERS = 5;
 
 export class Nemesis {
@@ -123,6 +123,7 @@ export class Nemesis {
     await loop.sleep(ms);
     for (const [index, link] of links.entries()) {
       const [from, to] = link;
+      // A server stops pinging a peer whose heartbeats are late, and then needs the whole time again.
       const isOnlyFault = link.every(
         ({ process }) => !process.troubles.during(startedAt, loop.now, ['process', 'database']),
       );
