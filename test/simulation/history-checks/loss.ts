@@ -177,16 +177,16 @@ function earliestExpiry(facts: Facts, { payload }: TaskInfo): number {
 const wasAcceptedBefore = ({ attempts }: TaskFacts, later: AnyCall): boolean =>
   attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(call, later));
 
-/** Whether a purge may have found the task. The order of the calls counts too, because a clock may have been set back. */
+/** Whether a purge may have found the task. The order of the calls decides. The clocks count only if the calls overlap. */
 const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>
   facts
     .calls('purge')
     .filter(({ args }) => args.topic === task.topic)
-    .some(
-      (purge) =>
-        (purge.answer?.kind === 'ok' ? purge.ended!.clock : Number.POSITIVE_INFINITY) >= info.enqueuedAt ||
-        wasAcceptedBefore(task, purge),
-    );
+    .some((purge) => {
+      if (purge.answer?.kind !== 'ok' || wasAcceptedBefore(task, purge)) return true;
+      if (task.attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(purge, call))) return false;
+      return purge.ended!.clock + facts.history.clockErrorMs >= info.enqueuedAt;
+    });
 
 /** A lease call that starts after a purge never gets a task that was enqueued before the purge. */
 export function purgedIsGone(facts: Facts): readonly string[] {
