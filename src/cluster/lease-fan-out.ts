@@ -77,6 +77,8 @@ export class LeaseFanOut {
   });
 
   #newRotations = 0;
+  /** The number of calls of `changed`. */
+  #changes = 0;
 
   /** @param sourcesOf returns the owners of a request's topics */
   constructor(env: Env, here: LeaseHere, sourcesOf: (request: LeaseRequest) => Sources) {
@@ -107,7 +109,7 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     for (;;) {
-      const { isHere, others } = this.#sourcesOf(request);
+      const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
       // A call that trusts the watches may return empty without asking every peer. `precedesWait` counts only with
       // several owners. With a single owner, the watch would close when this call ends, and the next call would open
       // another.
@@ -125,6 +127,8 @@ export class LeaseFanOut {
         if (asksAll || trustsReports) return [];
         continue;
       }
+      // The owners have changed during the round. A wait at the former ones would miss each new task.
+      if (changes !== this.#changes) continue;
       // After an error, the wait is short, so that the next round retries the failed sources.
       const ms = errors.size > 0 ? Math.min(leftMs, PEER_TIMEOUT_MS) : leftMs;
       const tasks = await this.#wait(healthy, selection, { ...immediate, waitMs: ms }, signal);
@@ -132,8 +136,9 @@ export class LeaseFanOut {
     }
   }
 
-  /** Wakes all waiting calls after shards have moved, so that they ask the new owners. */
+  /** Makes all calls read the owners again. Call it whenever `sourcesOf` may return a server that it did not before. */
   changed(): void {
+    this.#changes++;
     this.#selections.closeWatches();
     for (const wake of [...this.#waiting]) wake();
   }

@@ -156,6 +156,7 @@ export class Membership {
     }
     this.session = { keyspace, store, queue, members };
     this.#isRejoining = false;
+    this.#onOwnersChanged();
     if (this.#address !== null) await members.reachableAt(this.#address);
     if (this.isStopped) await this.#leave();
   }

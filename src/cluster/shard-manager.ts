@@ -198,6 +198,11 @@ export class ShardManager {
     return this.#state === 'joined' || this.#state === 'withdrawing';
   }
 
+  /** The live owner of each shard, as one text. It also changes if an owner was presumed dead, and turns out to be alive. */
+  get #liveOwners(): string {
+    return this.#view.shards.map(({ shard }) => this.ownerOf(shard)?.name).join();
+  }
+
   get #isAllOwned(): boolean {
     const { shards } = this.#view;
     return shards.length > 0 && shards.every(({ shard }) => this.ownerOf(shard) !== null) && !this.#awaitsShards;
@@ -232,7 +237,7 @@ export class ShardManager {
 
   async #readAndAct(): Promise<void> {
     const { store, env, onOwnersChanged } = this.#context;
-    const [before, moves] = [this.#view, this.#mover.moves];
+    const [owners, moves] = [this.#liveOwners, this.#mover.moves];
     const view = await store.shardTable.view();
     const hasRecovered = await this.detector.observe(view.servers);
     if (this.#isStopped) return;
@@ -241,8 +246,7 @@ export class ShardManager {
     this.links.watch(this.#announcedPeers);
     if (this.#isAllOwned) this.#allOwnedAt = env.monotonic();
     if (this.#awaitsShards) this.#jobs.accept.trigger();
-    if (hasRecovered || before.shards.some(({ owner }, index) => owner !== view.shards[index]!.owner))
-      onOwnersChanged();
+    if (hasRecovered || this.#liveOwners !== owners) onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();
     else if (this.#state === 'withdrawing' || this.links.isInMinority) this.#jobs.withdraw.trigger();
     // Skips rebalancing if a shard move ended during the read, because the view may predate that move.

@@ -34,6 +34,7 @@ async function twoServers(arrival?: Promise<void>) {
       return peer.ready(request);
     },
   };
+  const sources = { isHere: true, others: [source] };
   const leasing = new LeaseFanOut(
     env,
     {
@@ -41,7 +42,7 @@ async function twoServers(arrival?: Promise<void>) {
       ready: (request) => here.ready(request),
       release,
     },
-    () => ({ isHere: true, others: [source] }),
+    () => ({ ...sources }),
   );
   const lease = (request: LeaseRequest) => leasing.lease(request, () => false);
   return {
@@ -49,6 +50,7 @@ async function twoServers(arrival?: Promise<void>) {
     here,
     peer,
     source,
+    sources,
     leasing,
     calls,
     lease,
@@ -141,6 +143,19 @@ test('calls that may wait skip a peer that had no task, until shards move; other
   expect([await askedBy(5_000), await askedBy(5_000), await askedBy(0)]).toEqual([1, 0, 1]);
   leasing.changed();
   expect([await askedBy(5_000), await askedBy(5_000)]).toEqual([1, 0]);
+});
+
+test('a call waits at the new owner if its topic moves while it asks the former one', async () => {
+  const arrival = deferred<void>();
+  const { here, sources, leasing, lease, leased } = await twoServers(arrival.promise);
+  sources.isHere = false;
+  const answer = lease({ topics: ['t'], waitMs: 30_000 });
+  await leased;
+  Object.assign(sources, { isHere: true, others: [] });
+  leasing.changed();
+  arrival.resolve();
+  await here.enqueue('t', { payload: 1 });
+  expect(await answer).toMatchObject([{ payload: 1 }]);
 });
 
 test('only the watches of the latest selections outlive their calls', async () => {

@@ -1,5 +1,5 @@
 /** One shard manager on a database in memory, with a clock that the test moves. */
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { HttpTransport } from '../../src/cluster/http-transport.ts';
 import { Peers } from '../../src/cluster/peer-client.ts';
@@ -18,13 +18,14 @@ async function start() {
   const peer = await joinKeyspace(keyspace);
   await peer.shardTable.announce(null, 'secret');
   const env = manualEnvironment();
+  const onOwnersChanged = vi.fn();
   const manager = new ShardManager({
     ...{ store, env, log: silentLogger, peers: new Peers(env, new HttpTransport({}, silentLogger)) },
     ...{
       prepare: async () => {},
       enter: async () => {},
       leave: (release) => release(),
-      onOwnersChanged() {},
+      onOwnersChanged,
       onFenced() {},
     },
     heartbeat: () => store.commit([], []),
@@ -34,7 +35,7 @@ async function start() {
     return peer.close();
   });
   await manager.start();
-  return { database: keyspace.database, env, manager, peer };
+  return { database: keyspace.database, env, manager, peer, store, onOwnersChanged };
 }
 
 test('a server that has started before a copy takes no shard of the sealed keyspace', async () => {
@@ -89,6 +90,21 @@ test("a lease call that times out hides the peer only from its own key, until th
   await peer.commit([], []);
   await Promise.all([manager.refresh(), env.advance(60)]);
   expect(detector.isSuspect(name, evil)).toBe(false);
+});
+
+test('waiting calls are told if an owner was presumed dead, and turns out to be alive', async () => {
+  const { env, manager, peer, store, onOwnersChanged } = await start();
+  const poll = () => Promise.all([manager.refresh(), env.advance(1_000)]);
+  await store.give(store.shardTable.release([0]), peer.shardTable.name);
+  // No failover happens, as if it were the turn of a third server.
+  store.assertUnsealed = () => new Promise(() => {});
+  do await poll();
+  while (manager.ownerOf(0) !== null);
+  onOwnersChanged.mockClear();
+  await peer.commit([], []);
+  await poll();
+  expect(manager.ownerOf(0)?.name).toBe(peer.shardTable.name);
+  expect(onOwnersChanged).toHaveBeenCalled();
 });
 
 test('the time-out of lease calls doubles while a peer is slow, up to a limit, and falls when it is fast again', async () => {

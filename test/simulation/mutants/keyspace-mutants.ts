@@ -334,6 +334,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
       if (typeof value === 'string' && value.length > 200) return new TextDecoder().decode(new TextEncoder().encode(value));`,
   ),
   onKeyspace(
+    'waits-at-former-owner',
+    'a lease call misses a move of its topic that happens while it asks the owner',
+    'if (changes !== this.#changes) continue;',
+    '',
+    { test: 'test/cluster/lease-fan-out.test.ts' },
+  ),
+  onKeyspace(
     'cut-not-noticed',
     'a server stays ready although it cannot reach a peer',
     'link.isCut = true;',
