@@ -108,6 +108,7 @@ export class LeaseFanOut {
   async #lease(request: LeaseRequest, selection: Selection, isStopped: () => boolean): Promise<readonly LeasedTask[]> {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
+    const isOver = () => signal?.aborted || isStopped();
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
       // A call that trusts the watches may return empty without asking every peer. `precedesWait` counts only with
@@ -119,7 +120,7 @@ export class LeaseFanOut {
       const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0 };
       if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate, selection.key);
       const { tasks: found, errors } = round;
-      if (found.length > 0 || signal?.aborted || isStopped()) return found;
+      if (found.length > 0 || isOver()) return found;
       const healthy = { isHere: isHere && !errors.has(HERE), others: others.filter(({ name }) => !errors.has(name)) };
       if (errors.size > 0 && !healthy.isHere && healthy.others.length === 0) throw [...errors.values()][0];
       const leftMs = Math.max(0, Math.ceil(waitMs - (this.#env.monotonic() - startedAt)));
@@ -132,7 +133,8 @@ export class LeaseFanOut {
       // After an error, the wait is short, so that the next round retries the failed sources.
       const ms = errors.size > 0 ? Math.min(leftMs, PEER_TIMEOUT_MS) : leftMs;
       const tasks = await this.#wait(healthy, selection, { ...immediate, waitMs: ms }, signal);
-      if (tasks.length > 0 || leftMs === 0) return tasks;
+      // A stopping server begins no further round, because it could exit before it has passed the tasks on.
+      if (tasks.length > 0 || leftMs === 0 || isOver()) return tasks;
     }
   }
 

@@ -158,6 +158,16 @@ test('a call waits at the new owner if its topic moves while it asks the former 
   expect(await answer).toMatchObject([{ payload: 1 }]);
 });
 
+test('a stopping server ends a waiting call without another lease at a peer', async () => {
+  const { leasing, calls } = await twoServers();
+  let isStopped = false;
+  const answer = leasing.lease({ waitMs: 30_000 }, () => isStopped);
+  await expect.poll(() => leasing.waiting).toBe(1);
+  isStopped = true;
+  leasing.changed();
+  expect([await answer, calls.leases]).toEqual([[], 1]);
+});
+
 test('only the watches of the latest selections outlive their calls', async () => {
   const { here, calls, lease } = await twoServers();
   for (let index = 0; index < KNOBS.idleSelections + 2; index++) {

@@ -285,7 +285,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'woken-with-nothing',
     'a long poll returns no task when a peer reports one',
-    'if (tasks.length > 0 || leftMs === 0) return tasks;',
+    'if (tasks.length > 0 || leftMs === 0 || isOver()) return tasks;',
     'return tasks;',
     { seeds: 40 },
   ),
