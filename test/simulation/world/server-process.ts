@@ -23,6 +23,9 @@ export interface ClockFault {
 /** How a process ends. After a power cut, its machine does not even reset its connections. */
 export type Exit = 'kill' | 'power cut' | 'stop';
 
+/** A shorter timer could round to no time at all. Code that waits for the rest of a deadline would then stop the clock. */
+const SHORTEST_TIMER_MS = 0.001;
+
 /**
  * A simulated operating system process, with its own clock, timers and randomness. A pause defers its callbacks, and a
  * crash drops them. Messages that it has already sent still arrive.
@@ -73,7 +76,8 @@ export class ServerProcess {
         const mayBeEarly = options?.mayBeEarly ?? false;
         const mayJump = clock.mayJump || loop.now < this.#wokeAt + CATCH_UP_MS;
         const limitMs = mayBeEarly && mayJump ? 1_000 : ms;
-        return this.#timer(Math.max(0, Math.min(ms, limitMs)) / (1 + clock.drift), mayBeEarly, call);
+        const delayMs = ms > 0 ? Math.max(SHORTEST_TIMER_MS, Math.min(ms, limitMs)) : 0;
+        return this.#timer(delayMs / (1 + clock.drift), mayBeEarly, call);
       },
       soon: (call) => void this.after(turnMs, call),
     };
