@@ -6,7 +6,7 @@ import { dashboard } from './scenarios/dashboard.ts';
 import { failover } from './scenarios/failover.ts';
 import { fanOut } from './scenarios/fan-out.ts';
 import { handOver } from './scenarios/hand-over.ts';
-import { hostile } from './scenarios/hostile.ts';
+import { eachAttack, hostile } from './scenarios/hostile.ts';
 import { http } from './scenarios/http.ts';
 import { largePayloads } from './scenarios/large-payloads.ts';
 import { manyTopics } from './scenarios/many-topics.ts';
@@ -27,6 +27,7 @@ const ON_SQLITE: Record<ScenarioOn<'sqlite'>, Scenario<Stores>> = {
   scanner,
   dashboard,
   hostile,
+  'each-attack': eachAttack,
   soak,
 };
 const ON_CASSANDRA: Record<ScenarioOn<'cassandra'>, Scenario<CassandraStores>> = {
@@ -36,6 +37,8 @@ const ON_CASSANDRA: Record<ScenarioOn<'cassandra'>, Scenario<CassandraStores>> =
   'hand-over': handOver,
   'fan-out': fanOut,
   failover,
+  hostile,
+  'each-attack': eachAttack,
 };
 
 async function measure<S extends Stores>(

@@ -1,6 +1,8 @@
 /** The command line of `npm run bench`: the list of scenarios, the help text, and the validation of options. */
 import { parseArgs } from 'node:util';
 import { LEASE_TASKS } from '../src/core/bounds.ts';
+import { oneOf } from '../test/support/arguments.ts';
+import { ATTACKS } from './support/attacks.ts';
 
 type StoreKind = 'sqlite' | 'cassandra';
 
@@ -12,7 +14,8 @@ const SCENARIOS = {
   scale: { on: ['sqlite'], about: 'start, memory and turns with 30,000,000 topics; needs 20 GB of disk' },
   scanner: { on: ['sqlite'], about: 'processor time of the completion scanner, with 100,000 waiting topics' },
   dashboard: { on: ['sqlite'], about: 'page load and search with 1,000,000 topics; needs Chromium' },
-  hostile: { on: ['sqlite'], about: "a tenant's latency while another API key attacks the server" },
+  hostile: { on: ['sqlite', 'cassandra'], about: "a tenant's latency while another API key attacks the server" },
+  'each-attack': { on: ['sqlite', 'cassandra'], about: 'the same for each attack alone' },
   soak: { on: ['sqlite'], about: 'a steady load through the client, for any length of time' },
   'many-topics': { on: ['cassandra'], about: 'throughput of 16 and of 10,000 topics, beside plain INSERTs' },
   'hand-over': { on: ['cassandra'], about: 'latency from enqueue to a waiting worker, beside a conditional write' },
@@ -33,7 +36,8 @@ const DEFAULT_ROUNDS = { sqlite: 7, cassandra: 5 } as const;
 const ONLY_FOR = {
   topics: ['scale', 'dashboard', 'many-topics', 'failover'],
   slower: ['dashboard'],
-  seconds: ['soak', 'hostile'],
+  seconds: ['soak', 'hostile', 'each-attack'],
+  attack: ['hostile', 'each-attack'],
   window: ['soak'],
   publishers: ['soak'],
   rate: ['soak'],
@@ -69,6 +73,8 @@ export interface BenchOptions {
   readonly topics: number | null;
   /** The factor by which `dashboard` throttles the browser. */
   readonly slower: number;
+  /** The names of the attacks to run. */
+  readonly attacks: readonly string[];
   readonly soak: SoakOptions;
   /** Reports progress on stderr, so that stdout contains only results. */
   readonly progress: (text: string) => void;
@@ -92,7 +98,8 @@ Options:
   --quick          a small load that only shows whether a scenario works: 3 rounds, 1,000 topics, 10 seconds
   --topics N       for ${ONLY_FOR.topics.join(', ')}: the number of topics
   --slower N       for dashboard: throttles the browser by this factor (default: 4)
-  --seconds N      for soak and hostile: the duration, after a warm-up of 2 s (default: 60)
+  --seconds N      for ${ONLY_FOR.seconds.join(', ')}: the duration, after a warm-up of 2 s (default: 60)
+  --attack NAME    for ${ONLY_FOR.attack.join(', ')}: an attack of bench/support/attacks.ts; may be repeated (default: all)
   --json           prints JSON instead of a table
 
 Options for soak:
@@ -120,6 +127,7 @@ export function readOptions(args: readonly string[]): BenchOptions | null {
     args: [...args],
     options: {
       scenario: { type: 'string', multiple: true },
+      attack: { type: 'string', multiple: true },
       store: { type: 'string', default: 'sqlite' },
       topics: { type: 'string' },
       slower: { type: 'string' },
@@ -160,6 +168,7 @@ export function readOptions(args: readonly string[]): BenchOptions | null {
     rounds: wholeNumber('rounds', values.rounds, values.quick ? 3 : DEFAULT_ROUNDS[kind], 1, 100),
     topics: values.topics || values.quick ? wholeNumber('topics', values.topics, 1_000, 1_000, 100_000_000) : null,
     slower: wholeNumber('slower', values.slower, 4, 1, 100),
+    attacks: values.attack?.map((name) => oneOf('--attack', name, Object.keys(ATTACKS))) ?? Object.keys(ATTACKS),
     soak: soakOptions(values),
     progress: showProgress,
   };

@@ -17,8 +17,23 @@ const CLI = fileURLToPath(new URL('../../dist/cli.js', import.meta.url));
 /** The interval at which the good tenant starts a task, without waiting for earlier tasks. */
 const EVERY_MS = 50;
 
-export async function hostile(stores: Stores, { soak: { seconds }, progress }: BenchOptions): Promise<readonly Row[]> {
-  const store = stores.fresh();
+/** Runs the attacks together. */
+export const hostile = (stores: Stores, options: BenchOptions): Promise<readonly Row[]> =>
+  measure('hostile', options.attacks, stores.fresh(), options);
+
+/** Runs each attack alone. Together, the crudest attack pauses the key, and so hides those that the server misses. */
+export async function eachAttack(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
+  const rows: Row[] = [];
+  for (const attack of options.attacks) rows.push(...(await measure(attack, [attack], stores.fresh(), options)));
+  return rows;
+}
+
+async function measure(
+  title: string,
+  attacks: readonly string[],
+  store: string,
+  { soak: { seconds }, progress }: BenchOptions,
+): Promise<readonly Row[]> {
   const { keys, close } = await openKeys({ store });
   const keyOf = async (name: string) => (await keys.createKey({ name, roles: ROLES, prefixes: [`${name}/`] })).key;
   const [good, evil] = [await keyOf('good'), await keyOf('evil')];
@@ -33,19 +48,21 @@ export async function hostile(stores: Stores, { soak: { seconds }, progress }: B
       for (const input of [server.stdout, server.stderr])
         createInterface({ input }).on('line', (line) => line.includes('"listening"') && resolve(JSON.parse(line).url));
     });
-    progress('hostile: the other tenant alone');
+    progress(`${title}: preparing`);
+    await attacker.ask({ phase: 'prepare', attacks, origin, key: evil });
+    progress(`${title}: the other tenant alone`);
     await work(origin, good, 2);
     const alone = await work(origin, good, Math.min(60, seconds));
-    progress(`hostile: under attack for ${seconds} s`);
-    await attacker.ask({ origin, key: evil });
+    progress(`${title}: under attack for ${seconds} s`);
+    await attacker.ask({ phase: 'attack', attacks, origin, key: evil });
     const beside = await work(origin, good, seconds);
     const [p99, usual] = [
       { unit: 'ms', values: [beside.p99] },
       { name: 'alone', values: [alone.p99] },
     ];
     return [
-      ratioRow('hostile', 'calls of another tenant, p99', p99, usual, { of: 'ratio', is: 'at most', bound: 3 }),
-      valueRow('hostile', 'its errors', alone.errors + beside.errors, 'calls', atMost(0)),
+      ratioRow(title, 'calls of another tenant, p99', p99, usual, { of: 'ratio', is: 'at most', bound: 3 }),
+      valueRow(title, 'its errors', alone.errors + beside.errors, 'calls', atMost(0)),
     ];
   } finally {
     server.kill('SIGKILL');
