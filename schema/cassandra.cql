@@ -162,15 +162,17 @@ CREATE TABLE IF NOT EXISTS ebbmark.delayed (
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;
 
--- Settings for all topics below a prefix. Each server reads all rows when the version of the row "" has changed.
+-- Settings for all topics below a prefix. Each server reads all rows when the version of slot 0 has changed.
 CREATE TABLE IF NOT EXISTS ebbmark.prefix (
   shard bigint,                        -- Always 0: the table is one partition.
-  prefix text,                         -- For example "crawl/*", or "*" for all topics.
+  slot bigint,                         -- The number of the row. Rows are reused instead of deleted, so they leave no tombstones.
   version bigint,                      -- 1 for a new row. Each change adds 1.
+  prefix text,                         -- For example "crawl/*", or "*" for all topics. Empty: the slot is free.
+  incarnation bigint,                  -- The version of slot 0 when the prefix took this slot.
   settings text,                       -- The settings, as JSON.
   generation bigint,                   -- The number of purges that freed the message ids below the prefix.
-  revision bigint,                     -- The number of changes of the settings ordered and retentionMs.
-  PRIMARY KEY ((shard), prefix)
+  revision bigint,                     -- The version of slot 0 at the last change of the settings ordered and retentionMs.
+  PRIMARY KEY ((shard), slot)
 ) WITH comment = 'Leveled compaction: one partition is read as a list. Grace of ten days: a deleted row must not come back. Do not raise it.'
   AND compaction = {'class': 'LeveledCompactionStrategy', 'unchecked_tombstone_compaction': 'true'}
   AND gc_grace_seconds = 864000;

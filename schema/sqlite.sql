@@ -162,14 +162,16 @@ CREATE TABLE topic (
   PRIMARY KEY (topic)
 ) STRICT, WITHOUT ROWID;
 
--- Settings for all topics below a prefix. Each server reads all rows when the version of the row "" has changed.
+-- Settings for all topics below a prefix. Each server reads all rows when the version of slot 0 has changed.
 CREATE TABLE prefix (
-  prefix TEXT NOT NULL,                -- For example "crawl/*", or "*" for all topics.
+  slot INTEGER NOT NULL,               -- The number of the row. Rows are reused instead of deleted, so they leave no tombstones.
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
+  prefix TEXT NOT NULL,                -- For example "crawl/*", or "*" for all topics. Empty: the slot is free.
+  incarnation INTEGER NOT NULL,        -- The version of slot 0 when the prefix took this slot.
   settings TEXT NOT NULL,              -- The settings, as JSON.
   generation INTEGER NOT NULL,         -- The number of purges that freed the message ids below the prefix.
-  revision INTEGER NOT NULL,           -- The number of changes of the settings ordered and retentionMs.
-  PRIMARY KEY (prefix)
+  revision INTEGER NOT NULL,           -- The version of slot 0 at the last change of the settings ordered and retentionMs.
+  PRIMARY KEY (slot)
 ) STRICT, WITHOUT ROWID;
 
 -- The counts of the tasks below a prefix. The row of the prefix "*" also describes the indexes of its shard.

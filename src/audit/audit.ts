@@ -12,6 +12,7 @@ import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { FALLBACK_SETTINGS, parseSettings } from '../core/settings.ts';
 import { entryFault, laneOf } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
+import { PREFIXES_VERSION } from '../engine/state/prefix-slots.ts';
 import { rowsWithinBytes } from '../engine/state/steps.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { dueTime, isPurged, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
@@ -160,6 +161,9 @@ class StoreAudit {
     this.#report('unreadable-settings', { topic: name }, 'a repair pauses it; then set its settings again', null);
     const after = { ...before, version: before.version + 1, settings: JSON.stringify(FALLBACK_SETTINGS) };
     await this.#repair({ table, before, after } as Change);
+    // Servers rely on this row to count each change of a prefix.
+    const [count] = table === 'prefix' ? await this.#store.read('prefix', [PREFIXES_VERSION]) : [];
+    if (count) await this.#repair({ table: 'prefix', before: count, after: { ...count, version: count.version + 1 } });
   }
 
   /** Checks that each active checkpoint has its entries in the indexes. */

@@ -4,8 +4,8 @@
  */
 import type { Implementations, NamesWith } from '../api/operations/index.ts';
 import type { RedriveRequest, RedriveResult, SettingsPatch, TopicInfo } from '../api/queue.ts';
+import { QueueError } from '../core/errors.ts';
 import { sumOf } from '../engine/queries/merge-answers.ts';
-import { PREFIXES_VERSION } from '../engine/state/prefixes.ts';
 import { failAfterChange } from '../engine/store-errors.ts';
 import type { Membership } from './membership.ts';
 import type { Router } from './router.ts';
@@ -28,7 +28,9 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
    * owner gets either this message, or finds the row there.
    */
   async function broadcast(prefix: string): Promise<void> {
-    const rows = await Promise.all([prefix, PREFIXES_VERSION.prefix].map((name) => router.of(null, 'prefix', [name])));
+    const rows = await router.of(null, 'prefix', [prefix]);
+    // This call was so slow that the prefix cleaner has freed the slot. The owners will find that in the tables.
+    if (rows[0] === null) throw new QueueError('outcome-unknown');
     const written = Promise.all(rows.map((row) => row && untilWritten(self, 'prefix', row, row.version)));
     await written.finally(() => rows[0] && router.each('applyPrefix', [rows[0]]));
   }

@@ -130,6 +130,8 @@ export const KNOBS = {
    * up the pass.
    */
   scannerReadsPerLog: 5,
+  /** How long a prefix keeps its slot after it has lost its last setting. */
+  emptyPrefixMs: 60_000,
 
   // ── Queries
   /** The maximum number of rows that one page of a topic's tasks reads. */

@@ -68,8 +68,8 @@ export class DerivedState implements StateObserver {
     if (table === 'task') this.#onTaskChanged(change as TaskChange);
     else if (table === 'topic') this.#onTopicRowChanged(after);
     else {
-      state.undo.record(() => state.prefixes.configure(after.prefix, before));
-      state.prefixes.configure(after.prefix, after);
+      state.undo.record(() => state.prefixes.configure(after.slot, before));
+      state.prefixes.configure(after.slot, after);
     }
   }
 

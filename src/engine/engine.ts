@@ -93,6 +93,8 @@ export interface EngineListeners extends Listeners {
   shardsDue(shards: readonly number[]): void;
   /** The prefix walker may have work below these prefixes. */
   walksDue(prefixes: readonly string[]): void;
+  /** These prefixes have had no settings for a while. */
+  emptyPrefixesDue(prefixes: readonly string[]): void;
   /** A read for lease calls has failed, and will be repeated. */
   readFailed(error: unknown): void;
 }
@@ -122,6 +124,8 @@ export class Engine {
   readonly maxPayloadBytes: number;
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;
+  /** The prefix cleaner's timer for each prefix that has no settings left. */
+  readonly emptyPrefixes: TimerQueue<string>;
   readonly walkPrefixes: EngineListeners['walksDue'];
   /** Logs that the rows of some topics are unavailable, and takes those topics out of the leases for a moment. */
   readonly backOff: (error: TopicsUnavailableError) => void;
@@ -172,6 +176,7 @@ export class Engine {
       rolledBack: (error, wasLate) => this.#onRolledBack(error, wasLate),
     });
     this.schedules = new TimerQueue(env, on.schedulesDue);
+    this.emptyPrefixes = new TimerQueue(env, on.emptyPrefixesDue);
     this.timerReader = new TimerReader(this, on.shardsDue);
     this.feeder = new Feeder(this, on.readFailed);
     this.memory = new MemoryBudget(residents, this.schedules);
@@ -379,6 +384,7 @@ export class Engine {
   /** Ends all waiting lease calls, and cancels all timers. */
   stop(): void {
     this.schedules.stop();
+    this.emptyPrefixes.stop();
     this.timerReader.stop();
     this.feeder.stop();
     this.scheduler.stop();

@@ -32,6 +32,7 @@ import { setScheduleTimers } from './commands/cron-schedules.ts';
 import { enqueue } from './commands/enqueue.ts';
 import { enqueueMany } from './commands/enqueue-many.ts';
 import { leaseOrWait, untilReady } from './commands/long-poll.ts';
+import { applyPrefix, refreshPrefixes, withAllPrefixes } from './commands/prefix-settings.ts';
 import { settle } from './commands/settle.ts';
 import { Engine, type EngineOptions } from './engine.ts';
 import { busiest } from './queries/topic-info.ts';
@@ -39,7 +40,7 @@ import { endLeasesOfKeys } from './queries/workers.ts';
 import type { Repairs, Suspect } from './scanner-messages.ts';
 import { EventWaits } from './scheduling/event-waits.ts';
 import { createServices, type Services } from './services/create-services.ts';
-import { applyPrefix, refreshPrefixes } from './services/prefix-refresher.ts';
+import { PREFIXES_VERSION } from './state/prefix-slots.ts';
 import type { Prefix } from './state/prefixes.ts';
 import { decodeGrants } from './state/task-content.ts';
 import { placeIdOf } from './state/task-id.ts';
@@ -92,6 +93,7 @@ export class EngineQueue extends QueueBase implements Queue {
       purgesDue: (topics) => this.#services.purgeFinisher.add(topics),
       shardsDue: (shards) => this.#services.timerReader.add(shards.map(String)),
       walksDue: (prefixes) => this.#services.prefixWalker.add(prefixes),
+      emptyPrefixesDue: (prefixes) => this.#services.prefixCleaner.add(prefixes),
       readFailed: (err) => warn({ err }, 'failed to read topics that have ready tasks; will retry'),
       schedulesDue: (names) => this.#services.scheduleRunner.add(names),
     });
@@ -135,9 +137,11 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#engine.commits.heartbeat(idleMs);
   }
 
-  /** Reads the settings of a prefix. Only the owner of shard 0 can answer. */
-  prefix(name: string): Promise<PrefixRow | null> {
-    return this.#run(() => this.#engine.execute(() => this.#engine.state.get('prefix', { prefix: name })));
+  /** Reads the row of a prefix, and the row `PREFIXES_VERSION`. Only the owner of shard 0 can answer. */
+  prefix(name: string): Promise<readonly (PrefixRow | null)[]> {
+    const { state } = this.#engine;
+    const read = () => [state.prefixes.rowOf(name), state.get('prefix', PREFIXES_VERSION)];
+    return this.#run(() => withAllPrefixes(this.#engine, read));
   }
 
   /** Applies a prefix's new settings, which the owner of shard 0 has stored. */

@@ -156,16 +156,17 @@ const DEFINITIONS = {
     },
   },
   prefix: {
-    about:
-      'Settings for all topics below a prefix. Each server reads all rows when the version of the row "" has changed.',
-    key: ['prefix'],
+    about: 'Settings for all topics below a prefix. Each server reads all rows when the version of slot 0 has changed.',
+    key: ['slot'],
     within: 0,
     columns: {
-      prefix: ['text', 'For example "crawl/*", or "*" for all topics.'],
+      slot: ['integer', 'The number of the row. Rows are reused instead of deleted, so they leave no tombstones.'],
       version: VERSION,
+      prefix: ['text', 'For example "crawl/*", or "*" for all topics. Empty: the slot is free.'],
+      incarnation: ['integer', 'The version of slot 0 when the prefix took this slot.'],
       settings: ['text', 'The settings, as JSON.'],
       generation: ['integer', 'The number of purges that freed the message ids below the prefix.'],
-      revision: ['integer', 'The number of changes of the settings ordered and retentionMs.'],
+      revision: ['integer', 'The version of slot 0 at the last change of the settings ordered and retentionMs.'],
     },
   },
   prefixCount: {

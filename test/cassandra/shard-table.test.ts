@@ -6,7 +6,7 @@ import { serversOf } from '../../src/storage/cassandra/shard-table.ts';
 import { SHARD } from '../../src/storage/cassandra/wide-tables.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
-const PREFIX = { prefix: 'a/*', version: 1, settings: '{}', generation: 0, revision: 1 };
+const PREFIX = { slot: 1, incarnation: 1, prefix: 'a/*', version: 1, settings: '{}', generation: 0, revision: 1 };
 
 test('a poll reads one row of the shard table, and all rows only after a change', async () => {
   const { keyspace, store } = await memoryKeyspace();

@@ -55,7 +55,7 @@ test.each(['{', 'null'])('the stored settings %s quarantine their topic, and pau
   await server.store.commit(
     [
       { table: 'topic', before: null, after: { ...row, topic: 'a', era: 0, purging: 0 } },
-      { table: 'prefix', before: null, after: { ...row, prefix: 'p/*', revision: 0 } },
+      { table: 'prefix', before: null, after: { ...row, slot: 1, incarnation: 1, prefix: 'p/*', revision: 0 } },
     ],
     [],
   );

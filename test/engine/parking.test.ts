@@ -348,7 +348,15 @@ test('the completion scanner moves parked topics that were left in their lanes f
   const server = await started();
   await fill(server.queue, namesOf('a/', 3), 1, { priority: 9 });
   await server.queue.stop();
-  const after = { prefix: 'a/*', version: 1, settings: '{"ordered":true}', generation: 0, revision: 0 };
+  const after = {
+    slot: 1,
+    incarnation: 1,
+    prefix: 'a/*',
+    version: 1,
+    settings: '{"ordered":true}',
+    generation: 0,
+    revision: 0,
+  };
   server.tables.apply([{ table: 'prefix', before: null, after }]);
   const queue = await server.start({ ...NO_ROOM, scanner: { intervalMs: 10_000 } });
   await server.pass(MINUTE);

@@ -59,7 +59,7 @@ class AbortingEngine extends Engine {
     super(store, env, {
       ...{ tasksDue: ignore, delayedDue: ignore, waitingDue: ignore, trimsDue: ignore, schedulesDue: ignore },
       ...{ leaseEnded: record, settled: record, failed: record, changed: record, damaged: record },
-      ...{ purgesDue: ignore, shardsDue: ignore, walksDue: ignore, readFailed: ignore },
+      ...{ purgesDue: ignore, shardsDue: ignore, walksDue: ignore, emptyPrefixesDue: ignore, readFailed: ignore },
     });
     this.events = events;
     this.#store = store;

@@ -291,7 +291,15 @@ function fullRows(): { readonly [T in Table]: Rows[T] } {
       ...{ lastFiredFor: 12, lastTasks: 'a b', fired: 13, missed: 14, refusal: 'full', metadata: '{}' },
       payload: new Uint8Array([9]),
     },
-    prefix: { prefix: 'crawl/*', version: 3, settings: '{"maxInFlight":1}', generation: 2, revision: 1 },
+    prefix: {
+      slot: 4,
+      prefix: 'crawl/*',
+      incarnation: 6,
+      version: 3,
+      settings: '{"maxInFlight":1}',
+      generation: 2,
+      revision: 1,
+    },
     prefixCount: {
       prefix: 'crawl/*',
       shard: 7,
@@ -324,5 +332,5 @@ function withoutOptional(table: Table, row: object): object {
     (TABLES[table].columns as Record<string, readonly [string, string]>)[column]![0].endsWith('?');
   const other = Object.entries(row).map(([column, value]) => [column, isOptional(column) ? null : value]);
   const first = TABLES[table].key[0]!;
-  return { ...Object.fromEntries(other), [first]: first === 'shard' ? 1 : `other ${randomUUID()}` };
+  return { ...Object.fromEntries(other), [first]: first === 'shard' || first === 'slot' ? 1 : `other ${randomUUID()}` };
 }

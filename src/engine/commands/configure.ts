@@ -5,16 +5,14 @@ import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { SETTING_NAMES, type TopicSettings } from '../../core/settings.ts';
-import type { PrefixRow, TopicRow } from '../../storage/tables.ts';
+import type { TopicRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { infoOf, prefix } from '../queries/topic-info.ts';
-import { PREFIXES_VERSION } from '../state/prefixes.ts';
 import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
+import { changePrefix, nextChange, reschedulePrefix, withAllPrefixes } from './prefix-settings.ts';
 
 type Own = Partial<TopicSettings>;
-
-const EMPTY_PREFIX = { settings: '{}', generation: 0, revision: 0 };
 
 export async function configure(engine: Engine, name: string, patch: SettingsPatch): Promise<TopicInfo> {
   const { state } = engine;
@@ -25,32 +23,18 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
       return infoOf(engine, topic);
     });
   }
-  const changing = engine.execute(() => {
-    state.need('prefix', [{ prefix: name }, PREFIXES_VERSION]);
+  const changing = withAllPrefixes(engine, () => {
     const before = state.prefixes.ownOf(name);
     const own = patched(before, state.prefixes.settingsOf(name), patch);
     // Index entries depend on these two settings: the active index on `ordered`, and the timer index on `retentionMs`.
     const movesEntries = own.ordered !== before.ordered || own.retentionMs !== before.retentionMs;
-    const revision = state.prefixes.revisionOf(name) + Number(movesEntries);
+    const revision = movesEntries ? nextChange(engine) : state.prefixes.revisionOf(name);
     changePrefix(engine, name, { settings: JSON.stringify(own), revision }, patch.paused === true);
   });
   // Recomputes the topics' timers even if the commit fails. Timers that were set before the rollback used the new
   // settings.
   await changing.finally(() => reschedulePrefix(engine, name));
   return prefix(engine, name);
-}
-
-/**
- * Applies a prefix's new settings to its topics: recomputes their timers and readiness, and starts the prefix walker if
- * needed.
- */
-export async function reschedulePrefix(
-  { state, feeder, topicScan, walkPrefixes }: Engine,
-  name: string,
-): Promise<void> {
-  if (state.prefixes.revisionOf(name) > 0) walkPrefixes([name]);
-  feeder.onSettingsChanged(name);
-  await topicScan.reschedule(name);
 }
 
 /**
@@ -75,24 +59,6 @@ function merged(own: Own, changes: Own): Own {
   const { paused, ...next } = { ...own, ...changes };
   // `paused: false` is never stored, so a topic cannot override the pause of its prefix.
   return paused ? { ...next, paused } : next;
-}
-
-/**
- * Changes or creates the row of a prefix in the running decision.
- * @param isUrgent see `MemoryBudget.checkRoom`
- * @throws QueueError `store-full` if a new row does not fit
- */
-export function changePrefix(
-  { state, memory }: Engine,
-  prefix: string,
-  patch: Partial<Pick<PrefixRow, 'settings' | 'generation' | 'revision'>>,
-  isUrgent: boolean,
-): void {
-  const row = state.get('prefix', { prefix });
-  if (row === null) memory.checkRoom('the settings of more prefixes', isUrgent);
-  state.put('prefix', row, { ...(row ?? EMPTY_PREFIX), prefix, version: (row?.version ?? 0) + 1, ...patch });
-  const marker = state.get('prefix', PREFIXES_VERSION);
-  state.put('prefix', marker, { ...EMPTY_PREFIX, ...PREFIXES_VERSION, version: (marker?.version ?? 0) + 1 });
 }
 
 export function changeTopic(

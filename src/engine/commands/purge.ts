@@ -24,7 +24,8 @@ import type { Log } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
 import { isNotOwner, partlyDone, stopIfAborted } from '../store-errors.ts';
 import { acrossTopics } from './across-topics.ts';
-import { changePrefix, changeTopic } from './configure.ts';
+import { changeTopic } from './configure.ts';
+import { changePrefix, withAllPrefixes } from './prefix-settings.ts';
 
 /**
  * Purges a topic, or all topics of a prefix.
@@ -84,7 +85,7 @@ export async function purge(engine: Engine, name: string, forget: boolean): Prom
 
 /** Frees the message ids of all topics below a prefix. */
 export const forgetBelow = (engine: Engine, prefix: string): Promise<void> =>
-  engine.execute(() =>
+  withAllPrefixes(engine, () =>
     changePrefix(engine, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1 }, true),
   );
 

@@ -4,6 +4,7 @@ import { RECORD_RUNS_MS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fire } from '../commands/cron-schedules.ts';
+import { refreshPrefixes } from '../commands/prefix-settings.ts';
 import { finishPurge } from '../commands/purge.ts';
 import type { Engine } from '../engine.ts';
 import { INTERVAL_MS } from '../history/activity.ts';
@@ -17,7 +18,7 @@ import { KeyedJob } from './keyed-job.ts';
 import { reapLeases } from './lease-reaper.ts';
 import { trimLogs } from './log-trimmer.ts';
 import { PeriodicJob } from './periodic-job.ts';
-import { refreshPrefixes } from './prefix-refresher.ts';
+import { cleanPrefix } from './prefix-cleaner.ts';
 import { walkPrefix } from './prefix-walker.ts';
 import { Rescuer } from './rescuer.ts';
 import { recordRuns } from './run-recorder.ts';
@@ -79,10 +80,12 @@ export function createServices(context: ServiceContext) {
     return run(() => engine.timerReader.step(Number(shard)));
   };
   const walk = (prefix: string) => run(() => walkPrefix(engine, prefix));
+  const clean = (prefix: string) => run(() => cleanPrefix(engine, prefix));
   const jobs = {
     ...ofTopics,
     timerReader: new KeyedJob({ action: 'read the timers in the store', concurrency: 8, step: readTimers }, env, warn),
     prefixWalker: new KeyedJob({ action: 'apply the settings of a prefix', concurrency: 2, step: walk }, env, warn),
+    prefixCleaner: new KeyedJob({ action: 'release an empty prefix', concurrency: 20, step: clean }, env, warn),
     scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);

@@ -109,11 +109,14 @@ export class MemoryBudget {
    */
   checkPrefixQuota(prefix: string, tenant: readonly string[] | null): void {
     const { prefixes } = this.#residents;
-    if (tenant === null || prefixes.hasConfig(prefix)) return;
+    if (tenant === null || prefixes.rowOf(prefix) !== null) return;
     const bytes = prefixes.configBytesOf((other) => mayUse(tenant, other));
     if (bytes < Math.min(KEY_PREFIX_SETTINGS.bytes, this.#limitBytes * KEY_PREFIX_SETTINGS.share)) return;
     const rule = 'a key with prefixes can configure or forget at most 1,000 prefixes, and fewer on a small heap';
-    throw new QueueError('forbidden', `${prefix}: ${rule}; use a shorter prefix, or a key for all topics`);
+    throw new QueueError(
+      'forbidden',
+      `${prefix}: ${rule}; use a shorter prefix or a key for all topics, or reset the settings of another prefix and wait a minute`,
+    );
   }
 
   #describe(what: string, usedBytes: number): string {

@@ -11,12 +11,7 @@ import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { shardOf } from '../../core/message-keys.ts';
 import { DEFAULT_SETTINGS, FALLBACK_SETTINGS, parseSettings, type TopicSettings } from '../../core/settings.ts';
 import type { KeyOf, PrefixCountRow, PrefixRow } from '../../storage/tables.ts';
-
-/**
- * The key of a special row in the table `prefix`. Its version rises with each change to the settings of any prefix, so
- * it equals the sum of the versions of all prefixes.
- */
-export const PREFIXES_VERSION = { prefix: '' };
+import { FREE_SLOT, PREFIXES_VERSION, PrefixSlots } from './prefix-slots.ts';
 
 /** The estimated memory of a prefix and of its settings, assuming long names. */
 const BYTES = { prefix: 700, config: 1_500 };
@@ -41,9 +36,7 @@ export class SettingsLayer {
 
 /** A prefix's row, with its settings parsed. */
 interface PrefixConfig {
-  readonly version: number;
-  readonly generation: number;
-  readonly revision: number;
+  readonly row: PrefixRow;
   readonly layer: SettingsLayer;
 }
 
@@ -78,7 +71,7 @@ export class Prefix {
   readonly key: KeyOf<'prefixCount'>;
   /** The next shorter prefix. Null: this is a root. */
   parent: Prefix | null = null;
-  /** Null: the prefix was never configured or purged. */
+  /** Null: the prefix has no row in the table `prefix`. */
   config: PrefixConfig | null = null;
   /** Whether the shard has gone to another server since this object was loaded. */
   isHandedOver = false;
@@ -167,7 +160,7 @@ export class Prefix {
 
   /** The number of purges that have freed the message ids of this prefix, including purges of shorter ones. */
   get generation(): number {
-    return (this.config?.generation ?? 0) + (this.parent?.generation ?? 0);
+    return (this.config?.row.generation ?? 0) + (this.parent?.generation ?? 0);
   }
 
   get isDrained(): boolean {
@@ -184,6 +177,7 @@ export class Prefix {
 export class Prefixes {
   /** The version of `PREFIXES_VERSION` at the last complete read of all settings. */
   refreshedVersion: number | null = null;
+  readonly slots = new PrefixSlots();
   /** For each shard, its resident prefixes by name. */
   readonly #shards: Map<string, Prefix>[];
   readonly #roots = new Map<number, Prefix>();
@@ -237,8 +231,15 @@ export class Prefixes {
     return count * BYTES.config;
   }
 
-  hasConfig(prefix: string): boolean {
-    return this.#configs.has(prefix);
+  /** The row with the settings of a prefix. Null: it has none. */
+  rowOf(prefix: string): PrefixRow | null {
+    return this.#configs.get(prefix)?.row ?? null;
+  }
+
+  /** The row of a prefix, if it has no effect on any topic. Otherwise null. */
+  emptyRowOf(prefix: string): PrefixRow | null {
+    const row = this.rowOf(prefix);
+    return row?.settings === FREE_SLOT.settings && row.generation === 0 ? row : null;
   }
 
   find({ prefix, shard }: KeyOf<'prefixCount'>): Prefix | undefined {
@@ -317,15 +318,15 @@ export class Prefixes {
 
   /** The number of purges of exactly this prefix that have freed its message ids. */
   generationOf(prefix: string): number {
-    return this.#configs.get(prefix)?.generation ?? 0;
+    return this.rowOf(prefix)?.generation ?? 0;
   }
 
   /**
-   * Returns a prefix's revision: how often its settings `ordered` or `retentionMs` have changed. After such a change,
+   * Returns a prefix's revision, which rises when its settings `ordered` or `retentionMs` change. After such a change,
    * the index entries of its topics must be corrected.
    */
   revisionOf(prefix: string): number {
-    return this.#configs.get(prefix)?.revision ?? 0;
+    return this.rowOf(prefix)?.revision ?? 0;
   }
 
   /** The prefixes whose revision is above 0. */
@@ -333,21 +334,32 @@ export class Prefixes {
     return [...this.#configs.keys()].filter((prefix) => this.revisionOf(prefix) > 0);
   }
 
-  /** Applies the row of a prefix in all shards. @param row null: the prefix has no row */
-  configure(name: string, row: PrefixRow | null): void {
-    if (name === PREFIXES_VERSION.prefix) return;
-    const config = row === null ? null : { ...row, layer: new SettingsLayer(row.settings) };
+  /**
+   * Applies the row of a slot in all shards.
+   * @param row null: the slot has no row
+   * @returns the prefixes whose settings may have changed
+   */
+  configure(slot: number, row: PrefixRow | null): readonly string[] {
+    if (slot === PREFIXES_VERSION.slot) return [];
+    const changes = new Map<string, PrefixRow | null>();
+    const former = this.slots.get(slot);
+    if (former !== undefined && this.rowOf(former.prefix) === former) changes.set(former.prefix, null);
+    // A prefix may have a new slot before this server learns that its old slot is free. The later slot counts.
+    const isLatest = row !== null && row.incarnation >= (this.rowOf(row.prefix)?.incarnation ?? 0);
+    if (isLatest && row.prefix !== FREE_SLOT.prefix) changes.set(row.prefix, row);
+    this.slots.set(slot, row);
+    for (const [name, latest] of changes) this.#setConfig(name, latest);
+    return [...changes.keys()];
+  }
+
+  #setConfig(name: string, row: PrefixRow | null): void {
+    const config = row === null ? null : { row, layer: new SettingsLayer(row.settings) };
     if (config === null) this.#configs.delete(name);
     else this.#configs.set(name, config);
     for (const prefixes of this.#shards) {
       const prefix = prefixes.get(name);
       if (prefix !== undefined) prefix.config = config;
     }
-  }
-
-  /** Whether a row is newer than the row that was last applied. */
-  isNewer({ prefix, version }: PrefixRow): boolean {
-    return version > (this.#configs.get(prefix)?.version ?? 0);
   }
 
   /** Returns, for each setting that a topic or prefix inherits, the prefix from which the value comes. */

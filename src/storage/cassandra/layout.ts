@@ -8,7 +8,7 @@
  *     message       topic, bucket  | key
  *     producer      name           | shard
  *     delayed       topic, 0       | due_at, uid
- *     prefix        0              | prefix
+ *     prefix        0              | slot
  *     prefix_count  prefix         | shard
  *     prefix_walk   prefix         | shard
  *     round         shard          | slot
@@ -54,7 +54,7 @@ const LAYOUT: { readonly [T in Exclude<Table, 'content'>]: Layout } = {
   producer: { name: 'producer', partition: ['name'], within: [], order: ['shard'] },
   delayed: { name: 'delayed', partition: OF_TOPIC, within: [], order: ['dueAt', 'uid'] },
   topic: { name: 'checkpoint', partition: OF_TOPIC, within: ['tier'], order: [] },
-  prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['prefix'] },
+  prefix: { name: 'prefix', partition: ['shard'], within: [], order: ['slot'] },
   prefixCount: { name: 'prefix_count', partition: ['prefix'], within: [], order: ['shard'] },
   scanner: { name: 'scanner', partition: ['part'], within: [], order: ['shard'] },
   prefixWalk: { name: 'prefix_walk', partition: ['prefix'], within: [], order: ['shard'] },

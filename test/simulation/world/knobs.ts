@@ -87,6 +87,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   journalCleanerMs: [2_000, 10_000],
   peerPollMs: [300, 3_000],
   ownerWaitMs: [300, 2_000, 8_000],
+  emptyPrefixMs: [1_000, 5_000],
 };
 
 /** The first, and mostly smallest, value of each knob. */

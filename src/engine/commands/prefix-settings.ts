@@ -1,0 +1,114 @@
+/**
+ * Stores the settings of prefixes, and keeps each server's copy of them current. The owner of shard 0 changes the
+ * settings and tells its peers. A peer that misses the message finds the change through `refreshPrefixes`.
+ */
+import { type QueueLogger, silentLogger } from '../../api/logger.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { parseSettings } from '../../core/settings.ts';
+import { pagesOf } from '../../storage/store.ts';
+import type { PrefixRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { FREE_SLOT, PREFIXES_VERSION } from '../state/prefix-slots.ts';
+
+/** Returns a number that is higher for each change of any prefix. Call it in the decision that makes the change. */
+export const nextChange = ({ state }: Engine): number => (state.get('prefix', PREFIXES_VERSION)?.version ?? 0) + 1;
+
+/**
+ * Like `Engine.execute`, for a decision that needs the latest settings of all prefixes. A new owner of shard 0 may lack
+ * the last changes of its predecessor, and then reads them first.
+ */
+export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promise<A> {
+  const { slots } = engine.state.prefixes;
+  for (let refreshedAt = 0; ; await refreshPrefixes(engine, silentLogger)) {
+    const outcome = await engine.execute(() => {
+      const changes = nextChange(engine) - 1;
+      // If a refresh has not found the missing changes, the store has lost a row. Another refresh would not help.
+      return slots.changes >= changes || refreshedAt === changes ? { answer: decide() } : changes;
+    });
+    if (typeof outcome === 'object') return outcome.answer;
+    refreshedAt = outcome;
+  }
+}
+
+/**
+ * Changes or creates the row of a prefix. Call it inside `withAllPrefixes`.
+ * @param isUrgent see `MemoryBudget.checkRoom`
+ * @throws QueueError `store-full` if a new row does not fit
+ */
+export function changePrefix(
+  engine: Engine,
+  prefix: string,
+  patch: Partial<Pick<PrefixRow, 'settings' | 'generation' | 'revision'>>,
+  isUrgent: boolean,
+): void {
+  const { prefixes, undo } = engine.state;
+  const known = prefixes.rowOf(prefix);
+  if (known === null) engine.memory.checkRoom('the settings of more prefixes', isUrgent);
+  const row = known ?? { ...FREE_SLOT, slot: prefixes.slots.nextFree, prefix, incarnation: nextChange(engine) };
+  putSlot(engine, row.slot, { ...row, ...patch });
+  undo.afterDecision(() => cleanLater(engine, prefix));
+}
+
+/** Overwrites a slot in the running decision, and counts the change. */
+export function putSlot({ state }: Engine, slot: number, columns: typeof FREE_SLOT): void {
+  const put = (key: { slot: number }, values: typeof FREE_SLOT): void => {
+    const before = state.get('prefix', key);
+    state.put('prefix', before, { ...values, ...key, version: (before?.version ?? 0) + 1 });
+  };
+  put({ slot }, columns);
+  put(PREFIXES_VERSION, FREE_SLOT);
+}
+
+/** Restarts the timer of the prefix cleaner, if the prefix has no settings left. */
+export function cleanLater({ state, emptyPrefixes, env }: Engine, prefix: string): void {
+  if (state.prefixes.emptyRowOf(prefix) === null) return;
+  emptyPrefixes.clear(prefix);
+  emptyPrefixes.set(prefix, env.now() + KNOBS.emptyPrefixMs);
+}
+
+/** Reads the settings of all prefixes, unless none has changed since the last read. */
+export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise<void> {
+  const { prefixes } = engine.state;
+  if (prefixes.refreshedVersion !== null) {
+    const [marker] = await engine.store.read('prefix', [PREFIXES_VERSION]);
+    if ((marker?.version ?? 0) === prefixes.refreshedVersion) return;
+  }
+  let [version, changes] = [0, 0];
+  for await (const page of pagesOf(engine.store, 'prefix')) {
+    for (const row of page) {
+      if (row.slot === PREFIXES_VERSION.slot) {
+        version = row.version;
+        continue;
+      }
+      changes += row.version;
+      if (prefixes.slots.isNewer(row) && parseSettings(row.settings) === null)
+        log.error(
+          { prefix: row.prefix },
+          'paused a prefix whose settings are unreadable; set them again, and resume it',
+        );
+      await applyPrefix(engine, row);
+    }
+  }
+  // The version in the row `PREFIXES_VERSION` equals the sum of all other versions. If the sum is lower, a changed row
+  // has not reached the tables yet. The version is then not recorded, so that the next run reads again.
+  if (changes >= version) prefixes.refreshedVersion = version;
+}
+
+/** Applies the row of a slot to the topics, unless this server has the same or a newer row. */
+export async function applyPrefix(engine: Engine, row: PrefixRow): Promise<void> {
+  const { prefixes } = engine.state;
+  if (!prefixes.slots.isNewer(row)) return;
+  await Promise.all(prefixes.configure(row.slot, row).map((prefix) => reschedulePrefix(engine, prefix)));
+}
+
+/**
+ * Applies a prefix's new settings to its topics: recomputes their timers and readiness, and starts the prefix walker if
+ * needed.
+ */
+export async function reschedulePrefix(engine: Engine, name: string): Promise<void> {
+  const { state, feeder, topicScan, walkPrefixes } = engine;
+  if (state.prefixes.revisionOf(name) > 0) walkPrefixes([name]);
+  cleanLater(engine, name);
+  feeder.onSettingsChanged(name);
+  await topicScan.reschedule(name);
+}

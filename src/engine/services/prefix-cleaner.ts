@@ -1,0 +1,29 @@
+/**
+ * The prefix cleaner frees the slot of a prefix that has no settings left, for example after a pause and a resume. That
+ * releases the prefix's memory on all servers, and its part of the API key's quota (Q10).
+ *
+ * It first waits for `KNOBS.emptyPrefixMs`, because the call that has emptied the row still sends it to the peers.
+ */
+import type { PrefixRow } from '../../storage/tables.ts';
+import { cleanLater, putSlot } from '../commands/prefix-settings.ts';
+import type { Engine } from '../engine.ts';
+import { FREE_SLOT } from '../state/prefix-slots.ts';
+
+export async function cleanPrefix(engine: Engine, prefix: string): Promise<void> {
+  const { state, emptyPrefixes } = engine;
+  const empty = state.prefixes.emptyRowOf(prefix);
+  if (empty === null || emptyPrefixes.has(prefix)) return;
+  if (engine.owns('prefix', empty) && (await isWalked(engine, empty))) {
+    await engine.execute(() => {
+      if (state.get('prefix', { slot: empty.slot })?.version === empty.version) putSlot(engine, empty.slot, FREE_SLOT);
+    });
+  }
+  // The other servers keep their timers too, because each may become the owner of shard 0.
+  cleanLater(engine, prefix);
+}
+
+/** Whether the prefix walker has finished in all shards. Until then, a restart needs the row to resume the walk. */
+async function isWalked({ store, state }: Engine, { prefix, revision }: PrefixRow): Promise<boolean> {
+  const walks = revision === 0 ? [] : await store.read('prefixWalk', state.prefixes.in(prefix));
+  return walks.every((walk) => walk?.revision === revision && walk.nextTopic === null);
+}

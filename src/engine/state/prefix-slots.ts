@@ -1,0 +1,54 @@
+/**
+ * A slot is a row of the table `prefix`, and holds the settings of one prefix. If a prefix has no settings left, the
+ * prefix cleaner frees its slot, and the next new prefix takes it.
+ *
+ * Slots are reused instead of deleted, because each server reads the whole table. On Cassandra, that read would pass
+ * the tombstones of all prefixes of the last ten days.
+ */
+import type { PrefixRow } from '../../storage/tables.ts';
+
+/**
+ * The key of a special row in the table `prefix`. Its version rises with each change of a slot, so it equals the sum of
+ * the versions of all slots.
+ */
+export const PREFIXES_VERSION = { slot: 0 };
+
+/** The columns of a slot that no prefix uses. */
+export const FREE_SLOT = { prefix: '', incarnation: 0, settings: '{}', generation: 0, revision: 0 };
+
+/** One server's copy of the slots. Their rows may arrive in any order. */
+export class PrefixSlots {
+  readonly #rows = new Map<number, PrefixRow>();
+  readonly #free = new Set<number>();
+  #last = PREFIXES_VERSION.slot;
+  #changes = 0;
+
+  /** The number of changes that this copy has. It lacks some if the row `PREFIXES_VERSION` counts more. */
+  get changes(): number {
+    return this.#changes;
+  }
+
+  /** The slot for the next new prefix. */
+  get nextFree(): number {
+    return this.#free.values().next().value ?? this.#last + 1;
+  }
+
+  get(slot: number): PrefixRow | undefined {
+    return this.#rows.get(slot);
+  }
+
+  /** @param row null: the slot's first row was rolled back */
+  set(slot: number, row: PrefixRow | null): void {
+    this.#changes += (row?.version ?? 0) - (this.get(slot)?.version ?? 0);
+    this.#last = Math.max(this.#last, slot);
+    if (row === null) this.#rows.delete(slot);
+    else this.#rows.set(slot, row);
+    if (row === null || row.prefix === FREE_SLOT.prefix) this.#free.add(slot);
+    else this.#free.delete(slot);
+  }
+
+  /** Whether a row is newer than this copy of its slot. */
+  isNewer({ slot, version }: PrefixRow): boolean {
+    return version > (this.get(slot)?.version ?? 0);
+  }
+}

@@ -1,0 +1,118 @@
+/** All servers follow the settings of prefixes, and release those that are empty. */
+import { expect, onTestFinished, test } from 'vitest';
+import { silentLogger } from '../../src/api/logger.ts';
+import { KNOBS } from '../../src/core/knobs.ts';
+import { EngineQueue } from '../../src/engine/queue.ts';
+import { FREE_SLOT, PREFIXES_VERSION } from '../../src/engine/state/prefix-slots.ts';
+import { MemoryStore } from '../../src/storage/memory.ts';
+import type { PrefixRow } from '../../src/storage/tables.ts';
+import { put } from '../storage/rows.ts';
+import { Server, started } from './support/server.ts';
+
+/** The name of a topic in shard 1 of 2. */
+const TOPIC = 'p/a';
+
+async function start() {
+  const server = new Server();
+  const { environment } = server.clock;
+  const options = { ...environment, soon: queueMicrotask, scanner: false as const };
+  const storeOf = (shard: number) =>
+    Object.assign(new MemoryStore(server.tables, environment.now), { shards: 2, owns: (one: number) => one === shard });
+  const [store, ownerStore] = [storeOf(1), storeOf(0)];
+  // Only the last store on the tables may commit.
+  store.commit = (...args) => ownerStore.commit(...args);
+  const owner = await EngineQueue.start(ownerStore, options, silentLogger);
+  const peer = await EngineQueue.start(store, options, silentLogger);
+  onTestFinished(async () => void (await Promise.all([owner.stop(), peer.stop()])));
+  const readPage = store.readPage.bind(store);
+  let pages = 0;
+  store.readPage = (table, ...rest) => {
+    pages += Number(table === 'prefix');
+    return readPage(table, ...rest);
+  };
+  /** Lets ten seconds pass. Returns the pages that the peer has read, and whether it has paused the topic. */
+  const refresh = async () => {
+    pages = 0;
+    await server.pass(10_000);
+    return { pages, isPaused: (await peer.configure(TOPIC, {})).settings.paused };
+  };
+  return { server, owner, peer, ownerStore, refresh };
+}
+
+test('a server reads the settings of all prefixes only after a change', async () => {
+  const { owner, refresh } = await start();
+  expect(await refresh()).toEqual({ pages: 0, isPaused: false });
+  await owner.pause('p/*');
+  expect(await refresh()).toEqual({ pages: 1, isPaused: true });
+  expect(await refresh()).toEqual({ pages: 0, isPaused: true });
+});
+
+test('a server finds a row that reaches the tables after the version', async () => {
+  const { ownerStore, refresh } = await start();
+  const insert = (row: Partial<PrefixRow>) =>
+    ownerStore.commit([put('prefix', null, { ...FREE_SLOT, slot: 1, version: 1, ...row })], []);
+  await insert(PREFIXES_VERSION);
+  await refresh();
+  await insert({ prefix: 'p/*', settings: '{"paused":true}' });
+  expect(await refresh()).toEqual({ pages: 1, isPaused: true });
+});
+
+const PAUSED = { ...FREE_SLOT, slot: 1, version: 1, incarnation: 1, prefix: 'p/*', settings: '{"paused":true}' };
+const prefixesIn = async (store: MemoryStore) =>
+  (await store.readPage('prefix', PREFIXES_VERSION, 100)).map(({ prefix }) => prefix);
+
+test('Q10: a tenant can configure any number of prefixes in turn, also across restarts', async () => {
+  const smallHeap = { topicBytes: 256 * 1024 };
+  const server = await started(smallHeap);
+  for (let job = 0; job < 30; job++) {
+    await server.queue.checkPrefixQuota(`a/${job}/*`, ['a/']);
+    await server.queue.configure(`a/${job}/*`, { paused: true, ...(job % 2 === 0 && { ordered: true }) });
+    await server.queue.configure(`a/${job}/*`, { paused: false, unset: ['ordered'] });
+    if (job % 3 === 0) await server.queue.stop().then(() => server.start(smallHeap));
+    await server.pass(KNOBS.emptyPrefixMs);
+  }
+  expect(await prefixesIn(server.store)).toEqual(['']);
+});
+
+test('a prefix keeps its slot if it has new settings, or has freed message ids', async () => {
+  const server = await started();
+  for (const prefix of ['a/*', 'b/*', 'c/*']) await server.queue.resume(prefix);
+  await server.queue.pause('a/*');
+  await server.queue.purge('b/*', { forget: true });
+  await server.pass(KNOBS.emptyPrefixMs);
+  expect(await prefixesIn(server.store)).toEqual(['a/*', 'b/*', '']);
+});
+
+test('a prefix keeps its slot until all shards have finished its walk', async () => {
+  const { server, owner, peer, ownerStore } = await start();
+  await peer.stop();
+  await owner.configure('p/*', { ordered: true });
+  await owner.configure('p/*', { unset: ['ordered'] });
+  await server.pass(3 * KNOBS.emptyPrefixMs);
+  expect(await prefixesIn(ownerStore)).toEqual(['p/*']);
+});
+
+test('a server that has missed a resume ends the pause when the slot is reused', async () => {
+  const { peer } = await start();
+  await peer.applyPrefix(PAUSED);
+  await peer.enqueue(TOPIC, { payload: 1 });
+  await peer.applyPrefix({ ...PAUSED, version: 4, incarnation: 4, prefix: 'q/*' });
+  expect(await peer.lease()).toHaveLength(1);
+});
+
+test("late rows of a prefix's former slot do not change its settings", async () => {
+  const { peer, refresh } = await start();
+  await peer.applyPrefix({ ...PAUSED, slot: 2, incarnation: 4 });
+  await peer.applyPrefix({ ...PAUSED, version: 2, settings: '{}' });
+  await peer.applyPrefix({ ...FREE_SLOT, slot: 1, version: 3 });
+  expect(await refresh()).toMatchObject({ isPaused: true });
+});
+
+test('a new owner builds on the last change of its predecessor, which it has not read yet', async () => {
+  const { owner, ownerStore } = await start();
+  const count = { ...FREE_SLOT, ...PREFIXES_VERSION, version: 1 };
+  await ownerStore.commit([put('prefix', null, PAUSED), put('prefix', null, count)], []);
+  await owner.pause('q/*');
+  expect((await owner.configure('p/*', { weight: 2 })).settings).toMatchObject({ paused: true, weight: 2 });
+  expect(await prefixesIn(ownerStore)).toEqual(['p/*', 'q/*']);
+});
