@@ -88,6 +88,8 @@ export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1
  * with prefixes.
  */
 export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
+/** The turns of the event loop from a request to its answer: one each to decide, to commit and to answer. */
+export const TURNS_OF_A_CALL = 3;
 /** How keys share the time of a server. See `http/overload/key-scheduler.ts`. */
 export const KEY_TIME = {
   /** The time slice of each key in one round of the scheduler. */
@@ -106,6 +108,8 @@ export const KEY_TIME = {
   refusalDelayMs: 1_000,
   /** The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key. */
   bytesPerMs: 100_000,
+  /** The maximum number of tasks in one lease while another tenant is active. It takes about `freeMs`. */
+  leaseTasks: 200,
   /** A lane of a key starts no call while it has this many bytes uncommitted. Each task adds `taskBytes` for its rows. */
   windowBytes: 256 * 1024,
   taskBytes: 256,

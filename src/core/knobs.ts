@@ -14,6 +14,8 @@ export const KNOBS = {
   // ── The engine
   /** The maximum number of rows that one step of long work changes. */
   stepRows: 200,
+  /** The maximum number of steps that start in one turn of the event loop. */
+  stepsPerSlice: 200,
   /** The maximum number of tasks to read ahead in a log. The loader reads fewer if the cache is short of room. */
   readAheadTasks: 200,
   /** Once the cache is half full, it keeps only this many never-leased tasks after each scan cursor. */
@@ -39,6 +41,8 @@ export const KNOBS = {
   scannerPageRows: 200,
   /** The number of topics that one step loads through an index. */
   indexPageTopics: 200,
+  /** The number of prefixes whose reads from a remote store begin in one step. A lease call can name 8,000. */
+  prefixesPerStep: 64,
   /** When a lease call finds too few ready topics, the feeder may add this many parked topics for each of its feeds. */
   admittedTopics: 20,
   /** The maximum number of selections for which the feeder keeps its place in memory. */
@@ -194,6 +198,8 @@ export const KNOBS = {
   pageRows: 100,
   /** The page size for scans of a whole table. */
   scanRows: 250,
+  /** The number of deleted rows that a list passes in one read. Cassandra warns above 1,000 tombstones. */
+  skippedRows: 1_000,
   /** The maximum number of keys in one read. */
   readKeys: 100,
   /** The maximum number of topics in one read of checkpoints. */

@@ -38,6 +38,7 @@ import type { Repairs, Suspect } from './scanner-messages.ts';
 import { LeaseIndex } from './scheduling/lease-index.ts';
 import { Retention } from './scheduling/retention.ts';
 import { type Listeners, Scheduler } from './scheduling/scheduler.ts';
+import { StepScheduler } from './scheduling/step-scheduler.ts';
 import { TimerQueue } from './scheduling/timer-queue.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import { ContentWriteAhead } from './state/content-write-ahead.ts';
@@ -60,6 +61,8 @@ const MAX_DECISION_BYTES = 128 * 1024 * 1024;
  * How long no lease runs out after an outage of the store or a failover. Workers use this time to extend their leases.
  */
 const LEASE_GRACE_MS = 10_000;
+/** How long the engine serves woken lease calls before one commit. The others get the next commit (Q10). */
+const SERVE_WAITERS_MS = 2;
 const DEFAULT_SPARE_TOPICS = 10_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
@@ -108,6 +111,7 @@ export class Engine {
   readonly scheduler: Scheduler;
   readonly loader: Loader;
   readonly commits: GroupCommit;
+  readonly steps: StepScheduler;
   readonly topicScan: TopicScan;
   readonly queryCache: QueryCache;
   readonly writeAhead: ContentWriteAhead;
@@ -143,6 +147,7 @@ export class Engine {
     const timed = timedStore(store, this.measures, env.monotonic);
     this.store = timed;
     this.env = env;
+    this.steps = new StepScheduler(env);
     this.walkPrefixes = on.walksDue;
     this.backOff = (error) => {
       on.readFailed(error);
@@ -166,6 +171,7 @@ export class Engine {
     this.loader = new Loader({
       store: timed,
       state,
+      steps: this.steps,
       owns: this.owns,
       onLoaded: derived.onLoaded.bind(derived),
       yieldToEventLoop: () => env.yieldToEventLoop?.() ?? null,
@@ -180,7 +186,7 @@ export class Engine {
     this.timerReader = new TimerReader(this, on.shardsDue);
     this.feeder = new Feeder(this, on.readFailed);
     this.memory = new MemoryBudget(residents, this.schedules);
-    this.topicScan = new TopicScan(state, this.scheduler, env);
+    this.topicScan = new TopicScan(state, this.scheduler, this.steps, env);
     this.queryCache = new QueryCache(env.monotonic);
     this.writeAhead = new ContentWriteAhead(store);
   }
@@ -192,12 +198,14 @@ export class Engine {
    * @param needsCommit says whether an answer must wait for a commit. It may return false if no client will see the
    * answer. It has an effect only on a remote store
    * @param maxBytes the maximum bytes of large rows to load
+   * @param afterLoad delays each further run of the decision
    * @throws DecisionTooLargeError, the errors of `decide`, and those of `Store.read` and `Store.commit`
    */
   async execute<A>(
     decide: () => A,
     needsCommit: (answer: A) => boolean = () => true,
     maxBytes = MAX_DECISION_BYTES,
+    afterLoad?: () => Promise<void>,
   ): Promise<A> {
     const { state, commits, loader } = this;
     let unpin: (() => void) | null = null;
@@ -252,6 +260,7 @@ export class Engine {
         }
         // SQLite answers synchronously, so a long chain of reads would block the event loop.
         if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
+        if (afterLoad !== undefined) await afterLoad();
         checkClock?.();
       }
     } catch (error) {
@@ -300,35 +309,39 @@ export class Engine {
   }
 
   /**
-   * Like `execute`, for one step of long work. It first yields to a busy event loop, so that client calls go first
-   * (Q10).
+   * Like `execute`, for one step of long work on a topic. It waits for its turn in the step scheduler (Q10). A remote
+   * store answers in a later turn of the event loop, so there the step waits again after each load.
    */
-  async step<A>(decide: () => A, maxBytes?: number): Promise<A> {
-    for (let turn = this.env.yieldToEventLoop?.(); turn; turn = this.env.yieldToEventLoop?.()) await turn;
-    return this.execute(decide, undefined, maxBytes);
+  async step<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {
+    await this.steps.turn(topic);
+    return this.execute(decide, undefined, maxBytes, this.commits.isRemote ? () => this.steps.resume() : undefined);
   }
 
   /**
    * Like `step`, for work that the next owner resumes. So a stopping queue need not wait for the end of that work.
    * @throws QueueError `shutting-down`
    */
-  async resumableStep<A>(decide: () => A, maxBytes?: number): Promise<A> {
+  async resumableStep<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {
     if (this.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
-    return this.step(decide, maxBytes);
+    return this.step(topic, decide, maxBytes);
   }
 
   /**
    * Like `resumableStep`, for a decision that ends up to `count` tasks. It tries fewer while the decision is too large. The
    * size is not known before, because the end of a small task can release a large one that it holds (`debounce`).
    */
-  shrinkingStep<A>(count: number, decide: (count: number) => A): Promise<A> {
-    return withShrinking(count, (fewer, maxBytes) => this.resumableStep(() => decide(fewer), maxBytes));
+  shrinkingStep<A>(topic: string, count: number, decide: (count: number) => A): Promise<A> {
+    return withShrinking(count, (fewer, maxBytes) => this.resumableStep(topic, () => decide(fewer), maxBytes));
   }
 
   /** Decides on all items, with as many `shrinkingStep`s as that takes. */
-  async inShrinkingSteps<I>(items: readonly I[], decide: (some: readonly I[]) => unknown): Promise<void> {
+  async inShrinkingSteps<I>(
+    topic: string,
+    items: readonly I[],
+    decide: (some: readonly I[]) => unknown,
+  ): Promise<void> {
     for (let [from, size] = [0, items.length]; from < items.length; from += size) {
-      size = await this.shrinkingStep(size, (count) => {
+      size = await this.shrinkingStep(topic, size, (count) => {
         decide(items.slice(from, from + count));
         return count;
       });
@@ -392,7 +405,8 @@ export class Engine {
 
   #beforeSend(): void {
     const { waiters } = this.scheduler;
-    waiters.serve(() => this.commits.isFull);
+    const until = this.env.monotonic() + SERVE_WAITERS_MS;
+    waiters.serve(() => this.commits.isFull || this.env.monotonic() > until);
     this.indexEntries.update();
     // Waiting calls are served only before a commit, so another commit follows if woken calls are left. Either `serve`
     // ran out of budget, or the index update woke them. That commit is sent at once, before other calls can fill it.

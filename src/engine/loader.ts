@@ -17,6 +17,7 @@ import {
   type Table,
   type TaskRow,
 } from '../storage/tables.ts';
+import type { StepScheduler } from './scheduling/step-scheduler.ts';
 import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
 import type { KeysRequest, LoadRequest, RangeRequest, SizedContentKey } from './state/cache-miss.ts';
 import { areCursorsInOrder } from './state/invariants.ts';
@@ -59,6 +60,7 @@ export interface LoadedOpenTasks {
 interface LoaderContext extends Pick<Environment, 'yieldToEventLoop'> {
   readonly store: Store;
   readonly state: State;
+  readonly steps: StepScheduler;
   owns(table: Table, key: object): boolean;
   /** Runs when a topic has become resident. @param open the topic's open tasks by tier */
   onLoaded(topic: Topic, open: ReadonlyMap<number, LoadedOpenTasks | undefined>): void;
@@ -314,7 +316,7 @@ export class Loader {
    * @returns a function that gives the row of a prefix that is not resident. Null: it has none
    */
   async #readPrefixes(names: readonly string[]): Promise<(key: KeyOf<'prefixCount'>) => PrefixCountRow | null> {
-    const { store, state } = this.#context;
+    const { state } = this.#context;
     const idOf = ({ shard, prefix }: KeyOf<'prefixCount'>): string => `${shard}/${prefix}`;
     const resident = new Map<string, Prefix>();
     const absent = new Map<string, KeyOf<'prefixCount'>>();
@@ -323,11 +325,23 @@ export class Loader {
       if (prefix === undefined) absent.set(idOf(key), key);
       else resident.set(idOf(key), prefix);
     }
-    const rows = absent.size === 0 ? [] : await store.read('prefixCount', [...absent.values()]);
+    const rows = absent.size === 0 ? [] : await this.#readInSteps([...absent.values()]);
     const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
     // A prefix that was resident when the read began was not read from the store, and may have been evicted since. Its
     // old object is still current: had its sums changed, the cache pin would have kept it resident.
     return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
+  }
+
+  /** Reads the rows of prefixes. A remote store needs a request for each, so there this is long work (Q10). */
+  async #readInSteps(keys: readonly KeyOf<'prefixCount'>[]): Promise<readonly (PrefixCountRow | null)[]> {
+    const { store, steps } = this.#context;
+    const size = store.shards > 1 ? KNOBS.prefixesPerStep : keys.length;
+    const rows: (PrefixCountRow | null)[] = [];
+    while (rows.length < keys.length) {
+      if (rows.length > 0) await steps.turn(keys[rows.length]!.prefix);
+      rows.push(...(await store.read('prefixCount', keys.slice(rows.length, rows.length + size))));
+    }
+    return rows;
   }
 
   /**

@@ -28,7 +28,6 @@ import { FencedError, NO_FILE, type Store, StoreDamagedError } from '../storage/
 import type { PrefixRow } from '../storage/tables.ts';
 import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
-import { setScheduleTimers } from './commands/cron-schedules.ts';
 import { enqueue } from './commands/enqueue.ts';
 import { enqueueMany } from './commands/enqueue-many.ts';
 import { leaseOrWait, untilReady } from './commands/long-poll.ts';
@@ -127,7 +126,7 @@ export class EngineQueue extends QueueBase implements Queue {
     this.#engine.queryCache.clear();
     this.#services.timerReader.add(behind.map(String));
     this.#services.prefixWalker.add(this.#engine.state.prefixes.revised);
-    if (shards.includes(0)) await setScheduleTimers(this.#engine);
+    if (shards.includes(0)) this.#services.scheduleLoader.add(['0']);
   }
 
   /**

@@ -13,6 +13,21 @@ test('a page stops at the end of its range, and walks no deleted rows beyond it'
   const reads = vi.spyOn(data, 'readRange');
   expect(await store.readPage('apiKey', { id: 'a/' }, 10, ({ id }) => !id.startsWith('a/'))).toEqual([]);
   expect(reads).toHaveBeenCalledOnce();
-  await store.readPage('apiKey', { id: 'a/' }, 10);
-  expect(reads.mock.calls.length).toBeGreaterThan(40);
+});
+
+test('a page passes thousands of deleted rows in a few reads, and misses no row between them', async () => {
+  const { store, data } = await memoryKeyspace();
+  const keys = Array.from({ length: 3_000 }, (_, index) => ({ id: `${1_000 + index}`, version: 1, value: '{}' }));
+  const live = [11, 500, 501, 2_999].map((index) => keys[index]!);
+  await store.commit(
+    keys.map((row) => ({
+      table: 'apiKey',
+      ...(live.includes(row) ? { before: null, after: row } : { before: row, after: null }),
+    })),
+    [],
+  );
+  await store.scan('apiKey', null, 1);
+  const reads = vi.spyOn(data, 'readRange');
+  expect(await store.readPage('apiKey', null, 10)).toEqual(live);
+  expect(reads.mock.calls.length).toBeLessThan(20);
 });

@@ -1,7 +1,8 @@
 /** The key scheduler shares the event loop among API keys (Q10). */
+import { setImmediate } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import type { ApiKey } from '../../src/core/api-key.ts';
-import { KEY_TIME } from '../../src/core/bounds.ts';
+import { KEY_TIME, TURNS_OF_A_CALL } from '../../src/core/bounds.ts';
 import { Accounts } from '../../src/http/overload/key-accounts.ts';
 import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
 
@@ -36,6 +37,15 @@ it('alternates between keys, however many calls one of them has queued', async (
   const flood = Array.from({ length: 10 }, () => evil.call('evil', slice));
   await Promise.all([...flood, good.call('good', slice), good.call('good', slice)]);
   expect(begun.slice(0, 5)).toEqual(['evil', 'good', 'evil', 'good', 'evil']);
+});
+
+it("lets another tenant's call finish between two slices of a key with a backlog", async () => {
+  const { begun, evil, good } = setUp();
+  const flood = Array.from({ length: 3 }, () => evil.call('evil', { workMs: KEY_TIME.sliceMs }));
+  await good.call('good');
+  for (let turn = 0; turn < TURNS_OF_A_CALL; turn++) await setImmediate();
+  expect(begun).toEqual(['evil', 'good']);
+  await Promise.all(flood);
 });
 
 it('runs the urgent calls of a key first', async () => {

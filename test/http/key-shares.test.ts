@@ -150,3 +150,11 @@ it.each([
   events.emit('finish');
   await eventually(async () => (await call('GET', '/v1/topics', { headers: evil })).status === 200);
 });
+
+it('a lease of a tenant has fewer tasks while another tenant is active', async () => {
+  const { queue, evil, good } = await start({});
+  await queue.enqueue('evil/t', new Array(1_000).fill({ payload: 1 }));
+  expect((await evil.call('/v1/leases', { max: 500 })).json.tasks).toHaveLength(500);
+  await good.call('/v1/leases', {});
+  expect((await evil.call('/v1/leases', { max: 500 })).json.tasks).toHaveLength(KEY_TIME.leaseTasks);
+});

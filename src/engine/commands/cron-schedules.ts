@@ -207,11 +207,13 @@ function enqueueFirings(engine: Engine, row: ScheduleRow, times: readonly number
   });
 }
 
-/** Sets a timer for the next firing of each schedule. */
+/** Sets a timer for the next firing of each schedule. A service does this, so that a failover need not wait for it. */
 export async function setScheduleTimers(engine: Engine): Promise<void> {
   for await (const page of pagesOf(engine.store, 'schedule')) {
     const now = engine.env.now();
     for (const row of page) setTimer(engine, isAhead(row, now) ? { ...row, nextAt: now } : row);
+    await engine.steps.turn('');
+    if (engine.scheduler.waiters.isStopped || !engine.owns('schedule', {})) return;
   }
 }
 

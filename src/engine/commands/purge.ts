@@ -107,14 +107,18 @@ function cancelEarlier({ state, env }: Engine, tasks: readonly AnyTask[]): void 
 
 async function cancelReady(engine: Engine, log: Log): Promise<void> {
   for (const places of stepsOf(log))
-    await engine.inShrinkingSteps(places, (some) => cancelEarlier(engine, engine.state.all('task', some)));
+    await engine.inShrinkingSteps(log.topic.name, places, (some) =>
+      cancelEarlier(engine, engine.state.all('task', some)),
+    );
 }
 
 async function cancelDelayed(engine: Engine, log: Log): Promise<void> {
   let from: KeyOf<'delayed'> | null = { topic: log.topic.name, dueAt: log.wakeAt ?? 0, uid: '' };
   while (from !== null && log.delayed > 0) {
     const page = await engine.loader.readDelayedKeys(log, from);
-    await engine.inShrinkingSteps(page.keys, (some) => cancelEarlier(engine, engine.state.all('delayed', some)));
+    await engine.inShrinkingSteps(log.topic.name, page.keys, (some) =>
+      cancelEarlier(engine, engine.state.all('delayed', some)),
+    );
     from = page.next;
   }
 }

@@ -7,6 +7,7 @@ import type { Environment } from '../../api/environment.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Scheduler } from '../scheduling/scheduler.ts';
+import type { StepScheduler } from '../scheduling/step-scheduler.ts';
 import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
@@ -21,14 +22,11 @@ const TOPICS_PER_BUSY_MS = 250;
 /** How long a read may examine rows without a pause. */
 export const ROWS_SLICE_MS = 5;
 
-interface EventLoop extends Pick<Environment, 'monotonic'> {
-  soon(call: () => void): void;
-}
-
 export class TopicScan {
   readonly #state: State;
   readonly #scheduler: Scheduler;
-  readonly #env: EventLoop;
+  readonly #steps: StepScheduler;
+  readonly #env: Pick<Environment, 'monotonic'>;
   /** When the oldest ready task became ready, as of the last scan. Null: no task was ready. */
   #readySince: number | null = null;
   /** The promise of the latest `pause` call. Each pause waits for the previous one. */
@@ -36,7 +34,8 @@ export class TopicScan {
   /** The number of running calls of `reschedule`. */
   #reschedules = 0;
 
-  constructor(state: State, scheduler: Scheduler, env: EventLoop) {
+  constructor(state: State, scheduler: Scheduler, steps: StepScheduler, env: Pick<Environment, 'monotonic'>) {
+    this.#steps = steps;
     this.#state = state;
     this.#scheduler = scheduler;
     this.#env = env;
@@ -86,15 +85,15 @@ export class TopicScan {
   }
 
   /**
-   * Yields between two steps of a long read. Only one paused read resumes in each turn of the event loop. So concurrent
+   * Yields between two steps of a long read. Only one paused read resumes in each slice of the step scheduler. So concurrent
    * long reads delay other calls no more than a single read does.
    * @returns how long other work ran during this pause, in milliseconds
    */
   pause(): Promise<number> {
-    const { soon, monotonic } = this.#env;
+    const { monotonic } = this.#env;
     const pause = this.#lastPause.then(async () => {
       const pausedAt = monotonic();
-      await new Promise<void>((resolve) => soon(resolve));
+      await this.#steps.turn('');
       return monotonic() - pausedAt;
     });
     this.#lastPause = pause;

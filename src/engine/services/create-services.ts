@@ -3,7 +3,7 @@
 import { RECORD_RUNS_MS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { fire } from '../commands/cron-schedules.ts';
+import { fire, setScheduleTimers } from '../commands/cron-schedules.ts';
 import { refreshPrefixes } from '../commands/prefix-settings.ts';
 import { finishPurge } from '../commands/purge.ts';
 import type { Engine } from '../engine.ts';
@@ -86,6 +86,7 @@ export function createServices(context: ServiceContext) {
     timerReader: new KeyedJob({ action: 'read the timers in the store', concurrency: 8, step: readTimers }, env, warn),
     prefixWalker: new KeyedJob({ action: 'apply the settings of a prefix', concurrency: 2, step: walk }, env, warn),
     prefixCleaner: new KeyedJob({ action: 'release an empty prefix', concurrency: 20, step: clean }, env, warn),
+    scheduleLoader: perSchedule('read the schedules', 1, setScheduleTimers),
     scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);

@@ -40,7 +40,7 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
   const from = cursor !== null && cursor.dueAt < run.nextAt ? cursor : first;
   run.nextAt = Number.POSITIVE_INFINITY;
   const page = await loader.readDelayedKeys(log, from);
-  return engine.step(() => {
+  return engine.step(topic, () => {
     if (state.topics.get(topic) !== log.topic) return null;
     const now = env.now();
     const left = state.all('delayed', page.keys);

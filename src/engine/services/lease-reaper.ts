@@ -25,7 +25,7 @@ export async function reapLeases(engine: Engine, name: string): Promise<void> {
   for (const log of topic.logs.toSorted(byOrder)) {
     const ids = log.open?.due(now) ?? [];
     for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
-      await engine.inShrinkingSteps(step, (some) => {
+      await engine.inShrinkingSteps(name, step, (some) => {
         if (state.topics.get(name) !== topic) return;
         const open = some.filter((id) => log.open?.has(id));
         forAll(open, (id) => {

@@ -168,10 +168,16 @@ export class Rescuer {
       advanceCursors(state, log);
       scheduler.retention.mark(log, env.now());
     };
-    if (!(await engine.step(isStuck))) return [];
+    if (!(await engine.step(topic.name, isStuck))) return [];
     const what = `the completion cursor of tier ${tier}`;
     return [
-      { kind: 'completionCursors', topic: topic.name, what, evidence: [log, id], repair: () => engine.step(advance) },
+      {
+        kind: 'completionCursors',
+        topic: topic.name,
+        what,
+        evidence: [log, id],
+        repair: () => engine.step(topic.name, advance),
+      },
     ];
   }
 
@@ -189,9 +195,11 @@ export class Rescuer {
       state.edit(log).wakeAt = key.dueAt;
       state.undo.afterDecision(() => scheduler.addDelayed(log.topic, key.dueAt));
     };
-    if (!(await engine.step(hidingLog).catch(ignoreDamage))) return [];
+    if (!(await engine.step(key.topic, hidingLog).catch(ignoreDamage))) return [];
     const what = 'the due time of delayed tasks';
-    return [{ kind: 'timers', topic: key.topic, what, evidence: [key.uid], repair: () => engine.step(reveal) }];
+    return [
+      { kind: 'timers', topic: key.topic, what, evidence: [key.uid], repair: () => engine.step(key.topic, reveal) },
+    ];
   }
 
   /** Finds open tasks whose deadline the lease reaper has missed. The repair re-enqueues them, or ends expired ones. */
@@ -216,9 +224,9 @@ export class Rescuer {
     const symptoms: Symptom[] = [];
     for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
       if (leaseReaper.has(topic.name) || !isOverdue(engine.leaseGraceUntil, env.now())) break;
-      for (const { id, version } of await engine.step(() => rowsOf(step).filter(isStalled))) {
+      for (const { id, version } of await engine.step(topic.name, () => rowsOf(step).filter(isStalled))) {
         const repair = async (): Promise<void> => {
-          await engine.step(() => rowsOf([id]).map((row) => handleDeadline(engine, log, row, env.now())));
+          await engine.step(topic.name, () => rowsOf([id]).map((row) => handleDeadline(engine, log, row, env.now())));
           leaseReaper.add([topic.name]);
         };
         symptoms.push({

@@ -21,18 +21,18 @@ export async function expireTasks(engine: Engine, name: string): Promise<void> {
   if (topic === undefined) return;
   for (const log of topic.logs) {
     if (log.wakeAt === null || log.wakeAt > env.now() || log.scanCursor >= log.nextId) continue;
-    const expiries = log.expiries ?? (await engine.resumableStep(() => markAllBlocksDue(engine, log)));
+    const expiries = log.expiries ?? (await engine.resumableStep(name, () => markAllBlocksDue(engine, log)));
     const isCurrent = (): boolean => state.topics.get(name) === topic && log.expiries === expiries;
     for (const block of expiries.due(env.now())) {
       let progress: Progress | null = { from: block * KNOBS.stepRows, earliest: Number.POSITIVE_INFINITY };
       while (progress !== null) {
         const start: Progress = progress;
-        progress = await engine.shrinkingStep(KNOBS.stepRows, (count) =>
+        progress = await engine.shrinkingStep(name, KNOBS.stepRows, (count) =>
           isCurrent() ? expireStep(engine, log, expiries, block, start, count) : null,
         );
       }
     }
-    await engine.resumableStep(() => {
+    await engine.resumableStep(name, () => {
       if (!isCurrent()) return;
       state.edit(log).wakeAt = expiries.size === 0 ? null : expiries.earliest();
       // Drops the expiry times of a short log to save memory. Rereading its few tasks is cheap.

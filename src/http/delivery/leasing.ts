@@ -9,11 +9,13 @@ import type { TopicQueue } from '../auth/scoped-queue.ts';
 export class Leasing {
   readonly #waits: RouteContext['waits'];
   readonly #budgets: RouteContext['budgets'];
+  readonly #keyScheduler: RouteContext['keyScheduler'];
   readonly #log: RouteContext['log'];
 
-  constructor({ waits, budgets, log }: RouteContext) {
+  constructor({ waits, budgets, keyScheduler, log }: RouteContext) {
     this.#waits = waits;
     this.#budgets = budgets;
+    this.#keyScheduler = keyScheduler;
     this.#log = log;
   }
 
@@ -52,7 +54,8 @@ export class Leasing {
     signal?: AbortSignal,
   ): Promise<readonly LeasedTask[]> {
     const { waitMs, ...withoutWait } = request;
-    const { max = 1 } = request;
+    const { max: wanted = 1 } = request;
+    const max = this.#keyScheduler?.leaseSize(account, wanted) ?? wanted;
     const limit = this.#budgets.limits.tasks;
     const keyLimit = account.key === null ? {} : { key: { id: account.key.id, share: account.share, limit } };
     const reserved = this.#budgets.shareOfLeases(account, max);

@@ -3,6 +3,7 @@
  * the server reads its body, and again before the server parses it.
  *
  * - **Round robin.** In each round of the event loop, each key runs calls for one slice. So a flood delays mostly its own key.
+ *   A call needs several rounds. So a tenant with a backlog skips that many, and another tenant's call meets only one slice.
  * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. After such a stall, the scheduler pauses the
  *   calling key. This applies only to a key with prefixes, and only while another tenant is active.
  * - **Pacing.** During a pause, the server still runs the key's urgent calls and refuses its other calls. Both cost
@@ -14,7 +15,7 @@
  */
 import { setImmediate } from 'node:timers/promises';
 import { mayUse } from '../../core/api-key.ts';
-import { KEY_TIME } from '../../core/bounds.ts';
+import { KEY_TIME, TURNS_OF_A_CALL } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { Account } from './key-accounts.ts';
 
@@ -49,6 +50,8 @@ interface KeyState {
   readonly urgent: Lane;
   readonly normal: Lane;
   lastCallAt: number;
+  /** The number of rounds that the key must still skip. */
+  skips: number;
   /** When the key's penalty for blocking the event loop ends. The key is paused while more than `creditMs` is left. */
   paidAt: number;
 }
@@ -73,7 +76,7 @@ export class KeyScheduler {
    * @returns a function that removes the call, and tells whether it was still queued
    */
   queue(account: Account, call: Call): () => boolean {
-    const key = this.#keys.get(account) ?? { urgent: newLane(), normal: newLane(), lastCallAt: 0, paidAt: 0 };
+    const key = this.#keys.get(account) ?? { urgent: newLane(), normal: newLane(), lastCallAt: 0, skips: 0, paidAt: 0 };
     const { calls } = call.isUrgent ? key.urgent : key.normal;
     key.lastCallAt = performance.now();
     calls.set(call, key.lastCallAt);
@@ -90,6 +93,13 @@ export class KeyScheduler {
    */
   chargeBytes(account: Account, bytes: number, charged = 0): void {
     this.#charge(account, stallOf(bytes / KEY_TIME.bytesPerMs) - stallOf(charged / KEY_TIME.bytesPerMs));
+  }
+
+  /** Lowers the `max` of a lease call while another tenant is active. A long poll leases outside the key's time slices. */
+  leaseSize(account: Account, max: number): number {
+    return max > KEY_TIME.leaseTasks && this.#isOtherTenantActive(account, performance.now())
+      ? KEY_TIME.leaseTasks
+      : max;
   }
 
   #charge(account: Account, stallMs: number): void {
@@ -133,13 +143,18 @@ export class KeyScheduler {
     if (this.#backlogged.size > 0) this.#tick = setTimeout(() => void this.#run(), TICK_MS);
   }
 
-  /** Runs the queued calls of a key for one time slice. Returns whether any call ran. */
+  /** Runs the queued calls of a key for one time slice. Returns false if only time or a commit can let a call start. */
   async #runSlice(account: Account): Promise<boolean> {
     const key = this.#keys.get(account)!;
+    if (key.skips > 0) {
+      key.skips--;
+      return true;
+    }
     const until = performance.now() + (this.#keys.size === 1 ? ALONE_SLICE_MS : KEY_TIME.sliceMs);
     let served = 0;
     while ((served === 0 || performance.now() < until) && (await this.#runNext(account, key))) served++;
     if (key.urgent.calls.size + key.normal.calls.size === 0) this.#backlogged.delete(account);
+    else if (served > 0 && this.#isOtherTenantActive(account, until)) key.skips = TURNS_OF_A_CALL;
     return served > 0;
   }
 

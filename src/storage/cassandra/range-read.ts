@@ -1,6 +1,6 @@
 /** A range read fetches one partition page by page, and merges the pages with the unwritten rows of the row buffer. */
 import type { Table } from '../tables.ts';
-import { compareRows, layoutOf, type Row, rowName, valueIn } from './layout.ts';
+import { compareRows, hasParts, layoutOf, type Row, rowName, valueIn } from './layout.ts';
 import { isWithin } from './pending-writes.ts';
 import type { RowBuffer } from './row-buffer.ts';
 import { checkContent, type TableReader } from './table-reader.ts';
@@ -16,6 +16,7 @@ export class RangeRead {
   readonly #operator: '>=' | '>';
   readonly #from: object | null;
   readonly #stored: Row[] = [];
+  #wasPageEmpty = false;
 
   /** @param from null: from the beginning */
   constructor(reader: TableReader, buffer: RowBuffer, table: Table, operator: '>=' | '>', from: object | null) {
@@ -28,6 +29,8 @@ export class RangeRead {
 
   /** Fetches the next page. It may add no rows, if it holds only placeholders of deleted rows (`table-writer.ts`). */
   async fetch(limit: number): Promise<void> {
+    if (this.#wasPageEmpty && this.last !== null && !hasParts(this.#table))
+      this.last = await this.#reader.skipPlaceholders(this.#table, this.last);
     const operator = this.last === null ? this.#operator : '>';
     const { rows, last } = await this.#reader.range(
       this.#table,
@@ -37,6 +40,7 @@ export class RangeRead {
       limit,
     );
     for (const row of rows) this.#stored.push(row);
+    this.#wasPageEmpty = rows.length === 0;
     this.last = last;
     this.isEnd = last === null;
   }

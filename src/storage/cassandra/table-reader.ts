@@ -82,6 +82,21 @@ export class TableReader {
     }
   }
 
+  /**
+   * Passes the placeholders after a row, in a table without chunks. A page of whole rows must be short, because each may have a payload. This read takes
+   * only the keys, and so passes many more.
+   * @returns the last placeholder that it has passed, or else `after`
+   */
+  async skipPlaceholders(table: Table, after: Row): Promise<Row> {
+    const [wide, key] = [wideTableOf(table), placeOf(table, after)];
+    const range = { table: wide, key, from: Object.values(orderOf(table, after)), isInclusive: false };
+    const page = { columns: [...wide.clustering, 'version'], limit: KNOBS.skippedRows, pageRows: KNOBS.skippedRows };
+    const keys = await this.#reads.run(nameIn(key), () => this.#database.readRange({ ...range, ...page }));
+    const firstLive = keys.findIndex((row) => !isPlaceholder(row));
+    const last = firstLive < 0 ? keys.at(-1) : keys[firstLive - 1];
+    return last === undefined ? after : rowOf(table, { ...key, ...last });
+  }
+
   /** Reads at most `limit` rows after a key, across partitions, in the database's order. */
   async scan(table: Table, after: object | null, limit: number): Promise<readonly Row[]> {
     const rows: Row[] = [];

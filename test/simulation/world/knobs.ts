@@ -88,6 +88,9 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   peerPollMs: [300, 3_000],
   ownerWaitMs: [300, 2_000, 8_000],
   emptyPrefixMs: [1_000, 5_000],
+  stepsPerSlice: [2, 5],
+  skippedRows: [1, 3],
+  prefixesPerStep: [2, 4],
 };
 
 /** The first, and mostly smallest, value of each knob. */

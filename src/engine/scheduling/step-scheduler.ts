@@ -1,0 +1,92 @@
+/**
+ * The step scheduler shares the event loop between long work and ordinary calls (Q10). Each step of a purge, a search or
+ * a service waits here.
+ *
+ *     turns of the event loop:  │ slice of steps │ rest │ rest │ rest │ slice of steps │ …
+ *
+ * - **A slice** starts steps one at a time until its time is up. So a hundred purges delay a call no more than one does.
+ * - **The rest** runs no steps. A call needs several turns from its request to its answer, and so meets only one slice.
+ *   On an idle server, these turns take microseconds.
+ * - **On a busy server**, slices grow and rests end early, so that services keep up with the calls.
+ * - **Tenants take turns**, by the prefixes of their topics.
+ */
+import { TURNS_OF_A_CALL } from '../../core/bounds.ts';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { nextTurn, type Runtime } from '../../core/runtime.ts';
+
+/** The range of a slice's length. Within it, a slice gets half the time that calls took in the rest before. */
+const SLICE_MS = { min: 1, max: 20 };
+
+export class StepScheduler {
+  readonly #env: Pick<Runtime, 'soon' | 'monotonic'>;
+  /** The waiting steps. Each release starts one. */
+  readonly #line = new FairSemaphore(0);
+  readonly #loaded: (() => void)[] = [];
+  #waiting = 0;
+  #isRunning = false;
+
+  constructor(env: Pick<Runtime, 'soon' | 'monotonic'>) {
+    this.#env = env;
+  }
+
+  /** Waits until the next step may run. @param name the topic or prefix that it works for. Empty: no single tenant */
+  turn(name: string): Promise<void> {
+    this.#add();
+    return this.#line.reserve(name, 1)!;
+  }
+
+  /** Like `turn`, for a step that has loaded its rows. It goes before new steps, because it keeps the cache from evicting. */
+  resume(): Promise<void> {
+    this.#add();
+    return new Promise((resolve) => this.#loaded.push(resolve));
+  }
+
+  #add(): void {
+    this.#waiting++;
+    if (!this.#isRunning) void this.#run();
+  }
+
+  #startNext(): void {
+    this.#waiting--;
+    if (this.#loaded.length > 0) this.#loaded.shift()!();
+    else this.#line.release(1);
+  }
+
+  async #run(): Promise<void> {
+    this.#isRunning = true;
+    for (let callsMs = 0; this.#waiting > 0; callsMs = await this.#rest())
+      await this.#slice(Math.min(SLICE_MS.max, Math.max(SLICE_MS.min, callsMs / 2)));
+    this.#isRunning = false;
+  }
+
+  /**
+   * Starts each step in a callback of its own. Node runs all promise callbacks between two of them, so the clock shows
+   * the whole cost of a step, with its reads of SQLite.
+   */
+  #slice(ms: number): Promise<void> {
+    const { soon, monotonic } = this.#env;
+    const count = Math.min(this.#waiting, KNOBS.stepsPerSlice);
+    let [until, left] = [0, count];
+    return new Promise((resolve) => {
+      const startStep = (): void => {
+        if (left === count) until = monotonic() + ms;
+        if (left === count || monotonic() < until) this.#startNext();
+        if (--left === 0) resolve();
+      };
+      for (let index = 0; index < count; index++) soon(startStep);
+    });
+  }
+
+  /** Lets the turns of one call pass. @returns the milliseconds that other work took in them */
+  async #rest(): Promise<number> {
+    const { monotonic } = this.#env;
+    // The slice's own commit falls into these two turns.
+    await nextTurn(this.#env);
+    await nextTurn(this.#env);
+    const begunAt = monotonic();
+    for (let turn = 0; turn < TURNS_OF_A_CALL && monotonic() - begunAt < SLICE_MS.max; turn++)
+      await nextTurn(this.#env);
+    return monotonic() - begunAt;
+  }
+}

@@ -1,0 +1,61 @@
+/** Long work shares the event loop with ordinary calls (Q10). The clock counts work, not real time. */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { expect, test } from 'vitest';
+import { TURNS_OF_A_CALL } from '../../src/core/bounds.ts';
+import { KNOBS } from '../../src/core/knobs.ts';
+import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
+import { started } from './support/server.ts';
+
+function setUp() {
+  const clock = { ms: 0 };
+  const steps = new StepScheduler({ soon: setImmediate, monotonic: () => clock.ms });
+  const done: string[] = [];
+  const step = async (name: string, ms: number, turn = steps.turn(name)) => {
+    await turn;
+    // As after a read of SQLite, the cost follows an `await`.
+    await null;
+    clock.ms += ms;
+    done.push(name);
+  };
+  return { clock, steps, done, step };
+}
+
+test('a call meets at most one costly step, however many wait', async () => {
+  const { done, step } = setUp();
+  for (let index = 0; index < 20; index++) void step(`a/${index}`, 5);
+  for (let before = 0; before < 20; before = done.length) {
+    for (let turn = 0; turn < TURNS_OF_A_CALL; turn++) await nextTurn();
+    expect(done.length - before).toBeLessThanOrEqual(1);
+  }
+});
+
+test('loaded steps go first, and then tenants take turns', async () => {
+  const { steps, done, step } = setUp();
+  await Promise.all([...['a/1', 'a/2', 'b/1'].map((name) => step(name, 5)), step('loaded', 5, steps.resume())]);
+  expect(done).toEqual(['loaded', 'a/1', 'b/1', 'a/2']);
+});
+
+test.each([1, 5, 20])('steps get a tenth of the time or more, if calls take %i ms of each turn', async (callsMs) => {
+  const { clock, done, step } = setUp();
+  for (let index = 0; index < 300; index++) void step('a', 1);
+  for (; done.length < 300; await nextTurn()) clock.ms += callsMs;
+  expect(clock.ms).toBeLessThan(10 * 300);
+});
+
+test('the purge of a prefix cancels one step of tasks in a commit, although it must load them first', async () => {
+  const server = await started();
+  for (let topic = 0; topic < 10; topic++)
+    await server.queue.enqueue(`a/${topic}`, new Array(KNOBS.stepRows).fill({ payload: 1 }));
+  await server.queue.stop();
+  let [ms, largest] = [0, 0];
+  const queue = await server.start({ soon: setImmediate, monotonic: () => ms });
+  const { store } = server;
+  const [read, commit] = [store.read.bind(store), store.commit.bind(store)];
+  store.read = (table, keys) => read(table, keys).finally(() => (ms += keys.length / 50));
+  store.commit = (changes, trimmed) => {
+    largest = Math.max(largest, changes.filter(({ table }) => table === 'task').length);
+    return commit(changes, trimmed);
+  };
+  await queue.purge('a/*');
+  expect(largest).toBe(KNOBS.stepRows);
+});
