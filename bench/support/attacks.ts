@@ -110,6 +110,13 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
     callers: 4,
     call: (evil, index) => evil.call('POST /v1/leases/settle', madeUpAcks(index % 2 ? 1_000 : 200, index)),
   },
+  'tiny-chunks': {
+    callers: 8,
+    call: (evil) => {
+      const head = evil.request(`POST ${TASKS}`).replace('content-length: 0', 'transfer-encoding: chunked');
+      return evil.hold(head + '1\r\n \r\n'.repeat(1_000_000), 2_000);
+    },
+  },
   'far-cursor': { callers: 1, call: (evil) => evil.call(`GET ${TASKS}?order=newest&after=4-999999999999999`) },
   'long-query': { callers: 1, call: (evil) => evil.call(`GET /v1/topics?${'a&'.repeat(7_000)}`) },
   schedules: { callers: 1, call: (evil, index) => evil.call(`PUT /v1/schedules/evil%2F${index}`, schedule) },

@@ -34,3 +34,20 @@ export function withTimeout<T>(
     work.then(resolve, reject).finally(cancel);
   });
 }
+
+/** A rest ends when other work has taken this long in it. So a busy server still gets back to the resting work. */
+const LONGEST_REST_MS = 20;
+const MOST_RESTED_TURNS = 100;
+
+/**
+ * Lets turns of the event loop pass after some work, one for each millisecond of it. Node accepts only one connection in
+ * a turn. If all turns were long, a health check or a peer would wait for seconds behind a burst of connections.
+ * @returns the milliseconds that other work took in these turns
+ */
+export async function restAfter(runtime: Pick<Runtime, 'soon' | 'monotonic'>, workMs: number): Promise<number> {
+  const begunAt = runtime.monotonic();
+  const restedMs = (): number => runtime.monotonic() - begunAt;
+  for (let turn = 1; turn <= Math.min(workMs, MOST_RESTED_TURNS) && restedMs() < LONGEST_REST_MS; turn++)
+    await nextTurn(runtime);
+  return restedMs();
+}

@@ -1,3 +1,4 @@
+import type { IncomingMessage } from 'node:http';
 import type { Server as SecureServer } from 'node:https';
 import Fastify, { type FastifyError, type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify';
 import type { Keyring } from '../api/keys.ts';
@@ -30,6 +31,7 @@ import { admitRequests, skipClosedConnections } from './overload/request-hooks.t
 import { type BudgetLimits, limitsFrom } from './overload/sizing.ts';
 import { SlowReaders } from './overload/slow-readers.ts';
 import { readsJson } from './parsing/body.ts';
+import { BoundedRequest } from './parsing/bounded-request.ts';
 import { parseQuery } from './parsing/query.ts';
 import { validatorCompiler } from './parsing/validation.ts';
 import { backupRoute } from './routes/backup.ts';
@@ -234,6 +236,7 @@ const appOptions = (
   return503OnClosing: false,
   requestTimeout,
   http: {
+    IncomingMessage: BoundedRequest as typeof IncomingMessage,
     requireHostHeader: false,
     headersTimeout,
     requestTimeout,

@@ -1,6 +1,7 @@
 /** The checks on the bytes of a body, before validation sees its fields. */
 import { randomBytes } from 'node:crypto';
-import { brotliCompressSync, constants, deflateSync, gzipSync } from 'node:zlib';
+import { once } from 'node:events';
+import { brotliCompressSync, deflateSync, gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { structureFault } from '../../src/http/parsing/json-checks.ts';
@@ -79,10 +80,6 @@ const REFUSED: readonly (readonly [number, string, Readonly<Record<string, CallO
       'a body far over the limit': { raw: task(`"${'x'.repeat(20 * LIMIT)}"`) },
       'a gzip bomb': { raw: gzipSync(zeros), headers: { 'content-encoding': 'gzip' } },
       'a deflate bomb': { raw: deflateSync(zeros), headers: { 'content-encoding': 'deflate' } },
-      'a brotli bomb': {
-        raw: brotliCompressSync(zeros, { params: { [constants.BROTLI_PARAM_QUALITY]: 1 } }),
-        headers: { 'content-encoding': 'br' },
-      },
     },
   ],
   [
@@ -90,6 +87,7 @@ const REFUSED: readonly (readonly [number, string, Readonly<Record<string, CallO
     'unsupported-encoding',
     {
       'an unknown encoding': { raw: task('1'), headers: { 'content-encoding': 'zstd' } },
+      brotli: { raw: brotliCompressSync(task('1')), headers: { 'content-encoding': 'br' } },
       'two encodings': { raw: task('1'), headers: { 'content-encoding': 'gzip, gzip' } },
       'an encoding named like an object property': { raw: task('1'), headers: { 'content-encoding': 'constructor' } },
     },
@@ -119,7 +117,6 @@ describe('accepted bodies', () => {
     gzip: { raw: gzipSync(task('1')), headers: { 'content-encoding': 'gzip' } },
     GZIP: { raw: gzipSync(task('1')), headers: { 'content-encoding': ' GZIP ' } },
     deflate: { raw: deflateSync(task('1')), headers: { 'content-encoding': 'deflate' } },
-    br: { raw: brotliCompressSync(task('1')), headers: { 'content-encoding': 'br' } },
     identity: { raw: task('1'), headers: { 'content-encoding': 'identity' } },
     'a charset': { raw: task('"é"'), headers: { 'content-type': 'application/json; charset="UTF-8"' } },
     'a byte order mark': { raw: bytes([0xef, 0xbb, 0xbf], task('1')) },
@@ -235,5 +232,45 @@ describe('structureFault', () => {
     ['{"a":1,"b:":2}', 2, 'many'],
   ])('%s with at most %d arrays, objects and fields: %s', (text, parts, fault) => {
     expect(structureFault(Buffer.from(text), 10, parts)).toBe(fault);
+  });
+});
+
+it('Q10: a body with too many values is refused before it is parsed', () => {
+  const list = (items: number) => Buffer.from(`[${'0,'.repeat(items)}0]`);
+  expect([LIMIT / 2, LIMIT].map((items) => structureFault(list(items)))).toEqual([null, 'many']);
+});
+
+it('Q10: the error for a very long name in metadata does not repeat the name', async () => {
+  const answer = await server.post(PATH, { tasks: [{ payload: 1, metadata: { ['~/'.repeat(100_000)]: 1 } }] });
+  expectProblem(answer, 400, 'invalid-input');
+  expect(answer.text.length).toBeLessThan(2_000);
+});
+
+describe('a body in chunks of one byte', () => {
+  const head = (line: string) =>
+    `${line} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n`;
+  const chunked = (text: string) => `${text.replace(/./g, '1\r\n$&\r\n')}0\r\n\r\n`;
+
+  it('arrives unchanged if it is short', async () => {
+    const payload = randomBytes(1_000).toString('hex');
+    const raw = await connectRaw(server.port);
+    raw.socket.write(head(`POST ${tasksPath('chunks')}`) + chunked(task(`"${payload}"`)));
+    await raw.until(/^HTTP\/1.1 201/);
+    raw.socket.destroy();
+    expect(await server.queue.lease({ topics: ['chunks'] })).toMatchObject([{ payload }]);
+  });
+
+  it('Q10: is refused if it is long', async () => {
+    const raw = await connectRaw(server.port);
+    raw.socket.write(head(`POST ${PATH}`) + chunked(task('1').padEnd(5_000)));
+    await raw.until(/^HTTP\/1.1 413.*tiny pieces/s);
+  });
+
+  it('Q10: closes its connection even if no route reads it', async () => {
+    const raw = await connectRaw(server.port);
+    raw.socket.write(head('GET /healthz'));
+    await raw.until(/^HTTP\/1.1 200/);
+    raw.socket.write(chunked(' '.repeat(5_000)));
+    await once(raw.socket, 'close');
   });
 });

@@ -11,9 +11,9 @@ async function start(options: TestServerOptions) {
   const tenant = async (prefix: string) => {
     const { id, key } = await server.newKey({ prefixes: [prefix] });
     const call = (path: string, body: object) => server.post(path, body, { authorization: `Bearer ${key}` });
-    const stay = async (worker: string, returnAfterMs = 60_000) => {
+    const stay = async (worker: string, returnAfterMs = 60_000, padding = '') => {
       const raw = await connectRaw(server.port);
-      const body = JSON.stringify({ worker, returnAfterMs });
+      const body = `{${padding}"worker":"${worker}","returnAfterMs":${returnAfterMs}}`;
       const head = `Host: localhost\r\nAuthorization: Bearer ${key}\r\nContent-Type: application/json`;
       raw.socket.write(`POST /v1/leases/presence HTTP/1.1\r\n${head}\r\nContent-Length: ${body.length}\r\n\r\n${body}`);
       await raw.until(/^HTTP/);
@@ -157,4 +157,10 @@ it('a lease of a tenant has fewer tasks while another tenant is active', async (
   expect((await evil.call('/v1/leases', { max: 500 })).json.tasks).toHaveLength(500);
   await good.call('/v1/leases', {});
   expect((await evil.call('/v1/leases', { max: 500 })).json.tasks).toHaveLength(KEY_TIME.leaseTasks);
+});
+
+it('one open request cannot hold a whole pool of memory, however large its body seems when parsed', async () => {
+  const { evil, good } = await start({ budgets: { memoryBytes: 8 * 1024 * 1024 } });
+  await evil.stay('w', 60_000, `"worker":"${'['.repeat(100_000)}",`);
+  expect((await good.call('/v1/leases', {})).status).toBe(200);
 });

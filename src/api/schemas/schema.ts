@@ -2,6 +2,7 @@
  * A schema is a plain JSON Schema object that also carries a TypeScript type. The server validates and serializes with it, and
  * the OpenAPI document and the public types come from it. The builders need no package, so the client can load schemas too.
  */
+import { METADATA_BYTES } from '../../core/bounds.ts';
 
 export type JsonValue = null | boolean | number | string | readonly JsonValue[] | { readonly [key: string]: JsonValue };
 /** Any JSON value, or bytes. */
@@ -80,6 +81,8 @@ export const Time = builder<number>({
 /** An object whose values are strings. */
 export const Strings = builder<Readonly<Record<string, string>>>({
   type: 'object',
+  // Ajv checks the names first. To report a wrong value it escapes the name, which takes seconds for megabytes.
+  propertyNames: { type: 'string', maxLength: METADATA_BYTES },
   additionalProperties: { type: 'string' },
 });
 

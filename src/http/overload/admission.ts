@@ -134,7 +134,7 @@ export class Admission {
   /** Reserves the memory that parsing adds to the body. It never makes a body too large. @throws QueueError `busy` */
   parses(bytes: number): void {
     if (bytes <= FREE_PARSING_BYTES) return;
-    const more = Math.min(bytes, this.#pool.limit - this.#bodyBytes);
+    const more = this.#budgets.withinShare(this.#account, this.#pool, bytes, this.#bodyBytes);
     this.#reserveForBody(more);
     this.#parsingBytes = more;
     this.#releaseIfOver();
@@ -184,7 +184,7 @@ export class Admission {
     if (names <= WATCHED.free) return;
     const { input } = this.#budgets;
     const own = this.#pool === input ? this.#bodyBytes + this.#parsingBytes : 0;
-    const bytes = Math.min(names * WATCHED.bytes, input.limit - own);
+    const bytes = this.#budgets.withinShare(this.#account, input, names * WATCHED.bytes, own);
     this.#checkShare('input', bytes, own);
     this.#budgets.takeBytes(input, bytes);
     this.#account.add('input', bytes);

@@ -167,6 +167,16 @@ export class Budgets {
 
   // ── memory ────────────────────────────────────────────────────────────────────────────────────────────────────
 
+  /**
+   * Caps an estimate of memory at the share that a key has of an empty pool. `fitsShare` lets a key's only request pass,
+   * so without this cap, one request could hold the whole pool for as long as it stays open (Q10).
+   * @param own how much of the pool the request has reserved already
+   */
+  withinShare({ share }: Account, pool: MemoryPool, bytes: number, own: number): number {
+    const limit = pool === this.rest && share < 1 ? pool.limit * ANSWERS_OF_REST : pool.limit;
+    return Math.max(0, Math.min(bytes, Math.floor(share * limit) - own));
+  }
+
   /** Reserves memory for a request. @throws QueueError `body-too-large` if it can never fit; `busy` */
   takeBytes(pool: MemoryPool, bytes: number, known = 0): void {
     if (known + bytes > pool.limit) {

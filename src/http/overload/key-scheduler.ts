@@ -13,10 +13,11 @@
  *   tenant is active, a key with prefixes waits for its commits once they exceed a window of bytes. Each lane has its own
  *   window, so enqueues never hold back the calls that keep leases alive.
  */
-import { setImmediate } from 'node:timers/promises';
+
 import { mayUse } from '../../core/api-key.ts';
 import { KEY_TIME, TURNS_OF_A_CALL } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { nextTurn, restAfter } from '../../core/runtime.ts';
 import type { Account } from './key-accounts.ts';
 
 /** How often the scheduler checks the calls of keys that are paused, or have a full window. */
@@ -25,6 +26,7 @@ const TICK_MS = 10;
 const ACTIVE_MS = 10_000;
 /** The length of a time slice while only one key is active. Longer slices put more calls into each commit. */
 const ALONE_SLICE_MS = 20;
+const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };
 
 interface Call {
   /** Whether the call keeps leases alive. An urgent call runs first, and even while its key is paused. */
@@ -134,10 +136,12 @@ export class KeyScheduler {
     this.#isRunning = true;
     clearTimeout(this.#tick);
     for (let hasServed = true; hasServed && this.#backlogged.size > 0; ) {
-      await setImmediate();
+      await nextTurn(EVENT_LOOP);
       this.#sweep();
       hasServed = false;
+      const begunAt = performance.now();
       for (const account of [...this.#backlogged]) hasServed = (await this.#runSlice(account)) || hasServed;
+      await restAfter(EVENT_LOOP, stallOf(performance.now() - begunAt));
     }
     this.#isRunning = false;
     if (this.#backlogged.size > 0) this.#tick = setTimeout(() => void this.#run(), TICK_MS);

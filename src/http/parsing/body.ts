@@ -9,7 +9,7 @@ import zlib from 'node:zlib';
 import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
 import { parsingBytes } from '../../core/json.ts';
-import { losesDigits, MAX_DEPTH, MAX_PARTS, structureFault } from './json-checks.ts';
+import { losesDigits, MAX_DEPTH, MAX_ITEMS, MAX_PARTS, structureFault } from './json-checks.ts';
 
 /** A body may decompress to this size regardless of its compression ratio. */
 const FREE_BYTES = 1024 * 1024;
@@ -77,7 +77,7 @@ function refusalOfBytes(bytes: Buffer): QueueError | null {
   return fault === 'many' ? new QueueError('body-too-large', TOO_MANY) : null;
 }
 
-const TOO_MANY = `The body has more than ${MAX_PARTS.toLocaleString('en-US')} arrays, objects and fields; send fewer tasks in one call`;
+const TOO_MANY = `The body has more than ${MAX_PARTS.toLocaleString('en-US')} arrays, objects and fields, or more than ${MAX_ITEMS.toLocaleString('en-US')} values; send fewer tasks in one call`;
 
 /**
  * Matches numbers that JSON.parse may read as Infinity, which JSON.stringify writes as null. The lookbehind keeps the search
@@ -108,7 +108,7 @@ function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | nul
   const encoding = raw.headers['content-encoding']?.trim().toLowerCase() ?? 'identity';
   const newDecompressor = DECOMPRESSORS.get(encoding);
   if (newDecompressor === undefined) {
-    const detail = `The server does not read the Content-Encoding ${encoding}; send gzip, deflate, br, or none`;
+    const detail = `The server does not read the Content-Encoding ${encoding}; send gzip, deflate, or none`;
     done(new QueueError('unsupported-encoding', detail));
     return;
   }
@@ -164,13 +164,15 @@ function collect(
   if (source !== raw) raw.on('error', fail);
 }
 
-type Decompressor = zlib.Gunzip | zlib.Inflate | zlib.BrotliDecompress;
+type Decompressor = zlib.Gunzip | zlib.Inflate;
 
-/** A decompressor factory for each Content-Encoding. Null means that the body is not compressed. */
+/**
+ * A decompressor factory for each Content-Encoding. Null means that the body is not compressed. Brotli is absent,
+ * because a body of 26 bytes can make its decoder fill a window of 16 MiB.
+ */
 const DECOMPRESSORS: ReadonlyMap<string, (() => Decompressor) | null> = new Map([
   ['identity', null],
   ['gzip', () => zlib.createGunzip()],
   ['x-gzip', () => zlib.createGunzip()],
   ['deflate', () => zlib.createInflate()],
-  ['br', () => zlib.createBrotliDecompress()],
 ]);

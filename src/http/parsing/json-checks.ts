@@ -11,6 +11,8 @@ export const MAX_DEPTH = 128;
  * each. Any JSON payload of up to 256 KiB stays below this limit. To avoid the limit, send a larger payload as bytes.
  */
 export const MAX_PARTS = 150_000;
+/** The maximum number of items in all arrays and objects of a body. Any JSON of up to 1 MiB stays below this limit. */
+export const MAX_ITEMS = 600_000;
 
 /** Within this many bytes, a plain loop finds the closing quote of a string faster than `indexOf`. */
 const SHORT = 64;
@@ -33,12 +35,13 @@ function endOfString(bytes: Uint8Array, from: number): number {
   }
 }
 
-/** Checks JSON text against the limits on nesting (`deep`) and on arrays, objects and fields (`many`). Null: both hold. */
+/** Checks JSON text against the limits on nesting (`deep`) and on parts and items (`many`). Null: both hold. */
 export function structureFault(bytes: Uint8Array, maxDepth = MAX_DEPTH, maxParts = MAX_PARTS): 'deep' | 'many' | null {
   // Each level and each part takes at least two bytes, so a short text cannot exceed a limit.
   if (bytes.length < 2 * Math.min(maxDepth, maxParts)) return null;
   let depth = 0;
   let parts = 0;
+  let items = 0;
   for (let i = 0; i < bytes.length; i++) {
     const byte = bytes[i];
     if (byte === 0x22) {
@@ -48,8 +51,9 @@ export function structureFault(bytes: Uint8Array, maxDepth = MAX_DEPTH, maxParts
       if (++depth > maxDepth) return 'deep';
     } else if (byte === 0x5d || byte === 0x7d) depth--;
     else if (byte === 0x3a) parts++;
+    else if (byte === 0x2c) items++;
   }
-  return parts > maxParts ? 'many' : null;
+  return parts > maxParts || items > MAX_ITEMS ? 'many' : null;
 }
 
 /** Whether JSON text has an integer that a 64-bit float would round: JavaScript reads 9007199254740993 as 9007199254740992. */
@@ -61,7 +65,8 @@ export function losesDigits(bytes: Buffer): boolean {
     } else if (isDigit(byte)) {
       const from = i;
       while (isDigit(bytes[i + 1])) i++;
-      if (i - from < 15) continue;
+      // A float holds each integer below 9 × 10^15, such as a time in microseconds.
+      if (i - from < 15 || (i - from === 15 && byte < 0x39)) continue;
       const next = bytes[i + 1];
       // Checks only integers. Rounding is acceptable for a number with a decimal point or an exponent.
       const isInteger = next !== 0x2e && next !== 0x45 && next !== 0x65 && bytes[from - 1] !== 0x2e;

@@ -9,6 +9,8 @@ import { isBadQuery } from './query.ts';
 const MAX_ISSUES = 20;
 /** If the input has this many values or more, the answer lists only the first validation error. */
 const LISTED_VALUES = 2_000;
+/** This many characters of a field's name count as one more value. */
+const NAME_CHARACTERS = 32;
 
 const BAD_QUERY =
   'query: it is not valid percent-encoded UTF-8; for example: "after=caf%C3%A9" for "café", "%25" for "%"';
@@ -104,12 +106,18 @@ function readBoolean(query: Record<string, unknown>, name: string): void {
   if (query[name] === 'true' || query[name] === 'false') query[name] = query[name] === 'true';
 }
 
-/** Counts the values in a JSON value, including nested ones. Stops at `limit`. */
+/**
+ * Counts the values in a JSON value, including nested ones. Stops at `limit`. A long name counts as several values,
+ * because the path of an error repeats it.
+ */
 function countValues(value: unknown, limit: number): number {
   if (typeof value !== 'object' || value === null) return 1;
+  // `for…in` would first make a string of each index.
+  if (Array.isArray(value) && value.length >= limit) return limit;
   let count = 1;
   for (const key in value) {
-    count += countValues((value as Record<string, unknown>)[key], limit - count);
+    count +=
+      Math.floor(key.length / NAME_CHARACTERS) + countValues((value as Record<string, unknown>)[key], limit - count);
     if (count >= limit) break;
   }
   return count;

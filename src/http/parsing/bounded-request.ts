@@ -1,0 +1,59 @@
+/**
+ * A bounded request limits the pieces in which its body arrives (Q10). Node makes a Buffer for each HTTP chunk and each
+ * TCP read. So a body in pieces of one byte would take 200 times its size in memory, and seconds to read or discard.
+ */
+import { IncomingMessage } from 'node:http';
+import { QueueError } from '../../core/errors.ts';
+import { lastAnswer } from '../errors/lingering-close.ts';
+
+/** A body may have `free` pieces, and one more for each `bytes`. That is less than the smallest usual TCP segment. */
+const PIECES = { free: 4_096, bytes: 512 };
+/** After this many pieces, the request joins small ones in groups of the same number. */
+const JOINED_PIECES = 64;
+
+const TOO_MANY_PIECES = lastAnswer(
+  new QueueError(
+    'body-too-large',
+    `The body comes in more than ${PIECES.free} tiny pieces; send it at once, or in chunks of at least ${PIECES.bytes} bytes`,
+  ),
+);
+
+export class BoundedRequest extends IncomingMessage {
+  readonly #unjoined: Buffer[] = [];
+  #pieces = 0;
+  #bytes = 0;
+
+  /** Node's parser calls this with each piece of the body, and with null at its end. */
+  override push(piece: Buffer | null): boolean {
+    if (this.#hasTooManyPieces) return false;
+    if (piece === null) {
+      if (this.#unjoined.length > 0) this.#pushJoined();
+      return super.push(null);
+    }
+    this.#pieces++;
+    this.#bytes += piece.length;
+    if (this.#hasTooManyPieces) {
+      // A lingering close would have to parse the remaining pieces.
+      if (this.socket.writable) this.socket.write(TOO_MANY_PIECES);
+      this.socket.destroy();
+      return false;
+    }
+    if (this.#pieces <= JOINED_PIECES) return super.push(piece);
+    this.#unjoined.push(piece);
+    return (piece.length < PIECES.bytes && this.#unjoined.length < JOINED_PIECES) || this.#pushJoined();
+  }
+
+  /** Replaces the private method by which Node discards an unread body, because that method bypasses `push`. */
+  _dump(): void {
+    this.removeAllListeners('data').resume();
+  }
+
+  get #hasTooManyPieces(): boolean {
+    return this.#pieces > PIECES.free + this.#bytes / PIECES.bytes;
+  }
+
+  #pushJoined(): boolean {
+    const pieces = this.#unjoined.splice(0);
+    return super.push(pieces.length === 1 ? pieces[0] : Buffer.concat(pieces));
+  }
+}
