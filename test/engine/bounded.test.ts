@@ -270,3 +270,15 @@ test('a timer fires soon after the machine wakes from a suspend', () => {
   vi.advanceTimersByTime(1_000);
   expect(onDue).toHaveBeenCalledWith(['a']);
 });
+
+test('duplicates from new producers add no receipts to a full store', async () => {
+  const server = await started();
+  const { queue } = server;
+  const tasks = [{ topic: 't', payload: 1, messageId: 'm' }];
+  await queue.enqueueMany(tasks);
+  server.store.isFull = () => true;
+  expect(await queue.enqueueMany(tasks, { producer: { id: 'a-new-producer', sequence: 0 } })).toMatchObject([
+    { deduplicated: true },
+  ]);
+  expect(await server.store.scan('producer', null, 1)).toEqual([]);
+});

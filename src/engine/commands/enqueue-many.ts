@@ -83,7 +83,7 @@ export async function enqueueMany(
       if (hasNoRoom(answer.result)) fullTopics.add(item.topic);
       return answer;
     });
-    for (const receipt of receipts.values()) receipt.save();
+    for (const receipt of receipts.values()) receipt.save(isStoreFull ?? false);
     return answers.slice(earlier.length);
   });
   for (const [at, { index }] of items.entries()) results[index] = answers[at]!.result;

@@ -147,10 +147,10 @@ export class Receipt {
   }
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
-  save(): void {
-    // Refusals alone create no receipt, so that they cannot fill the store (Q10). A duplicate does: its retry can come
-    // after the dedup window.
-    if (!this.#hasNewEntries || (this.#row === null && !this.#hasAccepted)) return;
+  save(isStoreFull: boolean): void {
+    // Refusals alone create no receipt, so that they cannot fill the store (Q10). A duplicate does while the store
+    // has room, because its retry can come after the dedup window.
+    if (!this.#hasNewEntries || (this.#row === null && (isStoreFull || !this.#hasAccepted))) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {
       ...this.#key,

@@ -131,7 +131,8 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
       // `ttlS: 0` makes the row last only as long as its cell. Otherwise it would remain after a marker has expired.
       return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
-      if (bucketOf(topic as string, KNOBS.deletionsPerMarker) > 0)
+      // The time is part of the hash, so that no tenant can choose names that leave no marker.
+      if (bucketOf(`${time}${topic}`, KNOBS.deletionsPerMarker) > 0)
         return { kind: 'delete', table: ACTIVE, key: cells, time };
       return { kind: 'put', table: ACTIVE, cells: { ...cells, listedAt: MARKER }, time, ttlS: GRACE_S };
     case 'timer':
