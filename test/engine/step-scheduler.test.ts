@@ -59,3 +59,11 @@ test('the purge of a prefix cancels one step of tasks in a commit, although it m
   await queue.purge('a/*');
   expect(largest).toBe(KNOBS.stepRows);
 });
+
+test('a long step is followed by many short turns, in each of which Node can accept a connection', async () => {
+  const { done, step } = setUp();
+  const both = Promise.all([step('a', 40), step('b', 40)]);
+  for (let turn = 0; turn < 40; turn++) await nextTurn();
+  expect(done).toEqual(['a']);
+  await both;
+});

@@ -20,7 +20,7 @@ const SLICE = { min: 50, max: 5_000 };
  */
 const TOPICS_PER_BUSY_MS = 250;
 /** How long a read may examine rows without a pause. */
-export const ROWS_SLICE_MS = 5;
+export const ROWS_SLICE_MS = 2;
 
 export class TopicScan {
   readonly #state: State;

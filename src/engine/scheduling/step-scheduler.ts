@@ -13,7 +13,7 @@
 import { TURNS_OF_A_CALL } from '../../core/bounds.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { nextTurn, type Runtime } from '../../core/runtime.ts';
+import { nextTurn, type Runtime, restAfter } from '../../core/runtime.ts';
 
 /** The range of a slice's length. Within it, a slice gets half the time that calls took in the rest before. */
 const SLICE_MS = { min: 1, max: 20 };
@@ -55,8 +55,15 @@ export class StepScheduler {
 
   async #run(): Promise<void> {
     this.#isRunning = true;
-    for (let callsMs = 0; this.#waiting > 0; callsMs = await this.#rest())
+    const env = this.#env;
+    for (let callsMs = 0; this.#waiting > 0; ) {
+      const begunAt = env.monotonic();
       await this.#slice(Math.min(SLICE_MS.max, Math.max(SLICE_MS.min, callsMs / 2)));
+      // The slice's commit and its answers fall into these two turns.
+      await nextTurn(env);
+      await nextTurn(env);
+      callsMs = await restAfter(env, Math.max(TURNS_OF_A_CALL, env.monotonic() - begunAt));
+    }
     this.#isRunning = false;
   }
 
@@ -76,17 +83,5 @@ export class StepScheduler {
       };
       for (let index = 0; index < count; index++) soon(startStep);
     });
-  }
-
-  /** Lets the turns of one call pass. @returns the milliseconds that other work took in them */
-  async #rest(): Promise<number> {
-    const { monotonic } = this.#env;
-    // The slice's own commit falls into these two turns.
-    await nextTurn(this.#env);
-    await nextTurn(this.#env);
-    const begunAt = monotonic();
-    for (let turn = 0; turn < TURNS_OF_A_CALL && monotonic() - begunAt < SLICE_MS.max; turn++)
-      await nextTurn(this.#env);
-    return monotonic() - begunAt;
   }
 }

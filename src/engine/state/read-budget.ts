@@ -49,16 +49,17 @@ export async function withReserved<T>(
 
 export interface Decoder {
   readonly loader: { readonly budget: ReadBudget };
+  readonly steps: { turn(topic: string): Promise<void> };
   readonly env: { soon(call: () => void): void };
 }
 
 /**
  * Builds an answer while it holds this many bytes of a pool. It releases them in the next turn of the event loop, when the
- * server has serialized the answer.
+ * server has serialized the answer. A large answer is a step of long work.
  * @param bytes the `decodedBytes` of the answer's tasks
  */
 export async function withDecoding<T>(
-  { loader, env }: Decoder,
+  { loader, steps, env }: Decoder,
   topic: string,
   bytes: number,
   build: () => T | Promise<T>,
@@ -66,6 +67,7 @@ export async function withDecoding<T>(
 ): Promise<T> {
   const release = bytes <= KNOBS.smallContentBytes ? null : await reserve(pool, topic, bytes);
   try {
+    if (bytes >= KNOBS.stepBytes / 4) await steps.turn(topic);
     return await build();
   } finally {
     if (release !== null) env.soon(release);

@@ -139,12 +139,12 @@ function isHeld({ state, leases }: Reader, { task }: Grant): boolean {
 
 /** Reads one payload at a time, so that other calls run in between. */
 async function withLargePayloads(engine: Reader, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {
-  const { store, env } = engine;
+  const { store, env, steps } = engine;
   const tasks: LeasedTask[] = [];
   for (const grant of grants) {
     const { topic, uid, payload } = grant.row;
     if (isContentRef(payload)) {
-      await env.yieldToEventLoop?.();
+      if (env.yieldToEventLoop?.()) await steps.turn(topic);
       const [content] = await store.read('content', [sized({ topic, uid, name: 'payload' }, payload)]);
       if (content != null) tasks.push(withParsed(grant, content.value));
       else if (isHeld(engine, grant)) throw missing('payload', topic);
