@@ -2,7 +2,7 @@
  * The entry point of a pool's threads and processes. It reports a handler's error as a nack, because a cloned error
  * loses its class and code.
  */
-import { isMainThread, Worker } from 'node:worker_threads';
+import { parentPort, Worker } from 'node:worker_threads';
 import { isError, type Nack, nackOf } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
 import { textOfError } from '../core/errors.ts';
@@ -35,25 +35,21 @@ export type Reply =
   | { readonly nack: Nack; readonly isLoaded: boolean };
 
 /**
- * Kills this process when its parent has died. The watchdog runs in its own thread, because the handler may block the
- * event loop for ever.
+ * Kills this process and its group when the parent has died. It runs in its own thread, because the handler may block
+ * the event loop for ever.
  */
-const WATCHDOG = `setInterval(() => process.ppid === ${process.ppid} || process.kill(process.pid, 'SIGKILL'), 500)`;
+const WATCHDOG = `const { parent, group } = require('node:worker_threads').workerData;
+setInterval(() => process.ppid === parent || process.kill(group, 'SIGKILL'), 500)`;
 
-if (isMainThread) {
-  // Ignores these signals, which Ctrl-C and systemd send to the whole process group. The parent first drains its tasks,
-  // and then ends this process.
+if (parentPort === null) {
+  const group = process.platform === 'win32' ? process.pid : -process.pid;
+  // Ignores these signals, which systemd sends to all processes of a service. The parent first drains its tasks, and
+  // then ends this process.
   for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => {});
-  new Worker(WATCHDOG, { eval: true, execArgv: [] }).unref();
+  new Worker(WATCHDOG, { eval: true, execArgv: [], workerData: { parent: Number(process.argv[2]), group } });
+  process.on('message', async (request: Request) => process.send!({ ebbmark: await runTask(request) }));
 } else {
-  const { exit } = process;
-  // Makes `process.exit` throw. The pool would not notice the thread's exit, and would wait for its reply for ever.
-  process.exit = (code) => {
-    // Lets Node's own `exit` after an uncaught exception pass. The pool detects that exit, and a throw here would abort
-    // the whole process.
-    if (Reflect.get(process, '_exiting') === true) exit(code);
-    throw new Error(`The handler called process.exit(${code ?? ''})`);
-  };
+  parentPort.on('message', async (request: Request) => parentPort!.postMessage({ ebbmark: await runTask(request) }));
 }
 
 function replyWith(result: unknown): Reply {
@@ -65,7 +61,7 @@ function replyWith(result: unknown): Reply {
   }
 }
 
-export default async function runTask({ url, task }: Request): Promise<Reply> {
+async function runTask({ url, task }: Request): Promise<Reply> {
   let isLoaded = false;
   try {
     const { default: exported } = await import(url);

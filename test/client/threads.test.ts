@@ -54,12 +54,12 @@ it.each(['thread', 'process'] as const)('a handler in a %s fails alone, and a ti
   expect(client.health()).toMatchObject({ hung: 0 });
 });
 
-it('a thread in a native call counts as hung until the call returns', async () => {
+it('a thread in a native call frees its slot, and counts as hung until the call returns', async () => {
   const { connect, queue } = await startWorld('in process');
   const [path, fifo] = [join(tempDir(), 'handler.mjs'), join(tempDir(), 'fifo')];
   spawnSync('mkfifo', [fifo]);
   writeFileSync(path, 'import fs from "node:fs"; export default ({ payload }) => void fs.readFileSync(payload)');
-  const handler = isolated(path, { size: 1 });
+  const handler = isolated(path, { runtime: 'thread', size: 1 });
   onTestFinished(() => handler.close());
   const client = connect({ onError: () => {} });
   void client.subscriber('t').run(handler);
@@ -68,8 +68,36 @@ it('a thread in a native call counts as hung until the call returns', async () =
   const writer = await open(fifo, 'w');
   await queue.cancel('t', id!);
   await vi.waitFor(() => expect(client.health()).toMatchObject({ healthy: false, hung: 1 }), 20_000);
+  const next = await queue.enqueue('t', { payload: path });
+  expect(await queue.task('t', next.id!, { waitMs: 60_000 })).toMatchObject({ state: 'done' });
   await writer.close();
   await vi.waitFor(() => expect(client.health()).toMatchObject({ healthy: true, hung: 0 }), 20_000);
+});
+
+it('by default, an abort ends a native call, and the program that the handler has started', async () => {
+  const [path, fifo] = [join(tempDir(), 'handler.mjs'), join(tempDir(), 'fifo')];
+  spawnSync('mkfifo', [fifo]);
+  writeFileSync(path, `import c from 'node:child_process'; export default () => c.execSync('sleep 60 > ${fifo}')`);
+  const handler = isolated(path, { size: 1 });
+  onTestFinished(() => handler.close());
+  const attempt = new AbortController();
+  const running = handler({ signal: attempt.signal } as Task);
+  const reader = await open(fifo, 'r');
+  onTestFinished(() => reader.close());
+  attempt.abort();
+  await expect(running).rejects.toThrow('SIGKILL');
+  // The read ends when no process has the other end open.
+  expect(await reader.readFile('utf8')).toBe('');
+});
+
+it('tasks beyond the size of the pool wait for their turn, unless they are aborted', async () => {
+  const handler = isolated(HANDLER, { runtime: 'thread', size: 1 });
+  onTestFinished(() => handler.close());
+  const attempt = new AbortController();
+  const [first, aborted, last] = [{}, { signal: attempt.signal }, {}].map((task) => handler(task as Task));
+  attempt.abort(new Error('cancelled'));
+  await expect(aborted).rejects.toThrow('cancelled');
+  expect(await last).toEqual(await first);
 });
 
 it('a module that failed to load once is loaded again for the next task', async () => {
