@@ -258,6 +258,7 @@ const LEASE_FIELDS: ReadonlySet<string> = new Set<keyof LeaseRequest>([
   'waitMs',
   'leaseMs',
   'worker',
+  'runsSuspect',
   'key',
   'precedesWait',
   'signal',

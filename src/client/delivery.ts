@@ -56,6 +56,8 @@ export class Delivery implements Task, LeaseListener {
   readonly enqueuedAt: number;
   /** The time-out of the task or its topic. */
   readonly maxRunMs: number | null;
+  /** How many earlier attempts ended without a report (`suspects.ts`). */
+  readonly lapses: number;
   readonly #lease: ActiveLease;
   readonly #host: DeliveryHost;
   /**
@@ -93,6 +95,7 @@ export class Delivery implements Task, LeaseListener {
     this.progress = leased.progress;
     this.enqueuedAt = leased.enqueuedAt;
     this.maxRunMs = leased.maxRunMs ?? null;
+    this.lapses = leased.lapses ?? 0;
     this.#payload = leased.payload;
     this.#host = host;
     this.#lease = new ActiveLease(host.leases, this, leased);

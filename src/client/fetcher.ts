@@ -19,7 +19,7 @@ import { topicsAwaitedByDrains } from './handler-scope.ts';
 import { PrefetchEstimator } from './prefetch-estimator.ts';
 import { PrefetchWindow } from './prefetch-window.ts';
 import type { SubscriberSettings } from './subscriber-options.ts';
-import { admitSuspect } from './suspects.ts';
+import { admitSuspect, runsSuspect } from './suspects.ts';
 
 /** If a long poll returns no tasks within this time, the fetcher pauses before the next one. That prevents a busy loop. */
 const MIN_POLL_MS = 100;
@@ -219,7 +219,7 @@ export class Fetcher {
   #deliver(tasks: readonly LeasedTask[]): readonly Delivery[] {
     return tasks
       .map((task) => this.#host.deliver(task))
-      .filter((delivery, index) => !tasks[index]!.suspect || admitSuspect(delivery, this.#settings.request.leaseMs));
+      .filter((delivery) => delivery.lapses === 0 || admitSuspect(delivery, this.#settings.request.leaseMs));
   }
 
   #cancelTakersIfStopped(): void {
@@ -279,7 +279,8 @@ export class Fetcher {
 
   async #send(demand: Demand, signal: AbortSignal): Promise<readonly LeasedTask[]> {
     const { backend } = this.#context;
-    const tasks = await backend.lease({ ...this.#settings.request, ...demand, signal });
+    const request = { ...this.#settings.request, ...demand, ...(runsSuspect() && { runsSuspect: true }), signal };
+    const tasks = await backend.lease(request);
     if (!this.#host.closing.aborted || tasks.length === 0) return tasks;
     // The subscriber closed during the call. If this release fails, the tasks return when their leases expire.
     await backend.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});

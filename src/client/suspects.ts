@@ -1,5 +1,5 @@
 /**
- * A suspect is a task whose workers have died while they had it (`LeasedTask.suspect`). It may have caused the crashes,
+ * A suspect is a task whose worker has died while it had the task (`LeasedTask.lapses`). It may have caused the crash,
  * or only have run beside the task that did. Each suspect gets a head start on the next one of its process, so that a
  * further crash does not use up an attempt of the others. The head start is bounded (Q5), because a suspect may run for
  * ever, or wait for the result of another one.
@@ -19,6 +19,13 @@ const LAST_HEAD_START_MS = 3_600_000;
 const admitted = new Map<Delivery, number>();
 const snoozes = new Set<Promise<void>>();
 
+/** Whether a suspect of this process may still have a head start. It forgets all others. */
+export function runsSuspect(): boolean {
+  for (const [suspect, at] of admitted)
+    if (suspect.hasEnded || performance.now() - at >= LAST_HEAD_START_MS) admitted.delete(suspect);
+  return admitted.size > 0;
+}
+
 /**
  * Admits a suspect, or snoozes it during the head start of another. It must not wait here, because a crash caused by the
  * other suspect would cost it an attempt too.
@@ -26,10 +33,12 @@ const snoozes = new Set<Promise<void>>();
  */
 export function admitSuspect(delivery: Delivery, leaseMs: number): boolean {
   const now = performance.now();
-  const headStartMs = (other: Delivery): number =>
-    other.isLastAttempt || delivery.isLastAttempt ? LAST_HEAD_START_MS : Math.min(leaseMs, HEAD_START_MS);
-  for (const other of admitted.keys()) if (other.hasEnded) admitted.delete(other);
-  if ([...admitted].every(([other, at]) => now - at >= headStartMs(other))) {
+  const headStartMs = (other: Delivery): number => {
+    if (other.isLastAttempt || delivery.isLastAttempt) return LAST_HEAD_START_MS;
+    // One lapse proves little, because a worker that dies loses all of its leases.
+    return other.lapses > 1 && delivery.lapses > 1 ? Math.min(leaseMs, HEAD_START_MS) : 0;
+  };
+  if (!runsSuspect() || [...admitted].every(([other, at]) => now - at >= headStartMs(other))) {
     admitted.set(delivery, now);
     return true;
   }

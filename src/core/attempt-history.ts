@@ -78,14 +78,13 @@ function withinSize(attempts: readonly PastAttempt[]): string {
   return `[${texts.join()}]`;
 }
 
-/**
- * Whether a task may be crashing its workers: its last two attempts lapsed (their leases ran out). A single lapse
- * proves little, because a worker that dies loses all of its leases. But it is enough if the task has only one attempt
- * left.
- */
-export function isSuspect(history: string | null, isLastAttempt: boolean): boolean {
-  if (history === null || !history.includes('"lapsed"')) return false;
-  const failures = parseHistory(history).filter(({ outcome }) => outcome !== 'released');
-  const needed = isLastAttempt ? 1 : 2;
-  return failures.length >= needed && failures.slice(-needed).every(({ outcome }) => outcome === 'lapsed');
+/** Ends the reason of a time-out that the server has enforced. A live worker reports its time-outs itself. */
+export const UNREPORTED = ', without a report of its worker';
+
+/** Counts the attempts whose lease ran out without a report, as it does when a worker dies. */
+export function lapsesOf(history: string | null): number {
+  if (history === null || !(history.includes('"lapsed"') || history.includes(UNREPORTED))) return 0;
+  return parseHistory(history).filter(
+    ({ outcome, reason }) => outcome === 'lapsed' || (outcome === 'timed-out' && reason?.endsWith(UNREPORTED)),
+  ).length;
 }

@@ -1,7 +1,8 @@
 /** How a subscriber's attempts end, and what they leave behind. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { once } from 'node:events';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
+import { HttpQueue } from '../../src/client/http-queue.ts';
 import {
   AttemptEndedError,
   HandlerHungError,
@@ -12,7 +13,7 @@ import {
 } from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import type { Queue } from '../../src/index.ts';
-import { eventually } from '../http/support/server.ts';
+import { eventually, serverForTest } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
 import { onBoth, startTapped, startWorld, untilState } from './support/queue.ts';
 
@@ -141,9 +142,9 @@ onBoth('attempts count failures only', (start) => {
   });
 });
 
-it('suspects run one at a time, and the others are back in the queue before one starts', async () => {
+it.each([2, 3])('a suspect on its last attempt never runs beside a suspect that has %d', async (maxAttempts) => {
   const { connect, queue } = await startWorld('in process');
-  await queue.enqueue('t', tasksOf(2, { maxAttempts: 2 }));
+  await queue.enqueue('t', [...tasksOf(1, { maxAttempts }), ...tasksOf(1, { maxAttempts: 2 })]);
   await queue.lease({ max: 2, worker: 'crashed' });
   await queue.endLeases('crashed');
   await eventually(async () => (await queue.topic('t')).counts.ready === 2);
@@ -152,6 +153,30 @@ it('suspects run one at a time, and the others are back in the queue before one 
   void connect().subscriber('t').run(handler, { concurrency: 2 });
   await queue.drained('t');
   expect(seen).toEqual(Array(2).fill([2, 1]));
+});
+
+it('tasks with one lapse run together, and the server keeps last attempts of suspects away from them', async () => {
+  const { queue, url } = await serverForTest();
+  await queue.enqueue('t', [...tasksOf(2, { priority: 9 }), ...tasksOf(1, { maxAttempts: 2 })]);
+  await queue.lease({ max: 3, worker: 'crashed' });
+  await queue.endLeases('crashed');
+  await eventually(async () => (await queue.topic('t')).counts.ready === 3);
+  const remote = new HttpQueue(url);
+  onTestFinished(() => remote.close());
+  const answers: number[] = [];
+  const { client } = await startTapped(() => ({
+    watchLeases: (request) => remote.watchLeases(request),
+    lease: async (request) => {
+      const tasks = await remote.lease({ ...request, max: 1 });
+      answers.push(tasks.length);
+      return tasks;
+    },
+  }));
+  void client.subscriber('t').run(aborted, { concurrency: 3 });
+  await eventually(() => answers.length >= 3);
+  expect(answers.slice(0, 3)).toEqual([1, 1, 0]);
+  expect(client.health().running).toBe(2);
+  await eventually(async () => (await queue.topic('t')).counts.delayed === 1);
 });
 
 it('a suspect that waits for another one delays it only by its head start', async () => {

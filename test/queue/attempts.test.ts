@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import type { LeasedTask, Queue } from '../../src/api/queue.ts';
 import { ATTEMPT_ERROR } from '../../src/core/bounds.ts';
-import { leasesOf, tasksOf, testQueue } from '../support/queue.ts';
+import { leasesOf, testQueue } from '../support/queue.ts';
 import { tempDir } from '../support/temp.ts';
 
 const HOUR_MS = 3_600_000;
@@ -20,7 +20,7 @@ describe.each([
     ['cancelled', (queue, { id }) => queue.cancel('t', id, { reason: 'spam' }), {}],
     ['purged', (queue) => queue.purge('t'), {}],
     ['aborted', (queue, { id }) => queue.endAttempt('t', id), {}],
-    ['timed-out', (_queue, _task, advance) => advance(5_100), { maxRunMs: 5_000 }],
+    ['timed-out', (_queue, _task, advance) => advance(5_600), { maxRunMs: 5_000 }],
     ['lease-lost', (_queue, _task, advance) => advance(30_100), { maxRunMs: 50_000 }],
   ])('%s', async (cause, end, limit) => {
     const { queue, env } = await testQueue();
@@ -57,11 +57,11 @@ test("a task's time-out overrides the topic's, and the retry waits for its back-
   await queue.configure('t', { maxRunMs: 1_000, backoffMs: 60_000 });
   const { id } = await queue.enqueue('t', { payload: 1, maxRunMs: 9_000 });
   expect(await leaseOne(queue)).toMatchObject({ maxRunMs: 9_000, leaseUntil: env.now() + 9_000 });
-  await env.advance(9_100);
+  await env.advance(9_600);
   expect(await queue.task('t', id!)).toMatchObject({
     state: 'delayed',
     maxRunMs: 9_000,
-    attempts: [{ outcome: 'timed-out', reason: 'timed out after 9000 ms' }],
+    attempts: [{ outcome: 'timed-out', reason: 'timed out after 9000 ms, without a report of its worker' }],
   });
 });
 
@@ -118,21 +118,21 @@ test.each([60_000, 2 * HOUR_MS])('a snooze of %d ms uses no attempt, and survive
   expect(await leaseOne(queue)).toMatchObject({ attempt: 1, maxAttempts: 1 });
 });
 
-test('a task is a suspect after two lapses in a row, or after one if the last attempt follows', async () => {
+test.each([{}, { maxRunMs: 5_000 }])('a lease counts the attempts that ended without a report: %o', async (limit) => {
   const { queue, env } = await testQueue();
-  await queue.enqueue('t', [...tasksOf(1), { payload: 1, maxAttempts: 2 }]);
-  const suspects = (tasks: readonly LeasedTask[]) =>
-    tasks.filter(({ suspect }) => suspect).map(({ payload }) => payload);
-  expect(suspects(await queue.lease({ max: 2 }))).toEqual([]);
-  await env.advance(31_000);
-  expect(suspects(await queue.lease({ max: 2 }))).toEqual([1]);
-  await env.advance(31_000);
+  await queue.configure('t', { backoffMs: 0, ...limit });
+  await queue.enqueue('t', { payload: 1 });
+  const { leaseId } = await leaseOne(queue);
+  await env.advance(5_400);
+  await queue.settle({ nack: [{ leaseId, timedOut: true }] });
+  for (const lapses of [undefined, 1]) {
+    expect((await leaseOne(queue)).lapses).toBe(lapses);
+    await env.advance(31_000);
+  }
   expect(await queue.lease({ ahead: 1 })).toEqual([]);
   await queue.settle({ release: leasesOf(await queue.lease()) });
-  const third = await leaseOne(queue);
-  expect(suspects([third])).toEqual([0]);
-  await queue.settle({ nack: [{ leaseId: third.leaseId, delayMs: 0 }] });
-  expect(suspects([await leaseOne(queue)])).toEqual([]);
+  await queue.settle({ nack: leasesOf(await queue.lease()) });
+  expect(await leaseOne(queue)).toMatchObject({ attempt: 5, lapses: 2 });
 });
 
 test('each attempt keeps its error, within bounds', async () => {

@@ -319,3 +319,20 @@ def test_a_suspect_delays_the_next_one_of_its_process_only_by_its_head_start(
         monkeypatch.setattr(f"ebbmark._leasing.{bound}", 0)
         assert second.result().attempt == first.attempt == 3
         assert not first.signal.aborted
+
+
+def test_a_suspect_on_its_last_attempt_waits_for_a_task_with_one_lapse(client: Client, server: Server, topic: str) -> None:
+    client.configure(topic, backoff=0, max_run=0.1)
+    client.publisher().publish(topic, "guilty", max_attempts=3, priority=9)
+    neighbour = client.publisher().publish(topic, "neighbour", max_attempts=2)
+    server.call("POST", "/v1/leases", {"topics": [topic], "max": 2})
+    eventually(lambda: client.topic(topic).counts.ready == 2)
+    client.configure(topic, max_run=3600)
+    subscriber = client.subscriber(topic)
+    guilty = subscriber.next_task()
+    with ThreadPoolExecutor() as pool:
+        second = pool.submit(subscriber.next_task, PATIENCE)
+        eventually(lambda: second.done() or client.task(topic, neighbour.id).state == "delayed")
+        assert not second.done()
+        guilty.success()
+        assert second.result().attempt == 2

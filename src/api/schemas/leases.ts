@@ -78,6 +78,11 @@ export const LeaseOptions = Strict(
       Within(LEASE_MS, "How long the lease lasts, in milliseconds. Default: the topic's `leaseMs`.", 30_000),
     ),
     worker: Optional(WorkerName("The name of the worker. It appears in the task's attempts.", 'worker-1')),
+    runsSuspect: Optional(
+      Flag(
+        'Whether the worker runs a task with `lapses`. A server then snoozes such tasks on their last attempt, and may answer early. Default: false.',
+      ),
+    ),
   },
   undefined,
   { examples: [{ topics: ['mail/example.org'], max: 10, waitMs: 10_000 }] },
@@ -93,8 +98,10 @@ export const LeasedTask = Strict({
   attempt: Count('1 for the first delivery.'),
   maxAttempts: Count('If the attempt with this number fails, the task becomes a dead letter.'),
   maxRunMs: Optional(Count('The attempt times out this many milliseconds after the lease began. Absent: never.')),
-  suspect: Optional(
-    Flag('Workers died while they had this task. Run one such task at a time, so that it cannot take others along.'),
+  lapses: Optional(
+    Count(
+      'How many earlier attempts ended without a report. Such a task is a suspect: it may kill its workers. Absent: none.',
+    ),
   ),
   progress: Progress,
   enqueuedAt: Time(),

@@ -8,7 +8,7 @@
  */
 
 import type { CheckedLease } from '../../api/validate.ts';
-import { isSuspect } from '../../core/attempt-history.ts';
+import { lapsesOf } from '../../core/attempt-history.ts';
 import { ANSWER_BYTES, ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -151,14 +151,14 @@ const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= req
  * Whether a task may wait in a worker's buffer. These tasks may not:
  * - A task of a topic with limits (see `allowsPrefetch`).
  * - A task with a time-out, because the time would run while it waits.
- * - A task that is suspected of crashing workers (see `isSuspect`).
+ * - A task with several lapses, because other suspects would wait for it (`client/suspects.ts`).
  * - A task on its last attempt, because a crash of the worker would dead-letter it before it runs.
  */
 const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, history }: TaskRow): boolean =>
   allowsPrefetch(settings) &&
   maxRunMs === null &&
   attempt + 1 < (maxAttempts ?? settings.maxAttempts) &&
-  !isSuspect(history, false);
+  lapsesOf(history) < 2;
 
 /**
  * Leases tasks for `order: 'priority'`: the highest tier first, across all topics.
@@ -351,6 +351,7 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
   leased.changedAt = now;
   state.put('task', row, leased);
   if (log.lastLeaseCall <= leaseCalls) state.edit(log).lastLeaseCall = leaseCalls + 1;
+  const lapses = lapsesOf(row.history);
   const task = {
     topic: row.topic,
     id: taskIdOf(row),
@@ -362,7 +363,7 @@ function leaseTask({ state }: Engine, call: Call, log: Log, row: TaskRow): void 
     leaseId: formatLeaseToken(leaseId, row),
     leaseUntil,
     ...(maxRunMs !== null && { maxRunMs }),
-    ...(isSuspect(row.history, attempt >= maxAttempts) && { suspect: true }),
+    ...(lapses > 0 && { lapses }),
   };
   call.tasks.push({ row, task });
 }

@@ -4,7 +4,7 @@
  * dead letter.
  */
 
-import { type Ending, parseHistory, withAttempt } from '../../core/attempt-history.ts';
+import { type Ending, parseHistory, UNREPORTED, withAttempt } from '../../core/attempt-history.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { ORDERED_LEASE_TASKS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -13,7 +13,7 @@ import type { Engine } from '../engine.ts';
 import type { Lease } from '../scheduling/lease-index.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import type { State } from '../state/state.ts';
-import { changed, maxRunMsOf } from '../state/task-row.ts';
+import { changed, endsAtTimeOut, maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
@@ -49,10 +49,10 @@ export function lapse(engine: Engine, topic: Topic, row: TaskRow, now: number): 
 
 /** Returns a `timed-out` failure if the lease has reached `maxRunMs`, and otherwise null. */
 function timeOutOf({ env }: Engine, { settings }: Topic, row: TaskRow): Failure | null {
-  const maxRunMs = maxRunMsOf(row, settings);
-  if (maxRunMs === null || row.leaseUntil! < row.leasedAt! + maxRunMs) return null;
+  if (!endsAtTimeOut(row, settings)) return null;
   const waitMs = backoffMs(row.attempt, settings, env.random());
-  return { outcome: 'timed-out', reason: `timed out after ${maxRunMs} ms`, waitMs, byWorker: false };
+  const reason = `timed out after ${maxRunMsOf(row, settings)} ms${UNREPORTED}`;
+  return { outcome: 'timed-out', reason, waitMs, byWorker: false };
 }
 
 /** Puts a leased task back without counting its attempt. With a `waitMs` above 0, the task is delayed (a snooze). */

@@ -9,12 +9,14 @@ import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { inSteps } from '../state/steps.ts';
-import { changed, dueTime } from '../state/task-row.ts';
+import { changed, dueTime, endsAtTimeOut } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
 /** How long the reaper postpones an overdue lease if the worker has reported in time, and that call is still running. */
 const PENDING_REPORT_MS = 500;
+/** How long the reaper waits for a worker to report a time-out. Without that report, the task becomes a suspect. */
+const TIME_OUT_REPORT_MS = 500;
 
 /** Handles the overdue open tasks of a topic. It goes by their ids, so that an ordered topic keeps its order. */
 export async function reapLeases(engine: Engine, name: string): Promise<void> {
@@ -43,6 +45,7 @@ export function handleDeadline(engine: Engine, log: Log, row: TaskRow, now: numb
   const { state } = engine;
   let at = dueTime(row);
   if (at === null) return;
+  if (row.status === 'leased' && endsAtTimeOut(row, log.topic.settings)) at += TIME_OUT_REPORT_MS;
   if (row.status === 'leased') at = Math.max(at, engine.leaseGraceUntil);
   if (at <= now && engine.pendingReports.has(row, engine.leaseGraceUntil)) at = now + PENDING_REPORT_MS;
   if (at > now) {

@@ -41,6 +41,10 @@ export const isFailure = (before: TaskRow, after: TaskRow): boolean =>
 /** The time-out of a task's attempts, in milliseconds. Null: none. */
 export const maxRunMsOf = (task: Task, settings: TopicSettings): number | null => task.maxRunMs ?? settings.maxRunMs;
 
+/** Whether the lease of a task lasts until its time-out. */
+export const endsAtTimeOut = (row: TaskRow, settings: TopicSettings): boolean =>
+  row.leaseUntil! >= row.leasedAt! + (maxRunMsOf(row, settings) ?? Number.POSITIVE_INFINITY);
+
 /** The task's next deadline: the end of its lease, of its back-off, or of its time to live. Null: it has none. */
 export function dueTime(row: TaskRow): number | null {
   if (row.status === 'leased') return (row.leaseUntil ?? 0) + GRACE_MS;

@@ -5,6 +5,8 @@ import type { RouteContext } from '../app.ts';
 import type { Caller } from '../auth/access.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 
+const SUSPECT_SNOOZE_MS = 1_000;
+
 /** Runs lease calls within the server's task budget. Releases the leased tasks if the answer does not reach the client. */
 export class Leasing {
   readonly #waits: RouteContext['waits'];
@@ -49,6 +51,20 @@ export class Leasing {
    */
   async lease(
     reply: FastifyReply,
+    caller: Caller,
+    { runsSuspect, ...request }: LeaseRequest,
+    signal?: AbortSignal,
+  ): Promise<readonly LeasedTask[]> {
+    const tasks = await this.#lease(reply, caller, request, signal);
+    if (!runsSuspect) return tasks;
+    // The worker may be unable to snooze these tasks itself: a suspect often blocks its process before it kills it.
+    const atRisk = tasks.filter(isAtRisk);
+    if (atRisk.length > 0) this.#release(caller.queue, atRisk, SUSPECT_SNOOZE_MS);
+    return tasks.filter((task) => !isAtRisk(task));
+  }
+
+  async #lease(
+    reply: FastifyReply,
     { queue, account, recheck }: Caller,
     request: LeaseRequest,
     signal?: AbortSignal,
@@ -92,8 +108,9 @@ export class Leasing {
   }
 
   /** Releases leased tasks that no worker received. Otherwise they would stay leased until their leases expire. */
-  #release(queue: TopicQueue, tasks: readonly LeasedTask[]): void {
-    const release = () => queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
+  #release(queue: TopicQueue, tasks: readonly LeasedTask[], delayMs = 0): void {
+    const release = () =>
+      queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, ...(delayMs > 0 && { delayMs }) })) });
     this.#budgets.returning(tasks.length, release).catch((error: unknown) => {
       this.#log?.warn(
         { err: error, tasks: tasks.length },
@@ -102,6 +119,10 @@ export class Leasing {
     });
   }
 }
+
+/** Whether a task is a suspect that another crash would make a dead letter. */
+const isAtRisk = ({ lapses, attempt, maxAttempts }: LeasedTask): boolean =>
+  lapses !== undefined && attempt >= maxAttempts;
 
 /** Lowers the `max` of a request, and its `ahead` with it. */
 function withMax(request: LeaseRequest, room: number): LeaseRequest {

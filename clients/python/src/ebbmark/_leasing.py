@@ -214,7 +214,8 @@ class Leasing(LeaseKeeper):
 
     async def _call(self, most: int, ahead: int, stop: asyncio.Future[None]) -> None:
         core = self.core
-        body = b'{%s"max":%d,"ahead":%d,"waitMs":%d}' % (self._fields, most, ahead, _WAIT_SECONDS * 1000)
+        fields = self._fields + (b'"runsSuspect":true,' if self._suspects() else b"")
+        body = b'{%s"max":%d,"ahead":%d,"waitMs":%d}' % (fields, most, ahead, _WAIT_SECONDS * 1000)
         asked_at = self._loop.time()
         error: Exception | None = None
         try:
@@ -245,19 +246,27 @@ class Leasing(LeaseKeeper):
         """Gives each suspect a head start, so that a task that kills this process costs the others no attempt."""
         engine = self.core.engine
         releases: list[Future[None]] = []
-        for lease in [lease for lease in leases if lease.task.get("suspect")]:
-            engine.suspects = [other for other in engine.suspects if not other.is_over]
-            if all(lease.leased_at - other.leased_at >= self._head_start(other, lease) for other in engine.suspects):
+        for lease in [lease for lease in leases if lease.task.get("lapses")]:
+            if all(lease.leased_at - other.leased_at >= self._head_start(other, lease) for other in self._suspects()):
                 engine.suspects.append(lease)
             else:
                 releases.append(self.release(lease, encode_fields(delayMs=random.randint(1000, 2000))))
         if releases:
             await asyncio.wait([asyncio.wrap_future(release) for release in releases])
 
+    def _suspects(self) -> list[Lease]:
+        """The suspects of this process that may still have a head start."""
+        engine, since = self.core.engine, self._loop.time() - _LAST_HEAD_START_SECONDS
+        engine.suspects = [lease for lease in engine.suspects if not lease.is_over and lease.leased_at > since]
+        return engine.suspects
+
     def _head_start(self, *suspects: Lease) -> float:
         """Seconds. It is bounded (Q5), because a suspect may run for ever, or wait for the result of another one."""
         if any(suspect.is_last_attempt for suspect in suspects):
             return _LAST_HEAD_START_SECONDS
+        # One lapse proves little, because a worker that dies loses all of its leases.
+        if any(suspect.task.get("lapses") == 1 for suspect in suspects):
+            return 0
         return min(self._times.lease, _HEAD_START_SECONDS)
 
     async def poll(self, most: int = 1) -> Lease | None:

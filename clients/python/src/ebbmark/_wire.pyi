@@ -26,7 +26,7 @@ class LeasedTask(TypedDict):
     attempt: int
     maxAttempts: int
     maxRunMs: NotRequired[int]
-    suspect: NotRequired[bool]
+    lapses: NotRequired[int]
     progress: NotRequired[Any]
     progressBase64: NotRequired[str]
     enqueuedAt: int
