@@ -27,8 +27,6 @@ function startProcess(): Member {
     detached,
     serialization: 'advanced',
     stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
-    // With this option of `node --eval`, the child would refuse to load a file.
-    execArgv: process.execArgv.some((option) => option.startsWith('--input-type')) ? [] : process.execArgv,
   });
   return {
     events: child,
