@@ -3,6 +3,7 @@ import { uptime } from 'node:os';
 import { encodeTime, ulid } from 'ulid';
 import { JUMP_MS } from '../core/runtime.ts';
 import { eventLoopYielder } from './event-loop-yielder.ts';
+import { isExtensionLate } from './local-leases.ts';
 
 /** Time, randomness and timers for the queue. The simulator provides its own. */
 export interface Environment {
@@ -30,6 +31,8 @@ export interface Environment {
    * the event loop has run timers, signals and I/O.
    */
   readonly yieldToEventLoop?: () => Promise<void> | null;
+  /** Whether a client in this process holds the lease, and a blocked event loop delays its extension. */
+  readonly isExtensionLate?: (leaseId: string) => boolean;
 }
 
 /** The budget of the completion scanner. */
@@ -137,6 +140,7 @@ export function systemEnvironment(): Environment {
     ulid: nextUlid,
     ...systemTimers,
     yieldToEventLoop: eventLoopYielder(),
+    isExtensionLate,
   };
 }
 

@@ -82,7 +82,7 @@ export class Delivery implements Task, LeaseListener {
   /** Set once a drain has interrupted the handler. */
   #graceTimer: NodeJS.Timeout | undefined;
 
-  constructor(leased: LeasedTask, host: DeliveryHost) {
+  constructor(leased: LeasedTask, host: DeliveryHost, askedAt: number) {
     const { messageId } = leased;
     this.topic = leased.topic;
     this.id = leased.id;
@@ -98,7 +98,7 @@ export class Delivery implements Task, LeaseListener {
     this.lapses = leased.lapses ?? 0;
     this.#payload = leased.payload;
     this.#host = host;
-    this.#lease = new ActiveLease(host.leases, this, leased);
+    this.#lease = new ActiveLease(host.leases, this, leased, askedAt);
   }
 
   get payload(): unknown {
@@ -251,6 +251,7 @@ export class Delivery implements Task, LeaseListener {
   #end(error?: unknown): void {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
+    this.#lease.uncover();
     clearTimeout(this.#graceTimer);
     this.#host.ended(this, error);
   }

@@ -45,7 +45,7 @@ export interface FetcherHost {
   /** Called around each lease call, so that a drain waits for the response. */
   beginWork(): void;
   endWork(): void;
-  deliver(task: LeasedTask): Delivery;
+  deliver(task: LeasedTask, askedAt: number): Delivery;
   onLeaseError(error: unknown): void;
 }
 
@@ -162,7 +162,8 @@ export class Fetcher {
     if (topics.length === 0 || this.#isAborted) return [];
     this.#host.beginWork();
     try {
-      const tasks = this.#deliver(await this.#send({ topics, max, waitMs: 0 }, this.#host.closing));
+      const askedAt = performance.now();
+      const tasks = this.#deliver(await this.#send({ topics, max, waitMs: 0 }, this.#host.closing), askedAt);
       for (const delivery of tasks) {
         if (this.#isAborted) void delivery.giveBack();
         else this.#taken.add(delivery);
@@ -216,9 +217,9 @@ export class Fetcher {
   }
 
   /** Turns leased tasks into deliveries. It omits the suspects that must wait (`suspects.ts`). */
-  #deliver(tasks: readonly LeasedTask[]): readonly Delivery[] {
+  #deliver(tasks: readonly LeasedTask[], askedAt: number): readonly Delivery[] {
     return tasks
-      .map((task) => this.#host.deliver(task))
+      .map((task) => this.#host.deliver(task, askedAt))
       .filter((delivery) => delivery.lapses === 0 || admitSuspect(delivery, this.#settings.request.leaseMs));
   }
 
@@ -263,7 +264,7 @@ export class Fetcher {
         backoffSignal,
       });
       this.#hasMore = tasks.length === demand.max;
-      for (const delivery of this.#deliver(tasks)) this.#dispatch(delivery);
+      for (const delivery of this.#deliver(tasks, askedAt)) this.#dispatch(delivery);
       this.#armStaleTimer();
       const isEarly = performance.now() - askedAt < Math.max(this.#settings.request.waitMs / 2, MIN_POLL_MS);
       if (tasks.length === 0 && isEarly && demand.waitMs !== 0) await connection.pauseBriefly(backoffSignal);

@@ -78,14 +78,19 @@ export class TunnelAgent extends https.Agent {
     this.#authority = authorityOf(target);
   }
 
-  override createConnection(options: https.RequestOptions, done: (error: Error | null, socket?: Duplex) => void) {
+  /** The request that opens a tunnel. */
+  get tunnel(): https.RequestOptions {
     const { protocol, hostname, port } = urlToHttpOptions(this.#proxy);
-    const request = (protocol === 'https:' ? https : http).request({
-      ...{ hostname, port, method: 'CONNECT', path: this.#authority, agent: false },
+    return {
+      ...{ protocol, hostname, port, method: 'CONNECT', path: this.#authority, agent: false },
       // Otherwise Node would check the certificate of an https proxy against the name in the Host header.
       servername: isIP(hostname!) === 0 ? hostname! : '',
       headers: { host: this.#authority, ...proxyAuthorization(this.#proxy) },
-    });
+    };
+  }
+
+  override createConnection(options: https.RequestOptions, done: (error: Error | null, socket?: Duplex) => void) {
+    const request = (this.#proxy.protocol === 'https:' ? https : http).request(this.tunnel);
     const timer = setTimeout(() => request.destroy(new Error(`no tunnel within ${TUNNEL_MS} ms`)), TUNNEL_MS);
     request.once('close', () => clearTimeout(timer));
     const fail = (why: string): void => done(new Error(`the proxy ${this.#proxy.host} ${why}`));

@@ -37,7 +37,7 @@ import type { TlsSource } from '../core/tls.ts';
 import { fromWire, toWire } from '../core/wire.ts';
 import type { Status } from '../http/observability/status-page.ts';
 import { ConnectionError } from './errors.ts';
-import { type HttpAnswer, type HttpCall, HttpTransport } from './http-transport.ts';
+import { type HttpAnswer, type HttpCall, HttpTransport, type PlainRoute } from './http-transport.ts';
 
 /** The calls that a queue in this process and a remote queue have in common. */
 export type QueueCalls = TaskFlow &
@@ -134,6 +134,11 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
 
   settle(request: SettleRequest): Promise<SettleResult> {
     return this.#call('settle', [request]) as Promise<SettleResult>;
+  }
+
+  /** @internal Describes `settle` for the standby thread. */
+  settleRoute(): PlainRoute {
+    return this.#transport.plainRoute(ROUTES.settle.encode([]));
   }
 
   /**

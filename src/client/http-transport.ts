@@ -31,6 +31,13 @@ export interface HttpAnswer {
   readonly text: string;
 }
 
+/** All that another thread needs to send a request, as plain data. */
+export interface PlainRoute {
+  readonly request: https.RequestOptions;
+  /** The request that first opens a tunnel through a proxy. */
+  readonly tunnel: https.RequestOptions | null;
+}
+
 type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 
 /** After a half-close, the server has this long to respond or to close the socket. */
@@ -58,6 +65,8 @@ export class HttpTransport {
   readonly #basePath: string;
   readonly #headers: Readonly<Record<string, string>>;
   readonly #secure: () => SecureOptions;
+  /** The certificates of the latest request. */
+  #tls: TlsCredentials = {};
   /** Whether an answer had a header that only a proxy adds. */
   #isProxied = false;
 
@@ -72,7 +81,7 @@ export class HttpTransport {
     const isTls = url.protocol === 'https:';
     // Omits the user and the password, because error messages show this URL.
     this.url = `${url.origin}${url.pathname}`.replace(/\/$/, '');
-    this.#secure = isTls ? secureOptionsOf(tls) : () => ({});
+    this.#secure = isTls ? secureOptionsOf(() => (this.#tls = currentTls(tls))) : () => ({});
     checkTls(this.#secure);
     const proxy = proxyFor(url);
     // Without TLS there is no tunnel. The request goes to the proxy, with the whole address as its path.
@@ -92,6 +101,7 @@ export class HttpTransport {
     const host = peer.hostname.replace(/^\[|\]$/g, '');
     this.#target = {
       agent: this.#agent,
+      protocol: peer.protocol,
       host,
       port: peer.port === '' ? (isSecure ? 443 : 80) : Number(peer.port),
       ...(relay !== null && { servername: isIP(host) === 0 ? host : '' }),
@@ -195,6 +205,25 @@ export class HttpTransport {
       request.once('response', resolve);
       request.end();
     });
+  }
+
+  /** Describes a call with a JSON body. */
+  plainRoute({ method, path }: Pick<HttpCall, 'method' | 'path'>): PlainRoute {
+    const { agent, ...target } = this.#target;
+    const headers = { ...this.#headers, 'content-type': 'application/json' };
+    const servername = isIP(target.host!) === 0 ? target.host! : '';
+    return {
+      request: {
+        ...this.#tls,
+        minVersion: 'TLSv1.2',
+        ...target,
+        servername,
+        method,
+        path: this.#basePath + path,
+        headers,
+      },
+      tunnel: agent instanceof TunnelAgent ? agent.tunnel : null,
+    };
   }
 
   /** Aborts all calls, and closes the connections. */

@@ -3,7 +3,7 @@
  *
  * The clocks of the worker and the queue may differ, so the worker times each lease on its own monotonic clock. It
  * counts from the arrival of the response, so it sees the lease end slightly too late. That is safe: the queue rejects
- * settlements after the true end.
+ * settlements after the true end. While handlers block the event loop, a standby keeps the leases (`standby.ts`).
  */
 import type { LeasedTask, SettleItem } from '../api/queue.ts';
 import type { EndCause } from '../core/attempt-history.ts';
@@ -11,6 +11,7 @@ import { AttemptEndedError } from './attempt-errors.ts';
 import type { Backend } from './backend.ts';
 import { isLeaseLost } from './errors.ts';
 import { LeaseWatcher } from './lease-watcher.ts';
+import type { Standby } from './standby.ts';
 
 export interface KeeperOptions {
   readonly leaseMs: number;
@@ -18,10 +19,20 @@ export interface KeeperOptions {
   readonly leadMs: number;
   /** Extends a lease by one lease time. */
   readonly extend: (leaseId: string) => Promise<SettleItem>;
+  /** The subscriber's time-out for an attempt. */
+  readonly maxRunMs: number | null;
+  readonly standby: Standby;
 }
 
 const NEVER = Number.POSITIVE_INFINITY;
 const SPARE_MS = 1_000;
+/** The standby covers a block of this many lease times. A worker in an endless loop must lose its tasks (Q1). */
+const COVERED_LEASES = 10;
+/**
+ * The client waits for an extension in this many steps, before it gives up the lease. A block of the event loop uses up
+ * only one step, because the standby has kept the lease meanwhile.
+ */
+const WAIT_STEPS = 20;
 
 /**
  * Returns how long before its end to extend a lease. The time suffices for two tries, because the first may get no
@@ -82,26 +93,36 @@ export class ActiveLease {
   readonly arrivedAt = performance.now();
   readonly #keeper: LeaseKeeper;
   readonly #listener: LeaseListener;
-  #endsAt: number;
+  /** When the client asked for the lease, or for its latest extension. */
+  #askedAt: number;
   #extendAt = 0;
+  /** When the current step of the wait for an extension ends. */
+  #stepEndsAt = 0;
+  #stepsLeft = 0;
   /** The time-out of the task or its topic, counted from `arrivedAt`. */
   #maxRunMs: number;
   /** The time-out of the subscriber, counted from the start of the handler. */
   #ownLimit: { readonly ms: number; readonly at: number } | null = null;
   #isKept = false;
 
-  constructor(keeper: LeaseKeeper, listener: LeaseListener, { leaseId, maxRunMs = NEVER }: LeasedTask) {
+  /** @param askedAt when the lease call began. The lease may be that old, if a block has delayed its arrival */
+  constructor(
+    keeper: LeaseKeeper,
+    listener: LeaseListener,
+    { leaseId, maxRunMs = NEVER }: LeasedTask,
+    askedAt: number,
+  ) {
     this.#keeper = keeper;
     this.#listener = listener;
     this.leaseId = leaseId;
     this.#maxRunMs = maxRunMs;
-    this.#endsAt = this.arrivedAt + keeper.options.leaseMs;
+    this.#askedAt = askedAt;
     this.keep();
   }
 
-  /** The time of the next extension, of the expiry or of the time-out, on the monotonic clock. */
+  /** The time of the next extension, of the next step or of the time-out, on the monotonic clock. */
   get dueAt(): number {
-    return Math.min(this.#extendAt, this.#endsAt, this.timesOutAt);
+    return Math.min(this.#extendAt, this.#stepEndsAt, this.timesOutAt);
   }
 
   /** When the task's or the subscriber's time-out is first reached, on the monotonic clock. Infinity: never. */
@@ -113,13 +134,18 @@ export class ActiveLease {
   keep(): void {
     if (this.#isKept) return;
     this.#isKept = true;
-    this.#arm(this.#endsAt - this.#keeper.options.leadMs);
+    this.#schedule();
   }
 
   /** Stops extending the lease, and ignores the answer to a running extension. Call this before settling the task. */
   drop(): void {
     this.#isKept = false;
     this.#keeper.drop(this);
+  }
+
+  /** Ends the standby's cover. It outlasts `drop`, because a block can delay the settlement too. */
+  uncover(): void {
+    this.#keeper.options.standby.delete(this.leaseId);
   }
 
   /** Makes the attempt time out `ms` from now, unless the queue's time-out comes first. */
@@ -132,11 +158,11 @@ export class ActiveLease {
     if (now >= this.arrivedAt + this.#maxRunMs) this.#timeOut(`timed out after ${this.#maxRunMs} ms`);
     else if (this.#ownLimit !== null && now >= this.#ownLimit.at)
       this.#timeOut(`timed out after ${this.#ownLimit.ms} ms`);
-    else if (now >= this.#endsAt) this.end('lease-lost', 'The lease ran out before the client could extend it.');
     else if (now >= this.#extendAt) {
       this.#extendAt = NEVER;
       void this.#extend();
-    }
+    } else if (this.#stepsLeft-- > 0) this.#stepEndsAt = now + this.#keeper.options.leadMs / WAIT_STEPS;
+    else this.end('lease-lost', 'The lease ran out before the client could extend it.');
   }
 
   /** Records that the lease has ended. It has no effect while the task is being settled. */
@@ -151,13 +177,27 @@ export class ActiveLease {
     this.#listener.timedOut(new AttemptEndedError('timed-out', detail));
   }
 
+  /** Plans the next extension. The standby steps in if a quarter of the lead passes without it. */
+  #schedule(): void {
+    const { leaseMs, leadMs, maxRunMs, standby } = this.#keeper.options;
+    const extendAt = this.#askedAt + leaseMs - leadMs;
+    const now = Date.now();
+    standby.set(this.leaseId, {
+      from: now + extendAt - performance.now() + leadMs / 4,
+      until: now + Math.min(COVERED_LEASES * leaseMs, maxRunMs ?? NEVER),
+    });
+    this.#stepEndsAt = Math.max(this.#askedAt, this.arrivedAt) + leaseMs - leadMs;
+    this.#stepsLeft = WAIT_STEPS;
+    this.#arm(extendAt);
+  }
+
   #arm(extendAt: number): void {
     this.#extendAt = extendAt;
     this.#keeper.keep(this);
   }
 
   async #extend(): Promise<void> {
-    const { leaseMs, leadMs, extend } = this.#keeper.options;
+    const { leadMs, extend } = this.#keeper.options;
     const askedAt = performance.now();
     let answer: SettleItem | null = null;
     try {
@@ -167,9 +207,9 @@ export class ActiveLease {
     }
     if (!this.#isKept) return;
     if (answer?.ok) {
-      this.#endsAt = askedAt + leaseMs;
+      this.#askedAt = askedAt;
       this.#maxRunMs = answer.maxRunMs ?? NEVER;
-      this.#arm(this.#endsAt - leadMs);
+      this.#schedule();
     } else if (answer !== null && isLeaseLost(answer.code)) this.end(answer.cause ?? 'lease-lost', answer.detail);
     else if (answer?.code === 'run-limit') this.#timeOut('timed out: the topic has a new time-out');
     else this.#arm(performance.now() + leadMs / 4);

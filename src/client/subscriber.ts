@@ -12,6 +12,7 @@ import { Presence } from './presence.ts';
 import { eachBatch, eachTask, Runner, type Work } from './runner.ts';
 import { Settlements } from './settlements.ts';
 import { Slots } from './slots.ts';
+import { standbyFor } from './standby.ts';
 import {
   type BatchOptions,
   batchSettings,
@@ -76,10 +77,12 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     const leadMs = leadMsOf(leaseMs, context.requestTimeoutMs);
     const settlements = new Settlements(context, closing, { leaseMs, leadMs });
     const extend = (leaseId: string) => settlements.extend(leaseId, leaseMs);
+    const { maxRunMs } = settings;
+    const standby = standbyFor(context, leaseMs, closing);
     const host: DeliveryHost = {
       settlements,
-      leases: new LeaseKeeper({ leaseMs, leadMs, extend }, context.backend, closing),
-      maxRunMs: settings.maxRunMs,
+      leases: new LeaseKeeper({ leaseMs, leadMs, maxRunMs, extend, standby }, context.backend, closing),
+      maxRunMs,
       report: this.#report,
       ended: (delivery, error) => {
         this.#fetcher.remove(delivery);
@@ -92,9 +95,9 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     this.#fetcher = new Fetcher(context, settings, {
       ...counting,
       wantsTasks: () => this.#consumers > 0 && !this.isDrainPending,
-      deliver: (task) => {
+      deliver: (task, askedAt) => {
         this.beginWork();
-        return new Delivery(task, host);
+        return new Delivery(task, host, askedAt);
       },
       onLeaseError,
     });

@@ -72,7 +72,7 @@ export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' |
 }
 
 export interface EngineOptions
-  extends Pick<Environment, 'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop'>,
+  extends Pick<Environment, 'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop' | 'isExtensionLate'>,
     CommitEnvironment,
     Partial<MemoryLimits> {
   /** The queue of the whole cluster. Absent: this server owns all topics. */
@@ -117,7 +117,7 @@ export class Engine {
   readonly writeAhead: ContentWriteAhead;
   readonly memory: MemoryBudget;
   readonly leases = new LeaseIndex();
-  readonly pendingReports = new PendingReports();
+  readonly pendingReports = new PendingReports((leaseId) => this.env.isExtensionLate?.(leaseId) ?? false);
   readonly shards: Shards = new Shards(this);
   readonly indexEntries: IndexEntries = new IndexEntries(this);
   readonly timerReader: TimerReader;

@@ -15,6 +15,12 @@ interface Call {
 
 export class PendingReports {
   readonly #calls = new Set<Call>();
+  readonly #isExtensionLate: (leaseId: string) => boolean;
+
+  /** @param isExtensionLate see `Environment`. Such an extension counts as pending too */
+  constructor(isExtensionLate: (leaseId: string) => boolean) {
+    this.#isExtensionLate = isExtensionLate;
+  }
 
   /** Counts the reports of a call as pending until `apply` has ended. */
   async during(call: Call, apply: () => Promise<void>): Promise<void> {
@@ -38,6 +44,6 @@ export class PendingReports {
       call.tokens ??= new Set(call.reports.map(({ input }) => input.leaseId));
       if (call.tokens.has(token)) return true;
     }
-    return false;
+    return this.#isExtensionLate(token);
   }
 }

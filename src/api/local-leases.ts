@@ -1,0 +1,18 @@
+/**
+ * Local leases are held by the clients of an embedded queue. Both share one event loop, so a handler that blocks it also
+ * delays the extensions. The lease reaper waits for them, because it could otherwise run first after the block.
+ */
+
+/** The time in which a lease is kept for a client that fails to extend it, by `Date.now()`. */
+export interface Cover {
+  readonly from: number;
+  readonly until: number;
+}
+
+/** The cover of each local lease, by its id. The clients keep this map up to date (`client/standby.ts`). */
+export const localLeases = new Map<string, Cover>();
+
+export function isExtensionLate(leaseId: string): boolean {
+  const cover = localLeases.get(leaseId);
+  return cover !== undefined && cover.from <= Date.now() && Date.now() < cover.until;
+}

@@ -1,0 +1,124 @@
+/**
+ * A standby keeps the leases of a subscriber while handlers block the event loop. The client cannot run between such
+ * handlers: if they await the same event, Node resumes all of them before it serves a timer or a socket.
+ *
+ * The lease keeper gives each lease a cover, and moves it ahead with each extension. So a standby is normally idle. For
+ * a server, a thread extends the leases whose cover has begun. For an embedded queue, see `api/local-leases.ts`.
+ */
+import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
+import { type Cover, localLeases } from '../api/local-leases.ts';
+import type { ClientContext } from './context.ts';
+import { HttpQueue } from './http-queue.ts';
+
+export interface Standby {
+  set(leaseId: string, cover: Cover): void;
+  delete(leaseId: string): void;
+}
+
+/** The most extensions in one call of the thread. With the longest topic names, they still pass a default nginx. */
+const CALL_ITEMS = 500;
+
+/**
+ * The thread's program. It is text, because a bundler would leave a file behind. It ignores answers and errors: it
+ * repeats its calls anyway, and the lease keeper asks the server itself after the block.
+ */
+const PROGRAM = `
+const open = (options, signal) =>
+  require(options.protocol === 'https:' ? 'node:https' : 'node:http').request({ ...options, signal }).on('error', () => {});
+
+function send({ request, tunnel }, body, signal) {
+  const post = (more) => open({ ...request, ...more }, signal).on('response', (answer) => answer.resume()).end(body);
+  if (tunnel === null) return post({ agent: false });
+  open(tunnel, signal).end().on('connect', ({ statusCode }, socket) => {
+    if (statusCode !== 200) return socket.destroy();
+    post({ defaultPort: 443, createConnection: () => require('node:tls').connect({ ...request, path: null, socket }) });
+  });
+}
+
+require('node:worker_threads').parentPort.on('message', ({ port, leaseMs }) => {
+  const covers = new Map();
+  let route;
+  const timer = setInterval(() => {
+    const now = Date.now();
+    const due = [];
+    for (const [leaseId, { from, until }] of covers) if (from <= now && now < until) due.push({ leaseId, leaseMs });
+    while (due.length > 0) send(route, JSON.stringify({ extend: due.splice(0, ${CALL_ITEMS}) }), AbortSignal.timeout(10000));
+  }, Math.min(leaseMs / 10, 3000));
+  port.on('close', () => clearInterval(timer));
+  port.on('message', (message) => {
+    route = message.route;
+    for (const [leaseId, cover] of message.changes) cover === null ? covers.delete(leaseId) : covers.set(leaseId, cover);
+  });
+});`;
+
+/** All subscribers of a process share one thread. It starts with the first lease, and ends when they are all closed. */
+let thread: Worker | null = null;
+const ports = new Set<MessagePort>();
+
+class ThreadStandby implements Standby {
+  readonly #queue: HttpQueue;
+  readonly #leaseMs: number;
+  readonly #closing: AbortSignal;
+  readonly #onError: (error: unknown) => void;
+  readonly #changes = new Map<string, Cover | null>();
+  #port: MessagePort | null = null;
+  #hasFailed = false;
+
+  constructor(queue: HttpQueue, leaseMs: number, closing: AbortSignal, onError: (error: unknown) => void) {
+    this.#queue = queue;
+    this.#leaseMs = leaseMs;
+    this.#closing = closing;
+    this.#onError = onError;
+  }
+
+  set(leaseId: string, cover: Cover | null): void {
+    // The microtask runs before the handlers of these leases start.
+    if (this.#changes.size === 0) queueMicrotask(() => this.#flush());
+    this.#changes.set(leaseId, cover);
+  }
+
+  delete(leaseId: string): void {
+    this.set(leaseId, null);
+  }
+
+  #flush(): void {
+    try {
+      if (this.#closing.aborted || this.#hasFailed) return;
+      this.#port ??= this.#connect();
+      this.#port.postMessage({ changes: this.#changes, route: this.#queue.settleRoute() });
+    } catch (error) {
+      this.#hasFailed = true;
+      this.#onError(error);
+    } finally {
+      this.#changes.clear();
+    }
+  }
+
+  #connect(): MessagePort {
+    // The empty options keep the program's preloaded modules out of the thread.
+    thread ??= new Worker(PROGRAM, { eval: true, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } }).on(
+      'error',
+      this.#onError,
+    );
+    thread.unref();
+    const { port1, port2 } = new MessageChannel();
+    thread.postMessage({ port: port2, leaseMs: this.#leaseMs }, [port2]);
+    ports.add(port1);
+    this.#closing.addEventListener('abort', () => {
+      port1.close();
+      ports.delete(port1);
+      if (ports.size > 0) return;
+      void thread?.terminate();
+      thread = null;
+    });
+    return port1;
+  }
+}
+
+export function standbyFor({ backend, report }: ClientContext, leaseMs: number, closing: AbortSignal): Standby {
+  const onError = (cause: unknown): void =>
+    report(new Error('failed to run the standby thread; handlers that block can lose leases', { cause }), {
+      during: 'extend',
+    });
+  return backend instanceof HttpQueue ? new ThreadStandby(backend, leaseMs, closing, onError) : localLeases;
+}
