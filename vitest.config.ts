@@ -12,7 +12,7 @@ const AWS = ['test/ingest/{s3-*,sqs,conformance/queues}.test.ts'];
 const CLI = ['test/cli/**/*.test.ts'];
 /** These start processes or PostgreSQL, wait in real time, or try very much. They would double the time of `npm test`. */
 const THOROUGH = [
-  'test/{start,client/examples,examples/demo,deploy/deploy,deploy/haproxy,docs/readme,docs/types}.test.ts',
+  'test/{start,client/blocking,client/examples,examples/demo,deploy/deploy,deploy/haproxy,docs/readme,docs/types}.test.ts',
   'test/{outbox,ingest,ingest/conformance}/postgres.test.ts',
   'test/{simulation/simulate,simulation/memory-floor,ingest/simulation/simulation,engine/reference}.test.ts',
   'test/{storage/sqlite/journal,http/exhaustion,http/confinement}.test.ts',

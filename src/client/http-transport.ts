@@ -131,6 +131,7 @@ export class HttpTransport {
       }
       const sentAt = performance.now();
       let isHalfClosed = false;
+      let lastRead: NodeJS.Immediate | undefined;
       const sent: Record<string, string | number> = {
         accept: 'application/json',
         ...(body === undefined
@@ -142,6 +143,7 @@ export class HttpTransport {
       const { request, mayHaveArrived } = this.#open(method, path, sent);
       const end = (): void => {
         clearTimeout(timer);
+        clearImmediate(lastRead);
         signal?.removeEventListener('abort', abort);
       };
       const fail = (error: Error): void => {
@@ -164,10 +166,12 @@ export class HttpTransport {
         request.socket?.end();
         timer = setTimeout(() => request.destroy(), HALF_CLOSE_MS);
       };
-      let timer = setTimeout(() => {
+      const giveUp = (): void => {
         this.#closeIdle();
         request.destroy(new Error(`no answer within ${timeoutMs} ms`));
-      }, timeoutMs);
+      };
+      // Reads the socket once more first, because the answer may have arrived while the event loop was blocked.
+      let timer = setTimeout(() => (lastRead = setImmediate(giveUp)), timeoutMs);
       signal?.addEventListener('abort', abort, { once: true });
       // Uses `on` instead of `once`, because a connection that breaks during a response can emit several errors.
       request.on('error', fail);

@@ -5,6 +5,7 @@ import http from 'node:http';
 import net from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
+import { HttpQueue } from '../../src/client/http-queue.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { makeAuthority } from '../support/authority.ts';
@@ -21,6 +22,8 @@ new Client(url, { tls }).subscriber('t', { leaseMs }).run(async ({ payload }) =>
   if (payload > 0) readFileSync(0);
   if (payload > 1) await new Promise((resolve) => setTimeout(resolve));
 }, { concurrency: 3 });`;
+
+const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
 function startWorker(options: object, env: Record<string, string> = {}) {
   const args = ['--input-type=module', '--eval', WORKER, JSON.stringify(options)];
@@ -78,9 +81,19 @@ it('an embedded queue keeps the leases of handlers that block each turn for more
   const handler = async (): Promise<void> => {
     for (let step = 0; step < 3; step++) {
       await setImmediate();
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 110);
+      block(110);
     }
   };
   void connect().subscriber('t', { leaseMs: 300 }).run(handler, { concurrency: 4 });
   expect(await finalStates(queue)).toEqual(Array(4).fill('done'));
+});
+
+it('an answer that arrives during a block does not time out', async () => {
+  const server = http.createServer((_, response) => response.end('{"tasks":[]}', () => block(600)));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => void server.close().closeAllConnections());
+  const queue = new HttpQueue(`http://127.0.0.1:${(server.address() as net.AddressInfo).port}`, {
+    requestTimeoutMs: 600,
+  });
+  expect(await queue.lease()).toEqual([]);
 });
