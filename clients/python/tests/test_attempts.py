@@ -321,7 +321,9 @@ def test_a_suspect_delays_the_next_one_of_its_process_only_by_its_head_start(
         assert not first.signal.aborted
 
 
-def test_a_suspect_on_its_last_attempt_waits_for_a_task_with_one_lapse(client: Client, server: Server, topic: str) -> None:
+def test_a_suspect_on_its_last_attempt_waits_for_a_task_with_one_lapse(
+    client: Client, server: Server, topic: str
+) -> None:
     client.configure(topic, backoff=0, max_run=0.1)
     client.publisher().publish(topic, "guilty", max_attempts=3, priority=9)
     neighbour = client.publisher().publish(topic, "neighbour", max_attempts=2)

@@ -54,7 +54,7 @@ def test_each_field_has_an_option(document: Any) -> None:
     lease = document["paths"]["/v1/leases"]["post"]["requestBody"]["content"]["application/json"]["schema"]
     options = set(SubscriberOptions.__annotations__)
     assert options == set(inspect.signature(Subscriber.__init__).parameters) - {"self", "client", "topics"}
-    fields = set(lease["properties"]) - {"topics", "waitMs", "max", "ahead"}
+    fields = set(lease["properties"]) - {"topics", "waitMs", "max", "ahead", "runsSuspect"}
     assert set(map(python_name, fields)) == options - {"prefetch", "return_after", "max_run"}
 
 
