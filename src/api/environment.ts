@@ -1,9 +1,9 @@
 import { randomFillSync } from 'node:crypto';
 import { uptime } from 'node:os';
 import { encodeTime, ulid } from 'ulid';
+import { isExtensionLate } from '../core/local-leases.ts';
 import { JUMP_MS } from '../core/runtime.ts';
 import { eventLoopYielder } from './event-loop-yielder.ts';
-import { isExtensionLate } from './local-leases.ts';
 
 /** Time, randomness and timers for the queue. The simulator provides its own. */
 export interface Environment {
@@ -140,7 +140,7 @@ export function systemEnvironment(): Environment {
     ulid: nextUlid,
     ...systemTimers,
     yieldToEventLoop: eventLoopYielder(),
-    isExtensionLate,
+    isExtensionLate: (leaseId) => isExtensionLate(leaseId, Date.now()),
   };
 }
 

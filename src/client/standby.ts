@@ -3,10 +3,10 @@
  * handlers: if they await the same event, Node resumes all of them before it serves a timer or a socket.
  *
  * The lease keeper gives each lease a cover, and moves it ahead with each extension. So a standby is normally idle. For
- * a server, a thread extends the leases whose cover has begun. For an embedded queue, see `api/local-leases.ts`.
+ * a server, a thread extends the leases whose cover has begun. For an embedded queue, see `core/local-leases.ts`.
  */
 import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
-import { type Cover, localLeases } from '../api/local-leases.ts';
+import { type Cover, localLeases } from '../core/local-leases.ts';
 import type { ClientContext } from './context.ts';
 import { HttpQueue } from './http-queue.ts';
 

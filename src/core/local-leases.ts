@@ -3,7 +3,7 @@
  * delays the extensions. The lease reaper waits for them, because it could otherwise run first after the block.
  */
 
-/** The time in which a lease is kept for a client that fails to extend it, by `Date.now()`. */
+/** The time in which a lease is kept for a client that fails to extend it, in milliseconds since 1970. */
 export interface Cover {
   readonly from: number;
   readonly until: number;
@@ -12,7 +12,7 @@ export interface Cover {
 /** The cover of each local lease, by its id. The clients keep this map up to date (`client/standby.ts`). */
 export const localLeases = new Map<string, Cover>();
 
-export function isExtensionLate(leaseId: string): boolean {
+export function isExtensionLate(leaseId: string, now: number): boolean {
   const cover = localLeases.get(leaseId);
-  return cover !== undefined && cover.from <= Date.now() && Date.now() < cover.until;
+  return cover !== undefined && cover.from <= now && now < cover.until;
 }
