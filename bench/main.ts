@@ -13,6 +13,7 @@ import { manyTopics } from './scenarios/many-topics.ts';
 import { scale } from './scenarios/scale.ts';
 import { scanner } from './scenarios/scanner.ts';
 import { soak } from './scenarios/soak.ts';
+import { stalls } from './scenarios/stalls.ts';
 import { type CassandraStores, cassandraStores } from './support/cassandra.ts';
 import { asTable, type Row } from './support/report.ts';
 import { type Stores, sqliteStores } from './support/stores.ts';
@@ -29,6 +30,7 @@ const ON_SQLITE: Record<ScenarioOn<'sqlite'>, Scenario<Stores>> = {
   hostile,
   'each-attack': eachAttack,
   soak,
+  stalls,
 };
 const ON_CASSANDRA: Record<ScenarioOn<'cassandra'>, Scenario<CassandraStores>> = {
   http,

@@ -16,6 +16,7 @@ const SCENARIOS = {
   dashboard: { on: ['sqlite'], about: 'page load and search with 1,000,000 topics; needs Chromium' },
   hostile: { on: ['sqlite', 'cassandra'], about: "a tenant's latency while another API key attacks the server" },
   'each-attack': { on: ['sqlite', 'cassandra'], about: 'the same for each attack alone' },
+  stalls: { on: ['sqlite'], about: 'the longest stall and the memory of a small server under five heavy loads' },
   soak: { on: ['sqlite'], about: 'a steady load through the client, for any length of time' },
   'many-topics': { on: ['cassandra'], about: 'throughput of 16 and of 10,000 topics, beside plain INSERTs' },
   'hand-over': { on: ['cassandra'], about: 'latency from enqueue to a waiting worker, beside a conditional write' },

@@ -1,18 +1,14 @@
 /** Measures a server with a heap of 512 MB on stores of growing size. Nothing should depend on the number of topics. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { LeaseRequest } from '../../src/api/queue.ts';
-import type { HttpQueue } from '../../src/client/http-queue.ts';
 import type { BenchOptions } from '../options.ts';
-import { Child } from '../processes/child.ts';
-import type { ServerReport, ServerRequest } from '../processes/server.ts';
-import { built } from '../support/build.ts';
 import { cloneTopics } from '../support/cloned-store.ts';
 import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
 import { median } from '../support/rounds.ts';
+import { type Server, until, withServer } from '../support/small-server.ts';
 import type { Stores } from '../support/stores.ts';
 
-const HEAP = '--max-old-space-size=512';
-/** The number of topics that a server with this heap keeps in memory, rounded down. */
+/** The number of topics that a server with a heap of 512 MB keeps in memory, rounded down. */
 const RESIDENT_TOPICS = 80_000;
 
 /** The kinds of lease calls to time. Each function builds the request for the n-th call. */
@@ -21,37 +17,6 @@ const LEASES: Readonly<Record<string, (call: number) => LeaseRequest>> = {
   'by a new prefix': (call) => ({ topics: [`crawl/www.00000${String(9_000 + call)}*`] }),
   'by three overlapping prefixes': (call) => ({ topics: [['crawl/*', 'crawl/w*', 'crawl/www.*'][call % 3]!] }),
 };
-
-class Server {
-  readonly child = new Child<ServerRequest, ServerReport>('./server.ts', [HEAP]);
-  queue!: HttpQueue;
-
-  async open(store: string): Promise<this> {
-    const { HttpQueue } = await built<typeof import('../../src/client/http-queue.ts')>('client/http-queue.js');
-    this.queue = new HttpQueue((await this.child.ask({ kind: 'open', store })).origin);
-    return this;
-  }
-
-  report = (): Promise<ServerReport> => this.child.ask({ kind: 'report' });
-  kill = (): Promise<void> => this.child.stop('SIGKILL');
-
-  /** Leases and completes tasks. @returns their topics */
-  async work(request: LeaseRequest): Promise<readonly string[]> {
-    const tasks = await this.queue.lease({ waitMs: 10_000, ...request });
-    if (tasks.length === 0) throw new Error(`failed to lease a task for ${JSON.stringify(request)}`);
-    await this.queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
-    return tasks.map(({ topic }) => topic);
-  }
-}
-
-async function withServer<T>(store: string, use: (server: Server) => Promise<T>): Promise<T> {
-  const server = new Server();
-  try {
-    return await use(await server.open(store));
-  } finally {
-    await server.kill();
-  }
-}
 
 async function timed(work: () => Promise<unknown>): Promise<number> {
   const startedAt = performance.now();
@@ -99,13 +64,6 @@ async function leaseMs(server: Server, calls: number): Promise<readonly number[]
     medians.push(median(times));
   }
   return medians;
-}
-
-async function until(server: Server, isDone: (report: ServerReport) => boolean): Promise<ServerReport> {
-  for (; ; await sleep(200)) {
-    const report = await server.report();
-    if (isDone(report)) return report;
-  }
 }
 
 /** The server's processor use, in percent of a core, while a limit blocks all topics and a worker waits. */
