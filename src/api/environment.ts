@@ -33,6 +33,8 @@ export interface Environment {
   readonly yieldToEventLoop?: () => Promise<void> | null;
   /** Whether a client in this process holds the lease, and a blocked event loop delays its extension. */
   readonly isExtensionLate?: (leaseId: string) => boolean;
+  /** Whether an API key with prefixes has called lately. Long work then goes in smaller steps, and takes longer. */
+  readonly isTenantActive?: () => boolean;
 }
 
 /** The budget of the completion scanner. */

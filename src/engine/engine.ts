@@ -61,8 +61,6 @@ const MAX_DECISION_BYTES = 128 * 1024 * 1024;
  * How long no lease runs out after an outage of the store or a failover. Workers use this time to extend their leases.
  */
 const LEASE_GRACE_MS = 10_000;
-/** How long the engine serves woken lease calls before one commit. The others get the next commit (Q10). */
-const SERVE_WAITERS_MS = 2;
 const DEFAULT_SPARE_TOPICS = 10_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
@@ -72,7 +70,10 @@ export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' |
 }
 
 export interface EngineOptions
-  extends Pick<Environment, 'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop' | 'isExtensionLate'>,
+  extends Pick<
+      Environment,
+      'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop' | 'isExtensionLate' | 'isTenantActive'
+    >,
     CommitEnvironment,
     Partial<MemoryLimits> {
   /** The queue of the whole cluster. Absent: this server owns all topics. */
@@ -147,7 +148,7 @@ export class Engine {
     const timed = timedStore(store, this.measures, env.monotonic);
     this.store = timed;
     this.env = env;
-    this.steps = new StepScheduler(env);
+    this.steps = new StepScheduler(env, store.shards > 1);
     this.walkPrefixes = on.walksDue;
     this.backOff = (error) => {
       on.readFailed(error);
@@ -331,7 +332,9 @@ export class Engine {
    * size is not known before, because the end of a small task can release a large one that it holds (`debounce`).
    */
   shrinkingStep<A>(topic: string, count: number, decide: (count: number) => A): Promise<A> {
-    return withShrinking(count, (fewer, maxBytes) => this.resumableStep(topic, () => decide(fewer), maxBytes));
+    return withShrinking(Math.min(count, this.steps.rows), (fewer, maxBytes) =>
+      this.resumableStep(topic, () => decide(fewer), maxBytes),
+    );
   }
 
   /** Decides on all items, with as many `shrinkingStep`s as that takes. */
@@ -405,7 +408,7 @@ export class Engine {
 
   #beforeSend(): void {
     const { waiters } = this.scheduler;
-    const until = this.env.monotonic() + SERVE_WAITERS_MS;
+    const until = this.env.monotonic() + this.steps.sliceMs;
     waiters.serve(() => this.commits.isFull || this.env.monotonic() > until);
     this.indexEntries.update();
     // Waiting calls are served only before a commit, so another commit follows if woken calls are left. Either `serve`

@@ -125,7 +125,7 @@ export class Loader {
    * Reads the keys of one step of a topic's delayed tasks. `next` starts the following page, and is null at the end.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
-    const { rows, next } = await this.readDelayed(log, from, KNOBS.stepRows);
+    const { rows, next } = await this.readDelayed(log, from, this.#context.steps.rows);
     return { keys: rows.map(({ topic, dueAt, uid }) => ({ topic, dueAt, uid })), next };
   }
 

@@ -85,6 +85,8 @@ export interface HttpServer {
   readonly app: App;
   /** The usage of the server's budgets, and its refusals. */
   readonly budgets: Budgets;
+  /** Whether an API key with prefixes has called lately. Pass it to the queue's `Environment`. */
+  readonly isTenantActive: () => boolean;
   /** Starts listening, and returns the server's URL. If `port` is 0, the system chooses a free port. */
   listen(host: string, port: number): Promise<string>;
   /**
@@ -185,6 +187,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   return {
     app,
     budgets,
+    isTenantActive: () => context.keyScheduler?.isTenantActive ?? false,
     listen: (host, port) => app.listen({ host, port }),
     renewTls: (renewed) => secure?.server.setSecureContext(contextOf(renewed)),
     stop: (graceMs = 3000) => {

@@ -8,7 +8,7 @@ import { started } from './support/server.ts';
 
 function setUp() {
   const clock = { ms: 0 };
-  const steps = new StepScheduler({ soon: setImmediate, monotonic: () => clock.ms });
+  const steps = new StepScheduler({ soon: setImmediate, monotonic: () => clock.ms, isTenantActive: () => true }, false);
   const done: string[] = [];
   const step = async (name: string, ms: number, turn = steps.turn(name)) => {
     await turn;
@@ -48,7 +48,7 @@ test('the purge of a prefix cancels one step of tasks in a commit, although it m
     await server.queue.enqueue(`a/${topic}`, new Array(KNOBS.stepRows).fill({ payload: 1 }));
   await server.queue.stop();
   let [ms, largest] = [0, 0];
-  const queue = await server.start({ soon: setImmediate, monotonic: () => ms });
+  const queue = await server.start({ soon: setImmediate, monotonic: () => ms, isTenantActive: () => true });
   const { store } = server;
   const [read, commit] = [store.read.bind(store), store.commit.bind(store)];
   store.read = (table, keys) => read(table, keys).finally(() => (ms += keys.length / 50));
@@ -57,7 +57,7 @@ test('the purge of a prefix cancels one step of tasks in a commit, although it m
     return commit(changes, trimmed);
   };
   await queue.purge('a/*');
-  expect(largest).toBe(KNOBS.stepRows);
+  expect(largest).toBe(KNOBS.stepRows / 4);
 });
 
 test('a long step is followed by many short turns, in each of which Node can accept a connection', async () => {

@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { createServer as createSocketServer } from 'node:net';
 import { resolve } from 'node:path';
 import closeWithGrace from 'close-with-grace';
+import { systemEnvironment } from '../../api/environment.ts';
 import type { Keyring } from '../../api/keys.ts';
 import { QueueError } from '../../core/errors.ts';
 import type { HttpLogger } from '../../http/app.ts';
@@ -79,8 +80,10 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   }
   const newFile = newFileOf(settings.store);
   if (newFile !== null && asksForKeys) throw noKey(options.store);
+  let isTenantActive = (): boolean => false;
   const queue = await openLocalQueue({
     ...options,
+    environment: { ...systemEnvironment(), isTenantActive: () => isTenantActive() },
     migrate: settings.migrate,
     reachMs: REACH_MS,
     scanner: { rowsPerSecond: settings.scannerRowsPerSecond },
@@ -122,6 +125,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
       processMetrics: true,
       ...(certificates.own === null ? {} : { tls: certificates.own }),
     });
+    isTenantActive = server.isTenantActive;
     open.push(server);
     url = await server.listen(host, port);
     if (statusAddress !== null) {

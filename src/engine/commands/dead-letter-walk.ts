@@ -35,7 +35,7 @@ export async function walkDeadLetters(
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' && !isPastRetention(task, env.now());
   let changed = 0;
   const walk = async (topic: string): Promise<void> => {
-    for (const page of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)))) {
+    for (const page of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)), engine.steps)) {
       const places = reason === undefined ? page : await withReason(engine, page, reason);
       stopIfAborted(signal);
       changed += await engine.step(topic, () => change(state.all('task', places).filter(isLetter)));

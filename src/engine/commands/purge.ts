@@ -106,7 +106,7 @@ function cancelEarlier({ state, env }: Engine, tasks: readonly AnyTask[]): void 
 }
 
 async function cancelReady(engine: Engine, log: Log): Promise<void> {
-  for (const places of stepsOf(log))
+  for (const places of stepsOf(log, engine.steps))
     await engine.inShrinkingSteps(log.topic.name, places, (some) =>
       cancelEarlier(engine, engine.state.all('task', some)),
     );

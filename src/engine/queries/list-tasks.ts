@@ -143,7 +143,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
     if (at !== from && engine.loader.budget.pages.hasWaiters) return at;
     if (at !== from) await engine.steps.turn(page.topic.name);
     // Without a filter, `limit` rows usually fill the page. If many rows did not match, the next read is larger.
-    const count = isFiltered ? KNOBS.stepRows : Math.min(KNOBS.stepRows, Math.max(page.limit + 1, page.readRows));
+    const count = isFiltered ? engine.steps.rows : Math.min(engine.steps.rows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
     const current = await withLargeValues(engine, page, rows);

@@ -8,26 +8,42 @@
  * - **The rest** runs no steps. A call needs several turns from its request to its answer, and so meets only one slice.
  *   On an idle server, these turns take microseconds.
  * - **On a busy server**, slices grow and rests end early, so that services keep up with the calls.
- * - **Tenants take turns**, by the prefixes of their topics.
+ * - **Tenants take turns**, by the prefixes of their topics. While any is active, slices and steps are short. That
+ *   protects their latency, but about halves the speed of long work.
  */
+import type { Environment } from '../../api/environment.ts';
 import { TURNS_OF_A_CALL } from '../../core/bounds.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { nextTurn, type Runtime, restAfter } from '../../core/runtime.ts';
 
-/** The range of a slice's length. Within it, a slice gets half the time that calls took in the rest before. */
-const SLICE_MS = { min: 1, max: 20 };
+/** The length of a slice. On a busy server it grows up to `max`, to half the time that calls took in the rest before. */
+const SLICE_MS = { besideTenants: 1, usual: 20, max: 50 };
+
+type StepEnvironment = Pick<Runtime, 'soon' | 'monotonic'> & Pick<Environment, 'isTenantActive'>;
 
 export class StepScheduler {
-  readonly #env: Pick<Runtime, 'soon' | 'monotonic'>;
+  readonly #env: StepEnvironment;
+  readonly #isRemote: boolean;
   /** The waiting steps. Each release starts one. */
   readonly #line = new FairSemaphore(0);
   readonly #loaded: (() => void)[] = [];
   #waiting = 0;
   #isRunning = false;
 
-  constructor(env: Pick<Runtime, 'soon' | 'monotonic'>) {
+  constructor(env: StepEnvironment, isRemote: boolean) {
     this.#env = env;
+    this.#isRemote = isRemote;
+  }
+
+  /** How long a slice should take now, in milliseconds. */
+  get sliceMs(): number {
+    return this.#env.isTenantActive?.() ? SLICE_MS.besideTenants : SLICE_MS.usual;
+  }
+
+  /** How many rows a step should have now. On a remote store it never shrinks, because each costs round trips. */
+  get rows(): number {
+    return !this.#isRemote && this.#env.isTenantActive?.() ? Math.ceil(KNOBS.stepRows / 4) : KNOBS.stepRows;
   }
 
   /** Waits until the next step may run. @param name the topic or prefix that it works for. Empty: no single tenant */
@@ -58,10 +74,9 @@ export class StepScheduler {
     const env = this.#env;
     for (let callsMs = 0; this.#waiting > 0; ) {
       const begunAt = env.monotonic();
-      await this.#slice(Math.min(SLICE_MS.max, Math.max(SLICE_MS.min, callsMs / 2)));
-      // The slice's commit and its answers fall into these two turns.
-      await nextTurn(env);
-      await nextTurn(env);
+      await this.#slice(Math.min(SLICE_MS.max, Math.max(this.sliceMs, callsMs / 2)));
+      // The slice's commit and its answers take two more turns. If they counted as calls, short slices would grow.
+      if (env.isTenantActive?.()) await nextTurn(env).then(() => nextTurn(env));
       callsMs = await restAfter(env, Math.max(TURNS_OF_A_CALL, env.monotonic() - begunAt));
     }
     this.#isRunning = false;

@@ -13,6 +13,8 @@ import { end, move, tierIn } from '../state/transitions.ts';
  */
 export async function promoteDelayed(engine: Engine, topic: string): Promise<boolean> {
   const { runs } = engine.scheduler;
+  // Beside tenants, even the read of a page is a step.
+  if (engine.env.isTenantActive?.()) await engine.steps.turn(topic);
   if (!engine.state.topics.has(topic)) return false;
   const run = runs.get(topic) ?? { nextAt: Number.POSITIVE_INFINITY, cursor: null };
   runs.set(topic, run);

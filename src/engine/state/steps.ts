@@ -70,13 +70,14 @@ export function* inSteps<T>(items: readonly T[], bytesOf: (item: T) => number): 
 /**
  * Yields the keys of all tasks of a log that may be unsettled, in steps. It skips the settled tasks between the
  * cursors.
+ * @param steps says how many rows the next step may have
  */
-export function* stepsOf(log: Log): Generator<readonly KeyOf<'task'>[]> {
+export function* stepsOf(log: Log, steps: { readonly rows: number }): Generator<readonly KeyOf<'task'>[]> {
   const { topic, tier, scanCursor, nextId } = log;
   const keyOf = (id: number): KeyOf<'task'> => ({ topic: topic.name, tier, id });
   for (const ids of inSteps([...(log.open ?? [])], (id) => log.largeBytesAt(id))) yield ids.map(keyOf);
   for (let from = scanCursor; from < nextId; ) {
-    const length = Math.min(stepSize(log, from), nextId - from);
+    const length = Math.min(stepSize(log, from), steps.rows, nextId - from);
     yield Array.from({ length }, (_, index) => keyOf(from + index));
     from += length;
   }

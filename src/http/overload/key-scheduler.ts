@@ -67,10 +67,16 @@ export class KeyScheduler {
   #isRunning = false;
   #tick: NodeJS.Timeout | undefined;
   #sweptAt = 0;
+  #lastTenantCallAt = Number.NEGATIVE_INFINITY;
 
   /** @param onRefusal called for each call that is refused because its key is paused */
   constructor(onRefusal: () => void) {
     this.#onRefusal = onRefusal;
+  }
+
+  /** Whether any key with prefixes has called within `ACTIVE_MS`. */
+  get isTenantActive(): boolean {
+    return performance.now() - this.#lastTenantCallAt <= ACTIVE_MS;
   }
 
   /**
@@ -81,6 +87,7 @@ export class KeyScheduler {
     const key = this.#keys.get(account) ?? { urgent: newLane(), normal: newLane(), lastCallAt: 0, skips: 0, paidAt: 0 };
     const { calls } = call.isUrgent ? key.urgent : key.normal;
     key.lastCallAt = performance.now();
+    if (account.key?.prefixes) this.#lastTenantCallAt = key.lastCallAt;
     calls.set(call, key.lastCallAt);
     this.#keys.set(account, key);
     this.#backlogged.add(account);

@@ -42,6 +42,7 @@ export const drawBudgets = (random: Random, { timeScale, topicBytes, budgets }: 
   topicBytes,
   scanner: { intervalMs: random.pick([300, 2_000, 10_000]) * timeScale },
   recordsHistory: random.chance(0.5),
+  isTenantActive: random.pick([() => false, () => true]),
   ...budgets,
 });
 
