@@ -181,21 +181,15 @@ test.each([
 
 test('topics whose delayed tasks are due together share their commits, also on a busy server', async () => {
   // Each turn of the event loop has time for only a few topics, and a commit uses up its turn.
-  let [work, turn] = [0, null as Promise<void> | null];
+  let ms = 0;
   const { server } = await started();
   const topics = Array.from({ length: 200 }, (_, index) => `t${index}`);
   await Promise.all(topics.map((topic) => server.queue.enqueue(topic, { payload: 1, delayMs: 1_000 })));
   await server.queue.stop();
-  const yieldToEventLoop = () => {
-    turn ??= new Promise<void>((resolve) => setImmediate(resolve)).then(() => {
-      [work, turn] = [0, null];
-    });
-    return ++work > 100 ? turn : null;
-  };
-  const queue = await server.start({ soon: setImmediate, yieldToEventLoop });
+  const queue = await server.start({ soon: setImmediate, monotonic: () => (ms += 0.05) });
   const commit = server.store.commit.bind(server.store);
   server.store.commit = (changes, trimmed) => {
-    work += 100;
+    ms += 5;
     return commit(changes, trimmed);
   };
   await server.pass(2_000);

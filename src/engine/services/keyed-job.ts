@@ -14,8 +14,10 @@ import type { Service } from './service.ts';
 const BACKOFF = { backoffMs: 500, maxBackoffMs: 4_000 };
 /** The random value for which `backoffMs` returns the full delay. */
 const NO_JITTER = 1;
+/** How long a job may start keys in one turn of the event loop. */
+const START_MS = 3;
 
-export interface JobEnvironment extends Pick<Environment, 'timer' | 'yieldToEventLoop'> {
+export interface JobEnvironment extends Pick<Environment, 'timer' | 'monotonic'> {
   /** Calls back in the next iteration of the event loop. */
   soon(call: () => void): void;
 }
@@ -95,14 +97,9 @@ export class KeyedJob implements Service {
     });
   }
 
-  /**
-   * Starts waiting keys until it is time to yield to the event loop. It starts at least one, so that a busy server
-   * still makes progress.
-   */
+  /** Starts waiting keys for `START_MS`, however busy the server is. The step scheduler then paces their work. */
   #startSome(): void {
-    // This call only starts the clock: `yieldToEventLoop` measures from its first call in an iteration of the event
-    // loop.
-    void this.#env.yieldToEventLoop?.();
+    const until = this.#env.monotonic() + START_MS;
     while (this.#waiting.size > 0 && this.#running.size < this.#job.concurrency) {
       const key = this.#line.next().value!;
       this.#waiting.delete(key);
@@ -114,7 +111,7 @@ export class KeyedJob implements Service {
         },
         (error: unknown) => this.#backOff(key, error),
       );
-      if (this.#env.yieldToEventLoop?.()) return;
+      if (this.#env.monotonic() >= until) return;
     }
   }
 
