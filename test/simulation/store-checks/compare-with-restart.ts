@@ -4,7 +4,7 @@
  */
 
 import { silentLogger } from '../../../src/api/logger.ts';
-import type { Queue, TaskInfo } from '../../../src/api/queue.ts';
+import type { Queue, TaskInfo, TaskPage } from '../../../src/api/queue.ts';
 import { QueueError } from '../../../src/core/errors.ts';
 import { EngineQueue } from '../../../src/engine/queue.ts';
 import { MemoryStore, type MemoryTables } from '../../../src/storage/memory.ts';
@@ -28,7 +28,7 @@ export async function compareWithRestart(
   );
   const [running, restarted] = [await askAll(queue, topics), await askAll(fresh, topics)];
   return Object.keys(running).flatMap((question) => {
-    const [memory, tables] = [JSON.stringify(running[question]), JSON.stringify(restarted[question])];
+    const [memory, tables] = [JSON.stringify(running[question]), JSON.stringify(restarted[question] ?? 'absent')];
     if (memory === tables) return [];
     const at = Math.max(0, [...memory!].findIndex((letter, index) => letter !== tables![index]) - 60);
     return [
@@ -65,7 +65,15 @@ function codeOf(error: unknown): string {
 }
 
 async function tasksOf(queue: Queue, topic: string): Promise<readonly (readonly [string, TaskInfo | string])[]> {
-  const { tasks } = await queue.tasks(topic, { limit: 1_000 }).catch(() => ({ tasks: [] }));
+  const tasks: TaskInfo[] = [];
+  // Reads all pages, because their length depends on the size of a server's steps.
+  for (let after: string | undefined = ''; after !== undefined; ) {
+    const page: TaskPage = await queue
+      .tasks(topic, { limit: 1_000, ...(after && { after }) })
+      .catch(() => ({ tasks: [] }));
+    tasks.push(...page.tasks);
+    after = page.after;
+  }
   // Look up each task by id as well: that call reads the cache, whereas the listing reads the store.
   return Promise.all(tasks.map(async ({ id }) => [id, await queue.task(topic, id).catch(codeOf)] as const));
 }
