@@ -107,7 +107,10 @@ test.each([
   ]);
   // All leases expire. Only the first task uses up an attempt.
   await server.pass(31_000);
-  expect(await lease(server, SEVERAL)).toMatchObject([{ attempt: attempt + 1 }, { attempt: 1 }, { attempt: 1 }]);
+  const suspects = await lease(server, SEVERAL);
+  expect(suspects).toMatchObject([{ attempt: attempt + 1 }]);
+  await server.queue.settle({ ack: leasesOf(suspects) });
+  expect(await lease(server, SEVERAL)).toMatchObject([{ attempt: 1 }, { attempt: 1 }]);
 });
 
 test.each([
@@ -188,4 +191,15 @@ test('a nack reads no other lease in a topic that became ordered with many lease
   peek.mockRestore();
   expect(nack.filter(({ ok }) => ok)).toHaveLength(50);
   expect(reads).toBeLessThan(500);
+});
+
+test('a suspect comes without the tasks that follow it, because its worker may give it back', async () => {
+  const server = await started();
+  await put(server, 1, 2, 3);
+  await lease(server, SEVERAL);
+  await server.pass(40_000);
+  const suspects = await lease(server, SEVERAL);
+  expect(suspects).toMatchObject([{ payload: 1, lapses: 1 }]);
+  await server.queue.settle({ ack: leasesOf(suspects) });
+  expect(payloads(await lease(server, SEVERAL))).toEqual([2, 3]);
 });

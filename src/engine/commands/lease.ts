@@ -252,6 +252,8 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
         share.count++;
         share.allowed--;
         left--;
+        // A worker may give a suspect back without running it. It must not then hold the tasks that follow in order.
+        if (topic.settings.ordered && lapsesOf(row.history) > 0) [share.allowed, left] = [0, 0];
       }
     }
   }
