@@ -274,3 +274,14 @@ describe('a body in chunks of one byte', () => {
     await once(raw.socket, 'close');
   });
 });
+
+it('Q10: compressed bytes count towards the limit, even if they decompress to nothing', async () => {
+  const empty = Buffer.alloc(2 * LIMIT, gzipSync(''));
+  const head =
+    'Host: localhost\r\nContent-Type: application/json\r\nContent-Encoding: gzip\r\nTransfer-Encoding: chunked';
+  const raw = await connectRaw(server.port);
+  raw.socket.write(`POST ${PATH} HTTP/1.1\r\n${head}\r\n\r\n${empty.length.toString(16)}\r\n`);
+  raw.socket.write(empty);
+  await raw.until(/^HTTP\/1.1 413/);
+  raw.socket.destroy();
+});

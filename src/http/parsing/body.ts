@@ -3,7 +3,6 @@
  * that JSON.parse would change is refused.
  */
 import { isUtf8 } from 'node:buffer';
-import type { IncomingMessage } from 'node:http';
 import type { Readable } from 'node:stream';
 import zlib from 'node:zlib';
 import type { FastifyInstance, FastifyRequest } from 'fastify';
@@ -120,23 +119,24 @@ function readBytes({ raw, admission }: FastifyRequest, done: (error: Error | nul
     const detail = `The decompressed body is more than ${MAX_GROWTH} times as large as what was sent; send it uncompressed, or in parts`;
     throw new QueueError('body-too-large', detail);
   };
-  collect(raw, decompressor === null ? raw : raw.pipe(decompressor), admit, done);
+  collect({ raw, admission }, decompressor === null ? raw : raw.pipe(decompressor), admit, done);
 }
 
 /** Buffers a body from `source`. Calls `admit` with the size so far after each chunk; `admit` throws to refuse the body. */
 function collect(
-  raw: IncomingMessage,
+  { raw, admission }: Pick<FastifyRequest, 'raw' | 'admission'>,
   source: Readable,
   admit: (length: number) => void,
   done: (error: Error | null, bytes?: Buffer) => void,
 ): void {
   const chunks: Buffer[] = [];
-  let length = 0;
+  let [length, compressedLength] = [0, 0];
   let finished = false;
   const finish = (error: Error | null, bytes?: Buffer): void => {
     if (finished) return;
     finished = true;
     source.off('data', onData);
+    raw.off('data', onCompressed);
     if (error) {
       if (source !== raw) {
         raw.unpipe();
@@ -157,11 +157,20 @@ function collect(
       finish(error as Error);
     }
   };
+  // The compressed bytes count too, because any number of them can decompress to nothing.
+  const onCompressed = (chunk: Buffer): void => {
+    compressedLength += chunk.length;
+    try {
+      admission.hasBody(compressedLength);
+    } catch (error) {
+      finish(error as Error);
+    }
+  };
   source.on('data', onData);
   source.on('end', () => finish(null, chunks.length === 1 ? chunks[0] : Buffer.concat(chunks, length)));
   source.on('error', fail);
   // A pipe does not forward the error of a broken connection to the decompressor.
-  if (source !== raw) raw.on('error', fail);
+  if (source !== raw) raw.on('error', fail).on('data', onCompressed);
 }
 
 type Decompressor = zlib.Gunzip | zlib.Inflate;
