@@ -25,6 +25,8 @@ function startProcess(): Member {
   const detached = process.platform !== 'win32';
   const child = fork(ENTRY, [String(process.pid)], {
     detached,
+    // With these options, the child would run the parent's program, or refuse to load a file.
+    execArgv: process.execArgv.some((option) => /^--(input-type|eval|print)\b/.test(option)) ? [] : process.execArgv,
     serialization: 'advanced',
     stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
   });
