@@ -37,6 +37,7 @@ import { TopicScan } from './queries/topic-scan.ts';
 import type { Repairs, Suspect } from './scanner-messages.ts';
 import { LeaseIndex } from './scheduling/lease-index.ts';
 import { Retention } from './scheduling/retention.ts';
+import { RunningPurges } from './scheduling/running-purges.ts';
 import { type Listeners, Scheduler } from './scheduling/scheduler.ts';
 import { StepScheduler } from './scheduling/step-scheduler.ts';
 import { TimerQueue } from './scheduling/timer-queue.ts';
@@ -117,6 +118,7 @@ export class Engine {
   readonly queryCache: QueryCache;
   readonly writeAhead: ContentWriteAhead;
   readonly memory: MemoryBudget;
+  readonly purges = new RunningPurges();
   readonly leases = new LeaseIndex();
   readonly pendingReports = new PendingReports((leaseId) => this.env.isExtensionLate?.(leaseId) ?? false);
   readonly shards: Shards = new Shards(this);

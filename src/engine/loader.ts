@@ -126,7 +126,7 @@ export class Loader {
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
     const { rows, next } = await this.readDelayed(log, from, this.#context.steps.rows);
-    return { keys: rows.map(({ topic, dueAt, uid }) => ({ topic, dueAt, uid })), next };
+    return { keys: rows.map(({ dueAt, uid }) => ({ topic: from.topic, dueAt, uid })), next };
   }
 
   /** An upper bound for the size of the large rows that these requests will load. */

@@ -282,3 +282,17 @@ test('duplicates from new producers add no receipts to a full store', async () =
   ]);
   expect(await server.store.scan('producer', null, 1)).toEqual([]);
 });
+
+test('concurrent purges of a prefix read the tasks of each topic once', async () => {
+  const { queue, store } = await started();
+  await queue.enqueueMany(Array.from({ length: 20 }, (_, at) => ({ topic: `a/${at}`, payload: 1, delayMs: 60_000 })));
+  const readRange = store.readRange.bind(store);
+  let pages = 0;
+  store.readRange = (table, ...range) => {
+    pages += Number(table === 'delayed');
+    return readRange(table, ...range);
+  };
+  await Promise.all(Array.from({ length: 50 }, () => queue.purge('a/*')));
+  expect(pages).toBe(20);
+  expect(await store.scan('delayed', null, 1)).toEqual([]);
+});

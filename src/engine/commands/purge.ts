@@ -52,10 +52,12 @@ export async function purgeTopics(
   let hasBegun = false;
   const purgeAll = async (deferDamage: (error: unknown) => void): Promise<void> => {
     for await (const names of activeNames(engine, { begin: name.slice(0, -1) })) {
-      const topics = await withTopics(engine, names, (topics) => topics.filter(({ isIdle }) => !isIdle));
-      stopIfAborted(signal);
-      hasBegun ||= topics.length > 0;
-      await Promise.all(topics.map((topic) => purgeTopic(topic.name, false).catch(deferDamage)));
+      await engine.purges.inBatches(names, async (batch) => {
+        const topics = await withTopics(engine, batch, (topics) => topics.filter(({ isIdle }) => !isIdle));
+        stopIfAborted(signal);
+        hasBegun ||= topics.length > 0;
+        await Promise.all(topics.map((topic) => purgeTopic(topic.name, false).catch(deferDamage)));
+      });
     }
   };
   // After `not-owner`, the cluster repeats the purge at the new owners.
@@ -89,9 +91,17 @@ export const forgetBelow = (engine: Engine, prefix: string): Promise<void> =>
     changePrefix(engine, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1 }, true),
   );
 
-export async function finishPurge(engine: Engine, name: string): Promise<void> {
+/** Cancels the tasks of a topic's earlier eras, unless another call has done so. */
+export const finishPurge = (engine: Engine, name: string): Promise<void> =>
+  engine.purges.inTurn(name, () => cancelPurged(engine, name));
+
+async function cancelPurged(engine: Engine, name: string): Promise<void> {
   const { state } = engine;
-  const { logs, era } = await engine.execute(() => state.topic(name));
+  const { logs, era, isPurging } = await engine.execute(() => {
+    const { logs, era, row } = state.topic(name);
+    return { logs, era, isPurging: row?.purging === 1 };
+  });
+  if (!isPurging) return;
   for (const log of [...logs])
     await (log.tier === DELAYED_TIER ? cancelDelayed(engine, log) : cancelReady(engine, log));
   await engine.execute(() => {

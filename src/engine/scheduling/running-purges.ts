@@ -1,0 +1,28 @@
+/** Bounds the memory of concurrent purges (Q10). Each topic that is being purged holds a page of keys. */
+import { KNOBS } from '../../core/knobs.ts';
+
+export class RunningPurges {
+  /** The end of the last queued purge of each topic. */
+  readonly #last = new Map<string, Promise<void>>();
+  #topics = 0;
+
+  /** Runs the cancellation of a topic's tasks, after those that began earlier in the same topic. */
+  async inTurn(topic: string, cancel: () => Promise<void>): Promise<void> {
+    const cancelling = this.#last.get(topic)?.then(cancel, cancel) ?? cancel();
+    this.#last.set(topic, cancelling);
+    await cancelling.finally(() => this.#last.get(topic) === cancelling && this.#last.delete(topic));
+  }
+
+  /**
+   * Purges topics in batches. All calls share one page of topics, but each may always work on one. So no call waits for
+   * the purge of another tenant.
+   */
+  async inBatches(names: readonly string[], purge: (batch: readonly string[]) => Promise<void>): Promise<void> {
+    for (let from = 0; from < names.length; ) {
+      const batch = names.slice(from, from + Math.max(1, KNOBS.indexPageTopics - this.#topics));
+      from += batch.length;
+      this.#topics += batch.length;
+      await purge(batch).finally(() => (this.#topics -= batch.length));
+    }
+  }
+}
