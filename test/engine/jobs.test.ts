@@ -68,3 +68,11 @@ test('a periodic job goes on after a failure, lets a step choose its pause, and 
   expect(times).toEqual([1_000, 2_000, 2_010, 3_010]);
   expect(warn).toHaveBeenCalledExactlyOnceWith(expect.anything(), 'failed to sweep; will retry');
 });
+
+test.each(['evil/', 'evil-'])("another tenant's key overtakes a backlog of keys that begin with %s", async (begin) => {
+  const begun: string[] = [];
+  const { server, job } = jobOf(async (key) => begun.push(key));
+  job.add([...Array.from({ length: 1_000 }, (_, index) => begin + index), 'good/t']);
+  await server.settle();
+  expect(begun.slice(0, 3)).toEqual([`${begin}0`, 'good/t', `${begin}1`]);
+});

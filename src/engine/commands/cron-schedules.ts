@@ -110,7 +110,7 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
   const first = await engine.execute(() => (isAtStart ? engine.state.get('schedule', { name: prefix }) : null));
   const page: ScheduleSummary[] = first === null ? [] : [summaryOf(first)];
   for (let isMore = isAtStart || after.startsWith(prefix); isMore && page.length < limit; ) {
-    if (page.length > 0) await engine.topicScan.pause();
+    if (page.length > 0) await engine.topicScan.pause(prefix);
     const count = Math.min(SCHEDULES_PER_READ, limit - page.length);
     const name = page.at(-1)?.name ?? (isAtStart ? prefix : after);
     const read = () => engine.store.readPage('schedule', name === '' ? null : { name }, count, isOutside);

@@ -76,7 +76,7 @@ async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason
     return slice;
   };
   while (matches.length < page.length) {
-    await topicScan.pause();
+    await topicScan.pause(page[0]!.topic);
     matches.push(...(await engine.execute(examineSlice, () => false)));
   }
   return page.filter((_, index) => matches[index]);

@@ -44,7 +44,7 @@ export async function* activeEntries(
     const inRange: readonly ActiveEntry[] = entries.filter(({ topic }) => topic.startsWith(begin));
     yield inRange.slice(0, KNOBS.indexPageTopics);
     from = inRange[KNOBS.indexPageTopics]?.topic ?? next;
-    if (from?.startsWith(begin)) await topicScan.pause();
+    if (from?.startsWith(begin)) await topicScan.pause(begin);
   }
 }
 

@@ -285,7 +285,7 @@ export class Feeder {
     feed.stepping = this.#feeds.run(feed, () => feed.step(topics)).finally(() => (feed.stepping = null));
     const goOn = async (): Promise<void> => {
       if (feed.isComplete) return;
-      await topicScan.pause();
+      await topicScan.pause(feed.prefix);
       const isWanted = env.monotonic() < feed.wantedAt + KEEP_READING_MS || scheduler.waiters.selectAll(feed.prefix);
       if (feed.line.size === 0 && !feed.isComplete && isWanted && !scheduler.waiters.isStopped)
         void this.#step(feed, topics);

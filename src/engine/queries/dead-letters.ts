@@ -82,6 +82,7 @@ async function lettersOf(
       const { rows, to } = await loader.readTasks(log, id, Math.min(KNOBS.stepRows, until - id));
       id = to;
       await topicScan.examine(
+        log.topic,
         rows.filter((row) => row.status === 'ready' && row.era >= topic.era),
         addLetter,
       );

@@ -147,7 +147,11 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
     const read = await reader.read(at, count);
     const rows = firstBytes(page, read.rows, engine.env.now());
     const current = await withLargeValues(engine, page, rows);
-    const last = await engine.topicScan.examine(current, (task) => task !== null && add(page, task, engine.env.now()));
+    const last = await engine.topicScan.examine(
+      page.topic.name,
+      current,
+      (task) => task !== null && add(page, task, engine.env.now()),
+    );
     if (last >= 0) {
       page.readRows += rows.length;
       return reader.after(rows[last]!);

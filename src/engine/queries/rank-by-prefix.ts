@@ -41,7 +41,7 @@ const countTopics = ({ first, lastFailed }: Ranking): number =>
 async function rankAll(engine: Engine, prefix: string, only: readonly string[] | null): Promise<Ranking> {
   const { topicScan, env, scheduler } = engine;
   // Without this pause, a series of short scans would block the event loop.
-  await topicScan.pause();
+  await topicScan.pause(only?.[0] ?? prefix);
   const at = env.now();
   const first = TOPIC_SORTS.map((order) => ({ order, rankOf: RANKS[order], best: new TopK<Topic>(RANKED) }));
   const [byFirstFailure, byLastLease] = [new TopK<Topic>(RANKED), new TopK<Topic>(RANKED)];

@@ -115,7 +115,7 @@ export async function search(
     for (const name of hits.slice(0, SEARCH_RESULTS - tasks.length))
       tasks.push(...(await previewTask(engine, name, String(text))));
     searchedTopics += batch.length;
-    await engine.topicScan.pause();
+    await engine.topicScan.pause(only?.[0] ?? prefix);
   }
   const topics = nameMatches.topics.map(summaryOf);
   return { tasks, topics, matchingTopics: nameMatches.count, ...nameMatches.coverage, searchedTopics };

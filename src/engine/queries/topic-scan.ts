@@ -5,6 +5,7 @@
 
 import type { Environment } from '../../api/environment.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Scheduler } from '../scheduling/scheduler.ts';
 import type { StepScheduler } from '../scheduling/step-scheduler.ts';
@@ -29,8 +30,8 @@ export class TopicScan {
   readonly #env: Pick<Environment, 'monotonic'>;
   /** When the oldest ready task became ready, as of the last scan. Null: no task was ready. */
   #readySince: number | null = null;
-  /** The promise of the latest `pause` call. Each pause waits for the previous one. */
-  #lastPause: Promise<unknown> = Promise.resolve();
+  /** Lets one paused read at a time wait in the step scheduler. */
+  readonly #pauses = new FairSemaphore(1);
   /** The number of running calls of `reschedule`. */
   #reschedules = 0;
 
@@ -80,24 +81,22 @@ export class TopicScan {
         if (!topic.isIdle) visit(topic);
       }
       if (visited <= slice) return;
-      slice = Math.min(SLICE.max, Math.max(SLICE.min, Math.ceil((await this.pause()) * TOPICS_PER_BUSY_MS)));
+      slice = Math.min(SLICE.max, Math.max(SLICE.min, Math.ceil((await this.pause(begin)) * TOPICS_PER_BUSY_MS)));
     }
   }
 
   /**
    * Yields between two steps of a long read. Only one paused read resumes in each slice of the step scheduler. So concurrent
    * long reads delay other calls no more than a single read does.
+   * @param name the topic or prefix that the read is for. Tenants take turns by it
    * @returns how long other work ran during this pause, in milliseconds
    */
-  pause(): Promise<number> {
-    const { monotonic } = this.#env;
-    const pause = this.#lastPause.then(async () => {
-      const pausedAt = monotonic();
-      await this.#steps.turn('');
-      return monotonic() - pausedAt;
-    });
-    this.#lastPause = pause;
-    return pause;
+  async pause(name = ''): Promise<number> {
+    await this.#pauses.reserve(name, 1);
+    const pausedAt = this.#env.monotonic();
+    await this.#steps.turn(name);
+    this.#pauses.release(1);
+    return this.#env.monotonic() - pausedAt;
   }
 
   /**
@@ -105,13 +104,13 @@ export class TopicScan {
    * count of rows or bytes would not do, because the cost of a search depends on the text, by a factor of 20.
    * @returns the index of the row for which `visit` returned true, or -1
    */
-  async examine<R>(rows: readonly R[], visit: (row: R) => unknown): Promise<number> {
+  async examine<R>(topic: string, rows: readonly R[], visit: (row: R) => unknown): Promise<number> {
     const { monotonic } = this.#env;
-    await this.pause();
+    await this.pause(topic);
     let until = monotonic() + ROWS_SLICE_MS;
     for (const [index, row] of rows.entries()) {
       if (monotonic() >= until) {
-        await this.pause();
+        await this.pause(topic);
         until = monotonic() + ROWS_SLICE_MS;
       }
       if (visit(row) === true) return index;

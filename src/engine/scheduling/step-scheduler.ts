@@ -13,7 +13,7 @@
  */
 import type { Environment } from '../../api/environment.ts';
 import { TURNS_OF_A_CALL } from '../../core/bounds.ts';
-import { FairSemaphore } from '../../core/fair-semaphore.ts';
+import { FairLine } from '../../core/fair-line.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { nextTurn, type Runtime, restAfter } from '../../core/runtime.ts';
 
@@ -25,8 +25,7 @@ type StepEnvironment = Pick<Runtime, 'soon' | 'monotonic'> & Pick<Environment, '
 export class StepScheduler {
   readonly #env: StepEnvironment;
   readonly #isRemote: boolean;
-  /** The waiting steps. Each release starts one. */
-  readonly #line = new FairSemaphore(0);
+  readonly #line = new FairLine<() => void>();
   readonly #loaded: (() => void)[] = [];
   #waiting = 0;
   #isRunning = false;
@@ -49,7 +48,7 @@ export class StepScheduler {
   /** Waits until the next step may run. @param name the topic or prefix that it works for. Empty: no single tenant */
   turn(name: string): Promise<void> {
     this.#add();
-    return this.#line.reserve(name, 1)!;
+    return new Promise((resolve) => this.#line.add(name, resolve));
   }
 
   /** Like `turn`, for a step that has loaded its rows. It goes before new steps, because it keeps the cache from evicting. */
@@ -65,8 +64,8 @@ export class StepScheduler {
 
   #startNext(): void {
     this.#waiting--;
-    if (this.#loaded.length > 0) this.#loaded.shift()!();
-    else this.#line.release(1);
+    const start = this.#loaded.shift() ?? this.#line.take();
+    start();
   }
 
   async #run(): Promise<void> {

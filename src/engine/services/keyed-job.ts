@@ -9,6 +9,7 @@
 import type { Environment } from '../../api/environment.ts';
 import type { QueueLogger } from '../../api/logger.ts';
 import { backoffMs } from '../../core/backoff.ts';
+import { FairLine } from '../../core/fair-line.ts';
 import type { Service } from './service.ts';
 
 const BACKOFF = { backoffMs: 500, maxBackoffMs: 4_000 };
@@ -36,11 +37,8 @@ export class KeyedJob implements Service {
   readonly #env: JobEnvironment;
   readonly #warn: QueueLogger['warn'];
   readonly #waiting = new Set<string>();
-  /**
-   * One long-lived iterator over `#waiting`. In V8, each new iterator would first have to skip the Set's deleted
-   * entries.
-   */
-  readonly #line = this.#waiting.values();
+  /** The same keys, in the order of their turns. */
+  readonly #line = new FairLine<string>();
   /** Running keys. A key maps to true if it was added again while it ran. */
   readonly #running = new Map<string, boolean>();
   /** How often each key has failed in a row. */
@@ -75,7 +73,10 @@ export class KeyedJob implements Service {
     if (this.#state === 'stopped') return;
     for (const key of keys) {
       if (this.#running.has(key)) this.#running.set(key, true);
-      else this.#waiting.add(key);
+      else if (!this.#waiting.has(key)) {
+        this.#waiting.add(key);
+        this.#line.add(key, key);
+      }
     }
     this.#schedule();
   };
@@ -101,7 +102,7 @@ export class KeyedJob implements Service {
   #startSome(): void {
     const until = this.#env.monotonic() + START_MS;
     while (this.#waiting.size > 0 && this.#running.size < this.#job.concurrency) {
-      const key = this.#line.next().value!;
+      const key = this.#line.take();
       this.#waiting.delete(key);
       this.#running.set(key, false);
       this.#job.step(key).then(

@@ -1,0 +1,71 @@
+/**
+ * A fair line is a queue in which tenants take turns (Q10). In a FIFO queue, a thousand items of one tenant would delay
+ * all others.
+ *
+ * Items wait in a tree that follows the prefixes of their topics. The branches of each node take turns. So `shop/` gets as
+ * many turns as `crawl/`, however many items wait below `crawl/`.
+ */
+import { PREFIX_DEPTH } from './bounds.ts';
+
+/** A node of the tree, or an item at a leaf. Siblings form a linked list, in the order of their turns. */
+class Node<T> {
+  readonly part: string;
+  readonly item: T | undefined;
+  branches: Map<string, Node<T>> | null = null;
+  first: Node<T> | null = null;
+  #last: Node<T> | null = null;
+  #next: Node<T> | null = null;
+
+  constructor(part: string, item?: T) {
+    this.part = part;
+    this.item = item;
+  }
+
+  append(child: Node<T>): Node<T> {
+    child.#next = null;
+    if (this.#last === null) this.first = child;
+    else this.#last.#next = child;
+    this.#last = child;
+    return child;
+  }
+
+  /** Removes the next item below this node. The branch that had the turn moves to the back. */
+  take(): T {
+    const child = this.first;
+    if (child === null) return this.item!;
+    this.first = child.#next;
+    if (this.first === null) this.#last = null;
+    const item = child.take();
+    if (child.first === null) this.branches?.delete(child.part);
+    else this.append(child);
+    return item;
+  }
+}
+
+/** The branch for the topics that lie directly below a prefix. No part of a name can be a slash. */
+const OWN_TOPICS = '/';
+
+export class FairLine<T> {
+  readonly #root = new Node<T>('');
+
+  get isEmpty(): boolean {
+    return this.#root.first === null;
+  }
+
+  /** @param name the topic or prefix that the item belongs to. Empty: it belongs to no tenant */
+  add(name: string, item: T): void {
+    const path = name.split('/', PREFIX_DEPTH + 1);
+    let node = this.#root;
+    for (const part of path.toSpliced(-1, 0, OWN_TOPICS)) {
+      node.branches ??= new Map();
+      if (!node.branches.has(part)) node.branches.set(part, node.append(new Node(part)));
+      node = node.branches.get(part)!;
+    }
+    node.append(new Node('', item));
+  }
+
+  /** Removes the next item. The line must not be empty. */
+  take(): T {
+    return this.#root.take();
+  }
+}
