@@ -20,13 +20,19 @@ interface Member {
   setBusy(isBusy: boolean): void;
 }
 
+/** With these options of Node, a child would run the parent's program, or refuse to load a file. */
+const EVAL_OPTIONS = ['-e', '-p', '-pe', '--eval', '--print', '--input-type'];
+
+/** Whether an argument is one of those options, or its value. */
+const isOfEval = (argument: string, previous = ''): boolean =>
+  EVAL_OPTIONS.includes(argument.startsWith('-') ? argument.split('=', 1)[0]! : previous);
+
 function startProcess(): Member {
   // The child leads a process group, so that one signal also ends the programs that its handler has started.
   const detached = process.platform !== 'win32';
   const child = fork(ENTRY, [String(process.pid)], {
     detached,
-    // With these options, the child would run the parent's program, or refuse to load a file.
-    execArgv: process.execArgv.some((option) => /^--(input-type|eval|print)\b/.test(option)) ? [] : process.execArgv,
+    execArgv: process.execArgv.filter((option, at, all) => !isOfEval(option, all[at - 1])),
     serialization: 'advanced',
     stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
   });
