@@ -44,6 +44,8 @@ class Node<T> {
 
 /** The branch for the topics that lie directly below a prefix. No part of a name can be a slash. */
 const OWN_TOPICS = '/';
+/** The branch of the root for the items without a name. */
+const NO_TENANT = '//';
 
 export class FairLine<T> {
   readonly #root = new Node<T>('');
@@ -54,9 +56,9 @@ export class FairLine<T> {
 
   /** @param name the topic or prefix that the item belongs to. Empty: it belongs to no tenant */
   add(name: string, item: T): void {
-    const path = name.split('/', PREFIX_DEPTH + 1);
+    const path = name === '' ? [NO_TENANT] : name.split('/', PREFIX_DEPTH + 1).toSpliced(-1, 0, OWN_TOPICS);
     let node = this.#root;
-    for (const part of path.toSpliced(-1, 0, OWN_TOPICS)) {
+    for (const part of path) {
       node.branches ??= new Map();
       if (!node.branches.has(part)) node.branches.set(part, node.append(new Node(part)));
       node = node.branches.get(part)!;

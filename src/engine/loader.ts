@@ -338,7 +338,8 @@ export class Loader {
     const size = store.shards > 1 ? KNOBS.prefixesPerStep : keys.length;
     const rows: (PrefixCountRow | null)[] = [];
     while (rows.length < keys.length) {
-      if (rows.length > 0) await steps.turn(keys[rows.length]!.prefix);
+      // Loads have a branch of their own, below `/`. They pin the cache, so they must not wait behind a tenant's steps.
+      if (rows.length > 0) await steps.turn(`/${keys[rows.length]!.prefix.split('/', 1)[0]}`);
       rows.push(...(await store.read('prefixCount', keys.slice(rows.length, rows.length + size))));
     }
     return rows;

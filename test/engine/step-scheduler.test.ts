@@ -35,6 +35,12 @@ test('loaded steps go first, and then tenants take turns', async () => {
   expect(done).toEqual(['loaded', 'a/1', 'b/1', 'a/2']);
 });
 
+test('a step that holds a shared pool waits behind no backlog', async () => {
+  const { steps, done, step } = setUp();
+  await Promise.all([...['a/1', 'a/2', 'x', 'y'].map((name) => step(name, 5)), step('holder', 5, steps.turn())]);
+  expect(done.slice(0, 3)).toEqual(['a/1', 'x', 'holder']);
+});
+
 test.each([1, 5, 20])('steps get a tenth of the time or more, if calls take %i ms of each turn', async (callsMs) => {
   const { clock, done, step } = setUp();
   for (let index = 0; index < 300; index++) void step('a', 1);

@@ -212,7 +212,7 @@ export async function setScheduleTimers(engine: Engine): Promise<void> {
   for await (const page of pagesOf(engine.store, 'schedule')) {
     const now = engine.env.now();
     for (const row of page) setTimer(engine, isAhead(row, now) ? { ...row, nextAt: now } : row);
-    await engine.steps.turn('');
+    await engine.steps.turn();
     if (engine.scheduler.waiters.isStopped || !engine.owns('schedule', {})) return;
   }
 }

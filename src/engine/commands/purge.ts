@@ -50,15 +50,15 @@ export async function purgeTopics(
   stopIfAborted(signal);
   if (!isPrefix(checkTopics(name))) return purgeTopic(name, forget);
   let hasBegun = false;
+  const selectActive = async (names: readonly string[]): Promise<readonly string[]> => {
+    const topics = await withTopics(engine, names, (topics) => topics.filter(({ isIdle }) => !isIdle));
+    stopIfAborted(signal);
+    hasBegun ||= topics.length > 0;
+    return topics.map((topic) => topic.name);
+  };
   const purgeAll = async (deferDamage: (error: unknown) => void): Promise<void> => {
-    for await (const names of activeNames(engine, { begin: name.slice(0, -1) })) {
-      await engine.purges.inBatches(names, async (batch) => {
-        const topics = await withTopics(engine, batch, (topics) => topics.filter(({ isIdle }) => !isIdle));
-        stopIfAborted(signal);
-        hasBegun ||= topics.length > 0;
-        await Promise.all(topics.map((topic) => purgeTopic(topic.name, false).catch(deferDamage)));
-      });
-    }
+    for await (const names of activeNames(engine, { begin: name.slice(0, -1) }))
+      await engine.purges.inBatches(names, selectActive, (topic) => purgeTopic(topic, false).catch(deferDamage));
   };
   // After `not-owner`, the cluster repeats the purge at the new owners.
   await acrossTopics(purgeAll, (error) => hasBegun && !isNotOwner(error));

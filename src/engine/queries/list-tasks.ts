@@ -141,7 +141,7 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
     if (page.readRows >= page.maxRows || page.readBytes >= KNOBS.queryBytes) return at;
     // If other lists wait for memory, ends the page after one read of this log. So a long search cannot block them.
     if (at !== from && engine.loader.budget.pages.hasWaiters) return at;
-    if (at !== from) await engine.steps.turn(page.topic.name);
+    if (at !== from) await engine.steps.turn();
     // Without a filter, `limit` rows usually fill the page. If many rows did not match, the next read is larger.
     const count = isFiltered ? engine.steps.rows : Math.min(engine.steps.rows, Math.max(page.limit + 1, page.readRows));
     const read = await reader.read(at, count);

@@ -94,7 +94,7 @@ export class TopicScan {
   async pause(name = ''): Promise<number> {
     await this.#pauses.reserve(name, 1);
     const pausedAt = this.#env.monotonic();
-    await this.#steps.turn(name);
+    await this.#steps.turn();
     this.#pauses.release(1);
     return this.#env.monotonic() - pausedAt;
   }

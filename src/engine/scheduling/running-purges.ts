@@ -16,13 +16,20 @@ export class RunningPurges {
   /**
    * Purges topics in batches. All calls share one page of topics, but each may always work on one. So no call waits for
    * the purge of another tenant.
+   * @param select loads a batch, and returns the topics that need a purge
    */
-  async inBatches(names: readonly string[], purge: (batch: readonly string[]) => Promise<void>): Promise<void> {
+  async inBatches(
+    names: readonly string[],
+    select: (batch: readonly string[]) => Promise<readonly string[]>,
+    purge: (topic: string) => Promise<void>,
+  ): Promise<void> {
     for (let from = 0; from < names.length; ) {
       const batch = names.slice(from, from + Math.max(1, KNOBS.indexPageTopics - this.#topics));
       from += batch.length;
       this.#topics += batch.length;
-      await purge(batch).finally(() => (this.#topics -= batch.length));
+      const topics = await select(batch).finally(() => (this.#topics -= batch.length));
+      this.#topics += topics.length;
+      await Promise.all(topics.map((topic) => purge(topic).finally(() => this.#topics--)));
     }
   }
 }

@@ -45,8 +45,12 @@ export class StepScheduler {
     return !this.#isRemote && this.#env.isTenantActive?.() ? Math.ceil(KNOBS.stepRows / 4) : KNOBS.stepRows;
   }
 
-  /** Waits until the next step may run. @param name the topic or prefix that it works for. Empty: no single tenant */
-  turn(name: string): Promise<void> {
+  /**
+   * Waits until the next step may run.
+   * @param name the topic that the step works for. Omit it while holding a pool that tenants share. The step would
+   * otherwise wait behind its own tenant's steps, and make all other tenants wait for the pool
+   */
+  turn(name = ''): Promise<void> {
     this.#add();
     return new Promise((resolve) => this.#line.add(name, resolve));
   }

@@ -49,7 +49,7 @@ export async function withReserved<T>(
 
 export interface Decoder {
   readonly loader: { readonly budget: ReadBudget };
-  readonly steps: { turn(topic: string): Promise<void> };
+  readonly steps: { turn(): Promise<void> };
   readonly env: { soon(call: () => void): void };
 }
 
@@ -67,7 +67,7 @@ export async function withDecoding<T>(
 ): Promise<T> {
   const release = bytes <= KNOBS.smallContentBytes ? null : await reserve(pool, topic, bytes);
   try {
-    if (bytes >= KNOBS.stepBytes / 4) await steps.turn(topic);
+    if (bytes >= KNOBS.stepBytes / 4) await steps.turn();
     return await build();
   } finally {
     if (release !== null) env.soon(release);

@@ -144,7 +144,7 @@ async function withLargePayloads(engine: Reader, grants: readonly Grant[]): Prom
   for (const grant of grants) {
     const { topic, uid, payload } = grant.row;
     if (isContentRef(payload)) {
-      if (env.yieldToEventLoop?.()) await steps.turn(topic);
+      if (env.yieldToEventLoop?.()) await steps.turn();
       const [content] = await store.read('content', [sized({ topic, uid, name: 'payload' }, payload)]);
       if (content != null) tasks.push(withParsed(grant, content.value));
       else if (isHeld(engine, grant)) throw missing('payload', topic);
