@@ -106,10 +106,12 @@ describe('a condition', () => {
   test('that comes about outside of the queue has real time, once the virtual one is over', async () => {
     const queue = await started();
     let text: string | null = null;
-    void readFile(import.meta.filename, 'utf8').then((read) => {
-      text = read;
-    });
-    expect(await queue.waitFor(() => text, { withinMs: 1 })).toContain('outside of the queue');
+    const condition = () => {
+      // An earlier read could end before the clock has moved.
+      if (queue.now > BEGINNING) void readFile(import.meta.filename, 'utf8').then((read) => (text = read));
+      return text;
+    };
+    expect(await queue.waitFor(condition, { withinMs: 1 })).toContain('outside of the queue');
     expect(queue.now).toBe(BEGINNING + 1);
   });
 
