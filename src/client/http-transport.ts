@@ -31,7 +31,7 @@ export interface HttpAnswer {
   readonly text: string;
 }
 
-/** All that another thread needs to send a request, as plain data. */
+/** The options of a request as plain data, so that the standby thread can send it. */
 export interface PlainRoute {
   readonly request: https.RequestOptions;
   /** The request that first opens a tunnel through a proxy. */

@@ -83,8 +83,8 @@ export class TableReader {
   }
 
   /**
-   * Passes the placeholders after a row, in a table without chunks. A page of whole rows must be short, because each may have a payload. This read takes
-   * only the keys, and so passes many more.
+   * Passes the placeholders after a row, in a table without chunks. A page of whole rows must be short, because each may
+   * have a payload. This read takes only the keys, and so passes many more.
    * @returns the last placeholder that it has passed, or else `after`
    */
   async skipPlaceholders(table: Table, after: Row): Promise<Row> {
