@@ -71,3 +71,10 @@ export class FairLine<T> {
     return this.#root.take();
   }
 }
+
+/** Returns the first `count` items in the order of a fair line. So only the tenants with the most items lose some. */
+export function inFairOrder<T>(items: readonly T[], nameOf: (item: T) => string, count: number): T[] {
+  const line = new FairLine<T>();
+  for (const item of items) line.add(nameOf(item), item);
+  return Array.from({ length: Math.min(count, items.length) }, () => line.take());
+}

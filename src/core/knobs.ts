@@ -129,6 +129,10 @@ export const KNOBS = {
    * loading more would fill the memory.
    */
   serviceBacklog: 1_000,
+  /** The page size of the timer look-ahead, and the size of its sample of due timers. */
+  lookaheadRows: 1_000,
+  /** The number of topics that the timer look-ahead has loaded, and that may wait for services at the same time. */
+  lookaheadTopics: 50,
   /**
    * The completion scanner reads between the cursors of one log at most this often in a pass. So a long log cannot hold
    * up the pass.

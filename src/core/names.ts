@@ -97,3 +97,13 @@ export function compareNames(a: string, b: string): number {
 
 /** A text that sorts after a name, and before all later names. Names have no control characters. */
 export const afterName = (name: string): string => `${name}\u0001`;
+
+/** The first text after all names below a prefix other than `*`. `0` follows `/`, so that is `crawl0` for `crawl/*`. */
+export const afterPrefix = (prefix: string): string => `${prefix.slice(0, -2)}0`;
+
+/** The longest prefix, such as `crawl/*` or `*`, that has two topics below it. */
+export function commonPrefixOf(a: string, b: string): string {
+  let length = 0;
+  for (let at = 0; at < a.length && a[at] === b[at]; at++) if (a[at] === '/') length = at + 1;
+  return `${a.slice(0, length)}*`;
+}

@@ -9,7 +9,7 @@
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf } from '../../core/message-keys.ts';
-import { afterName } from '../../core/names.ts';
+import { afterName, afterPrefix } from '../../core/names.ts';
 import { lanesIn } from '../../storage/indexes.ts';
 import type { Topic } from '../state/topic.ts';
 import type { ParkingContext } from './context.ts';
@@ -181,8 +181,7 @@ export class Feed {
    */
   #advance(round: Round, next: string | null): void {
     const paused = next === null ? null : this.#engine.state.prefixes.pausedPrefixOf(next);
-    // `0` follows `/` in name order, so `crawl0` is the first name after `crawl/*`.
-    const from = paused === null ? next : paused === '*' ? null : `${paused.slice(0, -2)}0`;
+    const from = paused === null ? next : paused === '*' ? null : afterPrefix(paused);
     if (from?.startsWith(this.prefix)) {
       round.from = from;
       return;

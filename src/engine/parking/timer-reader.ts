@@ -9,6 +9,7 @@
  * crash, the next owner reads that timer again.
  *
  * The reader skips a topic that the store cannot read now, so that the later timers fire. It returns to it afterwards.
+ * While it lags, `timer-lookahead.ts` serves other tenants.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';
@@ -107,6 +108,11 @@ export class TimerReader {
   /** Notes that a due step must wait. `lagMs` includes that wait, which ends with the next step. */
   notePause(): void {
     this.#pausedAt = Math.min(this.#pausedAt, this.#engine.env.now());
+  }
+
+  /** The first timer of a shard that was not read yet. Null: this server does not serve the shard. */
+  positionIn(shard: number): TimerEntry | null {
+    return this.#shards.get(shard)?.position ?? null;
   }
 
   /** Whether the reader has passed this time in a shard. If so, it has loaded all topics with a timer at that time. */

@@ -8,7 +8,7 @@
  * For a small prefix, the sample has all topics. Otherwise the answer says that it is based on a sample.
  */
 import { DEAD_TIER } from '../../core/bounds.ts';
-import { hasSums } from '../../core/names.ts';
+import { afterPrefix, hasSums } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
 import { activeEntries, activeNames, rangesOf } from '../parking/active-names.ts';
 import { withTopics } from '../parking/with-topics.ts';
@@ -122,7 +122,7 @@ async function namesOfChildren(engine: Engine, begin: string): Promise<readonly 
     }
     // `0` is the character after `/`, so `crawl0` is the first name after all of `crawl/`.
     if (child !== '' && seen.get(child)! >= TOPICS_OF_CHILD)
-      pages = activeNames(engine, { begin, first: `${child.slice(0, -1)}0` });
+      pages = activeNames(engine, { begin, first: afterPrefix(`${child}*`) });
   }
   return found;
 }

@@ -32,8 +32,8 @@ export class TopicScan {
   #readySince: number | null = null;
   /** Lets one paused read at a time wait in the step scheduler. */
   readonly #pauses = new FairSemaphore(1);
-  /** The number of running calls of `reschedule`. */
-  #reschedules = 0;
+  /** The running calls of `reschedule`. Each has the beginning of the names that it visits. */
+  readonly #reschedules = new Set<{ readonly begin: string }>();
 
   constructor(state: State, scheduler: Scheduler, steps: StepScheduler, env: Pick<Environment, 'monotonic'>) {
     this.#steps = steps;
@@ -59,13 +59,14 @@ export class TopicScan {
     const visit = (topic: Topic): void => {
       this.#scheduler.update(topic);
     };
-    this.#reschedules++;
-    await this.each(visit, prefix.slice(0, -1)).finally(() => this.#reschedules--);
+    const call = { begin: prefix.slice(0, -1) };
+    this.#reschedules.add(call);
+    await this.each(visit, call.begin).finally(() => this.#reschedules.delete(call));
   }
 
-  /** Whether some topics still follow the old settings of their prefix. */
-  get isRescheduling(): boolean {
-    return this.#reschedules > 0;
+  /** Whether a topic may still follow the old settings of a prefix. */
+  isRescheduling(topic: string): boolean {
+    return [...this.#reschedules].some(({ begin }) => topic.startsWith(begin));
   }
 
   /** Visits the active topics whose names start with `begin`, in the order of their names. */

@@ -8,6 +8,7 @@ import { refreshPrefixes } from '../commands/prefix-settings.ts';
 import { finishPurge } from '../commands/purge.ts';
 import type { Engine } from '../engine.ts';
 import { INTERVAL_MS } from '../history/activity.ts';
+import { TimerLookahead } from '../parking/timer-lookahead.ts';
 import { isDamageError } from '../state/state.ts';
 import { TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
 import { CompletionScanner } from './completion-scanner.ts';
@@ -31,6 +32,8 @@ import { expireTasks } from './task-expirer.ts';
  */
 const ISOLATED_SHARE = 1 / 2;
 const BACKLOG_PAUSE_MS = 10;
+/** The lag of the timer reader at which the look-ahead begins, and the pause of the look-ahead when it has caught up. */
+const LOOKAHEAD_MS = 250;
 
 export type Services = ReturnType<typeof createServices>;
 
@@ -72,18 +75,30 @@ export function createServices(context: ServiceContext) {
     Object.values(ofTopics).reduce((sum, job) => sum + job[count], 0);
   const topicsInMemory = engine.state.residents.limits.topicBytes / TYPICAL_TOPIC_BYTES;
   const maxIsolated = Math.max(KNOBS.serviceBacklog, ISOLATED_SHARE * topicsInMemory);
+  const lookahead = new TimerLookahead(engine, (topic) => Object.values(ofTopics).some((job) => job.has(topic)));
+  const lookAhead = async () => (await run(() => lookahead.step())) || context.sleep(LOOKAHEAD_MS);
+  const timerLookahead = new KeyedJob(
+    { action: 'read ahead of the timers', concurrency: 1, step: lookAhead },
+    env,
+    warn,
+  );
+  const lookAheadIfLate = (): void => timerLookahead.add(engine.timerReader.lagMs > LOOKAHEAD_MS ? ['all'] : []);
   const readTimers = async (shard: string): Promise<boolean> => {
     while (sumOf('backlog') > KNOBS.serviceBacklog || sumOf('isolatedBacklog') > maxIsolated) {
       engine.timerReader.notePause();
+      lookAheadIfLate();
       await context.sleep(BACKLOG_PAUSE_MS);
     }
-    return run(() => engine.timerReader.step(Number(shard)));
+    const isBehind = await run(() => engine.timerReader.step(Number(shard)));
+    if (isBehind) lookAheadIfLate();
+    return isBehind;
   };
   const walk = (prefix: string) => run(() => walkPrefix(engine, prefix));
   const clean = (prefix: string) => run(() => cleanPrefix(engine, prefix));
   const jobs = {
     ...ofTopics,
     timerReader: new KeyedJob({ action: 'read the timers in the store', concurrency: 8, step: readTimers }, env, warn),
+    timerLookahead,
     prefixWalker: new KeyedJob({ action: 'apply the settings of a prefix', concurrency: 2, step: walk }, env, warn),
     prefixCleaner: new KeyedJob({ action: 'release an empty prefix', concurrency: 20, step: clean }, env, warn),
     scheduleLoader: perSchedule('read the schedules', 1, setScheduleTimers),

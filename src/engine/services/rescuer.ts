@@ -75,8 +75,9 @@ export class Rescuer {
     const toLoad = new Set(suspicious.map(({ topic }) => topic));
     for (const { topic } of symptoms) toLoad.delete(topic);
     await withTopics(engine, [...toLoad], () => {}).catch(ignoreDamage);
-    // Skips these checks while the store is down or prefix settings change, because services are expected to lag then.
-    for (const suspect of engine.commits.isLate || engine.topicScan.isRescheduling ? [] : owned) {
+    for (const suspect of owned) {
+      // Services are expected to lag while the store is down, or while the settings of the topic's prefix change.
+      if (engine.commits.isLate || engine.topicScan.isRescheduling(suspect.topic)) continue;
       if (suspect.hidden) symptoms.push(...(await this.#hiddenSymptoms(suspect.hidden)));
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
       if (log === undefined || !log.topic.isServed) continue;

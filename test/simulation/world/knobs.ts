@@ -91,6 +91,8 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   stepsPerSlice: [2, 5],
   skippedRows: [1, 3],
   prefixesPerStep: [2, 4],
+  lookaheadRows: [2, 5],
+  lookaheadTopics: [2, 3],
 };
 
 /** The first, and mostly smallest, value of each knob. */

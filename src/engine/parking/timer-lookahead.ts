@@ -1,0 +1,126 @@
+/**
+ * The timer look-ahead lets other tenants overtake a backlog of due timers (Q10). The timer reader goes by time, so a
+ * million due topics of one tenant would delay all later timers by minutes.
+ *
+ *     timer index:   │ loaded │ the backlog of one tenant │ other due timers │ not due yet
+ *                             ▲ timer reader                                 ▲ look-ahead
+ *
+ * Reading an entry costs far less than loading its topic. So the look-ahead reads on to the present, keeps a fair sample
+ * of the due timers, and loads those topics early. It stores nothing, and the timer reader still passes every timer. So a
+ * timer that the look-ahead drops is only late.
+ */
+import { inFairOrder } from '../../core/fair-line.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { afterPrefix, commonPrefixOf } from '../../core/names.ts';
+import { compareTimers, type TimerEntry } from '../../storage/indexes.ts';
+import type { StepScheduler } from '../scheduling/step-scheduler.ts';
+import type { ParkingContext } from './context.ts';
+import type { TimerReader } from './timer-reader.ts';
+import { withAvailableTopics } from './with-topics.ts';
+
+/** The number of pages that one step reads in each shard, before it loads topics. */
+const PAGES_PER_STEP = 10;
+
+interface Context extends ParkingContext {
+  readonly timerReader: TimerReader;
+  readonly steps: StepScheduler;
+}
+
+interface DueTimer extends TimerEntry {
+  readonly shard: number;
+}
+
+const topicOf = ({ topic }: TimerEntry): string => topic;
+
+export class TimerLookahead {
+  readonly #engine: Context;
+  readonly #isBusy: (topic: string) => boolean;
+  /** For each shard, the first timer that was not read yet. */
+  readonly #positions = new Map<number, TimerEntry>();
+  /** The due timers whose topics wait to be loaded. */
+  #sample: readonly DueTimer[] = [];
+  /** The timers whose topics were loaded early, and may still have work. */
+  #loaded: readonly DueTimer[] = [];
+
+  /** @param isBusy whether a service has work for a topic */
+  constructor(engine: Context, isBusy: (topic: string) => boolean) {
+    this.#engine = engine;
+    this.#isBusy = isBusy;
+  }
+
+  /** Reads on in all shards, and loads some topics. @returns whether another step should follow at once */
+  async step(): Promise<boolean> {
+    const areBehind = await Promise.all(Array.from(this.#engine.shards.served, (shard) => this.#readShard(shard)));
+    const hasLoaded = await this.#loadSome();
+    return hasLoaded || areBehind.includes(true);
+  }
+
+  /** @returns whether more timers are due */
+  async #readShard(shard: number): Promise<boolean> {
+    for (let page = 0; page < PAGES_PER_STEP; page++) if (!(await this.#readPage(shard))) return false;
+    return true;
+  }
+
+  /** Adds one page of due timers to the sample. @returns whether more timers are due */
+  async #readPage(shard: number): Promise<boolean> {
+    const { store, state, steps, env } = this.#engine;
+    await steps.turn();
+    const [from, now] = [this.#positionIn(shard), env.now()];
+    if (from === null) return false;
+    const { entries, next } = await store.readTimers(shard, from, KNOBS.lookaheadRows);
+    const due = entries.filter(({ timerAt }) => timerAt <= now);
+    const parked = due.filter(({ topic }) => !state.topics.has(topic)).map((entry) => ({ ...entry, shard }));
+    if (parked.length > 0) {
+      await steps.turn();
+      this.#sample = inFairOrder([...this.#sample, ...parked], topicOf, KNOBS.lookaheadRows);
+    }
+    const unread = entries[due.length] ?? next;
+    if (unread === null || unread.timerAt > now) {
+      this.#positions.set(shard, { timerAt: now + 1, topic: '' });
+      return false;
+    }
+    const kept = new Set(this.#sample);
+    const isDropped = parked.length > 0 && !parked.some((timer) => kept.has(timer));
+    this.#positions.set(shard, (isDropped ? afterRun(due[0]!, unread) : null) ?? unread);
+    return true;
+  }
+
+  /** Where the next page of a shard begins. Null: the shard has gone to another server. */
+  #positionIn(shard: number): TimerEntry | null {
+    const { timerReader, env } = this.#engine;
+    const [reader, own] = [timerReader.positionIn(shard), this.#positions.get(shard)];
+    // The position lies in the future if the clock was set back.
+    if (reader === null || own === undefined || own.timerAt > env.now() + 1) return reader;
+    return compareTimers(own, reader) > 0 ? own : reader;
+  }
+
+  /**
+   * Loads the next topics of the sample. Tenants share a window of topics that are loaded and still busy. A busy topic
+   * cannot be evicted, so without the window a slow backlog would fill the memory.
+   * @returns whether it has loaded any
+   */
+  async #loadSome(): Promise<boolean> {
+    const engine = this.#engine;
+    const { state, timerReader } = engine;
+    const busy = new Set(this.#loaded.filter(({ topic }) => this.#isBusy(topic)));
+    const waiting = this.#sample.filter(
+      ({ shard, topic, timerAt }) => !state.topics.has(topic) && !timerReader.hasPassed(shard, timerAt),
+    );
+    const window = new Set(inFairOrder([...busy, ...waiting], topicOf, KNOBS.lookaheadTopics));
+    const next = waiting.filter((timer) => window.has(timer));
+    this.#sample = waiting.filter((timer) => !window.has(timer));
+    this.#loaded = [...busy, ...next];
+    if (next.length === 0) return false;
+    await withAvailableTopics(engine, [...new Set(next.map(topicOf))], () => {}, engine.backOff);
+    return true;
+  }
+}
+
+/**
+ * The position after all timers that have the time and the prefix of two entries. So a million topics that are due
+ * together cost only a few pages. Null: the entries differ in their time, or share no prefix.
+ */
+function afterRun(first: TimerEntry, last: TimerEntry): TimerEntry | null {
+  const prefix = commonPrefixOf(first.topic, last.topic);
+  return first.timerAt === last.timerAt && prefix !== '*' ? { ...last, topic: afterPrefix(prefix) } : null;
+}
