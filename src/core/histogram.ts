@@ -18,24 +18,27 @@ export function observe(histogram: number[], ms: number, by: number): void {
 }
 
 export const addHistograms = (a: Histogram, b: Histogram): Histogram =>
-  Array.from({ length: Math.max(a.length, b.length) }, (_, bucket) => (a[bucket] ?? 0) + (b[bucket] ?? 0));
+  a.length < b.length ? addHistograms(b, a) : a.map((count, bucket) => count + (b[bucket] ?? 0));
 
-const middleOf = (bucket: number): number => (bucket === 0 ? 0 : 2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING));
+/** The duration that stands for each bucket, in milliseconds. */
+const MIDDLE_MS = Array.from({ length: LAST_BUCKET + 1 }, (_, bucket) =>
+  bucket === 0 ? 0 : 2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING),
+);
 
 /** The number of durations, or only of those that are at least `fromMs` long. */
 export const countOf = (histogram: Histogram, fromMs = 0): number =>
-  histogram.reduce((sum, count, bucket) => sum + (middleOf(bucket) >= fromMs ? count : 0), 0);
+  histogram.reduce((sum, count, bucket) => sum + (MIDDLE_MS[bucket]! >= fromMs ? count : 0), 0);
 
 /** The sum of all durations, in milliseconds. */
 export const totalMs = (histogram: Histogram): number =>
-  histogram.reduce((sum, count, bucket) => sum + count * middleOf(bucket), 0);
+  histogram.reduce((sum, count, bucket) => sum + count * MIDDLE_MS[bucket]!, 0);
 
 /** Returns a percentile in milliseconds: `share` 0.95 gives the 95th. Null: the histogram is empty. */
 export function percentile(histogram: Histogram, share: number): number | null {
   let left = share * countOf(histogram);
   for (const [bucket, count] of histogram.entries()) {
     left -= count;
-    if (count > 0 && left <= 0) return Math.round(middleOf(bucket));
+    if (count > 0 && left <= 0) return Math.round(MIDDLE_MS[bucket]!);
   }
   return null;
 }

@@ -61,12 +61,12 @@ export function busiest<T extends { readonly scope: string }>(
   limit: number,
   weightOf: (one: T) => number,
 ): readonly T[] {
-  const sorted = [...all].sort((a, b) => weightOf(b) - weightOf(a));
-  const isQuiet = (one: T): number => Number(weightOf(one) < 1);
+  // Weighs each scope once, because `loadOf` walks a histogram.
+  const sorted = Array.from(all, (one) => ({ one, weight: weightOf(one) })).sort((a, b) => b.weight - a.weight);
   const prefixes = sorted
-    .filter(({ scope }) => isPrefix(scope))
-    .sort((a, b) => isQuiet(a) - isQuiet(b) || depthOf(a) - depthOf(b));
-  return [...prefixes.slice(0, limit), ...sorted.filter(({ scope }) => !isPrefix(scope)).slice(0, limit)];
+    .filter(({ one }) => isPrefix(one.scope))
+    .map(({ one, weight }) => ({ one, isQuiet: Number(weight < 1), depth: one.scope.split('/').length }))
+    .sort((a, b) => a.isQuiet - b.isQuiet || a.depth - b.depth);
+  const topics = sorted.filter(({ one }) => !isPrefix(one.scope));
+  return [...prefixes.slice(0, limit), ...topics.slice(0, limit)].map(({ one }) => one);
 }
-
-const depthOf = ({ scope }: { readonly scope: string }): number => scope.split('/').length;
