@@ -3,10 +3,10 @@ const HOLD_MS = 5;
 
 /**
  * Makes `Environment.yieldToEventLoop`. That function normally returns null. Once calls have blocked the event loop for
- * `HOLD_MS`, it returns a promise for the loop's next turn. Without such a yield, a loop of promises would starve
+ * `holdMs`, it returns a promise for the loop's next turn. Without such a yield, a loop of promises would starve
  * timers, sockets and signals.
  */
-export function eventLoopYielder(): () => Promise<void> | null {
+export function eventLoopYielder(holdMs = HOLD_MS): () => Promise<void> | null {
   let turn: { readonly since: number; readonly over: Promise<void> } | null = null;
   return () => {
     turn ??= {
@@ -18,6 +18,6 @@ export function eventLoopYielder(): () => Promise<void> | null {
         });
       }),
     };
-    return performance.now() - turn.since < HOLD_MS ? null : turn.over;
+    return performance.now() - turn.since < holdMs ? null : turn.over;
   };
 }

@@ -1,9 +1,9 @@
 /** Parses arguments. Each function returns a value, or throws an error that says how to correct the text. */
 import { InvalidArgumentError } from 'commander';
 import type { JsonValue } from '../api/queue.ts';
+import { isInteger, keepsDigits, numbersIn } from '../core/json-numbers.ts';
 import { topicNameFault } from '../core/names.ts';
 import { parseDuration } from '../core/units.ts';
-import { losesDigits } from '../http/parsing/json-checks.ts';
 
 /** Throws an error with the broken rule and a valid example. Commander adds the option's name and value. */
 const refuse = (rule: string, example: string): never => {
@@ -50,7 +50,7 @@ export const topicPrefix = (text: string): string => topicName(text.length > 1 ?
 /** Parses JSON. Like the server, it refuses integers that would lose digits. @throws SyntaxError, RangeError */
 export function parseJson(text: string): JsonValue {
   const value = JSON.parse(text) as JsonValue;
-  if (!losesDigits(Buffer.from(text))) return value;
+  if ([...numbersIn(text)].every(({ number }) => !isInteger(number) || keepsDigits(number))) return value;
   throw new RangeError('It has an integer beyond 2^53, which would lose digits; write that number as a string');
 }
 

@@ -4,19 +4,15 @@ import { QueueError, show } from './errors.ts';
 // biome-ignore lint/suspicious/noControlCharactersInRegex: control characters are what this looks for
 const CONTROL = /[\u0000-\u001f\u007f-\u009f]/;
 
+const BEYOND_ASCII = /[\u0080-\uffff]/;
+/** With the flag `u`, a pair of surrogates is one code point, and does not match. */
+const LONE_SURROGATE = /[\ud800-\udfff]/u;
+
 /** Whether the text has no lone surrogates. UTF-8 cannot hold them. */
-export const isWellFormed = (text: string): boolean => {
-  for (let i = 0; i < text.length; i++) {
-    const unit = text.charCodeAt(i);
-    if (unit < 0xd800 || unit > 0xdfff) continue;
-    const next = text.charCodeAt(i + 1);
-    if (unit > 0xdbff || !(next >= 0xdc00 && next <= 0xdfff)) return false;
-    i++;
-  }
-  return true;
-};
+export const isWellFormed = (text: string): boolean => !LONE_SURROGATE.test(text);
 
 export const utf8Bytes = (text: string): number => {
+  if (!BEYOND_ASCII.test(text)) return text.length;
   let bytes = 0;
   for (let i = 0; i < text.length; i++) {
     const unit = text.charCodeAt(i);

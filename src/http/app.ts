@@ -33,8 +33,8 @@ export interface RouteContext {
   readonly connections: Connections;
   readonly presence: Presence;
   readonly readiness: ReadinessCheck;
-  /** Shares the server's time among API keys. Null if the server requires no keys. */
-  readonly keyScheduler: KeyScheduler | null;
+  /** Shares the server's time among calls and their API keys. */
+  readonly keyScheduler: KeyScheduler;
 }
 
 /** What the OpenAPI document says about a route, in addition to its schemas. */

@@ -153,7 +153,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     connections: new Connections(app.server, budgets),
     presence: new Presence(waits, log, options.peers?.present ?? []),
     readiness: new ReadinessCheck(queue, log),
-    keyScheduler: keys === null ? null : new KeyScheduler(() => budgets.countRefusal('key-time')),
+    keyScheduler: new KeyScheduler(keys !== null, () => budgets.countRefusal('key-time')),
     metrics: metricsOf(queue, {
       processMetrics: options.processMetrics ?? false,
       budgets,
@@ -187,7 +187,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   return {
     app,
     budgets,
-    isTenantActive: () => context.keyScheduler?.isTenantActive ?? false,
+    isTenantActive: () => context.keyScheduler.isTenantActive,
     listen: (host, port) => app.listen({ host, port }),
     renewTls: (renewed) => secure?.server.setSecureContext(contextOf(renewed)),
     stop: (graceMs = 3000) => {

@@ -62,6 +62,8 @@ const REFUSED: readonly (readonly [number, string, Readonly<Record<string, CallO
       'an integer that another program wrote exactly, but that would come back rounded': {
         raw: task('1152921504606846976'),
       },
+      'a long number with a short exponent': { raw: `{"tasks":[{"payload":1,"priority":${'9'.repeat(250)}e99}]}` },
+      'a number beyond a float at the end of a large body': { raw: task(`[${'1.5,'.repeat(200_000)}1E+999]`) },
       'a number of 400 digits': { raw: task('9'.repeat(400)) },
       'an integer that would lose digits': { raw: task('{"id":9007199254740993}') },
       'very many digits under a key that comes twice': { raw: task(`{"n":1${'0'.repeat(900_000)}1,"n":1}`) },

@@ -9,15 +9,17 @@ import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
 /** An answer of this size pauses a key for the longest time. */
 const HUGE_BYTES = 1024 ** 3;
 
+type Work = Partial<Parameters<KeyScheduler['queue']>[1] & { workMs: number }>;
+
 function setUp() {
-  const [accounts, scheduler] = [new Accounts(true), new KeyScheduler(() => {})];
+  const [accounts, scheduler] = [new Accounts(true), new KeyScheduler(true, () => {})];
   const begun: string[] = [];
   const keyFor = (id: string, prefixes: readonly string[] | null) => {
     const account = accounts.of({ id, prefixes } as ApiKey);
-    const call = (name: string, { isUrgent = false, bytes = 0, workMs = 0 } = {}) =>
+    const call = (name: string, { lane = 'normal', bytes = 0, workMs = 0 }: Work = {}) =>
       new Promise<string>((resolve) => {
         scheduler.queue(account, {
-          isUrgent,
+          lane,
           bytes,
           begin: (refusal) => {
             begun.push(name);
@@ -50,7 +52,7 @@ it("lets another tenant's call finish between two slices of a key with a backlog
 
 it('runs the urgent calls of a key first', async () => {
   const { begun, good } = setUp();
-  await Promise.all([good.call('normal'), good.call('urgent', { isUrgent: true })]);
+  await Promise.all([good.call('normal'), good.call('urgent', { lane: 'urgent' })]);
   expect(begun).toEqual(['urgent', 'normal']);
 });
 
@@ -58,16 +60,24 @@ it('pauses a key after a stall, but serves its urgent calls and other tenants', 
   const { begun, evil, good } = setUp();
   await Promise.all([evil.call('first'), good.call('first')]);
   evil.stall();
-  const calls = [evil.call('normal'), evil.call('urgent', { isUrgent: true }), good.call('other')];
+  const calls = [evil.call('normal'), evil.call('urgent', { lane: 'urgent' }), good.call('other')];
   expect(await Promise.all(calls)).toEqual(['busy', 'served', 'served']);
   expect(begun.at(-1)).toBe('normal');
+});
+
+it('finishes a call that has begun, although its key is paused and its window is full', async () => {
+  const { evil, good } = setUp();
+  await Promise.all([evil.call('first'), good.call('first')]);
+  evil.stall();
+  evil.account.uncommittedBytes.normal = KEY_TIME.windowBytes;
+  expect(await evil.call('next step', { lane: 'begun' })).toBe('served');
 });
 
 it('paces the urgent calls of a paused key by their cost', async () => {
   const { begun, evil, good } = setUp();
   await Promise.all([evil.call('first'), good.call('first')]);
   evil.stall();
-  const costly = { isUrgent: true, bytes: 20 * KEY_TIME.bytesPerMs };
+  const costly = { lane: 'urgent', bytes: 20 * KEY_TIME.bytesPerMs } as const;
   await evil.call('costly', costly);
   await Promise.all([evil.call('paced', costly), good.call('other')]);
   expect(begun.slice(2)).toEqual(['costly', 'other', 'paced']);
@@ -79,7 +89,7 @@ it('holds back a key with a full window until its commits are done, but not its 
   await evil.call('alone');
   await good.call('first');
   const held = evil.call('held');
-  await evil.call('urgent', { isUrgent: true });
+  await evil.call('urgent', { lane: 'urgent' });
   await good.call('other');
   evil.account.uncommittedBytes.normal = 0;
   expect(await held).toBe('served');

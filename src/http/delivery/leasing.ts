@@ -71,7 +71,7 @@ export class Leasing {
   ): Promise<readonly LeasedTask[]> {
     const { waitMs, ...withoutWait } = request;
     const { max: wanted = 1 } = request;
-    const max = this.#keyScheduler?.leaseSize(account, wanted) ?? wanted;
+    const max = this.#keyScheduler.leaseSize(account, wanted);
     const limit = this.#budgets.limits.tasks;
     const keyLimit = account.key === null ? {} : { key: { id: account.key.id, share: account.share, limit } };
     const reserved = this.#budgets.shareOfLeases(account, max);

@@ -20,7 +20,7 @@ export type Budget = 'enqueue' | 'publish' | 'lease' | 'settle' | 'service';
 interface AdmissionContext {
   readonly budgets: Budgets;
   readonly waits: LongPolls;
-  readonly keyScheduler: KeyScheduler | null;
+  readonly keyScheduler: KeyScheduler;
 }
 
 /** The maximum body size of an urgent call. A settle or presence call of this size runs even while its key is paused. */
@@ -91,23 +91,40 @@ export class Admission {
   /**
    * Runs `proceed` in a time slice of the request's key.
    * @param refuse called instead if the key is paused, or the client has disconnected
+   * @param hasBegun whether `proceed` is a further step of some work. A pause does not refuse it
    */
-  schedule(proceed: () => void, refuse: (error: Error) => void): void {
+  schedule(proceed: () => void, refuse: (error: Error) => void, hasBegun = false): void {
     const { keyScheduler } = this.#context;
-    if (keyScheduler === null || this.#budget === 'service') proceed();
+    if (this.#budget === 'service' || keyScheduler.mayBypass()) proceed();
     else if (this.#isGone) refuse(clientGone());
     else {
       const announced = Number(this.#response.req.headers['content-length']);
-      const isUrgent = this.#isUrgent(Math.max(announced, this.#bodyBytes));
+      const lane = hasBegun ? 'begun' : this.#laneOf(Math.max(announced, this.#bodyBytes));
       const bytes = this.#bodyBytes > 0 ? 0 : announced || 0;
       // A promise keeps the asynchronous context of the request, which traces need.
       void new Promise<Error | null>((begin) => {
-        const leave = keyScheduler.queue(this.#account, { isUrgent, bytes, begin });
+        const leave = keyScheduler.queue(this.#account, { lane, bytes, begin });
         this.#dequeue = () => leave() && begin(clientGone());
       })
         .then((refusal) => (refusal === null ? proceed() : refuse(refusal)))
         .catch(refuse);
     }
+  }
+
+  /** Like `schedule`, for long work. Other calls can run at each `yield`. @param done gets the result, or the error */
+  scheduleSteps<T>(steps: Generator<void, T>, done: (error: Error | null, result?: T) => void): void {
+    const proceed = (): void => {
+      let step: IteratorResult<void, T>;
+      try {
+        step = steps.next();
+      } catch (error) {
+        done(error as Error);
+        return;
+      }
+      if (step.done) done(null, step.value);
+      else this.schedule(proceed, done, true);
+    };
+    this.schedule(proceed, done);
   }
 
   /** Sends `100 Continue` if the client waits for it. Call this before reading the body. */
@@ -126,7 +143,7 @@ export class Admission {
       );
     }
     this.#reserveForBody(bytes - this.#bodyBytes);
-    this.#context.keyScheduler?.chargeBytes(this.#account, bytes, this.#bodyBytes);
+    this.#context.keyScheduler.chargeBytes(this.#account, bytes, this.#bodyBytes);
     this.#bodyBytes = bytes;
     this.#releaseIfOver();
   }
@@ -231,7 +248,7 @@ export class Admission {
   answers(bytes: number, mayRefuse: boolean): QueueError | null {
     const budgets = this.#budgets;
     this.#isWorking = false;
-    this.#context.keyScheduler?.chargeBytes(this.#account, bytes);
+    this.#context.keyScheduler.chargeBytes(this.#account, bytes);
     if (this.#isGone || !mayRefuse) budgets.rest.add(bytes);
     else if (!budgets.fitsShare(this.#account, 'rest', bytes, this.#ownRest)) return budgets.overShare('rest');
     else if (!budgets.takeAnswer(bytes, this.#ownRest))
@@ -265,12 +282,12 @@ export class Admission {
     this.#account.add(this.#pool.reason, more);
   }
 
-  #isUrgent(bodyBytes: number): boolean {
-    return this.#budget === 'settle' && bodyBytes <= URGENT_BYTES;
+  #laneOf(bodyBytes: number): 'urgent' | 'normal' {
+    return this.#budget === 'settle' && bodyBytes <= URGENT_BYTES ? 'urgent' : 'normal';
   }
 
   #setUncommitted(bytes: number): void {
-    const lane = this.#isUrgent(this.#bodyBytes) ? 'urgent' : 'normal';
+    const lane = this.#laneOf(this.#bodyBytes);
     this.#account.uncommittedBytes[lane] += bytes - this.#uncommittedBytes;
     this.#uncommittedBytes = bytes;
   }

@@ -12,8 +12,12 @@
  * - **Window.** Commits run in order, so a key's large writes would delay all later calls on a slow store. While another
  *   tenant is active, a key with prefixes waits for its commits once they exceed a window of bytes. Each lane has its own
  *   window, so enqueues never hold back the calls that keep leases alive.
+ *
+ * A server without keys has no tenants, so its calls queue only when a turn of the event loop has used up a slice. Node
+ * accepts one connection in each turn. With long turns, a health check would wait behind a burst for a minute.
  */
 
+import { eventLoopYielder } from '../../api/event-loop-yielder.ts';
 import { mayUse } from '../../core/api-key.ts';
 import { KEY_TIME, TURNS_OF_A_CALL } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
@@ -28,18 +32,21 @@ const ACTIVE_MS = 10_000;
 const ALONE_SLICE_MS = 20;
 const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };
 
+/**
+ * The queues of a key's calls, in the order in which they are served:
+ * - `begun`  has the further steps of a call, such as the parsing of a large body. They are never held back or refused.
+ * - `urgent` has the calls that keep leases alive. They run even while their key is paused.
+ */
+const LANES = ['begun', 'urgent', 'normal'] as const;
+type LaneName = (typeof LANES)[number];
+
 interface Call {
-  /** Whether the call keeps leases alive. An urgent call runs first, and even while its key is paused. */
-  readonly isUrgent: boolean;
+  readonly lane: LaneName;
   /** The announced size of the body. The server must read and discard these bytes even if it refuses the call. */
   readonly bytes: number;
   /** Runs the call, or refuses it with the given error. */
   readonly begin: (refusal: QueueError | null) => void;
 }
-
-/** The queues of a key's calls, in the order in which they are served. */
-const LANES = ['urgent', 'normal'] as const;
-type LaneName = (typeof LANES)[number];
 
 interface Lane {
   /** When each waiting call was queued, the oldest call first. */
@@ -48,9 +55,7 @@ interface Lane {
   restsUntil: number;
 }
 
-interface KeyState {
-  readonly urgent: Lane;
-  readonly normal: Lane;
+interface KeyState extends Readonly<Record<LaneName, Lane>> {
   lastCallAt: number;
   /** The number of rounds that the key must still skip. */
   skips: number;
@@ -64,14 +69,22 @@ export class KeyScheduler {
   /** Keys with queued calls. */
   readonly #backlogged = new Set<Account>();
   readonly #onRefusal: () => void;
+  readonly #requiresKeys: boolean;
+  readonly #endOfLongTurn = eventLoopYielder(ALONE_SLICE_MS);
   #isRunning = false;
   #tick: NodeJS.Timeout | undefined;
   #sweptAt = 0;
   #lastTenantCallAt = Number.NEGATIVE_INFINITY;
 
   /** @param onRefusal called for each call that is refused because its key is paused */
-  constructor(onRefusal: () => void) {
+  constructor(requiresKeys: boolean, onRefusal: () => void) {
+    this.#requiresKeys = requiresKeys;
     this.#onRefusal = onRefusal;
+  }
+
+  /** Whether a call may run at once, without `queue`. */
+  mayBypass(): boolean {
+    return !this.#requiresKeys && this.#backlogged.size === 0 && this.#endOfLongTurn() === null;
   }
 
   /** Whether any key with prefixes has called within `ACTIVE_MS`. */
@@ -84,8 +97,8 @@ export class KeyScheduler {
    * @returns a function that removes the call, and tells whether it was still queued
    */
   queue(account: Account, call: Call): () => boolean {
-    const key = this.#keys.get(account) ?? { urgent: newLane(), normal: newLane(), lastCallAt: 0, skips: 0, paidAt: 0 };
-    const { calls } = call.isUrgent ? key.urgent : key.normal;
+    const key = this.#keys.get(account) ?? newKey();
+    const { calls } = key[call.lane];
     key.lastCallAt = performance.now();
     if (account.key?.prefixes) this.#lastTenantCallAt = key.lastCallAt;
     calls.set(call, key.lastCallAt);
@@ -134,14 +147,20 @@ export class KeyScheduler {
     return false;
   }
 
-  #isWindowFull(account: Account, lane: LaneName, now: number): boolean {
-    return account.uncommittedBytes[lane] >= KEY_TIME.windowBytes && this.#isOtherTenantActive(account, now);
+  /** Whether a lane of a key may begin its oldest call. */
+  #mayBegin(account: Account, key: KeyState, lane: LaneName, now: number): boolean {
+    if (key[lane].calls.size === 0) return false;
+    if (lane === 'begun') return true;
+    if (pauseOf(key, now) > 0) return isRested(key[lane], now);
+    return account.uncommittedBytes[lane] < KEY_TIME.windowBytes || !this.#isOtherTenantActive(account, now);
   }
 
   async #run(): Promise<void> {
     if (this.#isRunning) return;
     this.#isRunning = true;
     clearTimeout(this.#tick);
+    // Without keys, only a long turn leads here.
+    if (!this.#requiresKeys) await restAfter(EVENT_LOOP, ALONE_SLICE_MS);
     for (let hasServed = true; hasServed && this.#backlogged.size > 0; ) {
       await nextTurn(EVENT_LOOP);
       this.#sweep();
@@ -161,10 +180,11 @@ export class KeyScheduler {
       key.skips--;
       return true;
     }
-    const until = performance.now() + (this.#keys.size === 1 ? ALONE_SLICE_MS : KEY_TIME.sliceMs);
+    const isAlone = this.#keys.size === 1 || !this.#requiresKeys;
+    const until = performance.now() + (isAlone ? ALONE_SLICE_MS : KEY_TIME.sliceMs);
     let served = 0;
     while ((served === 0 || performance.now() < until) && (await this.#runNext(account, key))) served++;
-    if (key.urgent.calls.size + key.normal.calls.size === 0) this.#backlogged.delete(account);
+    if (LANES.every((lane) => key[lane].calls.size === 0)) this.#backlogged.delete(account);
     else if (served > 0 && this.#isOtherTenantActive(account, until)) key.skips = TURNS_OF_A_CALL;
     return served > 0;
   }
@@ -172,15 +192,13 @@ export class KeyScheduler {
   /** Runs or refuses the key's next call, and charges the key for it. Returns false if no call may start now. */
   async #runNext(account: Account, key: KeyState): Promise<boolean> {
     const begunAt = performance.now();
-    const pauseMs = key.paidAt - KEY_TIME.creditMs - begunAt;
-    const isPaused = pauseMs > 0;
-    const mayBegin = (name: LaneName): boolean =>
-      isPaused ? isRested(key[name], begunAt) : key[name].calls.size > 0 && !this.#isWindowFull(account, name, begunAt);
-    const name = LANES.find(mayBegin);
+    const name = LANES.find((lane) => this.#mayBegin(account, key, lane, begunAt));
     if (name === undefined) return false;
     const lane = key[name];
     const call = lane.calls.keys().next().value!;
-    const isRefused = isPaused && !call.isUrgent;
+    const pauseMs = pauseOf(key, begunAt);
+    const isPaused = pauseMs > 0;
+    const isRefused = isPaused && name === 'normal';
     lane.calls.delete(call);
     if (isRefused) this.#onRefusal();
     const cpuBefore = process.cpuUsage();
@@ -211,11 +229,18 @@ export class KeyScheduler {
 }
 
 const newLane = (): Lane => ({ calls: new Map(), restsUntil: 0 });
+const newKey = (): KeyState => ({
+  ...{ begun: newLane(), urgent: newLane(), normal: newLane() },
+  ...{ lastCallAt: 0, skips: 0, paidAt: 0 },
+});
+
+/** How long a key is still paused. Zero or less: it is not. */
+const pauseOf = ({ paidAt }: KeyState, now: number): number => paidAt - KEY_TIME.creditMs - now;
 
 /** Whether a lane of a paused key may begin its oldest call. */
 function isRested({ calls, restsUntil }: Lane, now: number): boolean {
-  for (const [{ isUrgent }, queuedAt] of calls) {
-    return now >= restsUntil && (isUrgent || now - queuedAt >= KEY_TIME.refusalDelayMs);
+  for (const [{ lane }, queuedAt] of calls) {
+    return now >= restsUntil && (lane === 'urgent' || now - queuedAt >= KEY_TIME.refusalDelayMs);
   }
   return false;
 }

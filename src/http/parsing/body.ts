@@ -8,7 +8,7 @@ import zlib from 'node:zlib';
 import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
 import { parsingBytes } from '../../core/json.ts';
-import { losesDigits, MAX_DEPTH, MAX_ITEMS, MAX_PARTS, structureFault } from './json-checks.ts';
+import { MAX_DEPTH, MAX_ITEMS, MAX_PARTS, numberFault, STEP_BYTES, structureFault } from './json-checks.ts';
 
 /** A body may decompress to this size regardless of its compression ratio. */
 const FREE_BYTES = 1024 * 1024;
@@ -31,7 +31,7 @@ export function readsJson(app: FastifyInstance): void {
     }
     readBytes(request, (error, bytes) => {
       if (error) done(error);
-      else request.admission.schedule(() => parseJson(request, bytes as Buffer, parse, done), done);
+      else request.admission.scheduleSteps(parseJson(request, bytes as Buffer, parse), done);
     });
   });
 }
@@ -41,30 +41,24 @@ export function readsBytes(scope: FastifyInstance, type: string): void {
   scope.addContentTypeParser(type, (request, _payload, done: Done) => readBytes(request, done));
 }
 
-function parseJson(request: FastifyRequest, bytes: Buffer, parse: JsonParser, done: Done): void {
+/** Parses a body. A large one takes several steps, because 8 MB of numbers need half a second. @throws QueueError */
+function* parseJson(request: FastifyRequest, bytes: Buffer, parse: JsonParser): Generator<void, unknown> {
   // An empty body counts as absent. Validation refuses it if the route needs a body.
-  if (bytes.length === 0) {
-    done(null, undefined);
-    return;
-  }
+  if (bytes.length === 0) return undefined;
+  const isLarge = bytes.length > STEP_BYTES;
   const refusal = refusalOfBytes(bytes);
-  if (refusal !== null) {
-    done(refusal);
-    return;
-  }
+  if (refusal !== null) throw refusal;
   const text = bytes.toString('utf8');
-  try {
-    request.admission.parses(parsingBytes(text));
-  } catch (error) {
-    done(error as Error);
-    return;
-  }
-  parse(request, text, (error, body) => {
-    if (error) done(invalidBody(faultOf(text)));
-    else if (MAYBE_INFINITE.test(text) && hasInfinity(body)) done(invalidBody(TOO_GREAT));
-    else if (losesDigits(bytes)) done(invalidBody(TOO_EXACT));
-    else done(null, body);
-  });
+  request.admission.parses(parsingBytes(text));
+  if (isLarge) yield;
+  let body: unknown;
+  // Fastify's parser calls back synchronously. No JSON text parses to `undefined`.
+  parse(request, text, (_error, parsed) => (body = parsed));
+  if (isLarge) yield;
+  if (body === undefined) throw invalidBody(faultOf(text));
+  const fault = yield* numberFault(bytes);
+  if (fault !== null) throw invalidBody(NUMBER_FAULTS[fault]);
+  return body;
 }
 
 const invalidBody = (message: string): QueueError => new QueueError('invalid-input', `body: ${message}`);
@@ -78,20 +72,11 @@ function refusalOfBytes(bytes: Buffer): QueueError | null {
 
 const TOO_MANY = `The body has more than ${MAX_PARTS.toLocaleString('en-US')} arrays, objects and fields, or more than ${MAX_ITEMS.toLocaleString('en-US')} values; send fewer tasks in one call`;
 
-/**
- * Matches numbers that JSON.parse may read as Infinity, which JSON.stringify writes as null. The lookbehind keeps the search
- * linear: without it, 8 MB of numbers with 300 digits took three seconds.
- */
-const MAYBE_INFINITE = /[eE]\+?\d{3}|(?<!\d)\d{309}/;
-const TOO_GREAT =
-  'a number is outside the range of a 64-bit float (±1.8e308); for example: send it as a string, "1e999"';
-const TOO_EXACT =
-  'an integer beyond 2^53 would lose digits in a 64-bit float; for example: send it as a string, "9007199254740993"';
-
-function hasInfinity(value: unknown): boolean {
-  if (typeof value === 'number') return !Number.isFinite(value);
-  return typeof value === 'object' && value !== null && Object.values(value).some(hasInfinity);
-}
+const NUMBER_FAULTS = {
+  infinite: 'a number is outside the range of a 64-bit float (±1.8e308); for example: send it as a string, "1e999"',
+  rounded:
+    'an integer beyond 2^53 would lose digits in a 64-bit float; for example: send it as a string, "9007199254740993"',
+};
 
 function faultOf(text: string): string {
   try {

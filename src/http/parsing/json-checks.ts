@@ -2,7 +2,7 @@
  * Checks of JSON text that JSON.parse does not make. Each reads the bytes once and skips strings, which takes about a
  * third of the time of JSON.parse.
  */
-import { fitsFloat } from '../../core/json-numbers.ts';
+import { keepsDigits } from '../../core/json-numbers.ts';
 
 /** The maximum nesting depth of a body. Deeper values could overflow the stack of JSON.stringify and other recursive code. */
 export const MAX_DEPTH = 128;
@@ -13,6 +13,9 @@ export const MAX_DEPTH = 128;
 export const MAX_PARTS = 150_000;
 /** The maximum number of items in all arrays and objects of a body. Any JSON of up to 1 MiB stays below this limit. */
 export const MAX_ITEMS = 600_000;
+
+/** The bytes of a body that one step checks. That takes up to 10 ms. */
+export const STEP_BYTES = 256 * 1024;
 
 /** Within this many bytes, a plain loop finds the closing quote of a string faster than `indexOf`. */
 const SHORT = 64;
@@ -56,31 +59,50 @@ export function structureFault(bytes: Uint8Array, maxDepth = MAX_DEPTH, maxParts
   return parts > maxParts || items > MAX_ITEMS ? 'many' : null;
 }
 
-/** Whether JSON text has an integer that a 64-bit float would round: JavaScript reads 9007199254740993 as 9007199254740992. */
-export function losesDigits(bytes: Buffer): boolean {
-  for (let i = 0; i < bytes.length; i++) {
-    const byte = bytes[i]!;
-    if (byte === 0x22) {
-      i = endOfString(bytes, i);
-    } else if (isDigit(byte)) {
-      const from = i;
-      while (isDigit(bytes[i + 1])) i++;
-      // A float holds each integer below 9 × 10^15, such as a time in microseconds.
-      if (i - from < 15 || (i - from === 15 && byte < 0x39)) continue;
-      const next = bytes[i + 1];
-      // Checks only integers. Rounding is acceptable for a number with a decimal point or an exponent.
-      const isInteger = next !== 0x2e && next !== 0x45 && next !== 0x65 && bytes[from - 1] !== 0x2e;
-      if (isInteger && !isExponent(bytes, from) && !fitsFloat(bytes.toString('latin1', from, i + 1))) return true;
-    }
+/**
+ * Finds a number in valid JSON text that JSON.parse changes. It reads 1e999 as Infinity (`infinite`), and
+ * 9007199254740993 as 9007199254740992 (`rounded`). Rounding is acceptable for a number with a decimal point or an
+ * exponent. Yields after each `STEP_BYTES`.
+ */
+export function* numberFault(bytes: Buffer): Generator<void, NumberFault | null> {
+  for (let from = 0; ; yield) {
+    const next = scanNumbers(bytes, from, Math.min(bytes.length, from + STEP_BYTES));
+    if (typeof next === 'string') return next;
+    if (next >= bytes.length) return null;
+    from = next;
   }
-  return false;
+}
+
+type NumberFault = 'infinite' | 'rounded';
+
+/** Checks the numbers that begin in a range. @returns the first fault, or else the index at which the scan goes on */
+function scanNumbers(bytes: Buffer, from: number, to: number): NumberFault | number {
+  let i = from;
+  while (i < to) {
+    const begin = i;
+    if (!isDigit(bytes[i])) {
+      i = (bytes[i] === 0x22 ? endOfString(bytes, i) : i) + 1;
+      continue;
+    }
+    while (isDigit(bytes[i])) i++;
+    const point = i;
+    while (isDigit(bytes[i]) || bytes[i] === 0x2e) i++;
+    const exponent = i;
+    while (isDigit(bytes[i]) || isOfExponent(bytes[i])) i++;
+    const digits = point - begin;
+    // A float holds each integer below 9 × 10^15, such as a time in microseconds.
+    const mayRound = i === point && (digits > 16 || (digits === 16 && bytes[begin] === 0x39));
+    // A number with at most 200 digits and an exponent below 100 is finite.
+    if (!mayRound && digits <= 200 && i - exponent <= 'e99'.length) continue;
+    const number = bytes.toString('latin1', begin, i);
+    if (!Number.isFinite(Number(number))) return 'infinite';
+    if (mayRound && !keepsDigits(number)) return 'rounded';
+  }
+  return i;
 }
 
 const isDigit = (byte: number | undefined): boolean => byte !== undefined && byte >= 0x30 && byte <= 0x39;
 
-/** Whether the digits at `from` belong to an exponent, as in `1e0000000000000000`. */
-function isExponent(bytes: Buffer, from: number): boolean {
-  const sign = bytes[from - 1] === 0x2b || bytes[from - 1] === 0x2d;
-  const before = bytes[from - (sign ? 2 : 1)];
-  return before === 0x45 || before === 0x65;
-}
+/** Whether a byte is `e`, `E`, `+` or `-`. */
+const isOfExponent = (byte: number | undefined): boolean =>
+  byte === 0x65 || byte === 0x45 || byte === 0x2b || byte === 0x2d;
