@@ -81,6 +81,7 @@ export class DerivedState implements StateObserver {
   }
 
   onTopicChanged(topic: Topic): void {
+    this.#engine.leases.recharge(topic);
     // If the decision has only updated index entries, the scheduler has nothing to do. The exception is a parked topic:
     // the feeder may have read its old entries, so it must hear of the change.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
@@ -110,7 +111,7 @@ export class DerivedState implements StateObserver {
    * Builds the derived state of a loaded topic, and quarantines the topic if its rows disagree.
    * @param open its open tasks by tier
    */
-  onLoaded(topic: Topic, open: ReadonlyMap<number, LoadedOpenTasks | undefined>): void {
+  onLoaded(topic: Topic, open: ReadonlyMap<number, LoadedOpenTasks>): void {
     const { state, scheduler, timerReader, indexEntries, counters } = this.#engine;
     counters.loads++;
     try {

@@ -1,7 +1,11 @@
 /** One API key cannot take the memory or the time that other keys need for their leases (Q10). */
-import { expect, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
+import { KNOBS } from '../../src/core/knobs.ts';
+import { pause } from '../../src/core/runtime.ts';
 import { Feeder } from '../../src/engine/parking/feeder.ts';
+import type { TaskRow } from '../../src/storage/tables.ts';
+import { setKnobs } from '../simulation/world/knobs.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart } from './support/parking.ts';
 import { started } from './support/server.ts';
 
@@ -88,4 +92,66 @@ test('a load that fails leaves no prefix in memory', async () => {
   );
   await expect(queue.enqueue('a/b/c', { payload: 1 })).rejects.toThrow();
   expect(queue.status().topicMemory).toBe(0);
+});
+
+test('a key is charged for the retries of its topics, also within one lease call', async () => {
+  const server = await started({ topicBytes: 500_000 });
+  const { queue } = server;
+  for (const topic of namesOf('evil/', 8)) {
+    await fill(queue, [topic], 700);
+    const tasks = await queue.lease({ topics: [topic], max: 699 });
+    await queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 30 * MINUTE })) });
+  }
+  await fill(queue, ['good']);
+  expect(await queue.lease({ topics: ['evil/*'], max: 8, key: EVIL })).toHaveLength(4);
+  expect(await queue.lease({ topics: ['good'], key: GOOD })).toHaveLength(1);
+});
+
+test('a key is charged for a topic that grows after its first lease', async () => {
+  const { queue } = await started({ topicBytes: 300_000 });
+  const lease = (max: number) => queue.lease({ max, key: EVIL });
+  await fill(queue, ['evil/t'], 1_000);
+  await fill(queue, ['evil/t'], 1_000);
+  await lease(1);
+  await queue.settle({ release: (await lease(1_000)).map(({ leaseId }) => ({ leaseId, delayMs: MINUTE })) });
+  await lease(500);
+  await expect(lease(1)).rejects.toMatchObject({ code: 'busy', detail: expect.stringContaining('its share') });
+});
+
+test('a topic that becomes ordered again and again keeps a bounded number of retries in memory', async () => {
+  const server = await started();
+  const { queue } = server;
+  for (let round = 0; round < 4; round++) {
+    await queue.configure('t', { ordered: false });
+    await fill(queue, ['t'], 1_000);
+    const tasks = await queue.lease({ max: 1_000 });
+    await queue.configure('t', { ordered: true });
+    await queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 600 * MINUTE })) });
+  }
+  const { counts } = await queue.topic('t');
+  expect(counts.ready + counts.delayed).toBe(4_000);
+  const [checkpoint] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
+  expect(checkpoint!.delayed).toBeLessThanOrEqual(KNOBS.retriesInPlace);
+});
+
+test.each(['retries', 'expiries'])("another tenant's %s do not wait for the end of 200 busy topics", async (what) => {
+  setKnobs({ stepRows: 1 });
+  onTestFinished(() => setKnobs());
+  const server = await started();
+  const { queue, store, clock } = server;
+  const makeDue = async (topics: readonly string[], tasks: number, ms: number): Promise<void> => {
+    await fill(queue, topics, tasks, what === 'expiries' ? { ttlMs: ms } : {});
+    const leased = what === 'retries' ? await queue.lease({ topics, max: 1_000 }) : [];
+    if (leased.length > 0) await queue.settle({ release: leased.map(({ leaseId }) => ({ leaseId, delayMs: ms })) });
+  };
+  await makeDue(namesOf('evil/', 200), 5, MINUTE);
+  await makeDue(['good/t'], 1, MINUTE + 50);
+  const commit = store.commit.bind(store);
+  const commits = vi
+    .spyOn(store, 'commit')
+    .mockImplementation((...args) => commit(...args).then(() => pause(clock.environment, 100)));
+  await server.pass(MINUTE + 5_000);
+  const changed = commits.mock.calls.flatMap(([changes]) => changes.filter(({ table }) => table === 'task'));
+  expect(changed).toHaveLength(1_001);
+  expect(changed.findIndex(({ after }) => (after as TaskRow).topic === 'good/t')).toBeLessThan(600);
 });

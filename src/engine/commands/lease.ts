@@ -107,10 +107,16 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
 }
 
 /** Lowers `max` to the number of leases that the caller's API key may still take (Q10). @throws QueueError `busy` */
-function withinKeyShare({ state, leases, memory }: Engine, request: CheckedLease): CheckedLease {
+function withinKeyShare(engine: Engine, request: CheckedLease): CheckedLease {
+  const { state, leases } = engine;
   const { key, max, ahead } = request;
   if (key === undefined) return request;
-  memory.checkKeyShare(key.share, leases.pinnedBytesOf(key.id), leases.pinnedBytes);
+  if (!mayPinMore(engine, request)) {
+    throw new QueueError(
+      'busy',
+      `This key holds leases in so many topics that they use its share of the server's memory; settle some of them first, or give the server a larger heap (NODE_OPTIONS=--max-old-space-size=MIB)`,
+    );
+  }
   const own = leases.countOf(key.id);
   const room = roomInShare(key, own, state.prefixes.leased);
   if (room >= max) return request;
@@ -120,6 +126,10 @@ function withinKeyShare({ state, leases, memory }: Engine, request: CheckedLease
     `This key holds ${own} leases, which is its share of the server's ${key.limit} (EBBMARK_MAX_TASKS); settle some of them first`,
   );
 }
+
+/** Whether the caller's API key may keep one more topic in memory with a lease. */
+const mayPinMore = ({ leases, memory }: Engine, { key }: CheckedLease): boolean =>
+  key === undefined || memory.fitsKeyShare(key.share, leases.pinnedBytesOf(key.id), leases.pinnedBytes);
 
 /**
  * Fails a call whose topics are all unusable, so that the worker does not just see an empty answer.
@@ -231,6 +241,7 @@ function shareOf({ env }: Engine, call: Call, topic: Topic): Share {
 /** Leases at most `limit` tasks from these logs of one topic. */
 function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], limit: number): void {
   const { topic } = share;
+  if (share.count === 0 && !mayPinMore(engine, call.request)) return;
   let left = Math.min(limit, share.allowed);
   for (const log of logs) {
     while (left > 0 && log.ready > 0 && !isFull(call)) {

@@ -6,7 +6,7 @@
 
 import { type Ending, parseHistory, UNREPORTED, withAttempt } from '../../core/attempt-history.ts';
 import { backoffMs } from '../../core/backoff.ts';
-import { ORDERED_LEASE_TASKS } from '../../core/bounds.ts';
+import { ORDERED_LEASE_TASKS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -16,6 +16,12 @@ import type { State } from '../state/state.ts';
 import { changed, endsAtTimeOut, maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
+
+/**
+ * An ordered topic has fewer retries than this, unless they were leased before it became ordered. Further ones do not keep
+ * their place, because each would take memory (Q10).
+ */
+const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
 interface Failure extends Ending {
   /** The worker has reported the failure itself. */
@@ -97,8 +103,8 @@ const dueAfter = (row: TaskRow, waitMs: number, now: number): number | null =>
 function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
   const { state, memory } = engine;
   const topic = state.topic(row.topic);
-  const { ordered } = topic.settings;
   const retries = topic.logs.reduce((sum, { open, leased }) => sum + (open?.size ?? 0) - leased, 0);
+  const ordered = topic.settings.ordered && retries < Math.max(KNOBS.retriesInPlace, ORDERED_RETRIES);
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight ? 1 : KNOBS.retriesInPlace);

@@ -17,12 +17,18 @@ export interface Lease extends Pick<TaskRow, 'topic' | 'tier' | 'id' | 'worker'>
   readonly key: string | null;
 }
 
-/** The leases of one API key, and the topics that these leases keep from being evicted. */
+/** The leases of one API key, and the memory of the topics that these leases keep from being evicted. */
 interface Holdings {
   count: number;
   bytes: number;
-  /** For each topic, the number of the key's leases, and `Topic.maxPinnedBytes` at the time of the first lease. */
-  readonly topics: Map<Topic, { leases: number; readonly bytes: number }>;
+}
+
+/** A topic in which API keys have leases. Each of these keys is charged for the whole topic. */
+interface PinnedTopic {
+  /** `Topic.maxPinnedBytes` at the last change of the topic. */
+  bytes: number;
+  /** The number of leases of each key. */
+  readonly leases: Map<Holdings, number>;
 }
 
 export class LeaseIndex {
@@ -30,6 +36,7 @@ export class LeaseIndex {
   pinnedBytes = 0;
   readonly #byLog = new Map<Log, Map<number, Lease>>();
   readonly #byKey = new Map<string, Holdings>();
+  readonly #pinned = new Map<Topic, PinnedTopic>();
 
   /** Adds the lease of a leased task. */
   add(log: Log, row: TaskRow): void {
@@ -53,6 +60,15 @@ export class LeaseIndex {
 
   deleteTopic({ logs }: Topic): void {
     for (const log of logs) for (const id of this.#byLog.get(log)?.keys() ?? []) this.delete(log, id);
+  }
+
+  /** Charges the keys with leases in a topic for its present size. Call it after each change of the topic. */
+  recharge(topic: Topic): void {
+    const pinned = this.#pinned.get(topic);
+    if (pinned === undefined) return;
+    const growth = topic.maxPinnedBytes - pinned.bytes;
+    pinned.bytes += growth;
+    for (const holdings of growth === 0 ? [] : pinned.leases.keys()) this.#charge(holdings, growth);
   }
 
   has(log: Log | undefined, id: number, leaseId: string): boolean {
@@ -83,18 +99,23 @@ export class LeaseIndex {
 
   #count(topic: Topic, { key }: Lease, by: 1 | -1): void {
     if (key === null) return;
-    const holdings: Holdings = this.#byKey.get(key) ?? { count: 0, bytes: 0, topics: new Map() };
+    const holdings: Holdings = this.#byKey.get(key) ?? { count: 0, bytes: 0 };
     if (holdings.count === 0) this.#byKey.set(key, holdings);
     holdings.count += by;
     if (holdings.count === 0) this.#byKey.delete(key);
-    const pin = holdings.topics.get(topic) ?? { leases: 0, bytes: topic.maxPinnedBytes };
-    const wasPinned = pin.leases > 0;
-    pin.leases += by;
-    if (wasPinned && pin.leases > 0) return;
-    if (wasPinned) holdings.topics.delete(topic);
-    else holdings.topics.set(topic, pin);
-    holdings.bytes += by * pin.bytes;
-    this.pinnedBytes += by * pin.bytes;
+    const pinned = this.#pinned.get(topic) ?? { bytes: topic.maxPinnedBytes, leases: new Map() };
+    const before = pinned.leases.get(holdings) ?? 0;
+    if (before + by > 0) pinned.leases.set(holdings, before + by);
+    else pinned.leases.delete(holdings);
+    if (before > 0 && before + by > 0) return;
+    this.#charge(holdings, by * pinned.bytes);
+    if (pinned.leases.size > 0) this.#pinned.set(topic, pinned);
+    else this.#pinned.delete(topic);
+  }
+
+  #charge(holdings: Holdings, bytes: number): void {
+    holdings.bytes += bytes;
+    this.pinnedBytes += bytes;
   }
 }
 

@@ -28,7 +28,10 @@ export interface Job {
   readonly action: string;
   /** The maximum number of keys that run at the same time. A failed key keeps its slot during its back-off. */
   readonly concurrency: number;
-  /** Does the work for one key, or one step of it. @returns true if the key needs another step */
+  /**
+   * Does one short step of the work for a key. A long one would keep its slot from other tenants (Q10).
+   * @returns true if the key needs another step
+   */
   step(key: string): Promise<unknown>;
 }
 

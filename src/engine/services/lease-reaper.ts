@@ -18,26 +18,30 @@ const PENDING_REPORT_MS = 500;
 /** How long the reaper waits for a worker to report a time-out. Without that report, the task becomes a suspect. */
 const TIME_OUT_REPORT_MS = 500;
 
-/** Handles the overdue open tasks of a topic. It goes by their ids, so that an ordered topic keeps its order. */
-export async function reapLeases(engine: Engine, name: string): Promise<void> {
+/**
+ * Handles one step of the overdue open tasks of a topic. It goes by their ids, so that an ordered topic keeps its order.
+ * @returns whether more may be overdue
+ */
+export async function reapLeases(engine: Engine, name: string): Promise<boolean> {
   const { state, env, scheduler } = engine;
   const topic = state.topics.get(name);
-  if (topic === undefined) return;
+  if (topic === undefined) return false;
   const now = env.now();
   for (const log of topic.logs.toSorted(byOrder)) {
     const ids = log.open?.due(now) ?? [];
-    for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
-      await engine.inShrinkingSteps(name, step, (some) => {
-        if (state.topics.get(name) !== topic) return;
-        const open = some.filter((id) => log.open?.has(id));
-        forAll(open, (id) => {
-          const row = state.get('task', { topic: name, tier: log.tier, id });
-          if (row !== null) handleDeadline(engine, log, row, env.now());
-        });
+    const [step = []] = inSteps(ids, (id) => log.largeBytesAt(id));
+    await engine.inShrinkingSteps(name, step, (some) => {
+      if (state.topics.get(name) !== topic) return;
+      const open = some.filter((id) => log.open?.has(id));
+      forAll(open, (id) => {
+        const row = state.get('task', { topic: name, tier: log.tier, id });
+        if (row !== null) handleDeadline(engine, log, row, env.now());
       });
-    }
+    });
+    if (step.length < ids.length) return true;
   }
   if (state.topics.get(name) === topic) scheduler.setTimers(topic);
+  return false;
 }
 
 /** Applies the deadline of a task if it has passed. Otherwise records the deadline for the next run. */

@@ -15,31 +15,43 @@ import { type Log, taskIn } from '../state/topic.ts';
 import { Deadlines, UNRECORDED } from '../util/deadlines.ts';
 import { handleDeadline } from './lease-reaper.ts';
 
-export async function expireTasks(engine: Engine, name: string): Promise<void> {
+/** Expires the due tasks of one block in each log of a topic. @returns whether more blocks are due */
+export async function expireTasks(engine: Engine, name: string): Promise<boolean> {
   const { state, env, scheduler } = engine;
   const topic = state.topics.get(name);
-  if (topic === undefined) return;
+  if (topic === undefined) return false;
+  let isMore = false;
   for (const log of topic.logs) {
     if (log.wakeAt === null || log.wakeAt > env.now() || log.scanCursor >= log.nextId) continue;
-    const expiries = log.expiries ?? (await engine.resumableStep(name, () => markAllBlocksDue(engine, log)));
-    const isCurrent = (): boolean => state.topics.get(name) === topic && log.expiries === expiries;
-    for (const block of expiries.due(env.now())) {
-      let progress: Progress | null = { from: block * KNOBS.stepRows, earliest: Number.POSITIVE_INFINITY };
-      while (progress !== null) {
-        const start: Progress = progress;
-        progress = await engine.shrinkingStep(name, KNOBS.stepRows, (count) =>
-          isCurrent() ? expireStep(engine, log, expiries, block, start, count) : null,
-        );
-      }
-    }
-    await engine.resumableStep(name, () => {
-      if (!isCurrent()) return;
-      state.edit(log).wakeAt = expiries.size === 0 ? null : expiries.earliest();
-      // Drops the expiry times of a short log to save memory. Rereading its few tasks is cheap.
-      if (log.nextId - log.scanCursor <= KNOBS.stepRows) state.undo.set(log, 'expiries', null);
-    });
+    isMore = (await expireBlock(engine, log)) || isMore;
   }
-  if (state.topics.get(name) === topic) scheduler.setTimers(topic);
+  if (!isMore && state.topics.get(name) === topic) scheduler.setTimers(topic);
+  return isMore;
+}
+
+/** Expires the due tasks of a log's first due block. @returns whether more blocks are due */
+async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
+  const { state, env } = engine;
+  const { name } = log.topic;
+  const expiries = log.expiries ?? (await engine.resumableStep(name, () => markAllBlocksDue(engine, log)));
+  const isCurrent = (): boolean => state.topics.get(name) === log.topic && log.expiries === expiries;
+  const [block, nextBlock] = expiries.due(env.now());
+  let progress: Progress | null =
+    block === undefined ? null : { from: block * KNOBS.stepRows, earliest: Number.POSITIVE_INFINITY };
+  while (progress !== null) {
+    const start: Progress = progress;
+    progress = await engine.shrinkingStep(name, KNOBS.stepRows, (count) =>
+      isCurrent() ? expireStep(engine, log, expiries, block!, start, count) : null,
+    );
+  }
+  if (nextBlock !== undefined) return true;
+  await engine.resumableStep(name, () => {
+    if (!isCurrent()) return;
+    state.edit(log).wakeAt = expiries.size === 0 ? null : expiries.earliest();
+    // Drops the expiry times of a short log to save memory. Rereading its few tasks is cheap.
+    if (log.nextId - log.scanCursor <= KNOBS.stepRows) state.undo.set(log, 'expiries', null);
+  });
+  return false;
 }
 
 function markAllBlocksDue({ state }: Engine, log: Log): Deadlines {

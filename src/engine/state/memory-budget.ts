@@ -77,18 +77,13 @@ export class MemoryBudget {
   }
 
   /**
-   * Checks that the topics in which an API key holds leases fit into the key's share of the budget. Otherwise one
-   * tenant could use up the budget, and no other tenant could lease.
+   * Whether the topics in which an API key holds leases fit into the key's share of the budget. Otherwise one tenant
+   * could use up the budget, and no other tenant could lease.
    * @param ownBytes the memory that this key's leases keep from being evicted
    * @param totalBytes that memory for the leases of all keys
-   * @throws QueueError `busy`
    */
-  checkKeyShare(share: number, ownBytes: number, totalBytes: number): void {
-    if (ownBytes === 0 || roomInShare({ limit: this.#limitBytes, share }, ownBytes, totalBytes) > 0) return;
-    throw new QueueError(
-      'busy',
-      `This key holds leases in so many topics that they use its share of the server's memory; settle some of them first, or give the server a larger heap (NODE_OPTIONS=--max-old-space-size=MIB)`,
-    );
+  fitsKeyShare(share: number, ownBytes: number, totalBytes: number): boolean {
+    return ownBytes === 0 || roomInShare({ limit: this.#limitBytes, share }, ownBytes, totalBytes) > 0;
   }
 
   /**
