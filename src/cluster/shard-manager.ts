@@ -68,7 +68,7 @@ export class ShardManager {
   #state: JoinState = 'new';
   /** Whether `isComplete` has been true at least once since the server joined. */
   #wasComplete = false;
-  /** When all shards last had a live owner. */
+  /** When all shards last had a live owner, and this server had loaded its own. */
   #allOwnedAt: number;
   #cancelPoll = (): void => {};
   /** The poll that `refresh` has scheduled, until it begins. */
@@ -244,7 +244,7 @@ export class ShardManager {
     this.#view = view;
     this.#ownerNames = new Set(view.shards.map(({ owner }) => owner));
     this.links.watch(this.#announcedPeers);
-    if (this.#isAllOwned) this.#allOwnedAt = env.monotonic();
+    if (this.#isAllOwned && !this.isLoading) this.#allOwnedAt = env.monotonic();
     if (this.#awaitsShards) this.#jobs.accept.trigger();
     if (hasRecovered || this.#liveOwners !== owners) onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();

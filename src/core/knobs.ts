@@ -66,6 +66,10 @@ export const KNOBS = {
    * The bytes that concurrent reads may reserve in one pool of `ReadBudget`. The decoding pools have their own limit.
    */
   readPoolBytes: 32 * MIB,
+  /** How much the cache may grow during one read. Beyond that it evicts again, and the read is repeated. */
+  pinnedBytes: 64 * MIB,
+  /** How long a batch of topics waits for one with many open tasks. The batch then goes on without it. */
+  slowLoadMs: 1_000,
   /** The size of each pool for decoding, in bytes of parsed content. */
   decodingBytes: 16 * MIB,
   /** The smallest read that reserves memory from the read budget. So smaller reads never wait behind large ones. */

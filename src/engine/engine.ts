@@ -41,17 +41,19 @@ import { RunningPurges } from './scheduling/running-purges.ts';
 import { type Listeners, Scheduler } from './scheduling/scheduler.ts';
 import { StepScheduler } from './scheduling/step-scheduler.ts';
 import { TimerQueue } from './scheduling/timer-queue.ts';
+import { type Pacer, WriteWindow } from './scheduling/write-window.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import { ContentWriteAhead } from './state/content-write-ahead.ts';
 import { MAX_CACHE_BYTES, MemoryBudget, type MemoryLimits } from './state/memory-budget.ts';
 import { PendingReports } from './state/pending-reports.ts';
 import { DecisionTooLargeError, reserve } from './state/read-budget.ts';
 import { Residents } from './state/residents.ts';
+import type { Pin } from './state/row-cache.ts';
 import { State } from './state/state.ts';
 import { withShrinking } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
-import type { TopicsUnavailableError } from './unavailable-topics.ts';
+import { TopicsLoadingError, type TopicsUnavailableError } from './unavailable-topics.ts';
 
 /**
  * The maximum bytes of large rows that one decision may load. That is far more than a step (`KNOBS.stepBytes`) or the
@@ -106,7 +108,7 @@ export interface EngineListeners extends Listeners {
 
 export class Engine {
   /** The store, without its range reads. Use the loader for those, because it limits the bytes that they read. */
-  readonly store: Omit<Store, 'readRange' | 'readDelayed'>;
+  readonly store: Omit<Store, 'readRange' | 'readDelayed' | 'readTaskHeads'>;
   readonly env: EngineOptions;
   readonly state: State;
   readonly derived: DerivedState;
@@ -138,6 +140,7 @@ export class Engine {
   readonly backOff: (error: TopicsUnavailableError) => void;
   /** The end of the last interval that the history recorder has found idle, and has therefore not stored. */
   idleUntil = 0;
+  readonly #writeWindow = new WriteWindow(this);
   #leaseGraceUntil = 0;
 
   constructor(store: Store, env: EngineOptions, on: EngineListeners) {
@@ -153,6 +156,8 @@ export class Engine {
     this.steps = new StepScheduler(env, store.shards > 1);
     this.walkPrefixes = on.walksDue;
     this.backOff = (error) => {
+      // The end of a slow load offers its topic, or comes back here.
+      if (error instanceof TopicsLoadingError) return;
       on.readFailed(error);
       this.scheduler.backOff(error.topics);
     };
@@ -177,6 +182,10 @@ export class Engine {
       steps: this.steps,
       owns: this.owns,
       onLoaded: derived.onLoaded.bind(derived),
+      onSlowLoadFailed: (error) => {
+        if (!this.scheduler.waiters.isStopped) this.backOff(error);
+      },
+      timer: env.timer,
       yieldToEventLoop: () => env.yieldToEventLoop?.() ?? null,
     });
     this.commits = new GroupCommit(timed, state, env, {
@@ -201,17 +210,17 @@ export class Engine {
    * @param needsCommit says whether an answer must wait for a commit. It may return false if no client will see the
    * answer. It has an effect only on a remote store
    * @param maxBytes the maximum bytes of large rows to load
-   * @param afterLoad delays each further run of the decision
+   * @param pacer paces the runs of a step
    * @throws DecisionTooLargeError, the errors of `decide`, and those of `Store.read` and `Store.commit`
    */
   async execute<A>(
     decide: () => A,
     needsCommit: (answer: A) => boolean = () => true,
     maxBytes = MAX_DECISION_BYTES,
-    afterLoad?: () => Promise<void>,
+    pacer?: Pacer,
   ): Promise<A> {
     const { state, commits, loader } = this;
-    let unpin: (() => void) | null = null;
+    let pin: Pin | null = null;
     let releaseMemory: (() => void) | null = null;
     let [reservedBytes, loadedBytes] = [0, 0];
     let checkClock: (() => void) | undefined;
@@ -225,8 +234,9 @@ export class Engine {
             throw new DecisionTooLargeError(`a decision would write ${writtenBytes} bytes`);
           return decided;
         });
+        pacer?.onRun(answer instanceof CacheMiss ? 0 : writtenBytes);
         if (!(answer instanceof CacheMiss)) {
-          unpin?.();
+          pin?.end();
           this.writeAhead.end(decide);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
           // Starts a commit without waiting for it. It is needed to store the changes, or to free memory: eviction runs
@@ -236,8 +246,8 @@ export class Engine {
         }
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
         // Releases the reserved memory before waiting for a write of large content. That write may belong to another
-        // call, which could need this memory to finish.
-        if (answer.requests.some((request) => 'written' in request)) {
+        // call, which could need this memory to finish. A slow load would keep the memory from other calls for too long.
+        if (answer.requests.some((request) => 'written' in request || loader.isSlow(request))) {
           releaseMemory?.();
           releaseMemory = null;
           reservedBytes = 0;
@@ -250,30 +260,30 @@ export class Engine {
         if (neededBytes >= KNOBS.leastReservedBytes && neededBytes > reservedBytes) {
           // Releases the pin and the reservation before waiting for more memory. Holding the reservation could deadlock
           // two calls. Holding the pin would stop eviction meanwhile.
-          unpin?.();
+          pin?.end();
           releaseMemory?.();
-          [unpin, releaseMemory] = [null, null];
+          [pin, releaseMemory] = [null, null];
           // At least doubles the reservation, so that a call waits for memory only a few times.
           [reservedBytes, loadedBytes] = [Math.max(neededBytes, 2 * reservedBytes), 0];
           releaseMemory = await reserve(loader.budget.rows, answer.topic, reservedBytes);
-          unpin = state.residents.cache.pin();
+          pin = state.residents.cache.pin();
         } else {
-          unpin ??= state.residents.cache.pin();
+          if (pin === null || pin.isBroken) pin = state.residents.cache.pin();
           loadedBytes += await loader.load(answer.requests, maxBytes - loadedBytes);
         }
         // SQLite answers synchronously, so a long chain of reads would block the event loop.
         if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
-        if (afterLoad !== undefined) await afterLoad();
+        if (pacer !== undefined) await pacer.beforeRerun();
         checkClock?.();
       }
     } catch (error) {
       if (revealsState(error, commits.isRemote)) await commits.join();
       // Starts a commit, because eviction runs only after commits. Otherwise the rows that failing calls load would
       // fill the heap.
-      else if (unpin !== null) void commits.join();
+      else if (pin !== null) void commits.join();
       throw error;
     } finally {
-      unpin?.();
+      pin?.end();
       releaseMemory?.();
       this.writeAhead.end(decide);
     }
@@ -313,11 +323,13 @@ export class Engine {
 
   /**
    * Like `execute`, for one step of long work on a topic. It waits for its turn in the step scheduler (Q10). A remote
-   * store answers in a later turn of the event loop, so there the step waits again after each load.
+   * store answers in a later turn of the event loop, so there the step waits again after each load. It also waits for
+   * room in the write window.
    */
   async step<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {
     await this.steps.turn(topic);
-    return this.execute(decide, undefined, maxBytes, this.commits.isRemote ? () => this.steps.resume() : undefined);
+    if (!this.commits.isRemote) return this.execute(decide, undefined, maxBytes);
+    return this.#writeWindow.run(topic, (pacer) => this.execute(decide, undefined, maxBytes, pacer));
   }
 
   /**

@@ -16,18 +16,20 @@ import {
   type PrefixCountRow,
   type Table,
   type TaskRow,
+  type TopicRow,
 } from '../storage/tables.ts';
 import type { StepScheduler } from './scheduling/step-scheduler.ts';
+import { type SlowLoadContext, SlowLoads } from './slow-loads.ts';
 import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
-import type { KeysRequest, LoadRequest, RangeRequest, SizedContentKey } from './state/cache-miss.ts';
+import type { KeysRequest, LoadRequest, RangeRequest, SizedContentKey, TopicRequest } from './state/cache-miss.ts';
 import { areCursorsInOrder } from './state/invariants.ts';
 import { OpenTasks, openRangesOf } from './state/open-tasks.ts';
 import type { Prefix } from './state/prefixes.ts';
-import { ReadBudget, withReserved } from './state/read-budget.ts';
+import { ReadBudget, reserve, withReserved } from './state/read-budget.ts';
 import type { State } from './state/state.ts';
 import { largeBytesAt, largeBytesOf, rowsWithinBytes, withinBytes } from './state/steps.ts';
 import { isOpen, isUntouched } from './state/task-row.ts';
-import { type Log, Topic } from './state/topic.ts';
+import { type Log, OPEN_TASK_BYTES, Topic } from './state/topic.ts';
 import { loadIsolated, TopicsUnavailableError } from './unavailable-topics.ts';
 import { UNRECORDED } from './util/deadlines.ts';
 
@@ -36,6 +38,19 @@ const MAX_CHECKPOINTS = 100;
 
 /** The estimated memory of a topic during its load, with its reads and eight prefixes. One call can name a thousand. */
 const LOADING_TOPIC_BYTES = 8 * 1024;
+
+/** A topic gets a slow load if the open tasks of one of its logs take more pages than this. */
+const QUICK_PAGES = 2;
+
+/** The rows of a topic that one read returns. */
+interface StoredTopic {
+  readonly name: string;
+  readonly row: TopicRow | null;
+  readonly checkpoints: readonly CheckpointRow[];
+}
+
+type OpenTasksByTier = ReadonlyMap<number, LoadedOpenTasks>;
+type RowOfPrefix = (key: KeyOf<'prefixCount'>) => PrefixCountRow | null;
 
 /** The tasks of a range of ids. The next range begins at `to`. */
 interface TaskRange {
@@ -57,13 +72,13 @@ export interface LoadedOpenTasks {
   readonly hasSkippedTask: boolean;
 }
 
-interface LoaderContext extends Pick<Environment, 'yieldToEventLoop'> {
+interface LoaderContext extends Pick<Environment, 'yieldToEventLoop'>, SlowLoadContext {
   readonly store: Store;
   readonly state: State;
   readonly steps: StepScheduler;
   owns(table: Table, key: object): boolean;
-  /** Runs when a topic has become resident. @param open the topic's open tasks by tier */
-  onLoaded(topic: Topic, open: ReadonlyMap<number, LoadedOpenTasks | undefined>): void;
+  /** Runs when a topic has become resident. */
+  onLoaded(topic: Topic, open: OpenTasksByTier): void;
 }
 
 export class Loader {
@@ -71,9 +86,11 @@ export class Loader {
   /** The reads in flight, by topic name or log. */
   readonly #reads = new Map<string | Log, Promise<void>>();
   readonly budget = new ReadBudget();
+  readonly slowLoads: SlowLoads;
 
   constructor(context: LoaderContext) {
     this.#context = context;
+    this.slowLoads = new SlowLoads(context);
   }
 
   /**
@@ -83,9 +100,9 @@ export class Loader {
    */
   async load(requests: readonly LoadRequest[], maxBytes = Number.POSITIVE_INFINITY): Promise<number> {
     const loaded = { bytes: 0, maxBytes };
-    const topics = requests.flatMap((request) => ('topic' in request ? request.topic : []));
+    const topics = requests.filter((request) => 'topic' in request);
     const others = mergedByTable(requests).map((request) => this.#load(request, loaded));
-    await Promise.all(topics.length === 0 ? others : [this.#shareTopics([...new Set(topics)]), ...others]);
+    await Promise.all(topics.length === 0 ? others : [this.#loadRequested(topics), ...others]);
     return loaded.bytes;
   }
 
@@ -141,7 +158,12 @@ export class Loader {
 
   /** The estimated memory of the topics that these requests will load. */
   topicBytesOf(requests: readonly LoadRequest[]): number {
-    return requests.filter((request) => 'topic' in request).length * LOADING_TOPIC_BYTES;
+    return requests.filter((request) => 'topic' in request && !this.isSlow(request)).length * LOADING_TOPIC_BYTES;
+  }
+
+  /** Whether a request waits for a slow load that has begun. */
+  isSlow(request: LoadRequest): boolean {
+    return 'topic' in request && this.slowLoads.has(request.topic);
   }
 
   #largeBytesOfKey(table: CachedTable, key: object): number {
@@ -159,6 +181,13 @@ export class Loader {
     const { log } = request;
     const load = () => this.#loadRange(request, loaded);
     return this.#share(log, () => loadIsolated([log], ({ topic }) => topic.name, load));
+  }
+
+  /** Loads the quick topics first. The decision then misses the slow ones again, and waits for them without a reservation. */
+  #loadRequested(requests: readonly TopicRequest[]): Promise<unknown> {
+    const names = [...new Set(requests.map(({ topic }) => topic))];
+    const quick = names.filter((name) => !this.slowLoads.has(name));
+    return quick.length > 0 ? this.#shareTopics(quick) : this.slowLoads.waitFor(names, requests[0]!.maySkip ?? false);
   }
 
   /**
@@ -214,17 +243,17 @@ export class Loader {
 
   /**
    * Runs `read` with the cache pinned, and passes the result to `adopt`. If this server has handed over shards
-   * meanwhile, it discards the result, because the new owner may have changed the rows.
+   * meanwhile, it discards the result, because the new owner may have changed the rows. It does the same if the pin breaks.
    */
   async #read<T>(read: () => Promise<T>, adopt: (result: T) => void): Promise<void> {
     const { residents } = this.#context.state;
     const { handovers } = residents;
-    const unpin = residents.cache.pin();
+    const pin = residents.cache.pin();
     try {
       const result = await read();
-      if (handovers === residents.handovers) adopt(result);
+      if (handovers === residents.handovers && !pin.isBroken) adopt(result);
     } finally {
-      unpin();
+      pin.end();
     }
   }
 
@@ -264,50 +293,69 @@ export class Loader {
     });
   }
 
-  /** Makes topics resident, with their checkpoints, their prefixes and the ids of their open tasks. */
+  /** Makes topics resident, with their checkpoints, their prefixes and the ids of their open tasks, or starts slow loads. */
   async #loadTopics(names: readonly string[]): Promise<void> {
-    const { state, onLoaded } = this.#context;
     for (const topic of names) this.#checkOwner('topic', { topic });
+    const readQuick = async () => {
+      const topics = await this.#readTopics(names);
+      return Promise.all(
+        topics.map(async (topic) => [topic, isQuick(topic) ? await this.#readOpen(topic) : null] as const),
+      );
+    };
     return this.#read(
-      () => Promise.all([this.#readTopics(names), this.#readPrefixes(names)]),
-      ([loaded, rowOfPrefix]) => {
-        for (const { name, row, checkpoints, open } of loaded) {
-          if (state.topics.has(name)) continue;
-          // The row cache may still have the topic's row from before the topic was evicted. If so, the topic must use
-          // that object, because `State.put` compares rows by identity.
-          const cached = state.peek('topic', { topic: name });
-          const topic = new Topic(
-            name,
-            state.prefixes.addTopic(name, rowOfPrefix),
-            cached === undefined ? row : cached,
-            checkpoints,
-          );
-          state.residents.add(topic);
-          onLoaded(topic, open);
+      () => Promise.all([readQuick(), this.#readPrefixes(names)]),
+      ([topics, rowOfPrefix]) => {
+        for (const [topic, open] of topics) {
+          if (open !== null) this.#adoptTopic(topic, open, rowOfPrefix);
+          else this.slowLoads.start(topic.name, this.#loadSlowly(topic));
         }
       },
     );
   }
 
-  async #readTopics(names: readonly string[]) {
+  /**
+   * Finishes the load of a topic with many open tasks. Reading those needs no pin, because only a resident topic can change.
+   * @returns false if shards have moved meanwhile
+   */
+  async #loadSlowly(topic: StoredTopic): Promise<boolean> {
+    const { residents } = this.#context.state;
+    const { handovers } = residents;
+    const bytes = topic.checkpoints.reduce((sum, { leased }) => sum + leased, KNOBS.retriesInPlace) * OPEN_TASK_BYTES;
+    let isLoaded = false;
+    const load = async (): Promise<void> => {
+      const open = await this.#readOpen(topic);
+      const adopt = (rowOfPrefix: RowOfPrefix): void => {
+        this.#adoptTopic(topic, open, rowOfPrefix);
+        isLoaded = true;
+      };
+      while (!isLoaded && handovers === residents.handovers)
+        await this.#read(() => this.#readPrefixes([topic.name]), adopt);
+    };
+    const release = await reserve(this.budget.slowLoads, topic.name, bytes);
+    await loadIsolated([topic.name], String, load).finally(release);
+    return isLoaded;
+  }
+
+  #adoptTopic({ name, row, checkpoints }: StoredTopic, open: OpenTasksByTier, rowOfPrefix: RowOfPrefix): void {
+    const { state, onLoaded } = this.#context;
+    if (state.topics.has(name)) return;
+    // The row cache may still have the topic's row from before the topic was evicted. If so, the topic must use that
+    // object, because `State.put` compares rows by identity.
+    const cached = state.peek('topic', { topic: name });
+    const prefix = state.prefixes.addTopic(name, rowOfPrefix);
+    const topic = new Topic(name, prefix, cached === undefined ? row : cached, checkpoints);
+    state.residents.add(topic);
+    onLoaded(topic, open);
+  }
+
+  async #readTopics(names: readonly string[]): Promise<readonly StoredTopic[]> {
     const { store } = this.#context;
     const keys = names.map((topic) => ({ topic, tier: 0 }));
     const [rows, checkpoints] = await Promise.all([
       store.read('topic', keys),
       Promise.all(keys.map((key) => store.readRange('checkpoint', key, MAX_CHECKPOINTS))),
     ]);
-    // A damaged cursor could make the read endless. `onLoaded` quarantines such a topic.
-    const begun = checkpoints.flat().filter((one) => one.completionCursor < one.scanCursor && areCursorsInOrder(one));
-    const open = new Map(await Promise.all(begun.map(async (one) => [one, await this.#readOpen(one)] as const)));
-    return names.map((name, index) => {
-      const own = checkpoints[index] ?? [];
-      return {
-        name,
-        row: rows[index] ?? null,
-        checkpoints: own,
-        open: new Map(own.map((one) => [one.tier, open.get(one)])),
-      };
-    });
+    return names.map((name, index) => ({ name, row: rows[index] ?? null, checkpoints: checkpoints[index] ?? [] }));
   }
 
   /**
@@ -315,7 +363,7 @@ export class Loader {
    * topic. So if the topics failed to load, resident prefixes would stay for ever.
    * @returns a function that gives the row of a prefix that is not resident. Null: it has none
    */
-  async #readPrefixes(names: readonly string[]): Promise<(key: KeyOf<'prefixCount'>) => PrefixCountRow | null> {
+  async #readPrefixes(names: readonly string[]): Promise<RowOfPrefix> {
     const { state } = this.#context;
     const idOf = ({ shard, prefix }: KeyOf<'prefixCount'>): string => `${shard}/${prefix}`;
     const resident = new Map<string, Prefix>();
@@ -345,11 +393,16 @@ export class Loader {
     return rows;
   }
 
+  async #readOpen({ checkpoints }: StoredTopic): Promise<OpenTasksByTier> {
+    const logs = checkpoints.filter(hasOpenTasks).map(async (log) => [log.tier, await this.#readOpenOf(log)] as const);
+    return new Map(await Promise.all(logs));
+  }
+
   /**
    * Reads the open tasks of a log page by page. It yields between pages, because a thousand logs may be loading at once
    * (Q10).
    */
-  async #readOpen(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
+  async #readOpenOf(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
     const [open, leased] = [new OpenTasks(), [] as TaskRow[]];
     let hasSkippedTask = false;
     const pause =
@@ -358,7 +411,7 @@ export class Loader {
       for (let id = range.from; id < range.to; ) {
         for (let turn = pause?.(); turn; turn = pause?.()) await turn;
         const count = Math.min(KNOBS.readAheadTasks, range.to - id);
-        const { rows, to } = await this.readTasks(checkpoint, id, count, this.budget.topics);
+        const { rows, to } = await this.#readHeads(checkpoint, id, count);
         for (const row of rows) {
           if (isOpen(row)) open.track(null, row, false, UNRECORDED);
           hasSkippedTask ||= isUntouched(row);
@@ -369,7 +422,25 @@ export class Loader {
     }
     return { open, leased, hasSkippedTask };
   }
+
+  /** Like `readTasks`, for a caller that needs no content. If the store can omit it, large tasks take no more reads. */
+  async #readHeads(log: CheckpointRow, from: number, count: number): Promise<TaskRange> {
+    const { topic, tier } = log;
+    this.#checkOwner('topic', { topic });
+    const rows = await this.#context.store.readTaskHeads?.({ topic, tier, id: from }, count);
+    if (rows === undefined) return this.readTasks(log, from, count, this.budget.topics);
+    return { rows: rows.filter(({ id }) => id < from + count), to: from + count };
+  }
 }
+
+/** A damaged cursor could make the read of open tasks endless. `onLoaded` quarantines such a topic. */
+const hasOpenTasks = (log: CheckpointRow): boolean => log.completionCursor < log.scanCursor && areCursorsInOrder(log);
+
+const pagesOfOpenTasks = (log: CheckpointRow): number =>
+  openRangesOf(log).reduce((pages, { from, to }) => pages + Math.ceil((to - from) / KNOBS.readAheadTasks), 0);
+
+const isQuick = ({ checkpoints }: StoredTopic): boolean =>
+  checkpoints.every((log) => !hasOpenTasks(log) || pagesOfOpenTasks(log) <= QUICK_PAGES);
 
 const sizeIfLarge = (entry: { readonly bytes: number } | null): number =>
   entry !== null && entry.bytes > ROW_BYTES + KNOBS.largeRowBytes ? entry.bytes : 0;

@@ -10,6 +10,8 @@ export function timedStore(store: Store, measures: Measures, clock: () => number
     ...{ description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints },
     ...(store.owns === undefined ? {} : { owns: store.owns }),
     readDelayed: store.readDelayed && ((from, limit) => call('read_range', () => store.readDelayed!(from, limit))),
+    readTaskHeads:
+      store.readTaskHeads && ((from, limit) => call('read_range', () => store.readTaskHeads!(from, limit))),
     now: () => store.now(),
     isFull: () => store.isFull(),
     ping: () => call('ping', () => store.ping()),

@@ -9,9 +9,16 @@ import { PartitionUnavailableError } from '../storage/store.ts';
 export class TopicsUnavailableError extends PartitionUnavailableError {
   readonly topics: ReadonlySet<string>;
 
-  constructor(topics: Iterable<string>, cause: PartitionUnavailableError) {
+  constructor(topics: Iterable<string>, cause: Error) {
     super(cause.message, { cause });
     this.topics = new Set(topics);
+  }
+}
+
+/** These topics take long to load, and the caller need not wait for them. Their loads go on (`slow-loads.ts`). */
+export class TopicsLoadingError extends TopicsUnavailableError {
+  constructor(topics: Iterable<string>) {
+    super(topics, new Error('the topics are still loading'));
   }
 }
 

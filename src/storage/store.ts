@@ -88,6 +88,12 @@ export interface Store extends Indexes {
     limit: number,
   ): Promise<readonly Rows[T][]>;
 
+  /**
+   * Like `readRange` for tasks, but a row may lack its content and its texts. Only a driver that keeps large content in
+   * the task's row needs it.
+   */
+  readonly readTaskHeads?: ((from: KeyOf<'task'>, limit: number) => Promise<readonly Rows['task'][]>) | undefined;
+
   /** Implements `delayedPage` for a driver whose reads must skip deleted rows. Skipped rows count towards `limit`. */
   readonly readDelayed?: ((from: KeyOf<'delayed'>, limit: number) => Promise<DelayedPage>) | undefined;
 

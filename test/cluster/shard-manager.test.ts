@@ -13,7 +13,7 @@ import { MemoryStore, MemoryTables } from '../../src/storage/memory.ts';
 import { memoryKeyspace } from '../cassandra/memory-keyspace.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 
-async function start() {
+async function start(enter = async () => {}) {
   const { keyspace, store } = await memoryKeyspace();
   const peer = await joinKeyspace(keyspace);
   await peer.shardTable.announce(null, 'secret');
@@ -23,7 +23,7 @@ async function start() {
     ...{ store, env, log: silentLogger, peers: new Peers(env, new HttpTransport({}, silentLogger)) },
     ...{
       prepare: async () => {},
-      enter: async () => {},
+      enter,
       leave: (release) => release(),
       onOwnersChanged,
       onFenced() {},
@@ -105,6 +105,22 @@ test('waiting calls are told if an owner was presumed dead, and turns out to be 
   await poll();
   expect(manager.ownerOf(0)?.name).toBe(peer.shardTable.name);
   expect(onOwnersChanged).toHaveBeenCalled();
+});
+
+test('a server is not ready while the load of a shard takes long', async () => {
+  const loaded = deferred<void>();
+  const { env, manager, peer, store } = await start(() => loaded.promise);
+  const pollFor = async (seconds: number): Promise<void> => {
+    for (let second = 0; second < seconds; second++) await Promise.all([manager.refresh(), env.advance(1_000)]);
+  };
+  await pollFor(1);
+  expect(manager.unreadyReason).toBeNull();
+  await store.give(store.shardTable.release([0]), peer.shardTable.name);
+  await pollFor(25);
+  expect([manager.isLoading, manager.unreadyReason]).toEqual([true, 'some topics have no server yet']);
+  loaded.resolve();
+  await pollFor(2);
+  expect(manager.unreadyReason).toBeNull();
 });
 
 test('the time-out of lease calls doubles while a peer is slow, up to a limit, and falls when it is fast again', async () => {

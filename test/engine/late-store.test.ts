@@ -1,13 +1,14 @@
 /**
  * A remote store answers a commit late. By then the caller got `outcome-unknown`, or the engine considers the store down.
  */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { Table } from '../../src/storage/tables.ts';
+import { fill, namesOf } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
 /** Starts a queue whose store stalls at the first commit that changes `table`. The test resumes the store through `answer`. */
@@ -63,4 +64,17 @@ test('a worker that began to wait while the store was late is served after the r
   await server.settle();
   await server.pass(30_000);
   expect(await waiting).toHaveLength(1);
+});
+
+test('Q10: long work sends a bounded amount ahead of the next call', async () => {
+  const { server, queue, answer } = await start('topic');
+  await fill(queue, namesOf('evil/', 50), 200, { ttlMs: 1_000 });
+  const blocked = queue.pause('other');
+  await server.pass(1_500);
+  const expired = 50 * 200 - queue.status().ready;
+  expect(expired).toBeGreaterThan(0);
+  expect(expired).toBeLessThan(2_500);
+  answer.resolve();
+  await blocked;
+  await vi.waitFor(() => expect(queue.status().ready).toBe(0));
 });

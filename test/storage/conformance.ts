@@ -80,6 +80,8 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
       expect(await from(9_990, 20)).toEqual(rows.slice(5, 25));
       expect(await from(10_014, 20)).toEqual(rows.slice(29));
       expect(await from(10_015, 20)).toEqual([]);
+      const heads = await (store.readTaskHeads?.({ topic, tier: 5, id: 9_990 }, 20) ?? from(9_990, 20));
+      expect(heads).toMatchObject(rows.slice(5, 25).map(({ id, status, leaseId }) => ({ id, status, leaseId })));
     });
 
     it('reads delayed tasks in the order of their time', async () => {

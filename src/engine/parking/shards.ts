@@ -12,7 +12,7 @@ import { activeNames } from './active-names.ts';
 import type { ParkingContext } from './context.ts';
 import type { Feeder } from './feeder.ts';
 import type { TimerReader } from './timer-reader.ts';
-import { withTopics } from './with-topics.ts';
+import { withAvailableTopics } from './with-topics.ts';
 
 interface Context extends ParkingContext {
   readonly loader: Loader;
@@ -93,12 +93,13 @@ export class Shards {
     const { scheduler } = engine;
     for (const shard of shards) this.#warming.add(shard);
     const ready: Topic[] = [];
+    const admit = (topics: readonly Topic[]): readonly Topic[] => {
+      engine.state.undo.afterDecision(() => topics.forEach(scheduler.admit, scheduler));
+      return topics;
+    };
     for await (const names of splitPages(activeNames(engine, { begin: '', shards }), pageTopics)) {
       if (scheduler.waiters.isStopped || !shards.some((shard) => this.#warming.has(shard))) return;
-      const topics = await withTopics(engine, names, (topics) => {
-        engine.state.undo.afterDecision(() => topics.forEach(scheduler.admit, scheduler));
-        return topics;
-      });
+      const topics = await withAvailableTopics(engine, names, admit, () => {});
       if (topics.length < names.length) return;
       ready.push(...topics.filter(({ readyTrees }) => readyTrees !== 0));
     }

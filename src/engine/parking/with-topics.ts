@@ -1,6 +1,6 @@
 /** Loads the topics that an index names. One unreadable topic must not hold up the others. */
 import { StoreDamagedError } from '../../storage/store.ts';
-import { forAll } from '../state/cache-miss.ts';
+import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
@@ -8,17 +8,23 @@ import type { ParkingContext } from './context.ts';
 /**
  * Loads topics by name, and runs a decision on them. It skips the topics of other servers, and those whose rows are
  * damaged.
+ * @param maySkip see `TopicRequest`
  */
 export async function withTopics<A>(
   engine: ParkingContext,
   names: readonly string[],
   decide: (topics: readonly Topic[]) => A,
+  maySkip = false,
 ): Promise<A> {
   const { state } = engine;
+  const resident = (name: string): Topic => {
+    if (!state.topics.has(name)) throw new CacheMiss([{ topic: name, maySkip }]);
+    return state.topic(name);
+  };
   const run = <R>(some: readonly string[], use: (topics: readonly Topic[]) => R): Promise<R> => {
     const owned = () => some.filter((topic) => engine.owns('topic', { topic }));
     return engine.execute(
-      () => use(forAll(owned(), (name) => state.topic(name))),
+      () => use(forAll(owned(), resident)),
       () => false,
     );
   };
@@ -34,7 +40,7 @@ export async function withTopics<A>(
 }
 
 /**
- * Like `withTopics`, but also skips the topics whose rows are unavailable.
+ * Like `withTopics`, but also skips the topics whose rows are unavailable, or whose load is slow.
  * @param onSkipped runs before the decision. The caller must come back to the error's topics
  */
 export async function withAvailableTopics<A>(
@@ -45,7 +51,7 @@ export async function withAvailableTopics<A>(
 ): Promise<A> {
   for (let left = names; ; ) {
     try {
-      return await withTopics(engine, left, decide);
+      return await withTopics(engine, left, decide, true);
     } catch (error) {
       if (!(error instanceof TopicsUnavailableError)) throw error;
       onSkipped(error);

@@ -64,7 +64,7 @@ export async function readSums({ state, store, owns }: Engine, name: string): Pr
   const resident = keys.map((key) => prefixes.find(key));
   const absent = keys.filter((_, index) => resident[index] === undefined);
   // Pins the cache, so that a prefix that is loaded and changed during the read is not evicted.
-  const stored = absent.length === 0 ? [] : await store.read('prefixCount', absent).finally(residents.cache.pin());
+  const stored = absent.length === 0 ? [] : await store.read('prefixCount', absent).finally(residents.cache.pin().end);
   // If a prefix was evicted during the read, its old object in `resident` still has the latest sums.
   const rowOf = (key: (typeof keys)[number], index: number) =>
     (prefixes.find(key) ?? resident[index])?.toRow() ?? stored[absent.indexOf(key)] ?? [];

@@ -27,11 +27,11 @@ export async function indexSymptoms(
   const unindexed = flagged.length === 0 ? [] : await store.checkpoints.unindexed(flagged);
   const absent = suspects.filter(({ topic }) => !state.topics.has(topic));
   // Pins the cache, so that a topic that is loaded and changed during the reads is not evicted.
-  const stored = absent.length === 0 ? [] : await readLogs(engine, absent).finally(state.residents.cache.pin());
+  const stored = absent.length === 0 ? [] : await readLogs(engine, absent).finally(state.residents.cache.pin().end);
   const outdated = stored.filter((one) => isOutdated(engine, one)).map(({ log }) => log.topic);
   await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
   const symptoms = stored.flatMap(({ log, settings }) => {
-    if (state.topics.has(log.topic)) return [];
+    if (state.topics.has(log.topic) || engine.loader.slowLoads.has(log.topic)) return [];
     if (isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
     return !settings.paused && isMissedByFeeder(engine, { log, settings }) ? wakeUpSymptomOf(engine, log) : [];
   });

@@ -25,15 +25,17 @@ export interface RangeRequest {
   readonly limit: number;
 }
 
+/** Asks for a topic. With `maySkip`, a slow load fails the decision instead of delaying it (see `slow-loads.ts`). */
+export interface TopicRequest {
+  readonly topic: string;
+  readonly maySkip?: boolean;
+}
+
 /**
  * What a decision waits for: rows by key, a range of tasks, or a topic. With `written`, it waits until the store has
  * written a large payload or result (see `content-write-ahead.ts`).
  */
-export type LoadRequest =
-  | KeysRequest
-  | RangeRequest
-  | { readonly topic: string }
-  | { readonly written: Promise<unknown> };
+export type LoadRequest = KeysRequest | RangeRequest | TopicRequest | { readonly written: Promise<unknown> };
 
 /**
  * Thrown by a decision that needs uncached rows. It does not extend Error, because a stack trace costs more than the

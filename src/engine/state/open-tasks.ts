@@ -24,6 +24,8 @@ export class OpenTasks extends Deadlines {
   #retries: TinyQueue<Retry> | null = null;
   /** The number of deletions since `ranges` last returned a value. */
   #deletions = 0;
+  /** The scan cursor at that time. */
+  #rangesEnd = 0;
 
   /** Adds an open task, or updates it. @param before its previous row. Null: the task is being loaded */
   track(before: TaskRow | null, after: TaskRow, isOrdered: boolean, undo: Recorder): void {
@@ -110,9 +112,11 @@ export class OpenTasks extends Deadlines {
    * @returns null if too few were settled. The previous value is still correct, because a settled task never opens
    * again
    */
-  ranges(scanCursor: number): string | null {
-    if (this.#deletions < Math.max(this.size, KNOBS.openRanges * KNOBS.openRangeGap) / 4) return null;
-    this.#deletions = 0;
+  ranges({ completionCursor, scanCursor }: Pick<CheckpointRow, 'completionCursor' | 'scanCursor'>): string | null {
+    // The scan cursor also passes tasks that were never open, such as expired ones.
+    const passed = scanCursor - Math.max(completionCursor, this.#rangesEnd) - this.size;
+    if (Math.max(this.#deletions, passed) < Math.max(this.size, KNOBS.openRanges * KNOBS.openRangeGap) / 4) return null;
+    [this.#deletions, this.#rangesEnd] = [0, scanCursor];
     const ids = Float64Array.from([...this, scanCursor]).sort();
     const gaps: [from: number, to: number][] = [];
     for (let index = 1; index < ids.length; index++) {

@@ -22,6 +22,8 @@ export class ReadBudget {
   readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the rows that decisions, services and lists read, and for the topics that decisions load. */
   readonly rows = new FairSemaphore(KNOBS.readPoolBytes);
+  /** The pool for the ids of the open tasks that slow loads collect. */
+  readonly slowLoads = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new FairSemaphore(KNOBS.readPoolBytes);
 }

@@ -84,6 +84,7 @@ export class Residents {
     const outdated = this.topics.handedOver(topic.name);
     if (outdated !== undefined) this.#evict(outdated);
     this.topics.set(topic.name, topic);
+    this.cache.addedBytes += topic.estimatedBytes + topic.prefix.chainBytes;
   }
 
   /** Updates the size and the group of a topic that was loaded or changed. */
@@ -102,6 +103,7 @@ export class Residents {
    */
   evict(commitsInFlight: number): void {
     const { spare, used, leaving } = this.#groups;
+    this.cache.breakOldPins();
     const durable = this.cache.commits - commitsInFlight;
     const upTo = Math.min(durable, this.cache.oldestPin?.commits ?? durable);
     this.#evictFrom(leaving, upTo, () => true);

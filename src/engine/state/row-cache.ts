@@ -4,7 +4,8 @@
  *     load ──▶ clean ──write──▶ dirty ──takeChanges──▶ clean ──evict──▶ gone
  *
  * A cached row is at least as new as the store's, so a read never replaces it. While a read is in flight, rows that are
- * written or committed cannot be evicted (see `Pin`). Otherwise the read could put an older version into the cache.
+ * written or committed cannot be evicted (see `Pin`). Otherwise the read could put an older version into the cache. If
+ * a slow read holds back too much, the cache breaks its pin, and the read must be repeated (Q10).
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change } from '../../storage/store.ts';
@@ -15,20 +16,26 @@ import { isSettled, isUntouched } from './task-row.ts';
 import type { Topic } from './topic.ts';
 
 /**
- * A pin prevents the eviction of rows that are loaded or written after the pin was taken. It records the cache's write
- * and commit counts at that moment.
+ * A pin prevents the eviction of rows that are loaded or written after the pin was taken. It records the cache's
+ * counters at that moment.
  */
 export interface Pin {
+  readonly end: () => void;
   /** Runs when the pin ends. */
   onEnd?: () => void;
+  /** Whether the cache has ended the pin, because it held back more than `KNOBS.pinnedBytes`. */
+  isBroken: boolean;
   readonly writes: number;
   readonly commits: number;
+  readonly addedBytes: number;
 }
 
 export class RowCache {
   readonly maxBytes: number;
   /** The number of commits that were sent. */
   commits = 0;
+  /** The total memory of all rows and topics that were ever added. */
+  addedBytes = 0;
   readonly #topics: ReadonlyMap<string, Topic>;
   /** All rows except tasks, which are in `Log.cached`. */
   readonly #rows = new Map<CacheEntry['name'], CacheEntry>();
@@ -126,16 +133,23 @@ export class RowCache {
     this.#dirty = this.#dirty.filter(({ isDirty }) => isDirty);
   }
 
-  /**
-   * Protects all rows that are loaded or written from now on against eviction.
-   * @returns a function that ends the pin
-   */
-  pin(): () => void {
-    const pin: Pin = { writes: this.#writes, commits: this.commits };
-    this.#pins.add(pin);
-    return () => {
+  /** Protects all rows that are loaded or written from now on against eviction, until the caller ends the pin. */
+  pin(): Pin {
+    const end = (): void => {
       if (this.#pins.delete(pin)) pin.onEnd?.();
     };
+    const pin: Pin = { end, isBroken: false, writes: this.#writes, commits: this.commits, addedBytes: this.addedBytes };
+    this.#pins.add(pin);
+    return pin;
+  }
+
+  /** Breaks the pins that hold back too much. Call it before an eviction. */
+  breakOldPins(): void {
+    for (const pin of this.#pins) {
+      if (this.addedBytes - pin.addedBytes <= KNOBS.pinnedBytes) return;
+      pin.isBroken = true;
+      this.#pins.delete(pin);
+    }
   }
 
   /** Evicts the oldest clean rows until the cache is within its budget, or the next row is pinned. */
@@ -179,6 +193,7 @@ export class RowCache {
   #updateSize(cached: CacheEntry): void {
     const bytes = bytesOf(cached);
     this.#bytes += bytes - cached.bytes;
+    this.addedBytes += Math.max(0, bytes - cached.bytes);
     cached.bytes = bytes;
   }
 }

@@ -24,6 +24,7 @@ import { NO_MARKS } from './trim-marks.ts';
  * up to 1,290 bytes with a limit in its settings and a completed task.
  */
 const BYTES = { topic: 500, config: 800, log: 550, openLog: 450, openTask: 100 };
+export const OPEN_TASK_BYTES = BYTES.openTask;
 /** The estimated memory of a topic before it is loaded. It assumes two logs. */
 export const TYPICAL_TOPIC_BYTES = BYTES.topic + 2 * BYTES.log;
 
@@ -111,7 +112,7 @@ export class Log {
 
   /** Raises the version, and returns the row for a commit. */
   nextRow(): CheckpointRow {
-    const openRanges = this.open === null ? null : (this.open.ranges(this.scanCursor) ?? this.openRanges);
+    const openRanges = this.open === null ? null : (this.open.ranges(this) ?? this.openRanges);
     Object.assign(this, { version: this.version + 1, openRanges });
     return this.toRow();
   }

@@ -27,8 +27,11 @@ export class RangeRead {
     this.#from = from;
   }
 
-  /** Fetches the next page. It may add no rows, if it holds only placeholders of deleted rows (`table-writer.ts`). */
-  async fetch(limit: number): Promise<void> {
+  /**
+   * Fetches the next page. It may add no rows, if it holds only placeholders of deleted rows (`table-writer.ts`).
+   * @param columns default: all
+   */
+  async fetch(limit: number, columns?: readonly string[]): Promise<void> {
     if (this.#wasPageEmpty && this.last !== null && !hasParts(this.#table))
       this.last = await this.#reader.skipPlaceholders(this.#table, this.last);
     const operator = this.last === null ? this.#operator : '>';
@@ -38,6 +41,7 @@ export class RangeRead {
       operator,
       this.last ?? this.#from,
       limit,
+      columns,
     );
     for (const row of rows) this.#stored.push(row);
     this.#wasPageEmpty = rows.length === 0;

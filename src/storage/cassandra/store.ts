@@ -40,7 +40,7 @@ import { type Shard, ShardTable } from './shard-table.ts';
 import { checkContent } from './table-reader.ts';
 import { TableWriter } from './table-writer.ts';
 import { TokenRangeWalk } from './token-range-walk.ts';
-import { META } from './wide-tables.ts';
+import { HEAD_COLUMNS, META } from './wide-tables.ts';
 import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
 
 /**
@@ -146,8 +146,11 @@ export class CassandraStore implements AuditableStore {
     return (table !== 'task' && table !== 'delayed') || this.#buffer.retainedBytes <= maxRetainedBytes();
   }
 
+  readonly readTaskHeads = (from: KeyOf<'task'>, limit: number): Promise<readonly Rows['task'][]> =>
+    this.#tasks(from, limit, HEAD_COLUMNS) as Promise<readonly Rows['task'][]>;
+
   /** Reads tasks of a log, from as many segments as needed. */
-  #tasks({ topic, tier, id }: KeyOf<'task'>, limit: number): Promise<readonly Row[]> {
+  #tasks({ topic, tier, id }: KeyOf<'task'>, limit: number, columns?: readonly string[]): Promise<readonly Row[]> {
     return this.#buffer.during(async () => {
       const segments: RangeRead[] = [];
       const found = () => segments.flatMap((segment) => segment.rows());
@@ -161,7 +164,7 @@ export class CassandraStore implements AuditableStore {
           segments.push(this.#rangeRead('task', '>=', { topic, tier, id: next }));
           next = (Math.floor(next / KNOBS.segmentSize) + 1) * KNOBS.segmentSize;
         }
-        await segments.at(-1)!.fetch(limit - rows.length);
+        await segments.at(-1)!.fetch(limit - rows.length, columns);
       }
     });
   }

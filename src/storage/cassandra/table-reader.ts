@@ -55,6 +55,7 @@ export class TableReader {
    * @param place the key of any row in the partition
    * @param operator `>=` includes the row at `key`, and `>` begins after it
    * @param key null: from the beginning
+   * @param columns some short columns. Default: all columns
    * @returns up to about `limit` rows, perhaps none. `last` is the last key that the page covers, or null at the end
    */
   async range(
@@ -63,6 +64,7 @@ export class TableReader {
     operator: '>=' | '>',
     key: object | null,
     limit: number,
+    columns?: readonly string[],
   ): Promise<{ readonly rows: readonly Row[]; readonly last: Row | null }> {
     const isInclusive = operator === '>=';
     if (isOfTopic(table)) {
@@ -71,9 +73,16 @@ export class TableReader {
       return { rows: rows.filter(({ tier }) => tier > from || (tier === from && isInclusive)), last: null };
     }
     const from = key && Object.values(orderOf(table, key));
-    const query = { table: wideTableOf(table), key: placeOf(table, place), from, isInclusive };
+    const query = {
+      table: wideTableOf(table),
+      key: placeOf(table, place),
+      from,
+      isInclusive,
+      ...(columns && { columns }),
+    };
     for (let count = Math.max(limit + 1, KNOBS.leastReadRows); ; count *= 2) {
-      const read = () => this.#database.readRange({ ...query, limit: count, pageRows: KNOBS.pageRows });
+      const read = () =>
+        this.#database.readRange({ ...query, limit: count, pageRows: columns ? count : KNOBS.pageRows });
       const found = await this.#reads.run(nameIn(query.key), read);
       if (found.length < count) return { rows: assemble(table, found), last: null };
       // Drops the last task, because the page may end between the chunks of its large content.

@@ -1,7 +1,7 @@
 /** The wide tables of a keyspace: those of `tables.ts` as `layout.ts` arranges them, then the store's own tables. */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { type Column, TABLES, type Table } from '../tables.ts';
-import { computedOf, hasParts, layoutOf, STORED } from './layout.ts';
+import { CONTENTS, computedOf, hasParts, layoutOf, STORED } from './layout.ts';
 import type { WideTable } from './wide-column.ts';
 
 /** How long the database keeps a tombstone. It must exceed the interval between repairs, or deleted rows could return. */
@@ -140,3 +140,7 @@ const OF_ENGINE = new Map(
 export const wideTableOf = (table: Table): WideTable => OF_ENGINE.get(table === 'topic' ? 'checkpoint' : table)!;
 
 export const WIDE_TABLES: readonly WideTable[] = [...OF_ENGINE.values(), ACTIVE, WAKE, SHARD, SERVER, META, JOURNAL];
+
+const LONG_COLUMNS: readonly string[] = [...CONTENTS, 'metadata', 'history', 'reason', 'messageId'];
+/** The columns of a task that are always short. */
+export const HEAD_COLUMNS = wideTableOf('task').columns.flatMap(([name]) => (LONG_COLUMNS.includes(name) ? [] : name));

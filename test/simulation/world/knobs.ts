@@ -93,6 +93,8 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   prefixesPerStep: [2, 4],
   lookaheadRows: [2, 5],
   lookaheadTopics: [2, 3],
+  pinnedBytes: [100_000, 1_000_000],
+  slowLoadMs: [5, 100],
 };
 
 /** The first, and mostly smallest, value of each knob. */

@@ -1,0 +1,59 @@
+/**
+ * The write window bounds the changes of long work that a remote store has not confirmed yet (Q10). Commits are stored in
+ * order. So without it, a call's commit would wait behind the steps of 200 topics, for seconds.
+ *
+ * The size of a step is known only after its decision. So a step first reserves an estimate, and corrects it afterwards.
+ */
+import { QueueError } from '../../core/errors.ts';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
+import { KNOBS } from '../../core/knobs.ts';
+
+/** The size of the window, and the estimate for a step, as shares of one journal record. */
+const OF_RECORD = { window: 1 / 2, step: 1 / 16 };
+
+/** The hooks through which `Engine.execute` lets the window pace the runs of one decision. */
+export interface Pacer {
+  /** Gets the bytes that a run has written. They are 0 after a cache miss. */
+  onRun(bytes: number): void;
+  beforeRerun(): Promise<void>;
+}
+
+interface Context {
+  readonly steps: { resume(): Promise<void> };
+  readonly commits: { readonly isLate: boolean };
+}
+
+export class WriteWindow {
+  readonly #engine: Context;
+  readonly #bytes = new FairSemaphore(KNOBS.recordBytes * OF_RECORD.window);
+
+  constructor(engine: Context) {
+    this.#engine = engine;
+  }
+
+  /**
+   * Runs a step when the window has room. Tenants take turns.
+   * @throws QueueError `store-unavailable` if the store counts as down after a wait; the errors of `execute`
+   */
+  async run<A>(topic: string, execute: (pacer: Pacer) => Promise<A>): Promise<A> {
+    let reserved = 0;
+    const resize = (bytes: number): void => {
+      this.#bytes.release(reserved - bytes);
+      reserved = bytes;
+    };
+    const reserve = async (): Promise<void> => {
+      reserved = Math.ceil(KNOBS.recordBytes * OF_RECORD.step);
+      const turn = this.#bytes.reserve(topic, reserved);
+      if (turn === null) return;
+      await turn;
+      // Otherwise the waiting steps would time out one window after the other.
+      if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
+    };
+    try {
+      await reserve();
+      return await execute({ onRun: resize, beforeRerun: () => this.#engine.steps.resume().then(reserve) });
+    } finally {
+      resize(0);
+    }
+  }
+}

@@ -1,0 +1,62 @@
+/**
+ * A slow load is the load of a topic whose open tasks take many reads. Services load the topics of all tenants in batches.
+ * So a slow load runs apart from its batch, and a service waits for it only briefly (Q10). A call that needs the topic
+ * waits until the end.
+ */
+import type { Environment } from '../api/environment.ts';
+import { KNOBS } from '../core/knobs.ts';
+import { TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
+import { deferred } from './util/deferred.ts';
+
+interface SlowLoad {
+  readonly done: Promise<unknown>;
+  /** Resolves when the load has run for `KNOBS.slowLoadMs`. */
+  readonly overdue: Promise<void>;
+}
+
+export interface SlowLoadContext extends Pick<Environment, 'timer'> {
+  /** Runs when an overdue load has ended without its topic. The services that have skipped it must come back. */
+  onSlowLoadFailed(error: TopicsUnavailableError): void;
+}
+
+export class SlowLoads {
+  readonly #context: SlowLoadContext;
+  readonly #loads = new Map<string, SlowLoad>();
+
+  constructor(context: SlowLoadContext) {
+    this.#context = context;
+  }
+
+  has(topic: string): boolean {
+    return this.#loads.has(topic);
+  }
+
+  /** @param load resolves to false if it has discarded its rows */
+  start(topic: string, load: Promise<boolean>): void {
+    const overdue = deferred<void>();
+    let isOverdue = false;
+    const cancelTimer = this.#context.timer(KNOBS.slowLoadMs, () => {
+      isOverdue = true;
+      overdue.resolve();
+    });
+    const end = (failure: Error | null): void => {
+      cancelTimer();
+      this.#loads.delete(topic);
+      if (failure !== null && isOverdue) this.#context.onSlowLoadFailed(new TopicsUnavailableError([topic], failure));
+    };
+    load.then((isLoaded) => end(isLoaded ? null : new Error('the load of a topic was interrupted')), end);
+    this.#loads.set(topic, { done: load, overdue: overdue.promise });
+  }
+
+  /**
+   * Waits for the slow loads among some topics.
+   * @param maySkip whether to stop waiting when a load is overdue
+   * @throws TopicsLoadingError with the skipped topics; the errors of the loads
+   */
+  async waitFor(topics: readonly string[], maySkip: boolean): Promise<void> {
+    const loads = topics.flatMap((topic) => this.#loads.get(topic) ?? []);
+    await Promise.all(loads.map(({ done, overdue }) => (maySkip ? Promise.race([done, overdue]) : done)));
+    const skipped = maySkip ? topics.filter((topic) => loads.includes(this.#loads.get(topic)!)) : [];
+    if (skipped.length > 0) throw new TopicsLoadingError(skipped);
+  }
+}

@@ -1,0 +1,103 @@
+/** A topic that takes long to load delays no other topic, and a slow read keeps no memory (Q10). */
+import { afterEach, expect, test, vi } from 'vitest';
+import type { EngineOptions } from '../../src/engine/engine.ts';
+import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { setKnobs } from '../simulation/world/knobs.ts';
+import { fill, MINUTE, NO_ROOM, namesOf, restart } from './support/parking.ts';
+import { FaultyStore, type Server, started } from './support/server.ts';
+
+const HOUR = 60 * MINUTE;
+
+afterEach(() => {
+  setKnobs();
+  vi.restoreAllMocks();
+});
+
+/** Holds back the reads of a topic's tasks, also after a restart. */
+function holdTasksOf(topic: string) {
+  const [held, { readRange }] = [deferred<void>(), FaultyStore.prototype];
+  vi.spyOn(FaultyStore.prototype, 'readRange').mockImplementation(async function (this: FaultyStore, ...args) {
+    const rows = await readRange.apply(this, args);
+    if (args[0] === 'task' && args[1].topic === topic) await held.promise;
+    return rows;
+  });
+  return held;
+}
+
+/** Starts a server on a store where `evil/slow` has 1,000 leases and one ready task, and is still loading. */
+async function withSlowLoad(options: Partial<EngineOptions>) {
+  const server = await started();
+  await fill(server.queue, ['evil/slow'], 1_000);
+  await server.queue.lease({ max: 1_000, leaseMs: HOUR });
+  await fill(server.queue, ['evil/slow', 'good/ready']);
+  await fill(server.queue, ['good/later'], 1, { delayMs: 5_000 });
+  const held = holdTasksOf('evil/slow');
+  const starting = restart(server, options);
+  await server.settle();
+  await server.pass(2_000);
+  return { server, queue: await starting, held };
+}
+
+test.each([
+  ['all', {}],
+  ['no', NO_ROOM],
+])('a start, timers and leases go on beside a slow load, if %s topics fit', async (_how, options) => {
+  const { server, queue, held } = await withSlowLoad(options);
+  await server.pass(5_000);
+  expect((await queue.topic('good/*')).counts).toMatchObject({ ready: 2, delayed: 0 });
+  expect(await queue.lease({ max: 10 })).toHaveLength(2);
+  const [own, waiting] = [queue.topic('evil/slow'), queue.lease({ waitMs: MINUTE })];
+  await server.pass(5_000);
+  held.resolve();
+  await server.pass(100);
+  expect((await own).counts).toMatchObject({ leased: 1_000 });
+  expect(await waiting).toMatchObject([{ topic: 'evil/slow' }]);
+});
+
+test('a slow load that fails after the services have skipped it begins again', async () => {
+  const { server, queue, held } = await withSlowLoad(NO_ROOM);
+  const waiting = queue.lease({ topics: ['evil/*'], waitMs: MINUTE });
+  await server.pass(5_000);
+  vi.restoreAllMocks();
+  held.reject(new Error('no answer'));
+  await server.pass(5_000);
+  expect(await waiting).toMatchObject([{ topic: 'evil/slow' }]);
+});
+
+test('a load does not read the expired tasks behind a long lease', async () => {
+  const server = await started();
+  await fill(server.queue, ['t']);
+  await server.queue.lease({ leaseMs: HOUR });
+  for (let call = 0; call < 5; call++) await fill(server.queue, ['t'], 1_000, { ttlMs: 1 });
+  await server.pass(1_000);
+  const [checkpoint] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
+  expect(checkpoint).toMatchObject({ completionCursor: 0, scanCursor: 5_001 });
+  expect(openRangesOf(checkpoint!).reduce((ids, { from, to }) => ids + to - from, 0)).toBeLessThan(2_000);
+});
+
+async function flood(server: Server): Promise<void> {
+  for (const topic of namesOf('flood/', 200)) await fill(server.queue, [topic]);
+}
+
+test('eviction goes on during a slow read, which is then repeated', async () => {
+  setKnobs({ pinnedBytes: 20_000 });
+  const server = await started({ ...NO_ROOM, cacheBytes: 0 });
+  const { queue } = server;
+  const { id } = await queue.enqueue('t', { payload: 1, messageId: 'm' });
+  const [held, read] = [deferred<void>(), server.store.read.bind(server.store)];
+  let isFirst = true;
+  vi.spyOn(server.store, 'read').mockImplementation(async (table, keys) => {
+    const [rows, isHeld] = [await read(table, keys), isFirst && table === 'message'];
+    isFirst &&= !isHeld;
+    if (isHeld) await held.promise;
+    return rows;
+  });
+  const slow = queue.enqueue('t', { payload: 2, messageId: 'm' });
+  await server.settle();
+  await queue.cancel('t', id);
+  await flood(server);
+  expect(queue.status().residentTopics).toBeLessThan(20);
+  held.resolve();
+  expect(await slow).toMatchObject({ deduplicated: true, settled: true });
+});
