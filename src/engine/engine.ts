@@ -245,18 +245,19 @@ export class Engine {
           return answer;
         }
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
+        const requests = loader.nextOf(answer.requests);
         // Releases the reserved memory before waiting for a write of large content. That write may belong to another
         // call, which could need this memory to finish. A slow load would keep the memory from other calls for too long.
-        if (answer.requests.some((request) => 'written' in request || loader.isSlow(request))) {
+        if (requests.some((request) => 'written' in request || loader.isSlow(request))) {
           releaseMemory?.();
           releaseMemory = null;
           reservedBytes = 0;
         }
-        const missingBytes = loader.largeBytesOf(answer.requests);
+        const missingBytes = loader.largeBytesOf(requests);
         if (missingBytes > 0 && loadedBytes >= maxBytes)
           throw new DecisionTooLargeError(`a decision needs more than ${maxBytes} bytes of large rows`);
         const rowBytes = missingBytes === 0 ? 0 : Math.min(maxBytes, loadedBytes + missingBytes);
-        const neededBytes = rowBytes + loader.topicBytesOf(answer.requests);
+        const neededBytes = rowBytes + loader.topicBytesOf(requests);
         if (neededBytes >= KNOBS.leastReservedBytes && neededBytes > reservedBytes) {
           // Releases the pin and the reservation before waiting for more memory. Holding the reservation could deadlock
           // two calls. Holding the pin would stop eviction meanwhile.
@@ -269,7 +270,7 @@ export class Engine {
           pin = state.residents.cache.pin();
         } else {
           if (pin === null || pin.isBroken) pin = state.residents.cache.pin();
-          loadedBytes += await loader.load(answer.requests, maxBytes - loadedBytes);
+          loadedBytes += await loader.load(requests, maxBytes - loadedBytes);
         }
         // SQLite answers synchronously, so a long chain of reads would block the event loop.
         if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();

@@ -94,7 +94,19 @@ export class Loader {
   }
 
   /**
+   * Selects the requests of a cache miss that `load` should get now. Slow loads come after all other topics, and alone. So
+   * a call that waits for them needs no reserved memory.
+   */
+  nextOf(requests: readonly LoadRequest[]): readonly LoadRequest[] {
+    const slow = requests.filter((request) => this.isSlow(request));
+    if (slow.length === 0) return requests;
+    const others = requests.filter((request) => !this.isSlow(request));
+    return others.some((request) => 'topic' in request) ? others : slow;
+  }
+
+  /**
    * Loads the rows of a cache miss.
+   * @param requests the result of `nextOf`
    * @param maxBytes the limit for large rows that are read by key. Rows beyond it cause another cache miss
    * @returns the bytes of the large rows that were read
    */
@@ -183,11 +195,9 @@ export class Loader {
     return this.#share(log, () => loadIsolated([log], ({ topic }) => topic.name, load));
   }
 
-  /** Loads the quick topics first. The decision then misses the slow ones again, and waits for them without a reservation. */
   #loadRequested(requests: readonly TopicRequest[]): Promise<unknown> {
-    const names = [...new Set(requests.map(({ topic }) => topic))];
-    const quick = names.filter((name) => !this.slowLoads.has(name));
-    return quick.length > 0 ? this.#shareTopics(quick) : this.slowLoads.waitFor(names, requests[0]!.maySkip ?? false);
+    const [names, first] = [[...new Set(requests.map(({ topic }) => topic))], requests[0]!];
+    return this.isSlow(first) ? this.slowLoads.waitFor(names, first.maySkip ?? false) : this.#shareTopics(names);
   }
 
   /**

@@ -55,6 +55,17 @@ test.each([
   expect(await waiting).toMatchObject([{ topic: 'evil/slow' }]);
 });
 
+test('a call for a slow topic and many others loads those first, and then waits without reserved memory', async () => {
+  const { server, queue, held } = await withSlowLoad(NO_ROOM);
+  const lease = (call: number) => queue.lease({ topics: ['evil/slow', ...namesOf(`evil/${call}/`, 999)] });
+  const calls = [0, 1, 2, 3, 4].map(lease);
+  await server.pass(100);
+  expect(await queue.lease({ topics: ['good/ready', ...namesOf('good/', 999)] })).toHaveLength(1);
+  held.resolve();
+  await server.pass(100);
+  expect((await Promise.all(calls)).flat()).toHaveLength(1);
+});
+
 test('a slow load that fails after the services have skipped it begins again', async () => {
   const { server, queue, held } = await withSlowLoad(NO_ROOM);
   const waiting = queue.lease({ topics: ['evil/*'], waitMs: MINUTE });
