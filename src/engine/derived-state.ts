@@ -112,7 +112,7 @@ export class DerivedState implements StateObserver {
    * @param open its open tasks by tier
    */
   onLoaded(topic: Topic, open: ReadonlyMap<number, LoadedOpenTasks>): void {
-    const { state, scheduler, timerReader, indexEntries, counters } = this.#engine;
+    const { state, scheduler, leases, timerReader, indexEntries, counters } = this.#engine;
     counters.loads++;
     try {
       for (const log of topic.logs) this.#onLogLoaded(log, open.get(log.tier));
@@ -123,6 +123,7 @@ export class DerivedState implements StateObserver {
     // A loaded topic starts parked. Otherwise any load would let it overtake the topics that wait for the feeder.
     topic.isParked = topic.hasReady(null);
     state.residents.update(topic);
+    leases.recharge(topic);
     scheduler.restore(topic);
     timerReader.track(topic);
     if (topic.damage !== null) return;

@@ -107,15 +107,20 @@ test('a key is charged for the retries of its topics, also within one lease call
   expect(await queue.lease({ topics: ['good'], key: GOOD })).toHaveLength(1);
 });
 
-test('a key is charged for a topic that grows after its first lease', async () => {
-  const { queue } = await started({ topicBytes: 300_000 });
-  const lease = (max: number) => queue.lease({ max, key: EVIL });
+test('a key is charged for a topic that grows after its first lease, also after a restart', async () => {
+  const options = { topicBytes: 300_000 };
+  const server = await started(options);
+  const { queue } = server;
+  const lease = (max: number) => server.queue.lease({ max, key: EVIL });
   await fill(queue, ['evil/t'], 1_000);
   await fill(queue, ['evil/t'], 1_000);
   await lease(1);
   await queue.settle({ release: (await lease(1_000)).map(({ leaseId }) => ({ leaseId, delayMs: MINUTE })) });
   await lease(500);
-  await expect(lease(1)).rejects.toMatchObject({ code: 'busy', detail: expect.stringContaining('its share') });
+  const refusal = { code: 'busy', detail: expect.stringContaining('its share') };
+  await expect(lease(1)).rejects.toMatchObject(refusal);
+  await restart(server, options);
+  await expect(lease(1)).rejects.toMatchObject(refusal);
 });
 
 test('a topic that becomes ordered again and again keeps a bounded number of retries in memory', async () => {
