@@ -274,7 +274,7 @@ export class Engine {
         }
         // SQLite answers synchronously, so a long chain of reads would block the event loop.
         if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
-        if (pacer !== undefined) await pacer.beforeRerun();
+        if (pacer !== undefined) await pacer.beforeRerun(releaseMemory !== null);
         checkClock?.();
       }
     } catch (error) {

@@ -15,7 +15,8 @@ const OF_RECORD = { window: 1 / 2, step: 1 / 16 };
 export interface Pacer {
   /** Gets the bytes that a run has written. They are 0 after a cache miss. */
   onRun(bytes: number): void;
-  beforeRerun(): Promise<void>;
+  /** @param holdsPool whether the step holds memory that tenants share. It must not wait behind its own tenant then */
+  beforeRerun(holdsPool: boolean): Promise<void>;
 }
 
 interface Context {
@@ -41,17 +42,18 @@ export class WriteWindow {
       this.#bytes.release(reserved - bytes);
       reserved = bytes;
     };
-    const reserve = async (): Promise<void> => {
+    const reserve = async (name: string): Promise<void> => {
       reserved = Math.ceil(KNOBS.recordBytes * OF_RECORD.step);
-      const turn = this.#bytes.reserve(topic, reserved);
+      const turn = this.#bytes.reserve(name, reserved);
       if (turn === null) return;
       await turn;
       // Otherwise the waiting steps would time out one window after the other.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
+    const beforeRerun = (holdsPool: boolean) => this.#engine.steps.resume().then(() => reserve(holdsPool ? '' : topic));
     try {
-      await reserve();
-      return await execute({ onRun: resize, beforeRerun: () => this.#engine.steps.resume().then(reserve) });
+      await reserve(topic);
+      return await execute({ onRun: resize, beforeRerun });
     } finally {
       resize(0);
     }
