@@ -60,6 +60,10 @@ import { TopicsLoadingError, type TopicsUnavailableError } from './unavailable-t
  * largest row. If a bug reaches this limit, one call fails instead of the whole process.
  */
 const MAX_DECISION_BYTES = 128 * 1024 * 1024;
+/** How often a decision loads its rows again after its pin was broken. It may need more than the memory can hold. */
+const MAX_BROKEN_PINS = 2;
+const DOES_NOT_FIT =
+  'The topics and tasks of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
 /**
  * How long no lease runs out after an outage of the store or a failover. Workers use this time to extend their leases.
  */
@@ -211,7 +215,7 @@ export class Engine {
    * answer. It has an effect only on a remote store
    * @param maxBytes the maximum bytes of large rows to load
    * @param pacer paces the runs of a step
-   * @throws DecisionTooLargeError, the errors of `decide`, and those of `Store.read` and `Store.commit`
+   * @throws DecisionTooLargeError, QueueError `busy`, the errors of `decide`, and those of `Store.read` and `Store.commit`
    */
   async execute<A>(
     decide: () => A,
@@ -222,7 +226,7 @@ export class Engine {
     const { state, commits, loader } = this;
     let pin: Pin | null = null;
     let releaseMemory: (() => void) | null = null;
-    let [reservedBytes, loadedBytes] = [0, 0];
+    let [reservedBytes, loadedBytes, brokenPins] = [0, 0, 0];
     let checkClock: (() => void) | undefined;
     try {
       for (let loads = 1; ; loads++) {
@@ -245,6 +249,7 @@ export class Engine {
           return answer;
         }
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
+        if (pin?.isBroken && ++brokenPins > MAX_BROKEN_PINS) throw new QueueError('busy', DOES_NOT_FIT);
         const requests = loader.nextOf(answer.requests);
         // Releases the reserved memory before waiting for a write of large content. That write may belong to another
         // call, which could need this memory to finish. A slow load would keep the memory from other calls for too long.

@@ -151,10 +151,16 @@ export class Loader {
   }
 
   /**
-   * Reads the keys of one step of a topic's delayed tasks. `next` starts the following page, and is null at the end.
+   * Reads one step of a topic's delayed tasks into the cache, and returns their keys. `next` starts the following page, and
+   * is null at the end.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
-    const { rows, next } = await this.readDelayed(log, from, this.#context.steps.rows);
+    const { state, steps } = this.#context;
+    this.#checkOwner('delayed', from);
+    const read = () => this.readDelayed(log, from, steps.rows);
+    const { rows, next } = await this.#read(read, (page) => {
+      for (const row of page.rows) state.residents.cache.adopt('delayed', row, row);
+    });
     return { keys: rows.map(({ dueAt, uid }) => ({ topic: from.topic, dueAt, uid })), next };
   }
 
@@ -223,7 +229,7 @@ export class Loader {
   async #loadKeys(request: KeysRequest, loaded: LoadedBytes): Promise<void> {
     const { store, state } = this.#context;
     const { table, keys } = request as { readonly table: CachedTable; readonly keys: readonly never[] };
-    const load = (some: readonly never[]): Promise<void> =>
+    const load = (some: readonly never[]): Promise<unknown> =>
       this.#read(
         () => store.read(table, some),
         (rows) => {
@@ -255,13 +261,14 @@ export class Loader {
    * Runs `read` with the cache pinned, and passes the result to `adopt`. If this server has handed over shards
    * meanwhile, it discards the result, because the new owner may have changed the rows. It does the same if the pin breaks.
    */
-  async #read<T>(read: () => Promise<T>, adopt: (result: T) => void): Promise<void> {
+  async #read<T>(read: () => Promise<T>, adopt: (result: T) => void): Promise<T> {
     const { residents } = this.#context.state;
     const { handovers } = residents;
     const pin = residents.cache.pin();
     try {
       const result = await read();
       if (handovers === residents.handovers && !pin.isBroken) adopt(result);
+      return result;
     } finally {
       pin.end();
     }
@@ -289,7 +296,7 @@ export class Loader {
     const { log, from } = request;
     const [topic, tier, count] = [log.topic.name, log.tier, this.#countToRead(request)];
     this.#checkOwner('topic', { topic });
-    return this.#read(
+    await this.#read(
       () => store.readRange('task', { topic, tier, id: from }, count),
       (rows) => {
         const byId = new Map(rows.map((row) => [row.id, row]));
@@ -312,7 +319,7 @@ export class Loader {
         topics.map(async (topic) => [topic, isQuick(topic) ? await this.#readOpen(topic) : null] as const),
       );
     };
-    return this.#read(
+    await this.#read(
       () => Promise.all([readQuick(), this.#readPrefixes(names)]),
       ([topics, rowOfPrefix]) => {
         for (const [topic, open] of topics) {
@@ -435,10 +442,11 @@ export class Loader {
 
   /** Like `readTasks`, for a caller that needs no content. If the store can omit it, large tasks take no more reads. */
   async #readHeads(log: CheckpointRow, from: number, count: number): Promise<TaskRange> {
-    const { topic, tier } = log;
+    const [{ topic, tier }, { store }] = [log, this.#context];
     this.#checkOwner('topic', { topic });
-    const rows = await this.#context.store.readTaskHeads?.({ topic, tier, id: from }, count);
-    if (rows === undefined) return this.readTasks(log, from, count, this.budget.topics);
+    // No `await` may precede this read. All waiting loads would pass the caller's pause before any of them has read.
+    if (store.readTaskHeads === undefined) return this.readTasks(log, from, count, this.budget.topics);
+    const rows = await store.readTaskHeads({ topic, tier, id: from }, count);
     return { rows: rows.filter(({ id }) => id < from + count), to: from + count };
   }
 }

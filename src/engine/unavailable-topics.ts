@@ -29,7 +29,7 @@ export class TopicsLoadingError extends TopicsUnavailableError {
 export async function loadIsolated<T>(
   items: readonly T[],
   topicOf: (item: T) => string,
-  load: (items: readonly T[]) => Promise<void>,
+  load: (items: readonly T[]) => Promise<unknown>,
 ): Promise<void> {
   try {
     await load(items);

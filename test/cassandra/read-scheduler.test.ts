@@ -1,5 +1,5 @@
 /** The reads of one tenant must not make other tenants wait for long (Q10). */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { messageIdKey } from '../../src/core/message-keys.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
@@ -42,4 +42,16 @@ test('reads that have waited behind an outage fail, and later ones run', async (
   const errors = await Promise.all(reads.map((read) => read.catch((error: unknown) => error)));
   expect(errors.filter((error) => error instanceof StoreUnavailableError)).toHaveLength(KNOBS.concurrentReads);
   expect(await scheduler.run('t', async () => 'row')).toBe('row');
+});
+
+test('long reads are limited by their rows, and short ones pass them', async () => {
+  const scheduler = new ReadScheduler(() => 0);
+  const { promise: answers, resolve: answer } = deferred<void>();
+  const read = vi.fn(() => answers);
+  const reads = Array.from({ length: 200 }, () => scheduler.run('t', read, 200));
+  expect(read).toHaveBeenCalledTimes(KNOBS.concurrentRows / 200);
+  expect(await scheduler.run('t', async () => 'row')).toBe('row');
+  answer();
+  await Promise.all(reads);
+  expect(read).toHaveBeenCalledTimes(200);
 });

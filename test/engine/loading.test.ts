@@ -111,3 +111,12 @@ test('a lease that loads rows does not begin to wait after a stop', async () => 
   await expect(leased).rejects.toMatchObject({ code: 'shutting-down' });
   await stopped;
 });
+
+test('the promoter reads each delayed task once', async () => {
+  const server = await filled({ delayMs: 1_000 });
+  await server.start();
+  const reads = vi.spyOn(server.store, 'read');
+  await server.pass(2_000);
+  expect(server.queue.status().ready).toBe(TASKS);
+  expect(reads.mock.calls.filter(([table]) => table === 'delayed')).toEqual([]);
+});

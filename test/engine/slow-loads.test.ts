@@ -1,5 +1,7 @@
 /** A topic that takes long to load delays no other topic, and a slow read keeps no memory (Q10). */
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { afterEach, expect, test, vi } from 'vitest';
+import { pause } from '../../src/core/runtime.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
@@ -111,4 +113,47 @@ test('eviction goes on during a slow read, which is then repeated', async () => 
   expect(queue.status().residentTopics).toBeLessThan(20);
   held.resolve();
   expect(await slow).toMatchObject({ deduplicated: true, settled: true });
+});
+
+test('a call whose topics do not fit into memory together fails, and does not load them for ever', async () => {
+  setKnobs({ pinnedBytes: 20_000, readAheadTasks: 10 });
+  const server = await started();
+  const topics = namesOf('t/', 40);
+  await fill(server.queue, topics, 50);
+  for (const topic of topics) {
+    const tasks = await server.queue.lease({ topics: [topic], max: 50 });
+    await server.queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, delayMs: HOUR / 2 })) });
+  }
+  const queue = await restart(server);
+  const readRange = server.store.readRange.bind(server.store);
+  vi.spyOn(server.store, 'readRange').mockImplementation(async (table, from, limit) => {
+    if (table === 'task') await pause(server.clock.environment, 10 * (1 + topics.indexOf(from.topic)));
+    return readRange(table, from, limit);
+  });
+  const outcome = queue.lease({ topics }).catch((error: unknown) => error);
+  for (let turn = 0; turn < 100; turn++) await Promise.all([queue.heartbeat(0), server.pass(100)]);
+  expect(await outcome).toMatchObject({ code: 'busy', detail: expect.stringContaining('name fewer topics') });
+});
+
+test('concurrent loads read one page at a time between pauses', async () => {
+  const server = await started();
+  const topics = namesOf('t/', 20);
+  await fill(server.queue, topics, 20);
+  const tasks = await server.queue.lease({ max: 400 });
+  await server.queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, delayMs: HOUR / 2 })) });
+  let [readsInTurn, most] = [0, 0];
+  let turn: Promise<void> | null = null;
+  const queue = await restart(server, { ...NO_ROOM, yieldToEventLoop: () => turn });
+  const readRange = server.store.readRange.bind(server.store);
+  vi.spyOn(server.store, 'readRange').mockImplementation((table, from, limit) => {
+    if (table === 'task') {
+      most = Math.max(most, ++readsInTurn);
+      turn ??= nextTurn().then(() => {
+        [turn, readsInTurn] = [null, 0];
+      });
+    }
+    return readRange(table, from, limit);
+  });
+  await queue.lease({ topics });
+  expect(most).toBe(1);
 });

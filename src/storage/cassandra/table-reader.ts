@@ -3,6 +3,7 @@
  * chunks of large content. It knows nothing of the row buffer, so its rows can be about a second old.
  */
 import { KNOBS } from '../../core/knobs.ts';
+import { commonPrefixOf } from '../../core/names.ts';
 import { PartitionUnavailableError, StoreDamagedError } from '../store.ts';
 import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table } from '../tables.ts';
 import { batched } from './combine-requests.ts';
@@ -45,7 +46,8 @@ export class TableReader {
     }
     const reads = readKeysOf(table, keys).map(async (key) => {
       const read = () => this.#database.read({ table: wideTableOf(table), key, pageRows: KNOBS.pageRows });
-      return assemble(table, await this.#reads.run(nameIn(key), read));
+      const rows = Object.values(key).find(Array.isArray)?.length;
+      return assemble(table, await this.#reads.run(nameIn(key), read, rows));
     });
     return (await Promise.all(reads)).flat();
   }
@@ -83,7 +85,7 @@ export class TableReader {
     for (let count = Math.max(limit + 1, KNOBS.leastReadRows); ; count *= 2) {
       const read = () =>
         this.#database.readRange({ ...query, limit: count, pageRows: columns ? count : KNOBS.pageRows });
-      const found = await this.#reads.run(nameIn(query.key), read);
+      const found = await this.#reads.run(nameIn(query.key), read, count);
       if (found.length < count) return { rows: assemble(table, found), last: null };
       // Drops the last task, because the page may end between the chunks of its large content.
       const end = found.findLastIndex((row) => compareRows(table, row, found.at(-1)!) !== 0);
@@ -166,7 +168,8 @@ export class TableReader {
 
   #readTopics(topics: readonly string[]): Promise<readonly Cells[]> {
     const query = { table: wideTableOf('checkpoint'), key: { topic: [...new Set(topics)], segment: 0 } };
-    return this.#reads.run(topics[0]!, () => this.#database.read(query));
+    // A read for several tenants must not wait behind the backlog of one of them.
+    return this.#reads.run(topics.reduce(commonPrefixOf), () => this.#database.read(query));
   }
 }
 

@@ -95,6 +95,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   lookaheadTopics: [2, 3],
   pinnedBytes: [100_000, 1_000_000],
   slowLoadMs: [5, 100],
+  concurrentRows: [20, 400],
 };
 
 /** The first, and mostly smallest, value of each knob. */
