@@ -60,10 +60,10 @@ import { TopicsLoadingError, type TopicsUnavailableError } from './unavailable-t
  * largest row. If a bug reaches this limit, one call fails instead of the whole process.
  */
 const MAX_DECISION_BYTES = 128 * 1024 * 1024;
-/** How often a decision loads its rows again after its pin was broken. It may need more than the memory can hold. */
+/** How often a call loads its topics again after a broken pin. Without a limit, topics that do not fit would load for ever. */
 const MAX_BROKEN_PINS = 2;
 const DOES_NOT_FIT =
-  'The topics and tasks of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
+  'The topics of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
 /**
  * How long no lease runs out after an outage of the store or a failover. Workers use this time to extend their leases.
  */
@@ -160,7 +160,7 @@ export class Engine {
     this.steps = new StepScheduler(env, store.shards > 1);
     this.walkPrefixes = on.walksDue;
     this.backOff = (error) => {
-      // The end of a slow load offers its topic, or comes back here.
+      // A slow load needs no back-off. It ends with `onLoaded` or `onSlowLoadFailed`.
       if (error instanceof TopicsLoadingError) return;
       on.readFailed(error);
       this.scheduler.backOff(error.topics);
@@ -249,11 +249,12 @@ export class Engine {
           return answer;
         }
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
-        if (pin?.isBroken && ++brokenPins > MAX_BROKEN_PINS) throw new QueueError('busy', DOES_NOT_FIT);
-        const requests = loader.nextOf(answer.requests);
+        const hasLostTopics = pin?.isBroken && answer.requests.filter((request) => 'topic' in request).length > 1;
+        if (hasLostTopics && ++brokenPins > MAX_BROKEN_PINS) throw new QueueError('busy', DOES_NOT_FIT);
+        const requests = loader.nextRequests(answer.requests);
         // Releases the reserved memory before waiting for a write of large content. That write may belong to another
         // call, which could need this memory to finish. A slow load would keep the memory from other calls for too long.
-        if (requests.some((request) => 'written' in request || loader.isSlow(request))) {
+        if (requests.some((request) => 'written' in request || loader.awaitsSlowLoad(request))) {
           releaseMemory?.();
           releaseMemory = null;
           reservedBytes = 0;

@@ -97,16 +97,16 @@ export class Loader {
    * Selects the requests of a cache miss that `load` should get now. Slow loads come after all other topics, and alone. So
    * a call that waits for them needs no reserved memory.
    */
-  nextOf(requests: readonly LoadRequest[]): readonly LoadRequest[] {
-    const slow = requests.filter((request) => this.isSlow(request));
+  nextRequests(requests: readonly LoadRequest[]): readonly LoadRequest[] {
+    const slow = requests.filter((request) => this.awaitsSlowLoad(request));
     if (slow.length === 0) return requests;
-    const others = requests.filter((request) => !this.isSlow(request));
+    const others = requests.filter((request) => !this.awaitsSlowLoad(request));
     return others.some((request) => 'topic' in request) ? others : slow;
   }
 
   /**
    * Loads the rows of a cache miss.
-   * @param requests the result of `nextOf`
+   * @param requests the result of `nextRequests`
    * @param maxBytes the limit for large rows that are read by key. Rows beyond it cause another cache miss
    * @returns the bytes of the large rows that were read
    */
@@ -176,11 +176,13 @@ export class Loader {
 
   /** The estimated memory of the topics that these requests will load. */
   topicBytesOf(requests: readonly LoadRequest[]): number {
-    return requests.filter((request) => 'topic' in request && !this.isSlow(request)).length * LOADING_TOPIC_BYTES;
+    return (
+      requests.filter((request) => 'topic' in request && !this.awaitsSlowLoad(request)).length * LOADING_TOPIC_BYTES
+    );
   }
 
   /** Whether a request waits for a slow load that has begun. */
-  isSlow(request: LoadRequest): boolean {
+  awaitsSlowLoad(request: LoadRequest): boolean {
     return 'topic' in request && this.slowLoads.has(request.topic);
   }
 
@@ -203,7 +205,9 @@ export class Loader {
 
   #loadRequested(requests: readonly TopicRequest[]): Promise<unknown> {
     const [names, first] = [[...new Set(requests.map(({ topic }) => topic))], requests[0]!];
-    return this.isSlow(first) ? this.slowLoads.waitFor(names, first.maySkip ?? false) : this.#shareTopics(names);
+    return this.awaitsSlowLoad(first)
+      ? this.slowLoads.waitFor(names, first.maySkip ?? false)
+      : this.#shareTopics(names);
   }
 
   /**
@@ -440,11 +444,11 @@ export class Loader {
     return { open, leased, hasSkippedTask };
   }
 
-  /** Like `readTasks`, for a caller that needs no content. If the store can omit it, large tasks take no more reads. */
+  /** Like `readTasks`, but reads only heads if the store can. The head of a task is its row without the long columns. */
   async #readHeads(log: CheckpointRow, from: number, count: number): Promise<TaskRange> {
     const [{ topic, tier }, { store }] = [log, this.#context];
     this.#checkOwner('topic', { topic });
-    // No `await` may precede this read. All waiting loads would pass the caller's pause before any of them has read.
+    // SQLite must read synchronously here. After an `await`, many loads would read in the same turn of the event loop.
     if (store.readTaskHeads === undefined) return this.readTasks(log, from, count, this.budget.topics);
     const rows = await store.readTaskHeads({ topic, tier, id: from }, count);
     return { rows: rows.filter(({ id }) => id < from + count), to: from + count };

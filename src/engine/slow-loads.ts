@@ -5,6 +5,7 @@
  */
 import type { Environment } from '../api/environment.ts';
 import { KNOBS } from '../core/knobs.ts';
+import { StoreDamagedError } from '../storage/store.ts';
 import { TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
 import { deferred } from './util/deferred.ts';
 
@@ -41,6 +42,8 @@ export class SlowLoads {
     });
     const end = (failure: Error | null): void => {
       cancelTimer();
+      // Keeps the error for later callers. A service would otherwise skip each new load before it fails, and never move on.
+      if (failure instanceof StoreDamagedError && isOverdue) return;
       this.#loads.delete(topic);
       if (failure !== null && isOverdue) this.#context.onSlowLoadFailed(new TopicsUnavailableError([topic], failure));
     };

@@ -5,6 +5,7 @@ import { messageIdKey } from '../../src/core/message-keys.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { ReadScheduler } from '../../src/storage/cassandra/read-scheduler.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { manualEnvironment } from '../support/manual-environment.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
 test.each([
@@ -34,7 +35,7 @@ test.each([
 
 test('reads that have waited behind an outage fail, and later ones run', async () => {
   let now = 0;
-  const scheduler = new ReadScheduler(() => now);
+  const scheduler = new ReadScheduler({ ...manualEnvironment(), monotonic: () => now });
   const { promise: silence, reject: timeOut } = deferred<void>();
   const reads = Array.from({ length: 2 * KNOBS.concurrentReads }, () => scheduler.run('t', () => silence));
   now = 18_000;
@@ -44,13 +45,17 @@ test('reads that have waited behind an outage fail, and later ones run', async (
   expect(await scheduler.run('t', async () => 'row')).toBe('row');
 });
 
-test('long reads are limited by their rows, and short ones pass them', async () => {
-  const scheduler = new ReadScheduler(() => 0);
+test('long reads are limited by their rows, until they fall silent, and short ones pass them', async () => {
+  const env = manualEnvironment();
+  const scheduler = new ReadScheduler(env);
   const { promise: answers, resolve: answer } = deferred<void>();
   const read = vi.fn(() => answers);
   const reads = Array.from({ length: 200 }, () => scheduler.run('t', read, 200));
   expect(read).toHaveBeenCalledTimes(KNOBS.concurrentRows / 200);
   expect(await scheduler.run('t', async () => 'row')).toBe('row');
+  const other = scheduler.run('other/t', async () => 'rows', 200);
+  await env.advance(1_000);
+  expect(await other).toBe('rows');
   answer();
   await Promise.all(reads);
   expect(read).toHaveBeenCalledTimes(200);

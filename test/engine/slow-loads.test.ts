@@ -5,6 +5,7 @@ import { pause } from '../../src/core/runtime.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
+import { StoreDamagedError } from '../../src/storage/store.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart } from './support/parking.ts';
 import { FaultyStore, type Server, started } from './support/server.ts';
@@ -78,6 +79,17 @@ test('a slow load that fails after the services have skipped it begins again', a
   expect(await waiting).toMatchObject([{ topic: 'evil/slow' }]);
 });
 
+test('the timer reader moves on if a slow load finds a damaged row', async () => {
+  const { server, queue, held } = await withSlowLoad(NO_ROOM);
+  vi.restoreAllMocks();
+  held.reject(new StoreDamagedError('a row is unreadable'));
+  await server.settle();
+  holdTasksOf('evil/slow');
+  await server.pass(10_000);
+  expect(queue.status().timerLagMs).toBe(0);
+  await expect(queue.topic('evil/slow')).rejects.toThrow();
+});
+
 test('a load does not read the expired tasks behind a long lease', async () => {
   const server = await started();
   await fill(server.queue, ['t']);
@@ -108,7 +120,7 @@ test('eviction goes on during a slow read, which is then repeated', async () => 
   });
   const slow = queue.enqueue('t', { payload: 2, messageId: 'm' });
   await server.settle();
-  await queue.cancel('t', id);
+  await queue.cancel('t', id!);
   await flood(server);
   expect(queue.status().residentTopics).toBeLessThan(20);
   held.resolve();
@@ -131,7 +143,7 @@ test('a call whose topics do not fit into memory together fails, and does not lo
     return readRange(table, from, limit);
   });
   const outcome = queue.lease({ topics }).catch((error: unknown) => error);
-  for (let turn = 0; turn < 100; turn++) await Promise.all([queue.heartbeat(0), server.pass(100)]);
+  for (let turn = 0; turn < 100; turn++) await Promise.all([server.queue.heartbeat(0), server.pass(100)]);
   expect(await outcome).toMatchObject({ code: 'busy', detail: expect.stringContaining('name fewer topics') });
 });
 

@@ -39,10 +39,11 @@ test.each([
   await restartSlowly(server, evil);
   const { queue } = server;
 
-  await server.pass(MINUTE + 2_500);
+  await server.pass(MINUTE + 1_900);
+  expect(queue.status().residentTopics).toBeLessThan(BACKLOG / 2);
+  await server.pass(600);
   expect((await queue.topic(`${good}*`)).counts).toMatchObject({ ready: 5, delayed: 0 });
   expect(queue.status().delayed).toBeGreaterThan(BACKLOG / 2);
-  expect(queue.status().residentTopics).toBeLessThan(BACKLOG / 2);
 
   await server.pass(MINUTE);
   expect(queue.status()).toMatchObject({ delayed: 0, timerLagMs: 0 });

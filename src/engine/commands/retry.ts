@@ -18,8 +18,8 @@ import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
 /**
- * An ordered topic has fewer retries than this, unless they were leased before it became ordered. Further ones do not keep
- * their place, because each would take memory (Q10).
+ * The most retries that a topic can have if it was always ordered. Tasks that were leased before it became ordered can
+ * exceed this. They then move to new rows, because each retry in its own row takes memory (Q10).
  */
 const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
@@ -104,18 +104,18 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { state, memory } = engine;
   const topic = state.topic(row.topic);
   const retries = topic.logs.reduce((sum, { open, leased }) => sum + (open?.size ?? 0) - leased, 0);
-  const ordered = topic.settings.ordered && retries < Math.max(KNOBS.retriesInPlace, ORDERED_RETRIES);
+  const keepsOrder = topic.settings.ordered && retries < Math.max(KNOBS.retriesInPlace, ORDERED_RETRIES);
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight ? 1 : KNOBS.retriesInPlace);
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;
-  if (!ordered && (priority !== row.priority || isCrowded || isLongBackoff)) {
+  if (!keepsOrder && (priority !== row.priority || isCrowded || isLongBackoff)) {
     const to = dueAt === null ? { tier: priority === row.priority ? row.tier : tierIn(topic, priority) } : { dueAt };
     move(state, row, to, patch, now, byWorker);
     return;
   }
   requeueInPlace(state, row, patch, dueAt, now);
-  if (ordered) releaseFollowers(engine, topic, row, byWorker, now);
+  if (keepsOrder) releaseFollowers(engine, topic, row, byWorker, now);
 }
 
 function requeueInPlace(state: State, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {

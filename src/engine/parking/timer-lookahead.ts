@@ -5,7 +5,7 @@
  *     timer index:   │ loaded │ the backlog of one tenant │ other due timers │ not due yet
  *                             ▲ timer reader                                 ▲ look-ahead
  *
- * Reading an entry costs far less than loading its topic. So the look-ahead reads on to the present, keeps a fair sample
+ * Reading an entry costs far less than loading its topic. So the look-ahead reads up to the present, keeps a fair sample
  * of the due timers, and loads those topics early. It stores nothing, and the timer reader still passes every timer. So a
  * timer that the look-ahead drops is only late.
  */
@@ -48,7 +48,7 @@ export class TimerLookahead {
     this.#isBusy = isBusy;
   }
 
-  /** Reads on in all shards, and loads some topics. @returns whether another step should follow at once */
+  /** Reads further pages of all shards, and loads some topics. @returns whether another step should follow at once */
   async step(): Promise<boolean> {
     const areBehind = await Promise.all(Array.from(this.#engine.shards.served, (shard) => this.#readShard(shard)));
     const hasLoaded = await this.#loadSome();
@@ -81,7 +81,7 @@ export class TimerLookahead {
     }
     const kept = new Set(this.#sample);
     const isDropped = parked.length > 0 && !parked.some((timer) => kept.has(timer));
-    this.#positions.set(shard, (isDropped ? afterRun(due[0]!, unread) : null) ?? unread);
+    this.#positions.set(shard, (isDropped ? afterCommonPrefix(due[0]!, unread) : null) ?? unread);
     return true;
   }
 
@@ -95,8 +95,8 @@ export class TimerLookahead {
   }
 
   /**
-   * Loads the next topics of the sample. Tenants share a window of topics that are loaded and still busy. A busy topic
-   * cannot be evicted, so without the window a slow backlog would fill the memory.
+   * Loads the next topics of the sample. Tenants share a quota of topics that are loaded and still busy. A busy topic
+   * cannot be evicted, so without the quota a slow backlog would fill the memory.
    * @returns whether it has loaded any
    */
   async #loadSome(): Promise<boolean> {
@@ -106,9 +106,9 @@ export class TimerLookahead {
     const waiting = this.#sample.filter(
       ({ shard, topic, timerAt }) => !state.topics.has(topic) && !timerReader.hasPassed(shard, timerAt),
     );
-    const window = new Set(inFairOrder([...busy, ...waiting], topicOf, KNOBS.lookaheadTopics));
-    const next = waiting.filter((timer) => window.has(timer));
-    this.#sample = waiting.filter((timer) => !window.has(timer));
+    const admitted = new Set(inFairOrder([...busy, ...waiting], topicOf, KNOBS.lookaheadTopics));
+    const next = waiting.filter((timer) => admitted.has(timer));
+    this.#sample = waiting.filter((timer) => !admitted.has(timer));
     this.#loaded = [...busy, ...next];
     if (next.length === 0) return false;
     await withAvailableTopics(engine, [...new Set(next.map(topicOf))], () => {}, engine.backOff);
@@ -120,7 +120,7 @@ export class TimerLookahead {
  * The position after all timers that have the time and the prefix of two entries. So a million topics that are due
  * together cost only a few pages. Null: the entries differ in their time, or share no prefix.
  */
-function afterRun(first: TimerEntry, last: TimerEntry): TimerEntry | null {
+function afterCommonPrefix(first: TimerEntry, last: TimerEntry): TimerEntry | null {
   const prefix = commonPrefixOf(first.topic, last.topic);
   return first.timerAt === last.timerAt && prefix !== '*' ? { ...last, topic: afterPrefix(prefix) } : null;
 }

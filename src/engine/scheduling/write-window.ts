@@ -9,7 +9,7 @@ import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
 
 /** The size of the window, and the estimate for a step, as shares of one journal record. */
-const OF_RECORD = { window: 1 / 2, step: 1 / 16 };
+const SHARE_OF_RECORD = { window: 1 / 2, step: 1 / 16 };
 
 /** The hooks through which `Engine.execute` lets the window pace the runs of one decision. */
 export interface Pacer {
@@ -26,7 +26,7 @@ interface Context {
 
 export class WriteWindow {
   readonly #engine: Context;
-  readonly #bytes = new FairSemaphore(KNOBS.recordBytes * OF_RECORD.window);
+  readonly #bytes = new FairSemaphore(KNOBS.recordBytes * SHARE_OF_RECORD.window);
 
   constructor(engine: Context) {
     this.#engine = engine;
@@ -43,13 +43,14 @@ export class WriteWindow {
       reserved = bytes;
     };
     const reserve = async (name: string): Promise<void> => {
-      reserved = Math.ceil(KNOBS.recordBytes * OF_RECORD.step);
+      reserved = Math.ceil(KNOBS.recordBytes * SHARE_OF_RECORD.step);
       const turn = this.#bytes.reserve(name, reserved);
       if (turn === null) return;
       await turn;
       // Otherwise the waiting steps would time out one window after the other.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
+    // The empty name belongs to no tenant, and has turns of its own.
     const beforeRerun = (holdsPool: boolean) => this.#engine.steps.resume().then(() => reserve(holdsPool ? '' : topic));
     try {
       await reserve(topic);

@@ -29,13 +29,13 @@ export async function expireTasks(engine: Engine, name: string): Promise<boolean
   return isMore;
 }
 
-/** Expires the due tasks of a log's first due block. @returns whether more blocks are due */
+/** Expires the due tasks of the block that has been due for longest. @returns whether more blocks are due */
 async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
   const { state, env } = engine;
   const { name } = log.topic;
   const expiries = log.expiries ?? (await engine.resumableStep(name, () => markAllBlocksDue(engine, log)));
   const isCurrent = (): boolean => state.topics.get(name) === log.topic && log.expiries === expiries;
-  const [block, nextBlock] = expiries.due(env.now());
+  const [block, nextBlock] = expiries.due(env.now()).toSorted((a, b) => expiries.timeOf(a) - expiries.timeOf(b));
   let progress: Progress | null =
     block === undefined ? null : { from: block * KNOBS.stepRows, earliest: Number.POSITIVE_INFINITY };
   while (progress !== null) {

@@ -24,7 +24,7 @@ export class OpenTasks extends Deadlines {
   #retries: TinyQueue<Retry> | null = null;
   /** The number of deletions since `ranges` last returned a value. */
   #deletions = 0;
-  /** The scan cursor at that time. */
+  /** The scan cursor when `ranges` last returned a value. */
   #rangesEnd = 0;
 
   /** Adds an open task, or updates it. @param before its previous row. Null: the task is being loaded */

@@ -103,7 +103,7 @@ export class Residents {
    */
   evict(commitsInFlight: number): void {
     const { spare, used, leaving } = this.#groups;
-    this.cache.breakOldPins();
+    this.cache.breakLargePins();
     const durable = this.cache.commits - commitsInFlight;
     const upTo = Math.min(durable, this.cache.oldestPin?.commits ?? durable);
     this.#evictFrom(leaving, upTo, () => true);

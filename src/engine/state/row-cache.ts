@@ -5,7 +5,7 @@
  *
  * A cached row is at least as new as the store's, so a read never replaces it. While a read is in flight, rows that are
  * written or committed cannot be evicted (see `Pin`). Otherwise the read could put an older version into the cache. If
- * a slow read holds back too much, the cache breaks its pin, and the read must be repeated (Q10).
+ * the cache grows too much during a read, it breaks that pin, and the read must be repeated (Q10).
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Change } from '../../storage/store.ts';
@@ -23,7 +23,7 @@ export interface Pin {
   readonly end: () => void;
   /** Runs when the pin ends. */
   onEnd?: () => void;
-  /** Whether the cache has ended the pin, because it held back more than `KNOBS.pinnedBytes`. */
+  /** Whether the cache has ended the pin, because it has meanwhile grown by `KNOBS.pinnedBytes`. */
   isBroken: boolean;
   readonly writes: number;
   readonly commits: number;
@@ -143,8 +143,8 @@ export class RowCache {
     return pin;
   }
 
-  /** Breaks the pins that hold back too much. Call it before an eviction. */
-  breakOldPins(): void {
+  /** Breaks each pin that protects more than `KNOBS.pinnedBytes`. Call it before an eviction. */
+  breakLargePins(): void {
     for (const pin of this.#pins) {
       if (this.addedBytes - pin.addedBytes <= KNOBS.pinnedBytes) return;
       pin.isBroken = true;

@@ -159,7 +159,7 @@ export class KeyScheduler {
     if (this.#isRunning) return;
     this.#isRunning = true;
     clearTimeout(this.#tick);
-    // Without keys, only a long turn leads here.
+    // Without keys, calls queue only after a long turn. So new connections go first.
     if (!this.#requiresKeys) await restAfter(EVENT_LOOP, ALONE_SLICE_MS);
     for (let hasServed = true; hasServed && this.#backlogged.size > 0; ) {
       await nextTurn(EVENT_LOOP);

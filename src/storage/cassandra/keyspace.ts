@@ -33,7 +33,7 @@ export async function startKeyspace(
   const shards = await agreeOnFormat(connection, format);
   const clock = new DatabaseClock(() => database.readClocks(), runtime, log);
   await clock.start();
-  const reads = new ReadScheduler(runtime.monotonic);
+  const reads = new ReadScheduler(runtime);
   const indexes = new IndexTables(connection, reads, shards);
   return {
     ...connection,

@@ -7,6 +7,7 @@
  */
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import type { Runtime } from '../../core/runtime.ts';
 import { StoreUnavailableError } from '../store.ts';
 
 /**
@@ -17,14 +18,16 @@ const MAX_WAIT_MS = 10_000;
 
 /** A read of up to this many rows does not count for `KNOBS.concurrentRows`, so it never waits behind long ones. */
 const FEW_ROWS = 16;
+/** The rows of a read stop counting after this time. Otherwise a few silent partitions would block all long reads. */
+const SILENT_MS = 1_000;
 
 export class ReadScheduler {
   readonly #slots = new FairSemaphore(KNOBS.concurrentReads);
   readonly #rows = new FairSemaphore(KNOBS.concurrentRows);
-  readonly #monotonic: () => number;
+  readonly #runtime: Pick<Runtime, 'monotonic' | 'timer'>;
 
-  constructor(monotonic: () => number) {
-    this.#monotonic = monotonic;
+  constructor(runtime: Pick<Runtime, 'monotonic' | 'timer'>) {
+    this.#runtime = runtime;
   }
 
   /**
@@ -34,17 +37,31 @@ export class ReadScheduler {
    * @throws StoreUnavailableError after a long wait; any error of the read
    */
   async run<T>(name: string, read: () => Promise<T>, rows = 1): Promise<T> {
-    const [queuedAt, counted] = [this.#monotonic(), rows > FEW_ROWS ? rows : 0];
-    const room = counted === 0 ? null : this.#rows.reserve(name, counted);
+    const { monotonic } = this.#runtime;
+    const queuedAt = monotonic();
+    const room = rows > FEW_ROWS ? this.#rows.reserve(name, rows) : null;
     if (room !== null) await room;
+    const releaseRows = rows > FEW_ROWS ? this.#releaseLater(rows) : null;
     const turn = this.#slots.reserve(name, 1);
     if (turn !== null) await turn;
     try {
-      if (this.#monotonic() - queuedAt <= MAX_WAIT_MS) return await read();
+      if (monotonic() - queuedAt <= MAX_WAIT_MS) return await read();
       throw new StoreUnavailableError(`a read has waited for more than ${MAX_WAIT_MS} ms behind other reads`);
     } finally {
       this.#slots.release(1);
-      this.#rows.release(counted);
+      releaseRows?.();
     }
+  }
+
+  /** Releases reserved rows after `SILENT_MS`. @returns a function that releases them earlier */
+  #releaseLater(rows: number): () => void {
+    let held = rows;
+    const release = (): void => {
+      cancelTimer();
+      this.#rows.release(held);
+      held = 0;
+    };
+    const cancelTimer = this.#runtime.timer(SILENT_MS, release);
+    return release;
   }
 }

@@ -169,14 +169,16 @@ export class CassandraStore implements AuditableStore {
     });
   }
 
-  readonly readDelayed = (from: KeyOf<'delayed'>, limit: number): Promise<DelayedPage> =>
-    this.#buffer.during(async () => {
+  readonly readDelayed = async (from: KeyOf<'delayed'>, limit: number): Promise<DelayedPage> => {
+    if (!this.#mayRead('delayed')) await this.#writeBehind.flush(() => this.#mayRead('delayed'));
+    return this.#buffer.during(async () => {
       const read = this.#rangeRead('delayed', '>=', from);
       await read.fetch(limit);
       const rows = read.rows() as readonly Rows['delayed'][];
       const last = rows.length > limit ? rows[limit - 1]! : (read.last as KeyOf<'delayed'> | null);
       return { rows: rows.slice(0, limit), next: last && delayedAfter(last) };
     });
+  };
 
   async readPage<T extends Paged>(
     table: T,
