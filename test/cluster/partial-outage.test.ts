@@ -149,7 +149,7 @@ test('a worker completes the other tasks at once, and the affected ones after th
 
 test.each([
   ['go on', { topicBytes: 20_000_000, spareTopics: 0 }, { ready: 1, isLagging: false }],
-  ['report their lag once the affected topics fill the memory', NO_TOPICS, { ready: 0, isLagging: true }],
+  ['go on, and the lag shows, if the affected topics fill the memory', NO_TOPICS, { ready: 1, isLagging: true }],
 ])('while many topics cannot move their delayed tasks, the timers of others %s', async (_, memory, expected) => {
   const isAffected = ({ table, key }: Query) => table.name === 'delayed' && String(key.topic).startsWith('many/');
   const { env, queue, settled } = await outage(memory, isAffected, 3_600_000);
