@@ -1,7 +1,7 @@
 /** Parses arguments. Each function returns a value, or throws an error that says how to correct the text. */
 import { InvalidArgumentError } from 'commander';
 import type { JsonValue } from '../api/queue.ts';
-import { isInteger, keepsDigits, numbersIn } from '../core/json-numbers.ts';
+import { findInexactNumber, isInteger, keepsDigits } from '../core/json-numbers.ts';
 import { topicNameFault } from '../core/names.ts';
 import { parseDuration } from '../core/units.ts';
 
@@ -50,7 +50,7 @@ export const topicPrefix = (text: string): string => topicName(text.length > 1 ?
 /** Parses JSON. Like the server, it refuses integers that would lose digits. @throws SyntaxError, RangeError */
 export function parseJson(text: string): JsonValue {
   const value = JSON.parse(text) as JsonValue;
-  if ([...numbersIn(text)].every(({ number }) => !isInteger(number) || keepsDigits(number))) return value;
+  if (findInexactNumber(text, (number) => !isInteger(number) || keepsDigits(number)) === null) return value;
   throw new RangeError('It has an integer beyond 2^53, which would lose digits; write that number as a string');
 }
 

@@ -4,8 +4,6 @@
 const MAY_ROUND = /\d[\d.]{15}|\d[eE][+-]?\d{3}/;
 const INTEGER = /^-?\d+$/;
 
-export const mayRound = (json: string): boolean => MAY_ROUND.test(json);
-
 export const isInteger = (number: string): boolean => INTEGER.test(number);
 
 /** Finds the numbers in valid JSON text, each with its index. */
@@ -15,6 +13,12 @@ export function* numbersIn(json: string): Generator<{ readonly number: string; r
     if (match[0] !== '"') yield { number: match[0], at: match.index };
     else token.lastIndex = endOfString(json, token.lastIndex) + 1;
   }
+}
+
+/** Returns the first number in valid JSON text that fails a test. It skips a text in which parsing can round no number. */
+export function findInexactNumber(json: string, isExact: (number: string) => boolean): string | null {
+  if (MAY_ROUND.test(json)) for (const { number } of numbersIn(json)) if (!isExact(number)) return number;
+  return null;
 }
 
 /** The index of the quote that closes a string. @param from the index after its opening quote */

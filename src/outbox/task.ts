@@ -7,7 +7,7 @@ import { checkDue } from '../core/due.ts';
 import { invalid, QueueError } from '../core/errors.ts';
 import { checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
-import { fitsFloat, mayRound, numbersIn } from '../core/json-numbers.ts';
+import { findInexactNumber, fitsFloat } from '../core/json-numbers.ts';
 import { checkTopic } from '../core/names.ts';
 import { carrying, metadataOf } from '../telemetry/trace-context.ts';
 import type { Waiting } from './database.ts';
@@ -74,10 +74,9 @@ export function readTask(row: Waiting): TaskInput {
   checkRepeatable(options);
   if (bytes !== undefined && (payload !== null || !isBase64(bytes)))
     throw invalid('/bytes', bytes, 'base64, in place of a payload', '"AP8="');
-  for (const { number } of mayRound(row.task) ? numbersIn(row.task) : []) {
-    if (!fitsFloat(number))
-      throw invalid('/payload', number, 'a number that a 64-bit float holds', 'the same digits as a string');
-  }
+  const inexact = findInexactNumber(row.task, fitsFloat);
+  if (inexact !== null)
+    throw invalid('/payload', inexact, 'a number that a 64-bit float holds', 'the same digits as a string');
   return {
     ...options,
     messageId: messageId ?? `outbox:${row.key}`,

@@ -1,7 +1,7 @@
 /** Parses JSON without changing a number. */
 import { getHeapStatistics } from 'node:v8';
 import { invalid, show, textOfError } from '../../core/errors.ts';
-import { endOfString, isInteger, keepsDigits, mayRound, numbersIn } from '../../core/json-numbers.ts';
+import { endOfString, findInexactNumber, isInteger, keepsDigits, numbersIn } from '../../core/json-numbers.ts';
 import { BadRecord } from './format.ts';
 
 export interface NumberOptions {
@@ -84,10 +84,7 @@ export function checkValueCount(json: string): void {
   );
 }
 
-function hasUnsafeNumber(json: string): boolean {
-  if (mayRound(json)) for (const { number } of numbersIn(json)) if (!isSafe(number)) return true;
-  return false;
-}
+const hasUnsafeNumber = (json: string): boolean => findInexactNumber(json, isSafe) !== null;
 
 /** Replaces each number in valid JSON with its index in the text. */
 function withIndexes(json: string): string {
