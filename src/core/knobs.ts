@@ -202,7 +202,7 @@ export const KNOBS = {
    * The maximum number of concurrent reads of tables. It bounds how many reads can queue ahead of a commit in a node.
    */
   concurrentReads: 256,
-  /** The maximum number of rows that concurrent reads ask for. Parsing them takes about 100 ms. */
+  /** The maximum number of rows that concurrent reads ask for. */
   concurrentRows: 4_000,
   /** The page size for reads of tasks. Kept low, because each row can hold a chunk of large content. */
   pageRows: 100,

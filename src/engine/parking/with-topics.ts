@@ -18,8 +18,9 @@ export async function withTopics<A>(
 ): Promise<A> {
   const { state } = engine;
   const resident = (name: string): Topic => {
-    if (!state.topics.has(name)) throw new CacheMiss([{ topic: name, maySkip }]);
-    return state.topic(name);
+    const topic = state.topics.get(name);
+    if (topic === undefined) throw new CacheMiss([{ topic: name, maySkip }]);
+    return topic;
   };
   const run = <R>(some: readonly string[], use: (topics: readonly Topic[]) => R): Promise<R> => {
     const owned = () => some.filter((topic) => engine.owns('topic', { topic }));

@@ -120,7 +120,6 @@ async function namesOfChildren(engine: Engine, begin: string): Promise<readonly 
       const hasRoom = found.length < LOADED_TOPICS && (child === '' || earlier < TOPICS_OF_CHILD);
       if (hasRoom || earlier === 0) found.push(name);
     }
-    // `0` is the character after `/`, so `crawl0` is the first name after all of `crawl/`.
     if (child !== '' && seen.get(child)! >= TOPICS_OF_CHILD)
       pages = activeNames(engine, { begin, first: afterPrefix(`${child}*`) });
   }

@@ -76,9 +76,9 @@ export function createServices(context: ServiceContext) {
   const topicsInMemory = engine.state.residents.limits.topicBytes / TYPICAL_TOPIC_BYTES;
   const maxIsolated = Math.max(KNOBS.serviceBacklog, ISOLATED_SHARE * topicsInMemory);
   const lookahead = new TimerLookahead(engine, (topic) => Object.values(ofTopics).some((job) => job.has(topic)));
-  const lookAhead = async () => (await run(() => lookahead.step())) || context.sleep(LOOKAHEAD_MS);
+  const stepOrPause = async () => (await run(() => lookahead.step())) || context.sleep(LOOKAHEAD_MS);
   const timerLookahead = new KeyedJob(
-    { action: 'read ahead of the timers', concurrency: 1, step: lookAhead },
+    { action: 'read ahead of the timers', concurrency: 1, step: stepOrPause },
     env,
     warn,
   );

@@ -14,7 +14,7 @@ export const MAX_PARTS = 150_000;
 /** The maximum number of items in all arrays and objects of a body. Any JSON of up to 1 MiB stays below this limit. */
 export const MAX_ITEMS = 600_000;
 
-/** The bytes of a body that one step checks. That takes up to 10 ms. */
+/** The bytes of a body that one step checks. */
 export const STEP_BYTES = 256 * 1024;
 
 /** Within this many bytes, a plain loop finds the closing quote of a string faster than `indexOf`. */

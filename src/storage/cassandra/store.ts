@@ -104,7 +104,7 @@ export class CassandraStore implements AuditableStore {
     if (this.#commits.fenced !== null) throw this.#commits.fenced;
     await database.read({ table: META, key: { name: 'schema' } });
     // A server that cannot read tasks cannot hand them out, so it is not ready.
-    await this.#writeBehind.flush(() => this.#mayRead('task'));
+    await this.#untilReadable('task');
     if (!clock.isSure) {
       const why = 'the server does not know the time of the database, or its clock has jumped';
       throw new StoreUnavailableError(`${this.description}: ${why}`);
@@ -113,7 +113,7 @@ export class CassandraStore implements AuditableStore {
 
   /** Reads rows by key. It merges the tables with the row buffer after the last `await`, so all rows are from one moment. */
   async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
-    if (!this.#mayRead(table)) await this.#writeBehind.flush(() => this.#mayRead(table));
+    if (!this.#mayRead(table)) await this.#untilReadable(table);
     return this.#buffer.during(async () => {
       const stored = new Map<string, Row | null>();
       for (;;) {
@@ -137,13 +137,17 @@ export class CassandraStore implements AuditableStore {
     from: KeyOf<T>,
     limit: number,
   ): Promise<readonly Rows[T][]> {
-    if (!this.#mayRead(table)) await this.#writeBehind.flush(() => this.#mayRead(table));
+    if (!this.#mayRead(table)) await this.#untilReadable(table);
     if (table === 'task') return (await this.#tasks(from as KeyOf<'task'>, limit)) as readonly Rows[T][];
     return (await this.#range(table, '>=', from, limit)) as readonly Rows[T][];
   }
 
   #mayRead(table: Table): boolean {
     return (table !== 'task' && table !== 'delayed') || this.#buffer.retainedBytes <= maxRetainedBytes();
+  }
+
+  #untilReadable(table: Table): Promise<void> {
+    return this.#writeBehind.flush(() => this.#mayRead(table));
   }
 
   readonly readTaskHeads = (from: KeyOf<'task'>, limit: number): Promise<readonly Rows['task'][]> =>
@@ -170,7 +174,7 @@ export class CassandraStore implements AuditableStore {
   }
 
   readonly readDelayed = async (from: KeyOf<'delayed'>, limit: number): Promise<DelayedPage> => {
-    if (!this.#mayRead('delayed')) await this.#writeBehind.flush(() => this.#mayRead('delayed'));
+    if (!this.#mayRead('delayed')) await this.#untilReadable('delayed');
     return this.#buffer.during(async () => {
       const read = this.#rangeRead('delayed', '>=', from);
       await read.fetch(limit);
