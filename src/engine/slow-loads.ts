@@ -10,7 +10,7 @@ import { TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics
 import { deferred } from './util/deferred.ts';
 
 interface SlowLoad {
-  readonly done: Promise<unknown>;
+  readonly done: Promise<boolean>;
   /** Resolves when the load has run for `KNOBS.slowLoadMs`. */
   readonly overdue: Promise<void>;
 }
@@ -60,6 +60,7 @@ export class SlowLoads {
     const loads = topics.flatMap((topic) => this.#loads.get(topic) ?? []);
     await Promise.all(loads.map(({ done, overdue }) => (maySkip ? Promise.race([done, overdue]) : done)));
     const skipped = maySkip ? topics.filter((topic) => loads.includes(this.#loads.get(topic)!)) : [];
-    if (skipped.length > 0) throw new TopicsLoadingError(skipped);
+    const outcomes = skipped.map((topic) => [topic, this.#loads.get(topic)!.done.catch(() => false)] as const);
+    if (outcomes.length > 0) throw new TopicsLoadingError(new Map(outcomes));
   }
 }

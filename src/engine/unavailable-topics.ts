@@ -15,10 +15,17 @@ export class TopicsUnavailableError extends PartitionUnavailableError {
   }
 }
 
-/** These topics take long to load, and the caller need not wait for them. Their loads go on (`slow-loads.ts`). */
+/**
+ * These topics take long to load, and the caller need not wait for them (`slow-loads.ts`). It must act on the end of each
+ * load. If it came back later instead, the topic could be evicted by then, and be skipped again each time.
+ */
 export class TopicsLoadingError extends TopicsUnavailableError {
-  constructor(topics: Iterable<string>) {
-    super(topics, new Error('the topics are still loading'));
+  /** The load of each topic. It resolves to whether the topic has become resident, and never rejects. */
+  readonly loads: ReadonlyMap<string, Promise<boolean>>;
+
+  constructor(loads: ReadonlyMap<string, Promise<boolean>>) {
+    super(loads.keys(), new Error('the topics are still loading'));
+    this.loads = loads;
   }
 }
 

@@ -75,6 +75,7 @@ test('a slow load that fails after the services have skipped it begins again', a
   await server.pass(5_000);
   vi.restoreAllMocks();
   held.reject(new Error('no answer'));
+  await server.settle();
   await server.pass(5_000);
   expect(await waiting).toMatchObject([{ topic: 'evil/slow' }]);
 });

@@ -12,6 +12,7 @@ import { bucketOf } from '../../core/message-keys.ts';
 import { afterName, afterPrefix } from '../../core/names.ts';
 import { lanesIn } from '../../storage/indexes.ts';
 import type { Topic } from '../state/topic.ts';
+import { TopicsLoadingError, type TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
@@ -148,15 +149,9 @@ export class Feed {
       .map(({ topic }) => topic)
       .filter((name) => state.prefixes.pausedPrefixOf(name) === null && !scheduler.isBackingOff(name));
     let hasFound = false;
-    const addToLine = (topics: readonly Topic[]): void => {
+    const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
-      for (const topic of topics) {
-        if (!scheduler.isLeasable(topic, this.tiers)) continue;
-        hasFound = true;
-        if (this.line.has(topic.name)) continue;
-        this.line.set(topic.name, { shard, startedAt: round.startedAt, turns: 0 });
-        if (scheduler.waiters.size > 0) scheduler.offer(topic);
-      }
+      for (const topic of topics) if (this.#addToLine(topic, round)) hasFound = true;
       round.isStale ||= earlier.length < selected.length;
       this.#advance(round, next);
     };
@@ -166,13 +161,37 @@ export class Feed {
       const isLongStretch =
         this.line.size === 0 && this.emptySteps % KNOBS.stepsPerPosition === KNOBS.stepsPerPosition - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);
-      state.undo.afterDecision(() => addToLine(topics));
+      state.undo.afterDecision(() => finishPage(topics));
     };
-    // The end of a topic's back-off starts another round.
-    await withAvailableTopics(engine, names, decide, (error) => engine.backOff(error));
+    await withAvailableTopics(engine, names, decide, (error) => this.#onSkipped(error, round));
     // Eviction runs only after commits. So this waits for one, to make room before the next page is loaded.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
     return hasFound;
+  }
+
+  /** Adds a topic to the line, unless it is there already. @returns false if the topic is not leasable */
+  #addToLine(topic: Topic, { startedAt }: Round): boolean {
+    const { scheduler } = this.#engine;
+    if (!scheduler.isLeasable(topic, this.tiers)) return false;
+    if (this.line.has(topic.name)) return true;
+    this.line.set(topic.name, { shard: topic.shard, startedAt, turns: 0 });
+    if (scheduler.waiters.size > 0) scheduler.offer(topic);
+    return true;
+  }
+
+  /**
+   * A topic that is still loading joins the line when it is resident (Q8). An unavailable topic backs off, and the end of
+   * its back-off starts another round.
+   */
+  #onSkipped(error: TopicsUnavailableError, round: Round): void {
+    this.#engine.backOff(error);
+    if (!(error instanceof TopicsLoadingError)) return;
+    for (const [name, load] of error.loads) {
+      void load.then(() => {
+        const topic = this.#engine.state.topics.get(name);
+        if (topic !== undefined && this.#rounds.get(topic.shard) === round) this.#addToLine(topic, round);
+      });
+    }
   }
 
   /**

@@ -9,13 +9,14 @@
  * crash, the next owner reads that timer again.
  *
  * The reader skips a topic that the store cannot read now, so that the later timers fire. It returns to it afterwards.
+ * It does not wait for a slow load either.
  * While it lags, `timer-lookahead.ts` serves other tenants.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';
 import { TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
-import type { TopicsUnavailableError } from '../unavailable-topics.ts';
+import { TopicsLoadingError, type TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
@@ -38,6 +39,8 @@ interface ShardTimers {
   skippedAt: number;
   /** When the reader returns to `skippedAt`, in monotonic time. */
   returnAt: number;
+  /** The due timers whose topics are in a slow load. */
+  readonly loading: Set<TimerEntry>;
   /** The time up to which all timers have fired. */
   firedUpTo: number;
   /** The resident topics with a fired timer. */
@@ -60,7 +63,13 @@ function timerOf({ logs }: Topic): number {
 }
 
 /** The time before which the reader has loaded the topics of all timers. */
-const loadedUpTo = ({ position, skippedAt }: ShardTimers): number => Math.min(position.timerAt, skippedAt);
+function loadedUpTo({ position, skippedAt, loading }: ShardTimers): number {
+  let first = Math.min(position.timerAt, skippedAt);
+  for (const { timerAt } of loading) first = Math.min(first, timerAt);
+  return first;
+}
+
+const hasSkipped = ({ skippedAt, loading }: ShardTimers): boolean => skippedAt !== NEVER || loading.size > 0;
 
 export class TimerReader {
   readonly #engine: Context;
@@ -83,6 +92,7 @@ export class TimerReader {
       position,
       skippedAt: NEVER,
       returnAt: 0,
+      loading: new Set<TimerEntry>(),
       firedUpTo: Number.NEGATIVE_INFINITY,
       isBehind: true,
       hasProgress: false,
@@ -101,7 +111,7 @@ export class TimerReader {
 
   /** How long the oldest due timer has waited to be read, in milliseconds. */
   get lagMs(): number {
-    const behind = [...this.#shards.values()].filter(({ isBehind, skippedAt }) => isBehind || skippedAt !== NEVER);
+    const behind = [...this.#shards.values()].filter((timers) => timers.isBehind || hasSkipped(timers));
     return Math.max(0, this.#engine.env.now() - Math.min(this.#pausedAt, ...behind.map(loadedUpTo)));
   }
 
@@ -121,9 +131,10 @@ export class TimerReader {
     return timers !== undefined && timerAt < loadedUpTo(timers);
   }
 
-  /** Whether the reader will return to timers of a shard that it has skipped. */
+  /** Whether the reader has passed timers of a shard whose topics are not loaded yet. */
   hasSkipped(shard: number): boolean {
-    return (this.#shards.get(shard)?.skippedAt ?? NEVER) !== NEVER;
+    const timers = this.#shards.get(shard);
+    return timers !== undefined && hasSkipped(timers);
   }
 
   hasFired(topic: Topic): boolean {
@@ -168,8 +179,11 @@ export class TimerReader {
     }
     const skip = (error: TopicsUnavailableError): void => {
       this.#engine.backOff(error);
-      const first = due.find(({ topic }) => error.topics.has(topic))!;
-      this.#skip(timers, first.timerAt);
+      for (const timer of due.filter(({ topic }) => error.topics.has(topic))) {
+        if (error instanceof TopicsLoadingError)
+          void this.#followLoad(shard, timers, timer, error.loads.get(timer.topic)!);
+        else this.#skip(timers, timer.timerAt);
+      }
     };
     if (absent.size > 0) await withAvailableTopics(this.#engine, [...absent], () => {}, skip);
     // Discards the page if the shard has moved meanwhile, or the clock was set back.
@@ -182,6 +196,15 @@ export class TimerReader {
     if (timers.skippedAt !== NEVER) this.#steps.set(shard, env.now() + Math.ceil(timers.returnAt - env.monotonic()));
     await this.#storePosition(shard, timers);
     return timers.isBehind;
+  }
+
+  /** Holds the stored position back until the slow load of a timer's topic has ended. */
+  async #followLoad(shard: number, timers: ShardTimers, timer: TimerEntry, load: Promise<boolean>): Promise<void> {
+    timers.loading.add(timer);
+    if (!(await load)) this.#skip(timers, timer.timerAt);
+    timers.loading.delete(timer);
+    timers.hasProgress = true;
+    this.#steps.set(shard, this.#engine.env.now());
   }
 
   /** Notes a due timer whose topic is unavailable. */
@@ -213,7 +236,7 @@ export class TimerReader {
       if (timerAt + KNOBS.timerRenewalMs <= env.now()) old.push(topic);
     }
     timers.hasProgress = timers.fired.size > 0;
-    if (timers.hasProgress && timers.skippedAt === NEVER) this.#steps.set(shard, from + KNOBS.timerRenewalMs);
+    if (timers.hasProgress && !hasSkipped(timers)) this.#steps.set(shard, from + KNOBS.timerRenewalMs);
     if (from > root.timersFrom) {
       await this.#engine.execute(() => {
         state.editRoot(root).timersFrom = from;

@@ -1,6 +1,7 @@
 /** Mutants of eviction, the indexes and the feeder (docs/adr/0020-memory-is-a-cache.md). */
 import { type Mutant, one } from './define.ts';
 
+const BY_SLOW_LOADS = { test: 'test/simulation/slow-loads.test.ts' };
 const BY_TEST = { test: 'test/engine/parking.test.ts' };
 
 export const PARKING_MUTANTS: readonly Mutant[] = [
@@ -102,6 +103,20 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
     'a purge does not change the stored sums of its prefixes',
     'state.editPrefixes(topic).add(name, -counts[name]);',
     ';',
+  ),
+  one(
+    'slow-topic-starves',
+    'a feed skips a topic with a slow load in each round',
+    'this.#onSkipped(error, round)',
+    'engine.backOff(error)',
+    BY_SLOW_LOADS,
+  ),
+  one(
+    'slow-timer-repeats',
+    'the timer reader returns for ever to a topic with a slow load',
+    'if (!(await load)) this.#skip(',
+    'this.#skip(',
+    BY_SLOW_LOADS,
   ),
   one(
     'timers-dropped-early',

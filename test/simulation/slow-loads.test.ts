@@ -1,0 +1,41 @@
+/** Services skip a topic whose load is slow. They must not skip it for ever, although each load ends with its eviction. */
+import { afterEach, expect, test } from 'vitest';
+import type { Queue } from '../../src/api/queue.ts';
+import { fill, MINUTE, namesOf, work } from '../engine/support/parking.ts';
+import { inCalmCluster } from './world/calm-cluster.ts';
+import type { EventLoop } from './world/event-loop.ts';
+import { setKnobs } from './world/knobs.ts';
+
+afterEach(() => setKnobs());
+
+/** Runs a story on a server without room for topics. The topic `slow` has 100 open tasks, and each takes a read. */
+function withSlowTopic<T>(story: (queue: Queue, loop: EventLoop) => Promise<T>): Promise<T> {
+  setKnobs({ readAheadTasks: 1, slowLoadMs: 1, admittedTopics: 0, indexPageTopics: 4 });
+  const budgets = { cacheBytes: 0, spareTopics: 0 };
+  return inCalmCluster({ servers: 1, shards: 2, topicBytes: 0, budgets, timeScale: 1_000 }, async (loop, servers) => {
+    const { queue } = servers.running[0]!;
+    await fill(queue, ['slow'], 100);
+    const tasks = await queue.lease({ topics: ['slow'], max: 100 });
+    await queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
+    await loop.sleep(5_000);
+    return story(queue, loop);
+  });
+}
+
+test('a topic with a slow load gets its turn beside other parked topics', async () => {
+  const served = await withSlowTopic(async (queue) => {
+    await fill(queue, namesOf('other/', 100), 5);
+    return work(queue, 300, { waitMs: 1_000 });
+  });
+  expect(served).toContain('slow');
+});
+
+test('the timer reader passes the timer of a topic with a slow load', async () => {
+  const { timerLagMs } = await withSlowTopic(async (queue, loop) => {
+    await fill(queue, ['slow'], 1, { delayMs: 10_000 });
+    // Eviction follows commits.
+    for (const end = loop.now + MINUTE; loop.now < end; await loop.sleep(100)) await fill(queue, ['other']);
+    return queue.status();
+  });
+  expect(timerLagMs).toBe(0);
+});
