@@ -13,8 +13,8 @@ import { CacheMiss } from '../state/cache-miss.ts';
 import type { Grant } from '../state/task-content.ts';
 import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { deferred } from '../util/deferred.ts';
+import { releaseGrants } from './grants.ts';
 import { lease } from './lease.ts';
-import { settle } from './settle.ts';
 
 /**
  * How long a call may go on ending purged and expired tasks, skipping unavailable topics, or waiting for the feeder.
@@ -97,7 +97,8 @@ class LongPoll {
         }
       }
     } catch (error) {
-      this.#releaseTasks();
+      // The failed commit may have been stored nevertheless.
+      if (this.#state.name === 'committing') void releaseGrants(this.#engine, this.#state.tasks);
       this.#enter({ name: 'answered', tasks: [] });
       throw error;
     }
@@ -186,16 +187,6 @@ class LongPoll {
     const { env, scheduler } = this.#engine;
     if (this.#signal?.aborted || scheduler.waiters.isStopped) return 0;
     return Math.ceil(limitMs - (env.monotonic() - this.#startedAt));
-  }
-
-  /**
-   * Releases the call's tasks after a failed commit. The commit may have been stored nevertheless, and the tasks would
-   * then stay leased although no worker has them.
-   */
-  #releaseTasks(): void {
-    const tasks = this.#state.name === 'committing' ? this.#state.tasks : [];
-    if (tasks.length > 0)
-      settle(this.#engine, { release: tasks.map(({ task }) => ({ leaseId: task.leaseId })) }).catch(() => {});
   }
 }
 

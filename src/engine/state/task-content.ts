@@ -4,11 +4,9 @@
  * includes it.
  */
 
-import type { Environment } from '../../api/environment.ts';
 import type { LeasedTask, TaskPayload } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
 import { parsingBytes } from '../../core/json.ts';
-import { parseLeaseToken } from '../../core/lease-token.ts';
 import { type Store, StoreDamagedError } from '../../storage/store.ts';
 import {
   type Content,
@@ -19,9 +17,7 @@ import {
   type KeyOf,
   type Task,
 } from '../../storage/tables.ts';
-import type { LeaseIndex } from '../scheduling/lease-index.ts';
 import type { SizedContentKey } from './cache-miss.ts';
-import { type Decoder, withDecoding } from './read-budget.ts';
 import type { State } from './state.ts';
 import { isSettled } from './task-row.ts';
 
@@ -30,7 +26,7 @@ interface Storage {
   readonly store: Pick<Store, 'largeBytes'>;
 }
 
-const sized = (key: KeyOf<'content'>, reference: Content | null): SizedContentKey => ({
+export const sized = (key: KeyOf<'content'>, reference: Content | null): SizedContentKey => ({
   ...key,
   bytes: contentBytes(reference),
 });
@@ -75,10 +71,10 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
   // The store has deleted the content, although the settled task is still cached. This can happen after the topic's
   // retention was shortened.
   if (isSettled(task)) throw new QueueError('task-not-found');
-  throw missing(name, task.topic);
+  throw missingContent(name, task.topic);
 }
 
-const missing = (name: string, topic: string): Error =>
+export const missingContent = (name: string, topic: string): Error =>
   new StoreDamagedError(`the ${name} of a task in ${topic} is missing`);
 
 /** Parses JSON text, and returns bytes unchanged. */
@@ -110,45 +106,4 @@ export const decodedBytes = (
 export interface Grant {
   readonly row: Task;
   readonly task: Omit<LeasedTask, 'payload' | 'metadata' | 'progress'>;
-}
-
-interface Reader extends Decoder {
-  readonly state: State;
-  readonly leases: Pick<LeaseIndex, 'has'>;
-  readonly store: Pick<Store, 'read'>;
-  readonly env: Decoder['env'] & Pick<Environment, 'yieldToEventLoop'>;
-}
-
-const withParsed = ({ row, task }: Grant, payload = row.payload): LeasedTask =>
-  Object.assign(task, { payload: decode(payload), metadata: metadataOf(row), progress: decode(row.progress) });
-
-/** Adds the content to leased tasks. If a payload is gone and the task's lease has ended meanwhile, the task is left out. */
-export function decodeGrants(engine: Reader, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {
-  const topic = grants[0]?.row.topic ?? '';
-  const bytes = grants.reduce((sum, { row }) => sum + decodedBytes(row), 0);
-  if (grants.some(({ row }) => isContentRef(row.payload)))
-    return withDecoding(engine, topic, bytes, () => withLargePayloads(engine, grants));
-  const parseAll = () => grants.map((grant) => withParsed(grant));
-  return withDecoding(engine, topic, bytes, parseAll, engine.loader.budget.leasing);
-}
-
-function isHeld({ state, leases }: Reader, { task }: Grant): boolean {
-  const { leaseId, place } = parseLeaseToken(task.leaseId)!;
-  return leases.has(state.topics.get(place.topic)?.find(place.tier), place.id, leaseId);
-}
-
-/** Reads one payload at a time, so that other calls run in between. */
-async function withLargePayloads(engine: Reader, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {
-  const { store, env, steps } = engine;
-  const tasks: LeasedTask[] = [];
-  for (const grant of grants) {
-    const { topic, uid, payload } = grant.row;
-    if (isContentRef(payload)) {
-      if (env.yieldToEventLoop?.()) await steps.turn();
-      const [content] = await store.read('content', [sized({ topic, uid, name: 'payload' }, payload)]);
-      if (content != null) tasks.push(withParsed(grant, content.value));
-      else if (isHeld(engine, grant)) throw missing('payload', topic);
-    } else tasks.push(withParsed(grant));
-  }
-  return tasks;
 }
