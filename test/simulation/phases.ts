@@ -5,6 +5,9 @@ import { Administrator } from './actors/administrator.ts';
 import { Backlog } from './actors/backlog.ts';
 import { Client, type World } from './actors/client.ts';
 import { Comparer } from './actors/comparer.ts';
+import { FaultComparer } from './actors/fault-comparer.ts';
+import { Hoarder } from './actors/hoarder.ts';
+import { IdleWorker } from './actors/idle-worker.ts';
 import { Inspector } from './actors/inspector.ts';
 import { Operator } from './actors/operator.ts';
 import { Producer } from './actors/producer.ts';
@@ -73,7 +76,13 @@ export class Phases {
     this.setup = servers.calls.map(({ n }) => n);
 
     this.#faults.rates = scenario.rates;
-    const actors = this.#actors(keeper, administrator);
+    const faultComparer = new FaultComparer('fault comparer', this.#random.fork(), this.#world);
+    const idleWorkers = servers.running.map(() => new IdleWorker('idle worker', this.#random.fork(), this.#world));
+    const actors = this.#actors([
+      keeper?.run(),
+      administrator.run(),
+      scenario.comparesInFaults && faultComparer.run(this.#deployment),
+    ]);
     const stopFaults = this.#injectProcessFaults();
     await actors.produced;
     // With a squatter, wait longer, so that other leases expire behind its task.
@@ -101,6 +110,7 @@ export class Phases {
       await loop.sleep(MAX_LATENCY_MS / 5);
       if (!servers.idle) idleSince = loop.now;
     }
+    this.violations.push(...(await Promise.all(idleWorkers.map((worker) => worker.checkWakeUp(WOKEN_MS)))).flat());
     await inspector.prepareDrain();
     if (keeper !== null && !(await loop.within(CALL_TIMEOUT_MS, keeper.delete()))) {
       this.violations.push('liveness: the schedule missed a firing, or could not be deleted');
@@ -116,6 +126,7 @@ export class Phases {
     }
     await inspector.readFinalState();
     this.clockErrorMs = this.#deployment.clockErrorMs;
+    if (scenario.comparesInFaults) await faultComparer.cleanUp();
     await this.#checkWakeUps();
     await Promise.all([administrator.checkPrefix(), administrator.checkKey()]);
     const tenant = new Tenant('tenant', this.#random.fork(), this.#world);
@@ -126,7 +137,7 @@ export class Phases {
     const backlog = new Backlog('backlog', tenant.random.fork(), this.#world);
     // The timer reader walks each period of an absence. Short periods would take too many steps.
     if (scenario.knobs.timerPeriodMs === undefined && backlog.random.chance(0.25)) await backlog.run(this.#deployment);
-    this.violations.push(...tenant.violations, ...comparer.violations);
+    this.violations.push(...tenant.violations, ...comparer.violations, ...faultComparer.violations);
     this.violations.push(...administrator.violations, ...(await this.#deployment.check()));
     this.violations.push(...(await this.#deployment.checkEnd(servers, this.#random)));
   }
@@ -144,10 +155,8 @@ export class Phases {
     return () => cancel();
   }
 
-  #actors(
-    keeper: ScheduleKeeper | null,
-    administrator: Administrator,
-  ): { readonly produced: Promise<unknown>; readonly finished: Promise<unknown> } {
+  /** Starts the load. @param others the runs of further actors, which `finished` includes */
+  #actors(others: readonly unknown[]): { readonly produced: Promise<unknown>; readonly finished: Promise<unknown> } {
     const { scenario } = this.#world;
     const many = <T>(count: number, make: (index: number) => T): T[] =>
       Array.from({ length: count }, (_, index) => make(index));
@@ -164,10 +173,11 @@ export class Phases {
     const operators = many(scenario.operators, (index) =>
       new Operator(`operator ${index}`, this.#random.fork(), this.#world).run(),
     );
-    const squatters = scenario.squatter ? [new Squatter('squatter', this.#random.fork(), this.#world).run()] : [];
+    const squatter = scenario.squatter && new Squatter('squatter', this.#random.fork(), this.#world).run();
+    const hoarder = scenario.hoarder && new Hoarder('hoarder', this.#random.fork(), this.#world).run();
     return {
       produced,
-      finished: Promise.all([produced, ...workers, ...operators, ...squatters, keeper?.run(), administrator.run()]),
+      finished: Promise.all([produced, ...workers, ...operators, squatter, hoarder, ...others]),
     };
   }
 

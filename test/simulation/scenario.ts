@@ -67,6 +67,10 @@ export interface Scenario {
   readonly operators: number;
   /** Adds a worker that keeps extending the lease of one task. */
   readonly squatter: boolean;
+  /** Adds a worker with a hostile API key. */
+  readonly hoarder: boolean;
+  /** Adds an actor that compares its own topics with the reference queue during the faults. */
+  readonly comparesInFaults: boolean;
   /** The interval between lease extensions by the squatter, a worker that holds a task for a long time. */
   readonly squatEveryMs: number;
   /** The total number of tasks that the producers enqueue. */
@@ -252,6 +256,9 @@ export function drawScenario(
     batchFactor: random.pick(BATCH_FACTORS),
     priorities: random.pick(PRIORITIES),
     topicBytes: random.pick([0, 0, 3_000, 6_000, ALL_TOPICS_FIT, ALL_TOPICS_FIT]),
+    hoarder: random.chance(0.25),
+    // The reference queue needs clocks that do not jump.
+    comparesInFaults: random.chance(0.4) && profile !== 'calm' && !hours && !has('clocks'),
   };
 }
 

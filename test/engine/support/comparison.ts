@@ -7,28 +7,32 @@ import type { Random } from '../../simulation/random.ts';
 import { allPages } from '../../support/pages.ts';
 import { Reference, SETTINGS, type Task } from './reference.ts';
 
-const PREFIX = 'compared/';
-export const COMPARED_TOPIC = `${PREFIX}topic`;
+/** All compared topics begin with this. */
+export const COMPARED_PREFIX = 'reference/';
 
 /** The weights of the calls that change the queue. */
 export const CHANGES = { enqueue: 20, lease: 20, settle: 20, cancel: 4, reschedule: 7, redrive: 6, purge: 1 };
 
 export interface Compared {
   ask<T>(invoke: (queue: Queue) => Promise<T>): Promise<T>;
+  /** The parent of the compared topic. Default: `COMPARED_PREFIX`. */
+  readonly prefix?: string;
+  /** Whether a lease may return nothing beside a ready task, as it does while the owner is unreachable. */
+  readonly mayMissTasks?: boolean;
   readonly startsAt: number;
   /** Each delay and time to live is a multiple of this, and times are compared in this unit. */
   readonly unitMs: number;
   readonly order: { readonly ordered: boolean; readonly stopAtDead: boolean };
 }
 
-const outcomeOf = (call: Promise<unknown>): Promise<string> =>
-  call.then(
-    () => 'ok',
-    (error: QueueError) => error.code ?? Promise.reject(error),
-  );
+const codeOf = (error: QueueError) => error.code ?? Promise.reject(error);
+const outcomeOf = (call: Promise<unknown>): Promise<string> => call.then(() => 'ok', codeOf);
 
 export class Comparison {
   readonly reference: Reference;
+  readonly topic: string;
+  /** The topic and its prefix. Calls that accept both pick one at random. */
+  readonly #names: readonly string[];
   readonly #random: Random;
   readonly #target: Compared;
   readonly #leaseIds = new Map<Task, string>();
@@ -37,11 +41,17 @@ export class Comparison {
   constructor(random: Random, target: Compared) {
     this.#random = random;
     this.#target = target;
+    const { prefix = COMPARED_PREFIX } = target;
+    this.topic = `${prefix}topic`;
+    this.#names = [this.topic, `${prefix}*`];
     this.reference = new Reference(target.startsAt, target.order);
   }
 
   async configure(): Promise<void> {
-    await this.#target.ask((queue) => queue.configure(COMPARED_TOPIC, { ...SETTINGS, ...this.#target.order }));
+    const name = this.#random.pick(this.#names);
+    await this.#target.ask((queue) => queue.configure(name, { ...SETTINGS, ...this.#target.order }));
+    // Creates the topic, so that reads find it.
+    await this.#target.ask((queue) => queue.configure(this.topic, { weight: 2 }));
   }
 
   async enqueue(): Promise<void> {
@@ -57,7 +67,7 @@ export class Comparison {
         ...this.#maybe(0.3, 'maxAttempts', [1, 2]),
       }),
     );
-    const results = await this.#target.ask((queue) => queue.enqueue(COMPARED_TOPIC, inputs));
+    const results = await this.#target.ask((queue) => queue.enqueue(this.topic, inputs));
     for (const [index, result] of results.entries()) {
       const [outcome, task] = this.reference.enqueue(inputs[index]!);
       if (result.id === null) equal(result.code, outcome);
@@ -72,7 +82,8 @@ export class Comparison {
 
   async lease(): Promise<void> {
     const leasable = this.reference.leasable();
-    const [leased] = await this.#target.ask((queue) => queue.lease({ topics: [COMPARED_TOPIC] }));
+    const [leased] = await this.#target.ask((queue) => queue.lease({ topics: [this.topic] }));
+    if (leased === undefined && this.#target.mayMissTasks) return;
     if (leased === undefined) return equal([], leasable.map(this.#shown));
     const task = leasable.find(({ id }) => id === leased.id);
     ok(task, `${leased.id} was leased instead of one of [${leasable.map(({ id }) => id)}]`);
@@ -102,7 +113,7 @@ export class Comparison {
 
   async cancel(): Promise<void> {
     for (const task of this.#some()) {
-      const outcome = await outcomeOf(this.#target.ask((queue) => queue.cancel(COMPARED_TOPIC, task.id)));
+      const outcome = await outcomeOf(this.#target.ask((queue) => queue.cancel(this.topic, task.id)));
       equal(outcome, this.reference.cancel(task));
     }
   }
@@ -114,7 +125,7 @@ export class Comparison {
       { delayMs: this.#inUnits(40_000), priority: 1 },
     ]);
     for (const task of this.#some()) {
-      const outcome = await outcomeOf(this.#target.ask((queue) => queue.reschedule(COMPARED_TOPIC, task.id, change)));
+      const outcome = await outcomeOf(this.#target.ask((queue) => queue.reschedule(this.topic, task.id, change)));
       equal(outcome, this.reference.reschedule(task, change));
     }
   }
@@ -123,14 +134,14 @@ export class Comparison {
     const byId = this.#random.chance(0.5);
     const letters = byId ? this.#some() : this.reference.in('dead').sort((a, b) => a.position - b.position);
     const request = byId ? { ids: letters.map(({ id }) => id) } : {};
-    const result = await this.#target.ask((queue) => queue.redrive(COMPARED_TOPIC, request));
+    const result = await this.#target.ask((queue) => queue.redrive(this.topic, request));
     const refused = letters.map((task) => this.reference.redrive(task)).filter((outcome) => outcome !== 'ok');
     equal(result.refused.map(({ code }) => code).sort(), refused.sort());
     equal(result.redriven, letters.length - refused.length);
   }
 
   async purge(): Promise<void> {
-    const [forget, name] = [this.#random.chance(0.5), this.#random.pick([COMPARED_TOPIC, `${PREFIX}*`])];
+    const [forget, name] = [this.#random.chance(0.5), this.#random.pick(this.#names)];
     await this.#target.ask((queue) => queue.purge(name, { forget }));
     this.reference.purge(forget);
   }
@@ -139,15 +150,12 @@ export class Comparison {
   async compareTasks(): Promise<void> {
     const [random, reference, shown, { ask }] = [this.#random, this.reference, this.#shown, this.#target];
     for (const task of reference.tasks) {
-      const found = await ask((queue) => queue.task(COMPARED_TOPIC, task.id)).then(
-        shown,
-        ({ code }: QueueError) => code,
-      );
+      const found = await ask((queue) => queue.task(this.topic, task.id)).then(shown, codeOf);
       equal(found, reference.isKept(task) ? shown(task) : 'task-not-found');
     }
     const filter = { ...this.#maybe(0.6, 'state', TASK_STATES), ...this.#maybe(0.3, 'contains', ['no. 1']) };
     const request = { ...filter, order: random.pick(LIST_ORDERS), limit: random.pick([2, 100]) };
-    const pages = await allPages((from) => ask((queue) => queue.tasks(COMPARED_TOPIC, { ...request, ...from })));
+    const pages = await allPages((from) => ask((queue) => queue.tasks(this.topic, { ...request, ...from })));
     const listed = pages.flatMap((page) => page.tasks);
     const isAsked = ({ state, payload }: Task): boolean =>
       state === (filter.state ?? state) && String(payload).includes(filter.contains ?? '');
@@ -157,7 +165,7 @@ export class Comparison {
 
   async compareCounts(): Promise<void> {
     const states = ['ready', 'delayed', 'leased', 'dead'] as const;
-    const { counts } = await this.#target.ask((queue) => queue.topic(COMPARED_TOPIC));
+    const { counts } = await this.#target.ask((queue) => queue.topic(this.topic));
     equal(
       states.map((state) => `${counts[state]} ${state}`),
       states.map((state) => `${this.reference.in(state).length} ${state}`),

@@ -2,7 +2,7 @@
 import type { LeaseRequest, SettingsPatch, SettleRequest, TaskInfo, TaskState } from '../../../src/api/queue.ts';
 import type { Answer, CallKind, Calls } from '../history.ts';
 import type { Random } from '../random.ts';
-import type { Scenario } from '../scenario.ts';
+import { type Scenario, topicsOf } from '../scenario.ts';
 import type { EventLoop } from '../world/event-loop.ts';
 import type { ServerQueue, Servers } from '../world/servers.ts';
 
@@ -65,8 +65,17 @@ export class Client<W extends ActorWorld = ActorWorld> {
   }
 
   lease(request: Omit<LeaseRequest, 'signal'>) {
+    const { scenario } = this.world;
+    // A call for all topics would take the tasks of the comparison. So it names the prefixes of all other topics.
+    const others = scenario.comparesInFaults && {
+      topics: [...new Set(topicsOf(scenario).map(([first]) => `${first}*`))],
+    };
     return this.call('lease', request, (queue, signal) =>
-      ((request.key && queue.onBehalfOf?.(request.key)) ?? queue).lease({ ...request, ...abortedBy(signal) }),
+      ((request.key && queue.onBehalfOf?.(request.key)) ?? queue).lease({
+        ...others,
+        ...request,
+        ...abortedBy(signal),
+      }),
     );
   }
 

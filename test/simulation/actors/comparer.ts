@@ -1,10 +1,10 @@
 import { AssertionError } from 'node:assert';
-import { CHANGES, COMPARED_TOPIC, Comparison } from '../../engine/support/comparison.ts';
+import { CHANGES, Comparison } from '../../engine/support/comparison.ts';
 import { Client, type World } from './client.ts';
 
 const CALLS = 60;
 /** Each duration in the comparison is a multiple of this, including the settings of its topic. */
-const UNIT_MS = 20_000;
+export const UNIT_MS = 20_000;
 /** The time that servers get to act on a deadline. */
 const LATE_MS = 1_000;
 /** Keeps the deadlines of two calls apart. */
@@ -47,11 +47,9 @@ export class Comparer extends Client<World> {
       }
       await comparison.compareTasks();
     } catch (error) {
-      if (!(error instanceof AssertionError)) throw error;
-      const difference = `${JSON.stringify(error.actual)} instead of ${JSON.stringify(error.expected)}`;
-      this.violations.push(`reference: ${error.generatedMessage ? difference.replace(/字+/g, '…') : error.message}`);
+      this.violations.push(describeDifference(error));
     }
-    await servers.direct((queue) => queue.purge(COMPARED_TOPIC));
+    await servers.direct((queue) => queue.purge(comparison.topic));
   }
 
   async #wait(mayKill: boolean): Promise<void> {
@@ -60,4 +58,11 @@ export class Comparer extends Client<World> {
     await Promise.all([isCrash && servers.crash(this.random), this.sleep(UNIT_MS + LATE_MS)]);
     await servers.untilHealthy();
   }
+}
+
+/** Turns a failed comparison into a violation. @throws any other error */
+export function describeDifference(error: unknown): string {
+  if (!(error instanceof AssertionError)) throw error;
+  const difference = `${JSON.stringify(error.actual)} instead of ${JSON.stringify(error.expected)}`;
+  return `reference: ${error.generatedMessage ? difference.replace(/字+/g, '…') : error.message}`;
 }

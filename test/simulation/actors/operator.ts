@@ -43,7 +43,7 @@ export class Operator extends Client {
       }
       case 'drained': {
         const timeoutMs = random.pick([0, 200, 2000]);
-        await this.drained(topic, timeoutMs);
+        await this.drained(this.#topicOrPrefix(topic), timeoutMs);
         return;
       }
       case 'cancel':

@@ -311,6 +311,19 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     { seeds: 100 },
   ),
   onKeyspace(
+    'asleep-after-recovery',
+    'waiting workers do not ask a suspect peer again when it has recovered',
+    'hasRecovered || this.#liveOwners !== owners',
+    'this.#liveOwners !== owners',
+    { profile: 'links' },
+  ),
+  onKeyspace(
+    'prefix-drained-early',
+    'a prefix counts as drained if one server has no task of it',
+    '.every(Boolean)) return false;',
+    '.some(Boolean)) return false; else return true;',
+  ),
+  onKeyspace(
     'selections-kept',
     'a server keeps the watches of ended lease calls',
     'this.#all.delete(selection.key);',

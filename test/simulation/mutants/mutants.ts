@@ -291,6 +291,13 @@ export const MUTANTS: readonly Mutant[] = [
     "if (field !== 'limits') this.record(Reflect.set, target, field, before);",
     { test: 'test/engine/rollback.test.ts' },
   ),
+  one(
+    'refusal-after-change',
+    'a call that fails after its first commit says that nothing was written',
+    "=> new QueueError('outcome-unknown', undefined, [], cause);",
+    '=> cause;',
+    { test: 'test/engine/step-bytes.test.ts' },
+  ),
   // ── former defects ────────────────────────────────────────────────────────────────────────────────────────────
   one(
     'lapse-in-any-order',

@@ -1,6 +1,9 @@
-/** Checks the rows of each commit against Q1 to Q4. It finds bugs that no answer to a client reveals. */
+/** Checks the rows of each commit against Q1 to Q4, and Q10. It finds bugs that no answer to a client reveals. */
+
+import { keyOfLease } from '../../../src/core/lease-token.ts';
 import type { Change } from '../../../src/storage/store.ts';
 import type { CheckpointRow, DelayedRow, PrefixRow, TaskRow } from '../../../src/storage/tables.ts';
+import { HOARDED_LEASES, HOARDER_KEY } from '../actors/hoarder.ts';
 import { OrderChecker } from './order-checker.ts';
 import { isLive, nameOf } from './rows.ts';
 
@@ -12,6 +15,8 @@ export class CommitChecker {
   readonly #clockErrorMs: () => number;
   /** The number of ready or leased rows of each task, by uid. Q2 allows at most one. */
   readonly #live = new Map<string, number>();
+  /** The number of leases that the hostile key holds in each topic. A failover can add up those of several topics. */
+  readonly #hoarded = new Map<string, number>();
   readonly #done = new Set<string>();
   /** The latest `retentionMs` of each prefix that has one. */
   readonly #retentions = new Map<string, number>();
@@ -35,6 +40,8 @@ export class CommitChecker {
       if (live > 1) this.report(`Q2: ${uid} has ${live} live rows`);
       if (live === 0) this.#live.delete(uid);
     }
+    for (const [topic, leases] of this.#hoarded)
+      if (leases > HOARDED_LEASES) this.report(`Q10: a hostile key holds ${leases} leases in ${topic}`);
     for (const row of trimmed) {
       if (isLive(row)) this.report(`Q1: ${nameOf(row)} was deleted while ${row.status}`);
       // The task was settled by a clock that was far ahead. Its retention counts from the clock's correction, so
@@ -100,9 +107,14 @@ export class CommitChecker {
   }
 
   #count(before: TaskRow | DelayedRow | null, after: TaskRow | DelayedRow | null, touched: Set<string>): void {
-    const { uid } = (after ?? before)!;
+    const { uid, topic } = (after ?? before)!;
     const more = Number(after !== null && isLive(after)) - Number(before !== null && isLive(before));
     touched.add(uid);
     this.#live.set(uid, (this.#live.get(uid) ?? 0) + more);
+    const hoarded = Number(isHoarded(after)) - Number(isHoarded(before));
+    if (hoarded !== 0) this.#hoarded.set(topic, (this.#hoarded.get(topic) ?? 0) + hoarded);
   }
 }
+
+const isHoarded = (row: TaskRow | DelayedRow | null): boolean =>
+  row?.status === 'leased' && keyOfLease(row.leaseId!) === HOARDER_KEY.id;

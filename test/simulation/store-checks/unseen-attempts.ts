@@ -4,7 +4,7 @@
  */
 import type { Change } from '../../../src/storage/store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
-import { COMPARED_TOPIC } from '../../engine/support/comparison.ts';
+import { COMPARED_PREFIX } from '../../engine/support/comparison.ts';
 import { BACKLOG_TOPIC } from '../actors/backlog.ts';
 import type { AnyCall, Call, UnseenLease } from '../history.ts';
 import { EPOCH, type ServerProcess } from '../world/server-process.ts';
@@ -21,7 +21,7 @@ interface Lease {
 const AFTERMATH_MS = 2_000;
 const ULID_LENGTH = 26;
 /** The history lacks the calls for these topics. Their actors let leases run out on purpose, and check the result. */
-const UNRECORDED_TOPICS = [COMPARED_TOPIC, BACKLOG_TOPIC];
+const isUnrecorded = (topic: string): boolean => topic === BACKLOG_TOPIC || topic.startsWith(COMPARED_PREFIX);
 
 export class UnseenAttempts {
   readonly #open = new Map<string, Lease>();
@@ -32,7 +32,7 @@ export class UnseenAttempts {
   committed(owner: ServerProcess, changes: readonly Change[], now: number): void {
     this.#servers.set(owner.id, owner);
     for (const { table, after: row } of changes) {
-      if (table !== 'task' || row === null || UNRECORDED_TOPICS.includes(row.topic)) continue;
+      if (table !== 'task' || row === null || isUnrecorded(row.topic)) continue;
       const lease = this.#open.get(nameOf(row));
       if (row.status === 'leased' && row.leaseId === lease?.row.leaseId) continue;
       this.#open.delete(nameOf(row));

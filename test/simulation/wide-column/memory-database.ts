@@ -260,8 +260,9 @@ export class MemoryDatabase {
   #cellsOf(table: WideTable, partition: Partition, row: StoredRow, columns: readonly string[]): Cells {
     const [cells, now] = [{} as Record<string, Value>, this.#now()];
     for (const column of columns) {
-      cells[column] =
-        partition.key[column] ?? row.key[table.clustering.indexOf(column)] ?? this.#valueOf(row, column, now);
+      const position = table.clustering.indexOf(column);
+      if (position >= 0) cells[column] = row.key[position]!;
+      else cells[column] = table.partition.includes(column) ? partition.key[column]! : this.#valueOf(row, column, now);
     }
     return cells;
   }

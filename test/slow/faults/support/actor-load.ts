@@ -141,6 +141,6 @@ function drawLoad(random: Random): Scenario {
   return {
     ...draw(),
     ...{ topics, producers: 4, workers: 8, operators: 2, tasks: Number.POSITIVE_INFINITY, limits: true },
-    ...{ timeScale: 25, batchFactor: 1, saturated: false, disconnects: 0, schedule: null },
+    ...{ timeScale: 25, batchFactor: 1, saturated: false, disconnects: 0, schedule: null, comparesInFaults: false },
   };
 }

@@ -1,0 +1,81 @@
+import type { Queue } from '../../../src/api/queue.ts';
+import { CHANGES, COMPARED_PREFIX, Comparison } from '../../engine/support/comparison.ts';
+import type { Deployment } from '../world/deployment.ts';
+import { Client, type World } from './client.ts';
+import { describeDifference, UNIT_MS } from './comparer.ts';
+
+const MAX_CALLS = 120;
+/** The error codes which promise that the call has changed nothing. */
+const REFUSALS = ['store-unavailable', 'not-owner', 'shutting-down', 'busy'];
+/** The calls between servers whose loss changes no task. */
+const HARMLESS_RPCS = ['ping', 'ready', 'refresh', 'greet', 'status', 'topic', 'task', 'tasks'];
+
+/** The reference cannot tell the state of the topic any more. */
+class UnknownState extends Error {}
+
+/**
+ * An actor that compares the servers with the reference queue during the faults, beside all other actors.
+ *
+ * It repeats a refused call, and the reference applies it once. So a refusal that has changed a task shows as a
+ * difference. After a call with an unknown outcome, the actor begins again with a new topic. It also does so before the
+ * first deadline of a task, because faults delay timers. `comparer.ts` covers the deadlines.
+ */
+export class FaultComparer extends Client<World> {
+  readonly violations: string[] = [];
+  #calls = 0;
+  #isLeasing = false;
+
+  async run(deployment: Deployment): Promise<void> {
+    while (!this.#isOver) {
+      await this.#compare(deployment).catch((error: unknown) => {
+        if (!(error instanceof UnknownState)) this.violations.push(describeDifference(error));
+      });
+    }
+  }
+
+  /** Cancels the tasks that the comparisons have left. */
+  async cleanUp(): Promise<void> {
+    await this.world.servers.direct((queue) => queue.purge(`${COMPARED_PREFIX}*`));
+  }
+
+  get #isOver(): boolean {
+    return this.world.quiet || this.#calls >= MAX_CALLS;
+  }
+
+  async #compare(deployment: Deployment): Promise<void> {
+    const { random, world } = this;
+    const ordered = random.chance(0.4);
+    // The servers' clocks count whole milliseconds.
+    const startsAt = world.servers.clock - 1;
+    const comparison = new Comparison(random, {
+      ask: (invoke) => this.#ask(invoke, deployment, startsAt + UNIT_MS),
+      ...{ startsAt, unitMs: UNIT_MS, prefix: `${COMPARED_PREFIX}${world.nextToken()}/`, mayMissTasks: true },
+      order: { ordered, stopAtDead: ordered && random.chance(0.5) },
+    });
+    await comparison.configure();
+    for (; !this.#isOver; this.#calls++) {
+      await this.sleep(5 + random.exponential(15 * world.scenario.timeScale));
+      comparison.reference.goTo(world.servers.clock);
+      const call = random.weighted({ ...CHANGES, compareCounts: 15, compareTasks: 4 });
+      this.#isLeasing = call === 'lease';
+      await comparison[call]().finally(() => (this.#isLeasing = false));
+    }
+    await comparison.compareTasks();
+  }
+
+  /** Makes a call until it is not refused. @throws UnknownState, also if the answer comes after `deadline` */
+  async #ask<T>(invoke: (queue: Queue) => Promise<T>, deployment: Deployment, deadline: number): Promise<T> {
+    for (; ; await this.sleep(200)) {
+      const known = deployment.unansweredRpcs?.().length;
+      const answer = await this.call('other', { what: String(invoke) }, invoke);
+      // A server repeats a forwarded call that got no answer, and the second answer may differ from the first.
+      const unanswered = deployment.unansweredRpcs?.().slice(known) ?? [];
+      const mayBeRepeated = unanswered.some(({ method }) => !HARMLESS_RPCS.includes(method));
+      if (answer.kind === 'lost' || mayBeRepeated || this.world.servers.clock >= deadline) throw new UnknownState();
+      if (answer.kind === 'ok') return answer.value as T;
+      // A refused lease call may have leased a task, which the server releases in the background.
+      if (answer.code === 'outcome-unknown' || this.#isLeasing) throw new UnknownState();
+      if (!REFUSALS.includes(answer.code)) throw Object.assign(new Error(answer.code), { code: answer.code });
+    }
+  }
+}

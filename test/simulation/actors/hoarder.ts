@@ -1,0 +1,42 @@
+import { formatLeaseToken } from '../../../src/core/lease-token.ts';
+import { Client } from './client.ts';
+
+/** The most leases that the hoarder's key may hold on one server. `commit-checker.ts` checks it. */
+export const HOARDED_LEASES = 4;
+export const HOARDER_KEY = { id: 'e'.repeat(12), share: HOARDED_LEASES / 1_024, limit: 1_024 };
+
+/**
+ * An actor with a hostile API key (Q10). Beside the other workers, and during the faults, it leases all that it can get,
+ * settles nothing, and makes calls that are cheap to send and costly to answer.
+ */
+export class Hoarder extends Client {
+  async run(): Promise<void> {
+    while (!this.world.quiet) {
+      const burst = Array.from({ length: this.random.int(1, 4) }, () => this.#hoard());
+      await Promise.all([...burst, this.#settleForgedLeases()]);
+      await this.pause(200);
+    }
+  }
+
+  /** Each call names a new topic and a new prefix, so that it shares no feed and no watch with another call. */
+  #hoard(): Promise<unknown> {
+    const { random, world } = this;
+    return this.lease({
+      topics: [`${random.pick(world.scenario.topics).name[0]}*`, this.#newTopic(), `${this.#newTopic()}/*`],
+      ...{ max: 100, maxPerTopic: 100, leaseMs: 2_000, waitMs: random.pick([0, 1_000]) },
+      ...{ key: HOARDER_KEY, worker: this.name },
+    });
+  }
+
+  #settleForgedLeases(): Promise<unknown> {
+    const { random, world } = this;
+    const ack = [random.pick(world.scenario.topics).name, this.#newTopic()].map((topic) => ({
+      leaseId: formatLeaseToken(random.token(), { topic, tier: 5, id: random.int(0, 50) }),
+    }));
+    return this.settle({ ack });
+  }
+
+  #newTopic(): string {
+    return `hoarder/${this.world.nextToken()}`;
+  }
+}

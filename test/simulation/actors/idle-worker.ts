@@ -1,0 +1,37 @@
+import type { LeasedTask } from '../../../src/api/queue.ts';
+import { WAIT_MS } from '../../../src/core/bounds.ts';
+import { RETENTION_MS } from '../world/deployment.ts';
+import { Client, type World } from './client.ts';
+
+/**
+ * A worker that waits on an empty topic throughout the faults. When they have ended, it must get the topic's first task.
+ * So a fault must not leave a long poll waiting at a former owner, or on a dead connection.
+ */
+export class IdleWorker extends Client<World> {
+  readonly #prefix = `idle/${this.world.nextToken()}/`;
+  readonly #topic = `${this.#prefix}topic`;
+  readonly #leased = this.#poll(this.random.pick([this.#topic, `${this.#prefix}*`]));
+
+  /** Enqueues the task. @returns a violation, unless the worker gets it within `ms` */
+  async checkWakeUp(ms: number): Promise<readonly string[]> {
+    const { servers, loop } = this.world;
+    await servers.direct((queue) => queue.configure(this.#topic, { retentionMs: RETENTION_MS }));
+    await servers.direct((queue) => queue.enqueue(this.#topic, { payload: 'wake up' }));
+    const isWoken = await loop.within(ms, this.#leased);
+    const { leaseId } = await this.#leased;
+    await servers.direct((queue) => queue.settle({ ack: [{ leaseId }] }));
+    return isWoken
+      ? []
+      : [`liveness: a worker that has waited through the faults sleeps beside a task of ${this.#topic}`];
+  }
+
+  async #poll(selected: string): Promise<LeasedTask> {
+    for (; ; await this.sleep(200)) {
+      const server = this.world.servers.pick(this.random);
+      const tasks = await server?.process
+        .ask(() => server.queue.lease({ topics: [selected], waitMs: WAIT_MS }))
+        .catch(() => null);
+      if (tasks?.[0] !== undefined) return tasks[0];
+    }
+  }
+}
