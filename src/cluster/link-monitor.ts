@@ -16,6 +16,8 @@ import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError } from './
 const CUT_MS = 8_000;
 /** The minimum number of failed pings for a cut. A pause of this server alone can make one or two fail. */
 const CUT_PINGS = 3;
+/** A cut that lasts this long has no minority, because a minority would have withdrawn by then. */
+const STALEMATE_MS = 20_000;
 
 interface Link {
   readonly peer: Peer;
@@ -80,6 +82,16 @@ export class LinkMonitor {
     const names = [this.#self, ...this.#links.keys()].sort();
     const margin = names.length - 2 * this.cut.length;
     return margin < 0 || (margin === 0 && this.isCut(names[0]!));
+  }
+
+  /**
+   * Whether this server must give its shards away, so that the others can reach all owners. A partial cut can leave each
+   * server in a majority. The server with the higher name then yields.
+   */
+  get mustWithdraw(): boolean {
+    const yields = ({ peer, isCut, workedAt }: Link): boolean =>
+      isCut && peer.name < this.#self && this.#env.monotonic() - workedAt > STALEMATE_MS;
+    return this.isInMinority || [...this.#links.values()].some(yields);
   }
 
   async #ping(link: Link): Promise<void> {

@@ -82,7 +82,7 @@ export class Peers {
     const { address } = peer;
     if (address === null) throw new PeerUnreachableError('the server has no address', false);
     if (this.#isClosed) throw new PeerUnreachableError('this server has stopped', false);
-    const [pool, stamp] = [targetOf(method, args), this.fence.stamp];
+    const [pool, stamp] = [targetOf(method, args), this.fence.stamp(key?.id ?? '', method === 'ping')];
     const request = { peer: { ...peer, address }, method, pool, key, body: toWire([stamp, args]) };
     try {
       return await this.#exchange(request, timeoutMs, signal);

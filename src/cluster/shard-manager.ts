@@ -16,7 +16,7 @@ import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { PeriodicJob } from '../engine/services/periodic-job.ts';
 import type { Service } from '../engine/services/service.ts';
-import type { Server, View } from '../storage/cassandra/shard-table.ts';
+import type { Server, Shard, View } from '../storage/cassandra/shard-table.ts';
 import { FencedError } from '../storage/store.ts';
 import { FailureDetector } from './failure-detector.ts';
 import { LinkMonitor } from './link-monitor.ts';
@@ -61,7 +61,7 @@ export class ShardManager {
   readonly #mover: ShardMover;
   readonly #services: Readonly<Record<string, Service>>;
   readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'accept' | 'rebalance', TriggeredJob>>;
-  #view: View = { servers: [], shards: [] };
+  #view: View = { servers: [], unreadable: new Set(), shards: [] };
   /** The names of the owners in `#view`. Each lease call needs them. */
   #ownerNames: ReadonlySet<string | null> = new Set();
   #address: string | null = null;
@@ -167,9 +167,8 @@ export class ShardManager {
     this.#wasComplete ||= this.isComplete;
     const orphanedMs = this.#context.env.monotonic() - this.#allOwnedAt;
     if (this.#wasComplete && orphanedMs <= ORPHANED_MS) return null;
-    return this.#mover.isSealed
-      ? 'ebbmark copy has sealed the keyspace; see the log'
-      : 'some topics have no server yet';
+    if (this.#mover.isSealed) return 'ebbmark copy has sealed the keyspace; see the log';
+    return orphanedMs > ORPHANED_MS && this.#isFailoverStuck ? null : 'some topics have no server yet';
   }
 
   /** Polls soon. Resolves after that poll, also if it failed. */
@@ -203,9 +202,29 @@ export class ShardManager {
     return this.#view.shards.map(({ shard }) => this.ownerOf(shard)?.name).join();
   }
 
+  /**
+   * The shards that servers can serve. Those of an unreadable journal wait for its quorum, as the topics of any other
+   * partition do. They hold up neither the readiness of this server nor the moves of other shards.
+   */
+  get #availableShards(): readonly Shard[] {
+    const { shards, unreadable } = this.#view;
+    return shards.filter(({ owner }) => owner === null || !unreadable.has(owner));
+  }
+
   get #isAllOwned(): boolean {
-    const { shards } = this.#view;
+    const shards = this.#availableShards;
     return shards.length > 0 && shards.every(({ shard }) => this.ownerOf(shard) !== null) && !this.#awaitsShards;
+  }
+
+  /**
+   * Whether only a minority of the shards lacks an owner, and their former owners are fenced. A failover stops there if
+   * the tables refuse rows of those shards. All servers see that alike, so being unready would stop the other shards too.
+   */
+  get #isFailoverStuck(): boolean {
+    const { servers, shards } = this.#view;
+    const orphans = this.#availableShards.filter(({ shard }) => this.ownerOf(shard) === null);
+    const isFenced = ({ owner }: Shard) => servers.some(({ name, revision }) => name === owner && revision === null);
+    return !this.isLoading && !this.#awaitsShards && 2 * orphans.length < shards.length && orphans.every(isFenced);
   }
 
   /** Whether the shard table names this server for a shard that it does not serve. */
@@ -239,16 +258,21 @@ export class ShardManager {
     const { store, env, onOwnersChanged } = this.#context;
     const [owners, moves] = [this.#liveOwners, this.#mover.moves];
     const view = await store.shardTable.view();
-    const hasRecovered = await this.detector.observe(view.servers);
+    // An unreadable journal counts as one without a new heartbeat.
+    const silent = this.servers.filter(({ name }) => view.unreadable.has(name));
+    const hasRecovered = await this.detector.observe([...view.servers, ...silent]);
     if (this.#isStopped) return;
     this.#view = view;
+    const stuck = view.shards.length - this.#availableShards.length;
+    if (stuck > 0)
+      this.#warn({ shards: stuck }, 'failed to read the journal of a server; its topics wait for a quorum');
     this.#ownerNames = new Set(view.shards.map(({ owner }) => owner));
     this.links.watch(this.#announcedPeers);
     if (this.#isAllOwned && !this.isLoading) this.#allOwnedAt = env.monotonic();
     if (this.#awaitsShards) this.#jobs.accept.trigger();
     if (hasRecovered || this.#liveOwners !== owners) onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();
-    else if (this.#state === 'withdrawing' || this.links.isInMinority) this.#jobs.withdraw.trigger();
+    else if (this.#state === 'withdrawing' || this.links.mustWithdraw) this.#jobs.withdraw.trigger();
     // Skips rebalancing if a shard move ended during the read, because the view may predate that move.
     if (moves === this.#mover.moves) this.#jobs.rebalance.trigger();
   }
@@ -290,7 +314,13 @@ export class ShardManager {
   }
 
   async #rebalance(): Promise<void> {
-    if (!(await this.#mover.move(plan(this.name, this.#view.shards, this.servers)))) return;
+    const servers = this.servers.filter(({ name }) => !this.#view.unreadable.has(name));
+    let stalled: ReadonlySet<number> | undefined;
+    const mayGive = (shard: number): boolean => {
+      stalled ??= this.#context.store.stalledShards;
+      return !stalled.has(shard);
+    };
+    if (!(await this.#mover.move(plan(this.name, this.#availableShards, servers, mayGive)))) return;
     this.notifyPeers();
     void this.refresh();
   }

@@ -57,17 +57,15 @@ export class ShardMover {
 
   /** Takes and gives the shards that a plan lists. @returns false if the plan is empty, or must wait for a load */
   async move({ take, give }: Plan): Promise<boolean> {
-    const { store, prepare, leave, log } = this.#context;
+    const { store, leave, log } = this.#context;
     if (take.length + give.size === 0) return false;
     this.isMoving = true;
     try {
       if (take.length > 0) await this.#assertUnsealed();
-      for (const shards of take) {
-        const from = shards[0]!.owner;
-        if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');
-        const taken = await store.shardTable.take(shards, prepare);
-        if (taken.length > 0) await this.load(taken);
-      }
+      // One former owner's failure must not keep the shards of the others without an owner.
+      const errors: unknown[] = [];
+      for (const shards of take) await this.#take(shards).catch((error: unknown) => errors.push(error));
+      if (errors.length > 0) throw errors.at(-1);
       for (const [recipient, shards] of give) {
         // Gives nothing away during a load: `leave` discards all reads in flight, so the loading topics would never be served.
         if (this.isLoading) return false;
@@ -81,6 +79,14 @@ export class ShardMover {
       this.isMoving = false;
       this.moves++;
     }
+  }
+
+  async #take(shards: readonly Shard[]): Promise<void> {
+    const { store, prepare, log } = this.#context;
+    const from = shards[0]!.owner;
+    if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');
+    const taken = await store.shardTable.take(shards, prepare);
+    if (taken.length > 0) await this.load(taken);
   }
 
   /** A copy may have sealed the keyspace since this server started, for example while the server was cut off. */
@@ -116,14 +122,23 @@ export class ShardMover {
   /**
    * Gives released shards to a server. Retries until the shard table names the recipient, because no server serves them
    * until then.
+   * @throws if the tables refuse some of their rows. This server then keeps the shards
    */
   async #give(released: readonly Shard[], recipient: string): Promise<void> {
     const { store, env } = this.#context;
+    let isFlushed = false;
     for (let failures = 1; !this.#isStopped; failures++) {
       try {
-        return await store.give(released, recipient);
+        await store.flushShards(released);
+        isFlushed = true;
+        return await store.shardTable.give(released, recipient);
       } catch (error) {
         if (error instanceof FencedError) throw error;
+        const stalled = store.stalledShards;
+        if (!isFlushed && released.some(({ shard }) => stalled.has(shard))) {
+          store.shardTable.keep(released);
+          throw error;
+        }
         if (!this.#isStopped) this.#warn({ err: error }, 'failed to give topics to another server; will retry');
         await pause(env, retryMs(env, failures));
       }

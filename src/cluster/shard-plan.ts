@@ -15,8 +15,14 @@ export interface Plan {
  * Assigns ownerless shards round-robin. When all shards have an owner, a server with more than an even share gives
  * shards to the servers with the fewest.
  * @param alive the live servers, including this one
+ * @param mayGive whether this server can give a shard away now
  */
-export function plan(self: string, shards: readonly Shard[], alive: readonly Server[]): Plan {
+export function plan(
+  self: string,
+  shards: readonly Shard[],
+  alive: readonly Server[],
+  mayGive = (_shard: number) => true,
+): Plan {
   const names = new Set(alive.map(({ name }) => name));
   const owners = eligibleOwners(alive, shards);
   const free = shards.filter(({ owner }) => owner === null || !names.has(owner));
@@ -35,6 +41,7 @@ export function plan(self: string, shards: readonly Shard[], alive: readonly Ser
     // A server without an address is not in `counts`. It counts as overloaded, and so gives all its shards away.
     const own = counts.get(self) ?? Number.POSITIVE_INFINITY;
     if (own <= least + 1) break;
+    if (!mayGive(shard)) continue;
     if (counts.has(self)) counts.set(self, own - 1);
     counts.set(recipient, least + 1);
     give.set(recipient, [...(give.get(recipient) ?? []), shard]);

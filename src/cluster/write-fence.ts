@@ -2,37 +2,49 @@
  * The write fence refuses a forwarded write that arrives after its caller has given up on it. TCP can deliver a request
  * minutes late. By then a retry may have succeeded, so a late purge would delete tasks that were enqueued after the purge.
  *
- * Each call to a peer carries an epoch, which serves as a fencing token. The caller raises it whenever a write gets no
- * answer. A peer refuses writes of earlier epochs. It learns the new one from the retry, or from the next ping.
+ * Each call to a peer carries an epoch, which serves as a fencing token. When a write gets no answer, the caller begins a
+ * new epoch, and makes it the *floor* of the write's API key. A peer refuses that key's writes of earlier epochs. It learns
+ * the floor from the retry, or from the next ping. With one floor for all keys, a key that aborts its calls could starve
+ * the writes of the others (Q10).
  */
 import { LRUCache } from 'lru-cache';
 
-/** The maximum number of servers whose epochs are remembered. Those of dead servers are evicted. */
-const SERVERS = 1_000;
+/** The number of API keys whose floors a server sends. Peers have long heard of the older ones. */
+const SENT_FLOORS = 100;
+/** The number of floors that a server remembers of all its peers. Those of dead servers are evicted. */
+const RECEIVED_FLOORS = 10_000;
 
-/** The id of the calling process, and its epoch. */
-export type Stamp = readonly [caller: string, epoch: number];
+/** `key` is the id of the call's API key, and empty for a call without one. */
+export type Stamp = readonly [caller: string, key: string, epoch: number, floors: readonly Floor[]];
+type Floor = readonly [key: string, epoch: number];
 
 export class WriteFence {
-  /** The stamp of this server's calls. It is the same for all peers, because a peer that rejoins gets a new name. */
-  stamp: Stamp;
-  /** The highest epoch that each caller has sent. */
-  readonly #received = new LRUCache<string, number>({ max: SERVERS });
+  /** The same for all peers, because a peer that rejoins gets a new name. */
+  readonly #id: string;
+  #epoch = 0;
+  readonly #floors = new LRUCache<string, number>({ max: SENT_FLOORS });
+  readonly #received = new LRUCache<string, number>({ max: RECEIVED_FLOORS });
 
   /** @param id unique among all processes */
   constructor(id: string) {
-    this.stamp = [id, 0];
+    this.#id = id;
   }
 
-  /** Gives up on a write. Other writes of its epoch may be refused too, and the router then retries them. */
-  giveUp([id, epoch]: Stamp): void {
-    if (epoch === this.stamp[1]) this.stamp = [id, epoch + 1];
+  /** Stamps a call. A ping carries the floors of all keys, and any other call that of its own key. */
+  stamp(key: string, isPing: boolean): Stamp {
+    const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];
+    return [this.#id, key, this.#epoch, floors];
   }
 
-  /** Records the stamp of an incoming call. @returns false if its caller has moved on to a later epoch */
-  receive([caller, epoch]: Stamp): boolean {
-    const highest = this.#received.get(caller) ?? 0;
-    if (epoch > highest) this.#received.set(caller, epoch);
-    return epoch >= highest;
+  /** Gives up on a write. Other writes of its key may be refused too, and the router then retries them. */
+  giveUp([, key, epoch]: Stamp): void {
+    if (epoch >= (this.#floors.peek(key) ?? 0)) this.#floors.set(key, ++this.#epoch);
+  }
+
+  /** Records the floors of an incoming call. @returns false if the call lies below the floor of its key */
+  receive([caller, key, epoch, floors]: Stamp): boolean {
+    const floorOf = (key: string): number => this.#received.get(`${caller}/${key}`) ?? 0;
+    for (const [key, floor] of floors) if (floor > floorOf(key)) this.#received.set(`${caller}/${key}`, floor);
+    return epoch >= floorOf(key);
   }
 }

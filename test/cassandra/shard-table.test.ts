@@ -27,7 +27,9 @@ test('a poll reads one row of the shard table, and all rows only after a change'
   const [first, second] = [store.shardTable.name, other.shardTable.name];
   await poll();
   expect(await poll()).toEqual({ owners: [first, first], rows: 1 });
-  await store.give(store.shardTable.release([1]), second);
+  const released = store.shardTable.release([1]);
+  await store.flushShards(released);
+  await store.shardTable.give(released, second);
   expect((await poll()).owners).toEqual([first, second]);
   expect(await poll()).toEqual({ owners: [first, second], rows: 1 });
 });

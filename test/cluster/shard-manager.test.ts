@@ -95,7 +95,9 @@ test("a lease call that times out hides the peer only from its own key, until th
 test('waiting calls are told if an owner was presumed dead, and turns out to be alive', async () => {
   const { env, manager, peer, store, onOwnersChanged } = await start();
   const poll = () => Promise.all([manager.refresh(), env.advance(1_000)]);
-  await store.give(store.shardTable.release([0]), peer.shardTable.name);
+  const released = store.shardTable.release([0]);
+  await store.flushShards(released);
+  await store.shardTable.give(released, peer.shardTable.name);
   // No failover happens, as if it were the turn of a third server.
   store.assertUnsealed = () => new Promise(() => {});
   do await poll();
@@ -115,7 +117,9 @@ test('a server is not ready while the load of a shard takes long', async () => {
   };
   await pollFor(1);
   expect(manager.unreadyReason).toBeNull();
-  await store.give(store.shardTable.release([0]), peer.shardTable.name);
+  const released = store.shardTable.release([0]);
+  await store.flushShards(released);
+  await store.shardTable.give(released, peer.shardTable.name);
   await pollFor(25);
   expect([manager.isLoading, manager.unreadyReason]).toEqual([true, 'some topics have no server yet']);
   loaded.resolve();

@@ -15,7 +15,7 @@ import { ScheduleKeeper } from './actors/schedule-keeper.ts';
 import { Tenant } from './actors/tenant.ts';
 import { Squatter, Worker } from './actors/worker.ts';
 import type { Random } from './random.ts';
-import type { Deployment } from './world/deployment.ts';
+import { type Deployment, LEASE_GRACE_MS } from './world/deployment.ts';
 import { type Faults, NO_FAULTS } from './world/faults.ts';
 
 /**
@@ -31,8 +31,6 @@ const MAX_LATENCY_MS = 50;
 const SQUATTED_MS = 3_000;
 /** A pause that is long enough for a failover. */
 const LONG_PAUSE_MS = 12_000;
-/** No lease runs out for this long after a server has got a shard. */
-const LEASE_GRACE_MS = 10_000;
 /** When no fault occurs, a waiting worker gets a new task within this time. */
 const WOKEN_MS = 1_500;
 /** The deadline for each call after faults have stopped, including long polls. */

@@ -14,10 +14,12 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
+import { groupBy } from '../../core/group-by.ts';
+import { PartitionUnavailableError } from '../store.ts';
 import { writeIf } from './conditional.ts';
 import { closeJournal, type Journal, readJournal, readLastRevision, readRevisions } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
-import { shardOfWrite } from './record.ts';
+import { shardOfWrite, type Write } from './record.ts';
 import type { TableWriter } from './table-writer.ts';
 import type { Cells, ConditionalMutation } from './wide-column.ts';
 import { JOURNAL, SERVER, SHARD } from './wide-tables.ts';
@@ -43,6 +45,8 @@ export interface Shard {
 
 export interface View {
   readonly servers: readonly Server[];
+  /** The names of further servers, whose journals lack a quorum. They cannot commit, and no peer can fence them. */
+  readonly unreadable: ReadonlySet<string>;
   readonly shards: readonly Shard[];
 }
 
@@ -103,26 +107,27 @@ export class ShardTable {
 
   /** Reads all servers and all shards. */
   async view(): Promise<View> {
-    const [servers, shards] = await Promise.all([serversOf(this.#keyspace), this.#readIfChanged()]);
-    return { servers, shards };
+    const unreadable = new Set<string>();
+    const [servers, shards] = await Promise.all([
+      serversOf(this.#keyspace, (name) => unreadable.add(name)),
+      this.#readIfChanged(),
+    ]);
+    return { servers, unreadable, shards };
   }
 
   /**
    * Takes shards that all have the same former owner.
    * @param prepare runs when the former owner is fenced, and the tables have its rows
-   * @returns the taken shards, or none if another server was faster
+   * @returns the taken shards, or none if another server was faster. It leaves out shards whose rows it cannot write
    */
-  async take(shards: readonly Shard[], prepare?: () => Promise<void>): Promise<readonly number[]> {
+  async take(wanted: readonly Shard[], prepare?: () => Promise<void>): Promise<readonly number[]> {
+    let shards = wanted;
     const owner = shards[0]!.owner;
     await this.#commit();
     if (owner !== null) {
       await closeJournal(this.#keyspace, owner);
-      const { revision, writes: all } = await readJournal(this.#keyspace, owner);
-      // Replays only the writes of the taken shards. The journal's other shards may have moved long ago, and replaying
-      // their old writes could restore deleted rows.
-      const taken = new Set(shards.map(({ shard }) => shard));
-      const writes = all.filter((write) => taken.has(shardOfWrite(write, this.#keyspace.shards)));
-      await this.#writer.writeAll(writes);
+      const { revision, writes } = await readJournal(this.#keyspace, owner);
+      shards = await this.#replay(wanted, writes);
       this.#journal.advancePast(revision);
     }
     await prepare?.();
@@ -133,6 +138,24 @@ export class ShardTable {
     if (since === null) return [];
     for (const { shard } of shards) this.#owned.set(shard, since);
     return shards.map(({ shard }) => shard);
+  }
+
+  /**
+   * Replays a journal's writes of some shards. Its other shards may have moved long ago, and replaying their old writes
+   * could restore deleted rows.
+   * @returns the shards whose writes have all succeeded
+   * @throws the error of a write, if there is no such shard
+   */
+  async #replay(shards: readonly Shard[], all: readonly Write[]): Promise<readonly Shard[]> {
+    const byShard = groupBy(all, (write) => shardOfWrite(write, this.#keyspace.shards));
+    const replays = shards.map(async ({ shard }) => {
+      const writes = byShard.get(shard) ?? [];
+      await this.#writer.writeAll(writes);
+    });
+    const outcomes = await Promise.allSettled(replays);
+    const replayed = shards.filter((_, index) => outcomes[index]!.status === 'fulfilled');
+    if (replayed.length === 0) throw (outcomes[0] as PromiseRejectedResult).reason;
+    return replayed;
   }
 
   /** Accepts and returns the shards that peers have given to this server since the last call. */
@@ -158,6 +181,11 @@ export class ShardTable {
       this.#given.set(shard, since);
       return [{ shard, owner: this.#journal.name, since }];
     });
+  }
+
+  /** Undoes `release`, so that `accept` returns the shards again. It is safe only before `give` has been tried. */
+  keep(released: readonly Shard[]): void {
+    for (const { shard, since } of released) this.#given.set(shard, since! - 1);
   }
 
   /** Writes the recipient into the shard table as the owner of released shards. The tables must already have all their rows. */
@@ -230,14 +258,27 @@ export class ShardTable {
   }
 }
 
-export async function serversOf(keyspace: Keyspace): Promise<readonly Server[]> {
-  const rows = await keyspace.database.read({ table: SERVER, key: { part: PART } });
-  const names = rows.map(({ server }) => server as string);
-  const revisions = await readRevisions(keyspace, names);
-  return rows.map(({ address, secret }, index) => ({
-    name: names[index]!,
-    address: address as string | null,
-    secret: secret as string,
-    revision: revisions.get(names[index]!) ?? null,
-  }));
+/**
+ * Reads all servers, with the state of their journals.
+ * @param onUnreadable gets each server whose journal lacks a quorum, and which the result omits. Absent: the call fails
+ */
+export async function serversOf(keyspace: Keyspace, onUnreadable?: (name: string) => void): Promise<readonly Server[]> {
+  const withRevisions = async (rows: readonly Cells[]): Promise<readonly Server[]> => {
+    const names = rows.map(({ server }) => server as string);
+    try {
+      const revisions = await readRevisions(keyspace, names);
+      return rows.map(({ address, secret }, index) => ({
+        name: names[index]!,
+        address: address as string | null,
+        secret: secret as string,
+        revision: revisions.get(names[index]!) ?? null,
+      }));
+    } catch (error) {
+      if (onUnreadable === undefined || !(error instanceof PartitionUnavailableError)) throw error;
+      if (rows.length > 1) return (await Promise.all(rows.map((row) => withRevisions([row])))).flat();
+      onUnreadable(names[0]!);
+      return [];
+    }
+  };
+  return withRevisions(await keyspace.database.read({ table: SERVER, key: { part: PART } }));
 }

@@ -288,13 +288,17 @@ export class CassandraStore implements AuditableStore {
     return assertUnsealed(this.description, this.#keyspace.reader);
   }
 
-  /** Flushes all rows of released shards to the tables, and then makes the recipient their owner. */
-  async give(shards: readonly Shard[], recipient: string): Promise<void> {
+  /** The shards with rows that the tables have refused so far. No peer could serve them. */
+  get stalledShards(): ReadonlySet<number> {
+    return this.#writeBehind.stalledShards;
+  }
+
+  /** Writes all rows of released shards to the tables. @throws StoreUnavailableError after `FLUSH_TIMEOUT_MS` */
+  async flushShards(shards: readonly Shard[]): Promise<void> {
     await this.#commit([], []);
     const given = new Set(shards.map(({ shard }) => shard));
     const isGiven = (table: Table, key: object) => given.has(shardOfRow(table, key, this.shards));
     await this.#writeBehind.flush(() => !this.#buffer.has(isGiven));
-    await this.shardTable.give(shards, recipient);
   }
 
   /** Flushes the row buffer and closes the journal. If either fails, the next owner replays the journal. */

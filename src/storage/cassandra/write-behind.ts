@@ -12,7 +12,7 @@ import { FencedError, StoreUnavailableError } from '../store.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import type { Partition } from './pending-writes.ts';
-import type { Write } from './record.ts';
+import { shardOfWrite, type Write } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 import type { TableWriter } from './table-writer.ts';
 
@@ -31,12 +31,22 @@ export class WriteBehind {
   #isStopped = false;
   /** The writes under way that have not failed so far. */
   #healthyWrites = 0;
+  /** The writes that have failed, and are being retried. */
+  readonly #retried = new Set<readonly Write[]>();
 
   constructor(keyspace: Keyspace, journal: Journal, writer: TableWriter, buffer: RowBuffer) {
     this.#keyspace = keyspace;
     this.#journal = journal;
     this.#writer = writer;
     this.#buffer = buffer;
+  }
+
+  /** The shards with a write that is being retried. */
+  get stalledShards(): ReadonlySet<number> {
+    const shards = new Set<number>();
+    for (const writes of this.#retried)
+      for (const write of writes) shards.add(shardOfWrite(write, this.#keyspace.shards));
+    return shards;
   }
 
   /** Call this after each commit. It starts a timer, which repeats until the tables have all durable rows. */
@@ -107,9 +117,12 @@ export class WriteBehind {
       const healthy = Number(attempt === 1);
       this.#healthyWrites += healthy;
       try {
-        return await this.#writer.write(writes).finally(() => (this.#healthyWrites -= healthy));
+        await this.#writer.write(writes).finally(() => (this.#healthyWrites -= healthy));
+        this.#retried.delete(writes);
+        return;
       } catch (error) {
         if (this.#isStopped || database.isClosed || error instanceof FencedError) throw error;
+        this.#retried.add(writes);
         const fields = { err: error, attempt, unwrittenBytes: this.#buffer.bytes };
         database.warn(fields, 'failed to write rows from the journal to the tables; will retry');
         await pause(runtime, backoffMs(attempt, RETRY, runtime.random()));

@@ -4,6 +4,7 @@ import { type Mutant, one } from './define.ts';
 const onKeyspace: typeof one = (name, note, find, replace, more) =>
   one(name, note, find, replace, { store: 'cassandra', seeds: 1_000, ...more });
 
+const BY_CONTAINMENT = { test: 'test/simulation/containment.test.ts' };
 const MEMORY_FLOOR = 'test/simulation/memory-floor.test.ts';
 /** A line in a periodic job, after which a mutant can insert code of its own. */
 const CLEAN_UP = 'const owners = new Set(shards.map(({ owner }) => owner));';
@@ -116,7 +117,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a failover replays records that are older than the tombstones of their rows',
     'record !== null && Number(number) >= needed',
     'record !== null',
-    { edits: [{ find: 'taken.has(shardOfWrite(write, this.#keyspace.shards))', replace: 'true' }] },
+    { edits: [{ find: 'byShard.get(shard) ?? []', replace: 'all' }] },
   ),
   onKeyspace(
     'fenced-server-writes',
@@ -240,7 +241,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'late-write-applied',
     'an owner applies a forwarded write that arrives after its retry',
-    'return epoch >= highest;',
+    'return epoch >= floorOf(key);',
     'return true;',
     { test: 'test/cluster/forwarding.test.ts' },
   ),
@@ -358,6 +359,45 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a server stays ready although it cannot reach a peer',
     'link.isCut = true;',
     'return;',
+  ),
+  onKeyspace('nobody-withdraws', 'all servers keep their shards during a cut', '|| this.links.mustWithdraw', '', {
+    profile: 'links',
+    seeds: 100,
+  }),
+  onKeyspace(
+    'no-lease-grace',
+    'a new owner ends overdue leases at once',
+    'this.#leaseGraceUntil = this.env.now() + LEASE_GRACE_MS;',
+    '',
+    { seeds: 100 },
+  ),
+  onKeyspace(
+    'one-journal-stops-all',
+    'one journal without a quorum fails each poll of the servers',
+    'onUnreadable === undefined ||',
+    'true ||',
+    BY_CONTAINMENT,
+  ),
+  onKeyspace(
+    'hand-over-stuck',
+    'one row without a quorum keeps all shards of a hand-over without a server',
+    'this.#retried.add(writes);',
+    '',
+    BY_CONTAINMENT,
+  ),
+  onKeyspace(
+    'shard-not-counted',
+    'the counts of a prefix omit the shards that have no owner',
+    'shards.length !== all || new Set(shards).size !== all',
+    'false',
+    BY_CONTAINMENT,
+  ),
+  onKeyspace(
+    'buffer-unbounded',
+    'a server accepts tasks however many rows it cannot write',
+    'return this.#buffer.bytes > KNOBS.unwrittenBytes;',
+    'return false;',
+    BY_CONTAINMENT,
   ),
   onKeyspace(
     'revocation-not-awaited',

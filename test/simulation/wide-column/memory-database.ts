@@ -313,6 +313,9 @@ function sliceOf(table: WideTable, key: Cells): Slice {
   return { key, prefix, from: prefix, isInclusive: true };
 }
 
+/** The token of the partition that holds a row. */
+export const tokenOfRow = (table: WideTable, row: Cells): number => tokenOf(nameOf(table, row));
+
 /** Hashes a partition's name to a number above 0 and up to 1, by FNV-1a with a final mix. */
 function tokenOf(name: string): number {
   let hash = 0x811c9dc5;

@@ -12,16 +12,17 @@ const MAX_STEPS = 5_000_000;
 /** Starts the servers, and runs the simulation until `measure` has ended. @throws the first violation of a server */
 export async function inCalmCluster<T>(
   fixed: Partial<Scenario>,
-  measure: (loop: EventLoop, servers: Servers) => Promise<T>,
+  measure: (loop: EventLoop, servers: Servers, deployment: KeyspaceDeployment) => Promise<T>,
 ): Promise<T> {
   const [loop, random] = [new EventLoop(), new Random(SEED)];
   const scenario = { ...drawScenario(random.fork(), { store: 'cassandra', profile: 'calm' }), ...fixed };
   const context = { loop, faults: new Faults(loop, random.fork(), NO_FAULTS), scenario, trace() {} };
-  const servers = new Servers(context, new KeyspaceDeployment(context), random.fork());
+  const deployment = new KeyspaceDeployment(context);
+  const servers = new Servers(context, deployment, random.fork());
   let isOver = false;
   const measuring = servers
     .start(scenario.servers)
-    .then(() => measure(loop, servers))
+    .then(() => measure(loop, servers, deployment))
     .finally(() => {
       isOver = true;
     });

@@ -32,6 +32,8 @@ export interface Deployment extends ServerCode {
 export const DAY_MS = 86_400_000;
 /** The retention of all topics in the simulator. */
 export const RETENTION_MS = 300_000;
+/** No lease runs out for this long after a server has got a shard. */
+export const LEASE_GRACE_MS = 10_000;
 /** Longer than the longest `writeBehindMs` that a run can draw. */
 export const WRITE_BEHIND_MS = 5_000;
 

@@ -41,12 +41,12 @@ const CLOCK_SPREAD_MS = 5_000;
 const IDLE_TIMERS = 40;
 
 export class KeyspaceDeployment implements Deployment {
+  readonly cassandra: SimulatedCassandra;
+  readonly network: Network;
   readonly #context: DeploymentContext;
   readonly #checker = new CommitChecker(() => this.clockErrorMs);
   readonly #ledger: Ledger;
   readonly #attempts = new UnseenAttempts();
-  readonly #cassandra: SimulatedCassandra;
-  readonly #network: Network;
   readonly #nemesis: Nemesis;
   /** The smallest and the largest error that any server's clock has had. */
   readonly #clockErrors = { least: 0, most: 0 };
@@ -57,7 +57,7 @@ export class KeyspaceDeployment implements Deployment {
     this.#ledger = new Ledger(this.#checker, scenario.shards);
     // The limit shrinks with the pages, so that a small world can reach it.
     const tombstones = (pageRows: number): number => TOMBSTONES_PER_ROW * pageRows;
-    this.#cassandra = new SimulatedCassandra(loop, faults, {
+    this.cassandra = new SimulatedCassandra(loop, faults, {
       limits: { ...CASSANDRA_LIMITS, tombstones },
       hasClockFaults: scenario.jumpEveryMs > 0,
       onApplied: (writer, mutations) => {
@@ -66,8 +66,8 @@ export class KeyspaceDeployment implements Deployment {
         this.#attempts.committed(writer, changes, loop.now);
       },
     });
-    this.#network = new Network(loop, faults.random.fork());
-    this.#nemesis = new Nemesis(context, this.#cassandra, this.#network);
+    this.network = new Network(loop, faults.random.fork());
+    this.#nemesis = new Nemesis(context, this.cassandra, this.network);
   }
 
   get tables() {
@@ -76,20 +76,20 @@ export class KeyspaceDeployment implements Deployment {
 
   get clockErrorMs(): number {
     const { least, most } = this.#clockErrors;
-    return this.#cassandra.hasClockFaults ? most - least + 1 : 0;
+    return this.cassandra.hasClockFaults ? most - least + 1 : 0;
   }
 
   async boot(process: ServerProcess, log: QueueLogger): Promise<ClusterQueue> {
     const { faults, scenario } = this.#context;
     const { random } = faults;
     const env = { ...process.environment, ...drawBudgets(random, scenario) };
-    const context = { env, log, transport: this.#network.transportOf(process) };
+    const context = { env, log, transport: this.network.transportOf(process) };
     const queue = await ClusterQueue.start(() => this.#open(process, log), context, random.pick([0, 5_000]));
     // A replacement often gets the address of a server that has died.
     const addresses = [1, 2, 3, process.id + 3].map((host) => `http://10.0.0.${host}`);
-    const address = random.pick(addresses.filter((one) => !this.#network.isInUse(one)));
-    this.#network.listen(address, process, queue.peers);
-    process.onExit((how) => this.#network.close(process, how === 'power cut'));
+    const address = random.pick(addresses.filter((one) => !this.network.isInUse(one)));
+    this.network.listen(address, process, queue.peers);
+    process.onExit((how) => this.network.close(process, how === 'power cut'));
     void queue.reachableAt(address);
     return queue;
   }
@@ -103,7 +103,7 @@ export class KeyspaceDeployment implements Deployment {
   }
 
   compact(): void {
-    this.#cassandra.data.compact();
+    this.cassandra.data.compact();
   }
 
   async check(): Promise<readonly string[]> {
@@ -139,7 +139,7 @@ export class KeyspaceDeployment implements Deployment {
     await servers.untilHealthy();
     const queues = () => servers.running.map(({ queue }) => queue);
     violations.push(...(await loop.until(WRITTEN_MS, () => leftovers(queues(), this.tables))));
-    if (this.#cassandra.data.rowsOf(ACTIVE).some(({ listedAt }) => listedAt === null))
+    if (this.cassandra.data.rowsOf(ACTIVE).some(({ listedAt }) => listedAt === null))
       violations.push('tables: an expired marker has left a row in the active index');
     violations.push(...(await loop.until(GARBAGE_MS, () => this.#garbage())));
     for (const { process } of servers.running) {
@@ -149,7 +149,7 @@ export class KeyspaceDeployment implements Deployment {
   }
 
   unansweredRpcs(): readonly UnansweredRpc[] {
-    return this.#network.unanswered;
+    return this.network.unanswered;
   }
 
   unseenLeases(calls: readonly AnyCall[]): readonly UnseenLease[] {
@@ -161,14 +161,15 @@ export class KeyspaceDeployment implements Deployment {
       ...this.#checker.violations,
       ...this.#nemesis.violations,
       ...this.#attempts.violations(calls),
-      ...this.#cassandra.data.warnings.slice(0, 1).map((warning) => `Cassandra: ${warning}`),
+      ...this.#attempts.graceViolations(this.clockErrorMs),
+      ...this.cassandra.data.warnings.slice(0, 1).map((warning) => `Cassandra: ${warning}`),
     ];
   }
 
   /** Opens the keyspace for a process, and watches the error of its clock. */
   async #open(process: ServerProcess, log: QueueLogger): Promise<Keyspace> {
     const runtime = process.environment;
-    const database = new SimulatedConnection(process, this.#cassandra, throttledWarnings(log, runtime.monotonic));
+    const database = new SimulatedConnection(process, this.cassandra, throttledWarnings(log, runtime.monotonic));
     const format = { shards: this.#context.scenario.shards, consistency: 'global', isNew: false };
     const keyspace = await startKeyspace({ database, runtime, log }, format);
     const [now, errors] = [keyspace.clock.now.bind(keyspace.clock), this.#clockErrors];
@@ -183,7 +184,7 @@ export class KeyspaceDeployment implements Deployment {
 
   /** Lists the kinds of rows that should be gone, and that the ledger does not model. */
   #garbage(): readonly string[] {
-    const { data } = this.#cassandra;
+    const { data } = this.cassandra;
     const roots = data.rowsOf(wideTableOf('prefixCount')).filter(({ timersFrom }) => timersFrom !== null);
     const timersFrom = new Map(roots.map(({ shard, timersFrom }) => [shard, timersFrom as number]));
     // Waiting for a slow journal cleaner takes too many steps. So does any wait while the timer reader walks short periods.
@@ -207,7 +208,7 @@ export class KeyspaceDeployment implements Deployment {
 
   async #compareTables(): Promise<readonly string[]> {
     const { loop } = this.#context;
-    const compare = () => this.#ledger.differences(this.#cassandra.data, this.#cassandra.now());
+    const compare = () => this.#ledger.differences(this.cassandra.data, this.cassandra.now());
     let left = await loop.until(WRITTEN_MS, compare);
     if (left.length === 0) return [];
     // Idle servers commit too, so there may be no moment at which all rows agree. Then each row that still differs must

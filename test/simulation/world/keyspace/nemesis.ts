@@ -10,6 +10,8 @@ import type { LinkFault, Network } from './network.ts';
 const LENGTHS_MS = [300, 3_000, 3_000, 10_000, 10_000, 45_000];
 /** A server must notice a cut link within this time. docs/cassandra.md says «about ten seconds». */
 const NOTICED_MS = 12_000;
+/** Within this time, servers must have withdrawn from a cut, so that the others serve all topics. */
+const WITHDRAWN_MS = 35_000;
 const MAX_SERVERS = 5;
 
 export class Nemesis {
@@ -109,7 +111,7 @@ export class Nemesis {
     }
   }
 
-  async #breakLinks(links: readonly Link[], { random, ms }: Injection): Promise<void> {
+  async #breakLinks(links: readonly Link[], { servers, random, ms }: Injection): Promise<void> {
     const { loop } = this.#context;
     const fault = random.pick<LinkFault>(['slow', 'silent', 'refused']);
     const wereReady = await Promise.all(
@@ -134,6 +136,11 @@ export class Nemesis {
         );
       }
     }
+    // Only this profile has no faults of processes. A slow database can delay any step.
+    const { profile, rates } = this.#context.scenario;
+    const mustServe = profile === 'links' && rates.slow === 0 && fault !== 'slow' && ms > WITHDRAWN_MS;
+    if (mustServe && !(await Promise.all(servers.running.map(isReady))).includes(true))
+      this.violations.push(`readiness: no server is ready after a cut of ${ms.toFixed(0)} ms`);
     for (const [from, to] of links) this.#network.setFault(from.process, to.process, null);
   }
 }

@@ -1,0 +1,119 @@
+/** A lasting fault of one partition or one link harms only the shards that depend on it, also while servers come and go. */
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { shardOf } from '../../src/core/message-keys.ts';
+import type { Cells, WideTable } from '../../src/storage/cassandra/wide-column.ts';
+import { ACTIVE, JOURNAL, WAKE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { fill, namesOf } from '../engine/support/parking.ts';
+import { tokenOfRow } from './wide-column/memory-database.ts';
+import { inCalmCluster } from './world/calm-cluster.ts';
+import { setKnobs } from './world/knobs.ts';
+import type { Running, Servers } from './world/servers.ts';
+
+const SHARDS = 12;
+const CLUSTER = { shards: SHARDS, timeScale: 1_000, restartMs: 5 };
+const ALL_SHARDS = Array.from({ length: SHARDS }, (_, shard) => shard);
+/** A server gives its highest shard away first. */
+const SHARD = SHARDS - 1;
+
+const topicIn = (shard: number, prefix: string): string =>
+  namesOf(prefix, 200).find((name) => shardOf(name, SHARDS) === shard)!;
+const TOPIC = topicIn(SHARD, 'affected');
+
+/** The shards in which a task cannot be enqueued, or not be leased by its prefix, through a server. */
+async function failingShards({ queue }: Running): Promise<readonly number[]> {
+  const works = ALL_SHARDS.map(async (shard) => {
+    await queue.enqueue(topicIn(shard, `probe/${shard}/`), { payload: 1 });
+    return (await queue.lease({ topics: [`probe/${shard}/*`], waitMs: 5_000 })).length === 1;
+  });
+  const outcomes = await Promise.all(works.map((work) => work.catch(() => false)));
+  return ALL_SHARDS.filter((shard) => !outcomes[shard]);
+}
+
+async function readyServers({ running }: Servers): Promise<readonly Running[]> {
+  const answers = await Promise.all(running.map(({ queue }) => queue.readiness()));
+  return running.filter((_, index) => answers[index]!.ready);
+}
+
+const EVENTS: Readonly<Record<string, (servers: Servers) => unknown>> = {
+  joins: (servers) => servers.add(),
+  dies: ({ running }) => running[0]!.process.exit('kill'),
+};
+const PARTITIONS: readonly (readonly [string, WideTable, (row: Cells) => boolean])[] = [
+  ["a topic's tasks", wideTableOf('task'), ({ topic }) => topic === TOPIC],
+  ["a shard's active index", ACTIVE, ({ shard }) => shard === SHARD],
+  ["a shard's timers", WAKE, ({ shard }) => shard === SHARD],
+];
+
+describe.each(Object.keys(EVENTS))('a server %s', (event) => {
+  test.each(PARTITIONS)('while the partition of %s lacks a quorum', (_what, table, matches) =>
+    inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra: { data } }) => {
+      const { queue } = servers.running[0]!;
+      await queue.enqueue(TOPIC, [{ payload: 1 }, { payload: 2, delayMs: 20_000 }]);
+      await loop.sleep(3_000);
+      const lost = data
+        .rowsOf(table)
+        .filter(matches)
+        .map((row) => tokenOfRow(table, row));
+      expect(lost).not.toEqual([]);
+      await queue.enqueue(TOPIC, { payload: 3, delayMs: 10_000 });
+      await queue.enqueue(topicIn(SHARD, 'new'), { payload: 4 });
+      data.hasQuorum = (token) => !lost.includes(token);
+      EVENTS[event]!(servers);
+      await loop.sleep(20_000);
+      expect(await readyServers(servers)).toHaveLength(servers.wanted);
+      expect((await failingShards(servers.running.at(-1)!)).filter((shard) => shard !== SHARD)).toEqual([]);
+      data.hasQuorum = () => true;
+      await servers.untilHealthy();
+      await loop.sleep(10_000);
+      expect(await servers.direct((queue) => queue.lease({ topics: [TOPIC], max: 10 }))).toHaveLength(3);
+    }),
+  );
+
+  test.each(['a former', 'a running'])('while the journal of %s server lacks a quorum', (whose) =>
+    inCalmCluster({ ...CLUSTER, servers: 3 }, async (loop, servers, { cassandra: { data } }) => {
+      servers.running[0]!.process.exit('kill');
+      await servers.untilHealthy();
+      const { queue } = servers.running.at(-1)!;
+      const newest = (await queue.servers()).find(({ status }) => status?.startedAt === queue.status().startedAt)!;
+      const isFormer = whose === 'a former';
+      const row = isFormer ? data.rowsOf(JOURNAL).find(({ open }) => open === false)! : { server: newest.name };
+      data.hasQuorum = (token) => token !== tokenOfRow(JOURNAL, row);
+      EVENTS[event]!(servers);
+      await loop.sleep(20_000);
+      const ready = await readyServers(servers);
+      expect(ready).toHaveLength(servers.wanted - (isFormer ? 0 : 1));
+      expect(await failingShards(ready[0]!)).toEqual(isFormer ? [] : newest.shards);
+      // Counts that lack a shard would be wrong, so the call must fail.
+      if (!isFormer) await expect(ready[0]!.queue.topic('*')).rejects.toMatchObject({ code: 'not-owner' });
+      data.hasQuorum = () => true;
+      await servers.untilHealthy();
+    }),
+  );
+});
+
+test('a server refuses new tasks when the rows that it cannot write fill its buffer', () => {
+  setKnobs({ unwrittenBytes: 100_000 });
+  onTestFinished(() => setKnobs());
+  return inCalmCluster(
+    { ...CLUSTER, servers: 1, topicBytes: 2 ** 30 },
+    async (loop, servers, { cassandra: { data } }) => {
+      const { queue } = servers.running[0]!;
+      await fill(queue, [TOPIC]);
+      data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
+      await fill(queue, [TOPIC], 400);
+      await expect(queue.enqueue(TOPIC, { payload: 1 })).rejects.toMatchObject({ code: 'store-full' });
+      data.hasQuorum = () => true;
+      await loop.sleep(5_000);
+      await queue.enqueue(TOPIC, { payload: 1 });
+    },
+  );
+});
+
+test.each([3, 4])('if %d servers are cut in pairs, two of them serve all topics', (count) =>
+  inCalmCluster({ ...CLUSTER, servers: count }, async (loop, servers, { network }) => {
+    const processes = servers.running.map(({ process }) => process);
+    for (let index = 1; index < count; index += 2) network.setFault(processes[index - 1]!, processes[index]!, 'silent');
+    await loop.sleep(30_000);
+    expect(await Promise.all((await readyServers(servers)).map(failingShards))).toEqual([[], []]);
+  }),
+);
