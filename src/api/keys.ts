@@ -188,7 +188,8 @@ export class Keyring implements KeyCalls {
       await this.#change(({ version, keys }) => {
         const found = keys.find((row) => row.id === id);
         if (found === undefined) throw notFound(id);
-        // Stores a revoked key again. If its revocation had an unknown outcome, other servers may not see it yet.
+        // Rewrites the revocation, because an earlier attempt with an unknown outcome may not have reached other
+        // servers.
         return { expect: version, drop: [], put: { ...found, revokedAt: found.revokedAt ?? this.#env.now() } };
       }),
     );

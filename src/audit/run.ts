@@ -12,7 +12,7 @@ export async function auditAt(open: OpenOptions, options: AuditOptions): Promise
   const store = await openTables(open);
   try {
     const seal = await readSeal(store);
-    // This check is not in `auditStore`, because a copy audits its own target before it unseals it.
+    // `auditStore` must accept a sealed target, because `ebbmark copy` audits before unsealing. So the check is here.
     if (seal?.state === 'target') throw new StoreSealedError(store.description, seal);
     return await auditStore(store, options);
   } finally {

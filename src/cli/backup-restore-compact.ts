@@ -61,9 +61,9 @@ export async function restore(file: string, options: FileFlags, env: Environment
     progress.end();
     try {
       const seal = await sealOfFile(staged.path);
-      // The audit refuses a part of an unfinished copy too, but its error would name the temporary file.
+      // Refuses a backup of an unfinished copy here, so that the error names the user's file and not the temporary one.
       assertNotCopying(`sqlite:${file}`, seal);
-      // Audits and repairs the copy before installing it. This also upgrades its schema.
+      // Audits and repairs the copy before installing it.
       const report = await auditAt({ store: `sqlite:${staged.path}` }, { repair: true });
       const left = report.rules.filter(({ group, found, repaired }) => group !== 'left over' && repaired < found);
       if (left.length > 0 && options.force !== true) throw new CommandError(refusal(file, left));

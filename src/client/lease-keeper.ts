@@ -143,7 +143,10 @@ export class ActiveLease {
     this.#keeper.drop(this);
   }
 
-  /** Ends the standby's cover. It outlasts `drop`, because a block can delay the settlement too. */
+  /**
+   * Stops the standby from extending this lease. `drop` does not, because a blocked event loop can also delay the
+   * settlement.
+   */
   uncover(): void {
     this.#keeper.options.standby.delete(this.leaseId);
   }

@@ -19,7 +19,9 @@ const LAST_HEAD_START_MS = 3_600_000;
 const admitted = new Map<Delivery, number>();
 const snoozes = new Set<Promise<void>>();
 
-/** Whether a suspect of this process may still have a head start. It forgets all others. */
+/**
+ * Whether any admitted suspect may still have a head start. Also removes ended and timed-out suspects from `admitted`.
+ */
 export function runsSuspect(): boolean {
   for (const [suspect, at] of admitted)
     if (suspect.hasEnded || performance.now() - at >= LAST_HEAD_START_MS) admitted.delete(suspect);

@@ -1,6 +1,6 @@
 /**
- * A bulk call, such as a purge, may run for an hour. So a time-out cannot tell it from a call whose connection a firewall
- * has dropped without a reset. Instead, the caller asks the peer at intervals whether the call is still running.
+ * A bulk call may run for an hour, so a time-out cannot detect a silently dropped connection. Instead, the caller asks
+ * the peer at intervals whether the call is still running.
  */
 import { type Environment, whenOver } from '../api/environment.ts';
 import { KNOBS } from '../core/knobs.ts';

@@ -134,7 +134,8 @@ async function fill(source: AuditableStore, seal: Seal, { progress }: StoreCopyO
     const { step } = at;
     for await (const { rows, position } of batchesOf(itemsOf(route, at.position))) {
       if (step === 'compared') {
-        // Only a commit detects that another process has taken the source, and may have changed these rows.
+        // An empty commit checks the fence. It fails if another process has taken the source since these rows were
+        // read.
         await source.commit([], []);
         await compare(target, rows);
       }

@@ -40,8 +40,8 @@ const LONGEST_REST_MS = 20;
 const MOST_RESTED_TURNS = 100;
 
 /**
- * Lets turns of the event loop pass after some work, one for each millisecond of it. Node accepts only one connection in
- * a turn. If all turns were long, a health check or a peer would wait for seconds behind a burst of connections.
+ * Yields to the event loop once for each millisecond that the work took. Node accepts only one connection in a turn. If
+ * all turns were long, a health check or a peer would wait for seconds behind a burst of connections.
  * @returns the milliseconds that other work took in these turns
  */
 export async function restAfter(runtime: Pick<Runtime, 'soon' | 'monotonic'>, workMs: number): Promise<number> {

@@ -21,7 +21,8 @@ export function checkSettings(info: TopicInfo, patch: SettingsPatch): readonly s
   const { topic, settings } = info;
   const changed = (among: readonly SettingName[]) => namesOf(patch).filter((name) => among.includes(name));
   const isInForce = (name: SettingName): boolean => settings[name] !== null && settings[name] !== false;
-  // The page does not know the inherited value, so a reset may do either. Null means for ever.
+  // Whether the patch may lengthen (1) or shorten (-1) a retention. Unsetting counts as both, because the inherited
+  // value is unknown. Null means for ever.
   const mayKeep = (sign: 1 | -1): boolean =>
     changed(RETENTIONS).some(
       (name) =>

@@ -124,7 +124,10 @@ export async function checkAction(action: keyof typeof ACTIONS, bounds: readonly
   return isChecked ? warnings : [UNCHECKED, ...warnings];
 }
 
-/** Checks a time-out in the settings of a topic or a prefix. The topics below a prefix may have limits of their own. */
+/**
+ * Warns that a time-out can make attempts overlap. A prefix always gets the warning, because its topics' limits are
+ * unknown.
+ */
 export function checkTimeout(info: TopicInfo): string | false {
   const { applies, kind, warning } = RISKS.overlaps;
   return isPrefix(info.topic) ? warning(`any ${kind}`) : applies(info) && warning(info.topic);

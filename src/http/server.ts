@@ -76,7 +76,7 @@ export interface Timeouts {
   readonly headersMs?: number;
   /** Time limit for a whole request, without its answer. Default: 60 s. */
   readonly requestMs?: number;
-  /** Time limit for the client to receive an answer. Each MiB of the answer extends it by the same amount. Default: 30 s. */
+  /** Time limit for the client to receive an answer: `answerMs`, plus `answerMs` for each MiB. Default: 30 s. */
   readonly answerMs?: number;
 }
 

@@ -57,8 +57,8 @@ export interface ActiveInput<R = unknown> {
    */
   suspectedFault: string | null;
   /**
-   * Faults that are known to affect only single records, because `write` succeeded again after the reject. A record
-   * that fails with one of them is rejected without a retry.
+   * Faults that affect only single records: `write` succeeded again after such a record was rejected. The worker
+   * rejects further records with these faults without a retry.
    */
   readonly recordFaults: string[];
   /** The time of the first failure since the last progress, on the monotonic clock. Null: no failure. */

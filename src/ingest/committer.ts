@@ -8,7 +8,7 @@ import { versionAdvice } from './versions.ts';
 /** The changes of one input in the next commit. */
 export interface Batch<R> {
   readonly work: ActiveInput;
-  /** Only the transaction reads their field `record`, because that can parse a large record. */
+  /** The steps to commit. Only the transaction reads `step.record`, because each access may parse a large record. */
   readonly records: readonly Step<R>[];
   readonly rejects: readonly BadStep[];
   readonly bytes: number;
@@ -63,7 +63,7 @@ export class Committer<R, T> {
   at = 0;
   #isRunning = false;
   #bytes = 0;
-  /** When the event loop last had a turn for certain, on the monotonic clock. */
+  /** The last known turn of the event loop, on the monotonic clock. */
   #yieldedAt = 0;
   #onRoom: (() => void)[] = [];
 
@@ -241,7 +241,10 @@ export class Committer<R, T> {
     }
   }
 
-  /** Renews the ownership of inputs. It skips those that a commit releases, because a look-up would take them again. */
+  /**
+   * Renews the ownership of inputs. Skips inputs that a pending commit releases, because the look-up would reacquire
+   * them.
+   */
   async renew(keys: readonly string[]): Promise<void> {
     await this.#ask(keys.filter((key) => !this.#releasing.has(key)));
   }
@@ -271,7 +274,7 @@ export class Committer<R, T> {
   }
 }
 
-/** How often a group may fail, while the database answers look-ups, before it is bisected. */
+/** The failed commits after which a group is bisected. An outage of the database counts as one. */
 const ATTEMPTS = 3;
 const YIELD_MS = 50;
 /** Readers pause when the waiting batches reach this multiple of the batch size. */

@@ -55,7 +55,10 @@ export interface Settings {
   readonly batch: Limits;
   readonly concurrency: number;
   readonly prefetch: number;
-  /** No further input is taken while the held payloads have this size. `prefetch` alone would allow 2,000 of 1 MiB. */
+  /**
+   * The worker takes no more inputs while its payloads total this many bytes. `prefetch` alone would allow 2,000
+   * payloads of 1 MiB.
+   */
   readonly heldBytes: number;
   readonly retryMs: number;
   readonly keep: Keep;

@@ -22,7 +22,7 @@ export class LazyStep<R> implements Step<R> {
   }
 }
 
-/** Returns a record that shares nothing with its step. */
+/** Returns a copy of a step's record, which `write` may mutate. */
 export const freshRecord = <R>(step: Step<R>): R => (step instanceof LazyStep ? step.record : copyOf(step.record));
 
 /**

@@ -7,7 +7,9 @@ import type { Settings } from './context.ts';
 
 /** The maximum number of held messages with failing inputs. */
 const MAX_MESSAGES = 100;
-/** The time in the queue grows fast, because SQS counts each delivery towards its dead letters. */
+/**
+ * The redelivery delay grows fast, because SQS moves a message to its dead letters after a fixed number of deliveries.
+ */
 const AWAY_MS = { min: 30_000, max: 600_000, factor: 4 };
 
 export class FailingInputs {
@@ -38,7 +40,7 @@ export class FailingInputs {
   awayMs(work: ActiveInput): number {
     const { environment, retryMs } = this.#settings;
     const failingMs = environment.monotonic() - work.failingSince!;
-    // Crashes count as deliveries too, so deliveries only lengthen the wait, and hasten no verdict.
+    // The delivery count only lengthens the delay. It never marks an input as dead, because crashes raise it too.
     const attempt = Math.max(...[...work.requesters].map(({ message }) => message!.attempt));
     const awayMs = Math.max(AWAY_MS.min * AWAY_MS.factor ** (attempt - 1), AWAY_MS.factor * failingMs);
     return Math.max(0, Math.min(awayMs, AWAY_MS.max, retryMs - failingMs));

@@ -260,8 +260,8 @@ export interface SinkPort<T> {
    * Returns the state of inputs. If the owner of an unfinished input is stale or has given it up, the caller becomes
    * its owner. For inputs that the caller already owns, the call is a heartbeat.
    *
-   * A finished input counts as finished now, if its end is more than two commit time-outs ago. Its source may have been
-   * written again, and `Listed.createdAt` would then pass the guard once the row is pruned.
+   * If an input finished more than two commit time-outs ago, the call resets its finish time to now. Its source may
+   * have been rewritten, and the newer `Listed.createdAt` would pass the guard once the row is pruned.
    *
    * @param revive also takes over dead inputs
    */

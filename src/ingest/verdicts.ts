@@ -11,7 +11,10 @@ import { codeOf, storedError } from './rejects.ts';
 
 /** The maximum length of `ActiveInput.recordFaults`. */
 const MAX_FAULTS = 16;
-/** These faults are in the record for certain. It was retried only because its parent row could still arrive. */
+/**
+ * Foreign key violations always concern a single record. The worker retries them only because the parent row may still
+ * arrive.
+ */
 const FOREIGN_KEY_FAULTS = ['23503', 'SQLITE_CONSTRAINT_FOREIGNKEY'];
 
 /** Whether a failure is permanent, or has lasted for `retryMs`. */

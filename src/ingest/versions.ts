@@ -42,8 +42,8 @@ function adviceFor({ id, state, records }: InputInfo): string {
 }
 
 /**
- * The advice in the log line of an input that dies, or has a reject. Its corrected version may have been taken before, when
- * `warnOfEarlierVersions` had nothing to find.
+ * The advice that is logged when an input becomes dead or has a reject. `warnOfEarlierVersions` is not enough, because
+ * a corrected version may have arrived before the failure.
  */
 export const versionAdvice = ({ hasVersions }: Settings): { readonly advice?: string } =>
   hasVersions

@@ -63,7 +63,7 @@ export class Worker<R, T> {
   }
 
   /**
-   * The latest time that the database reported. A message that is received later was still in the queue at that time.
+   * The database's clock at its last answer. It is a lower bound for the receive time of all later messages.
    */
   get at(): number {
     return this.#committer.at;
@@ -182,8 +182,7 @@ export class Worker<R, T> {
       const work = this.#ready.shift();
       if (work === undefined) break;
       if (this.#stopping.signal.aborted) this.#finish(work, NOTHING, 'waiting');
-      // The queue refused to extend all messages for this input, so another worker may have them. Leaves the input to
-      // it.
+      // Gives the input up. The queue has extended none of its messages, so another worker may have them.
       else if ([...work.requesters].every(({ isGone }) => isGone)) this.#finish(work, NOTHING, 'waiting');
       else await this.#readInput(work);
     }
@@ -310,7 +309,7 @@ export class Worker<R, T> {
     this.#giveBack(work, this.#failing.awayMs(work));
   }
 
-  /** Takes an input from a reader that makes no progress. Another worker may reach its source. */
+  /** Releases an input whose reader has stalled. Another worker may be able to reach the source. */
   #stall(work: ActiveInput<R>): void {
     const { log, name, callTimeoutMs, commitTimeoutMs } = this.#context;
     const error = new Error(`no data for ${callTimeoutMs} ms`);
@@ -323,7 +322,10 @@ export class Worker<R, T> {
     this.#giveBack(work, commitTimeoutMs);
   }
 
-  /** Returns a failing input to the queue. With its row, a redrive finds it even if the queue gives up its message. */
+  /**
+   * Returns a failing input to the queue. The stored row lets a redrive find the input even if the queue drops its
+   * message.
+   */
   #giveBack(work: ActiveInput<R>, afterMs: number): void {
     const failingMs = this.#context.environment.monotonic() - work.failingSince!;
     const row = { ...ROW_ONLY, work, to: positionOf(work), state: 'waiting', failingMs } as const;

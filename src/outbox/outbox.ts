@@ -91,7 +91,7 @@ export class Outbox<T, W = unknown> {
    * running the handler. The transaction refuses all calls after the handler has ended.
    *
    * The transaction is rolled back if the handler calls `fail`, `release` or `snooze`, or if the task's signal is aborted.
-   * `success` and `saveProgress` throw. So does a second wrapper for a task that the first has completed.
+   * `success` and `saveProgress` throw. A second `once` handler throws if another has already completed the task.
    *
    *     await client.subscriber('orders/*').run(outbox.once(async (task, transaction) => { … }));
    */

@@ -189,8 +189,8 @@ async function lend<C extends PostgresClient, A>(
     running++;
     answer.then(onSettled, (error: unknown) => {
       onSettled();
-      // If pg cannot convert a value, it closes the named statement, but still takes it for prepared. Only errors of the
-      // server have a severity.
+      // After a client-side conversion error (no `severity`), pg's cache of prepared statements is wrong. So the
+      // connection is discarded.
       if (config?.name !== undefined && Object(error).severity === undefined) checkout.isSpoiled = true;
     });
     if (typeof callback !== 'function') return answer;

@@ -45,8 +45,8 @@ export async function serialized<R>(database: SqliteDatabase, call: () => R | Pr
 }
 
 /**
- * Runs a transaction with user code, in its turn. It begins when no promise callbacks are pending. Otherwise those of
- * unrelated code would run inside an asynchronous transaction, and its rollback would lose their writes.
+ * Queues a transaction with user code, and starts it once the microtask queue is empty. Otherwise unrelated writes
+ * could join it and be rolled back.
  */
 export const isolatedTransaction = <R>(database: SqliteDatabase, work: () => R | Promise<R>): Promise<R> =>
   serialized(database, () => setImmediate().then(() => transaction(database, work)));

@@ -1,7 +1,6 @@
 /**
- * The spellings of times, intervals and money that PostgreSQL reads as their writer meant them. It takes many others
- * without an error: `03.04.2026` is in March, `GMT+1` is west of Greenwich, `-1h30m` is minus half an hour, and `1,50`
- * is 150 dollars.
+ * The unambiguous formats of times, intervals and money. PostgreSQL silently misreads many others: `03.04.2026` is in
+ * March, `GMT+1` is west of Greenwich, `-1h30m` is minus half an hour, and `1,50` is 150 dollars.
  */
 
 export interface Format {

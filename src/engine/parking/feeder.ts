@@ -246,7 +246,7 @@ export class Feeder {
     return [...this.#feeds.of(topic.name)].filter((feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name));
   }
 
-  /** Takes `count` topics from the fronts of several lines in turn. The line that has waited longest comes first. */
+  /** Takes `count` topics from the feeds' queues, round robin. The least recently served feed comes first. */
   #frontOfLines(feeds: readonly Feed[], selection: Selection, count: number): readonly Topic[] {
     const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
     const share = Math.ceil(count / waiting.length);

@@ -13,7 +13,7 @@ import { end, move, tierIn } from '../state/transitions.ts';
  */
 export async function promoteDelayed(engine: Engine, topic: string): Promise<boolean> {
   const { runs } = engine.scheduler;
-  // Beside tenants, even the read of a page is a step.
+  // While a tenant is active, the page read also waits for the step scheduler (Q10).
   if (engine.env.isTenantActive?.()) await engine.steps.turn(topic);
   if (!engine.state.topics.has(topic)) return false;
   const run = runs.get(topic) ?? { nextAt: Number.POSITIVE_INFINITY, cursor: null };

@@ -21,7 +21,7 @@ export interface HostRules {
 export function guardRequests(app: App, { isStopping }: Pick<RouteContext, 'isStopping'>, hosts: HostRules): void {
   app.addHook('onRequest', (request, reply, done) => {
     const { headers } = request;
-    // A peer may know this server by any name. Its secret protects the route.
+    // Peer routes skip the Host check, because peers may use any host name. The peer secret protects them.
     const isForPeers = request.routeOptions.config.access === 'servers';
     reply.headers(SECURITY_HEADERS);
     if (headers.host === undefined && request.raw.httpVersion === '1.1') {

@@ -10,7 +10,10 @@ import { UnrecoverableError } from '../../client/errors.ts';
 import { type ByteReader, isLineEnd } from './byte-reader.ts';
 
 const CHUNK_BYTES = 65_536;
-/** Small members of gzip need no I/O. Without a turn of the event loop, millions of them would starve timers and signals. */
+/**
+ * Decompression yields to the event loop at this interval. Small gzip members need no I/O, so millions of them would
+ * starve timers and signals.
+ */
 const MEMBERS_PER_TURN = 100;
 
 const damaged = (format: string, reason: string): Error =>
@@ -66,8 +69,8 @@ export const isGzip = (head: Buffer): boolean => head[0] === 0x1f && head[1] ===
 export const isUtf16 = (head: Buffer): boolean => ['fffe', 'feff'].includes(head.toString('hex', 0, 2));
 
 /**
- * Reads all members of a gzip file (RFC 1952), and skips zeros and line ends between them. Firehose may add a line end
- * after each member. It separates two records, so it is kept if the content has none there.
+ * Reads all members of a gzip file (RFC 1952), and skips zeros and line ends between them. Firehose may separate
+ * records by a line end after each member. That line end is kept, unless the member ends with one.
  */
 export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> {
   let members = 0;
@@ -86,7 +89,8 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
     const trailer = await takeAll(source, 8, 'gzip');
     if (trailer.readUInt32LE(0) !== crc || trailer.readUInt32LE(4) !== size % 2 ** 32)
       throw damaged('gzip', 'a checksum is wrong, so records that are already stored may be wrong too');
-    // A single byte would damage UTF-16 and zstd. An inner layer of gzip handles it as this one does.
+    // Keeps a line break between two gzip members. Skips UTF-16 and zstd content, which one inserted byte would
+    // corrupt.
     if (!isLineEnd(lastByte) && isLineEnd((await source.peek(1))[0]) && !isUtf16(head) && !isZstd(head)) {
       lastByte = 10;
       yield Buffer.of(lastByte);

@@ -3,14 +3,17 @@ import { UnrecoverableError } from '../../client/errors.ts';
 import { ByteReader } from './byte-reader.ts';
 import { gunzip, isGzip, isUtf16, isZstd, unzstd } from './decompress.ts';
 
-/** The signature of tar ends here. All others are at the start. */
+/** The bytes needed to detect a file type. The signature of tar ends at this offset; all others are at the start. */
 const MAGIC_BYTES = 262;
 /**
  * Layers can nest: AWS Firehose compresses logs that are already compressed. Deeper nesting counts as a decompression
  * bomb.
  */
 const MAX_LAYERS = 4;
-/** The most bytes that outer layers may unpack without a byte of content. Such a bomb would keep a reader busy for days. */
+/**
+ * The most bytes that outer layers may decompress while the innermost yields nothing. Without this limit, a
+ * decompression bomb could occupy a reader for days.
+ */
 const MAX_IDLE_BYTES = 4 * 1024 * 1024;
 
 /**
@@ -69,7 +72,7 @@ export async function unwrapped(source: ByteReader, signal?: AbortSignal): Promi
 }
 
 const LONE_SURROGATE = /(\p{Surrogate})/u;
-/** Stands for the half of a code unit at the end of a file. UTF-8 never has this byte. */
+/** Replaces a truncated UTF-16 code unit at the end of a file. The byte is invalid in UTF-8. */
 const INVALID_BYTE = 0xff;
 
 /**

@@ -28,7 +28,7 @@ export type Dialect = Options & {
 const TOO_LONG = `it has more than ${RECORD_BYTES} bytes`;
 /** The limit of fields in a row. Millions of them fit into 16 MiB, and would exhaust the heap. */
 const MAX_FIELDS = 100_000;
-/** An error of the parser quotes the whole field. */
+/** Limits the length of a parser error, which quotes the whole field. */
 const ERROR_CHARACTERS = 300;
 
 const [TAB, NEWLINE, RETURN, SPACE] = [9, 10, 13, 32];
@@ -43,7 +43,7 @@ const asUtf8 = (bytes: Buffer, encoding: Encoding): Buffer =>
 /** For each byte of Windows-1252, its length in UTF-8. */
 const UTF8_LENGTHS = Uint8Array.from({ length: 256 }, (_, byte) => asUtf8(Buffer.of(byte), 'latin1').length);
 
-/** Counts the bytes at the start of `chunks` that make `utf8Length` bytes of UTF-8. */
+/** Counts how many leading bytes of `chunks` become `utf8Length` bytes when converted to UTF-8. */
 function storedLength(chunks: readonly Buffer[], encoding: Encoding, utf8Length: number): number {
   if (encoding === 'utf8') return utf8Length;
   let [length, left] = [0, utf8Length];
@@ -85,7 +85,7 @@ class RowSplitter {
       // Allows all line ends, because detection could choose another one when reading resumes in the middle of a file.
       record_delimiter: ['\r\n', '\n', '\r'],
       relax_column_count: true,
-      // Leaves the rest of a row in one field. Its types do not know that the option takes a number.
+      // Puts all excess fields of a row into one. The types of csv-parse omit that this option accepts a number.
       ignore_last_delimiters: (MAX_FIELDS + 1) as never,
       comment_no_infix: dialect.comment !== undefined,
       on_record: (fields: string[], { bytes }: InfoRecord) => {
@@ -186,7 +186,7 @@ function quotingFault(row: Buffer, dialect: Dialect): Fault {
   const text = decode(row, encoding);
   for (let at = 0; at < text.length; at += delimiter.length) {
     at = skipPadding(text, at, dialect);
-    // Only a quote at the start of a field opens it. With `relaxQuotes`, any other is text.
+    // Only a quote at the start of a field begins a quoted field. With `relaxQuotes`, other quotes are plain text.
     if (text.startsWith(quote, at)) {
       const start = at;
       for (at += quote.length; at < text.length; at++) {
@@ -215,7 +215,7 @@ function closingFault(field: string, rest: string, { delimiter, comment, relax_q
   if (rest === '' || rest.startsWith(delimiter) || isLineEnd(rest.charCodeAt(0))) return null;
   const error = `${show(rest[0])} follows a closing quote`;
   if (/[\r\n]/.test(field)) return { error: `${error}, so a stray quote may have joined several rows` };
-  // Before NUL or the sign of a comment, the parser drops the quotes.
+  // The parser silently drops the quotes if NUL or the comment marker follows them.
   const keepsQuotes = relax_quotes && rest[0] !== '\0' && !(comment && rest.startsWith(comment));
   return keepsQuotes ? null : { error };
 }

@@ -117,7 +117,7 @@ function layoutOf(first: Row, columns: NonNullable<CsvOptions['columns']>): Layo
 
 function namesOf(header: Row, rename: true | ((header: readonly string[]) => readonly string[])): readonly string[] {
   try {
-    // A page of one line would be a header without records, and so would end as `done`.
+    // A one-line web page would parse as a header without records, and its input would end as `done`.
     if (HTML.test(fieldsOf(header)[0] ?? '')) throw new BadRecord('it begins an HTML page');
     const names = rename === true ? fieldsOf(header) : rename(fieldsOf(header));
     if (Array.isArray(names)) return names;

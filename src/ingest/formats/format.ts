@@ -47,9 +47,8 @@ export const markLength = (start: Buffer): number =>
 export class BadRecord extends Error {}
 
 /**
- * Thrown if a bracket or a quote is out of place. After that, any guess at the next record could take a part of a
- * damaged record for a whole one. The only certain boundary is the end of the file. So the rest of the file becomes
- * one bad record, or ends the input if it exceeds `RECORD_BYTES`.
+ * Thrown if a bracket or a quote is out of place. The format cannot resynchronize, because it could mistake a fragment
+ * for a whole record. So the rest of the file becomes one bad record, or ends the input if it exceeds `RECORD_BYTES`.
  */
 export class BrokenSyntax extends Error {}
 

@@ -9,8 +9,8 @@ import { BadRecord, BrokenSyntax, checkRest, markLength, RECORD_BYTES, stepOf, w
 /** If a frame exceeds `RECORD_BYTES`, its reject stores only this many bytes. */
 const KEPT_BYTES = 65_536;
 /**
- * A record above this size waits for its commit as bytes. Parsed, it can take 20 times as much memory, and each
- * concurrent reader can hold a batch of them.
+ * A record above this size stays unparsed until its commit. A parsed record can take 20 times as much memory, and each
+ * concurrent reader can hold a whole batch.
  */
 const LARGE_BYTES = 512;
 
@@ -28,7 +28,7 @@ export interface Framing<R> {
 
 /**
  * Divides content into frames, and parses them. It skips a byte order mark at the start.
- * @param recordOf parses a frame again that has given a record before
+ * @param recordOf reparses a frame that is known to hold a valid record
  */
 export async function* framed<R>(
   content: Content,

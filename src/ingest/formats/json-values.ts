@@ -23,9 +23,9 @@ const BIGINT_DIGITS = 1_000;
  * 16 MiB of `[{},{},…]` would exhaust a heap of 512 MB, and again after each restart.
  */
 const MAX_VALUES = Math.floor(getHeapStatistics().heap_size_limit / 160);
-/** A name such as `"34"` counts as so many values, because V8 gives its object an array of that length. */
+/** A numeric key such as `"34"` counts as this many values, because V8 allocates an array for such keys. */
 const INDEX_VALUES = 8;
-/** Matches at the start of a name of digits, also of escaped ones. */
+/** Matches the start of a numeric key, even if its digits are escaped. */
 const INDEX_NAME = /"(?:\d|\\u003\d){1,10}"\s*:/y;
 
 const isSafe = (text: string): boolean => (isInteger(text) ? Number.isSafeInteger(Number(text)) : keepsDigits(text));

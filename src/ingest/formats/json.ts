@@ -117,7 +117,8 @@ class Elements<R> implements Framing<R> {
       this.#expected = next;
       return undefined;
     } catch (error) {
-      // Before the array, the option `array` may be wrong. A reject would then lack the records in the skipped fields.
+      // An error before the array may mean that the option `array` is wrong. The skipped fields could then hold
+      // records, which a reject would omit.
       throw this.#hasField ? new BrokenSyntax(textOfError(error)) : unreadable(at, textOfError(error));
     }
   }

@@ -5,7 +5,10 @@ const SIGNED = /^https?:.*[?&](?:sig|(?:x-amz-|x-goog-)?signature)=/i;
 /** The parameters with which S3, CloudFront, Google and Azure sign an address. */
 const SIGNING = /^(?:x-amz-|x-goog-|(?:signature|expires|policy|key-pair-id|sig|s[eprtv]|spr|sk(?:[estv]|oid|tid))=)/i;
 
-/** An address without its signature, which differs for each message. The pipeline finds earlier versions by this name. */
+/**
+ * Strips the signature from an address, because it differs in each message. The pipeline finds earlier versions by the
+ * stripped address.
+ */
 function nameOf(uri: string): string {
   if (!SIGNED.test(uri)) return uri;
   const [path, ...parameters] = uri.split(/[?&]/);

@@ -146,7 +146,7 @@ interface TakenRow {
 
 /** The time-out of all calls except commits and look-ups. */
 const CALL_MS = 60_000;
-/** The least time-out of a look-up. */
+/** The minimum time-out of a look-up. */
 const LOOK_UP_MS = 5_000;
 
 async function storeRejects(client: PoolClient, { pipeline }: Owner, { key, input, rejects }: Move): Promise<void> {

@@ -39,10 +39,10 @@ export type Open = (
   readonly encoding?: string | undefined;
 }>;
 
-/** Compressions that their first bytes do not reveal. A format would take their bytes for text. */
+/** Compressions that have no signature in their first bytes. A format would misread them as text. */
 const UNREADABLE_ENCODING = /\b(?:br|deflate|compress)\b/i;
 
-/** The limits of content without a record. Endless blank lines would otherwise keep a reader for ever. */
+/** Limits how much a reader reads without finding a record. Otherwise endless blank lines would occupy it for ever. */
 const MAX_IDLE = { bytes: 256 * 1024 * 1024, ms: 600_000 };
 
 export class Content {

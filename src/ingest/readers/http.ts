@@ -84,7 +84,7 @@ function errorOf(uri: string, answer: Answer, start: number, isChanged: boolean)
   }
   if (status === 200 && 'content-range' in answer.headers && !isRest(answer, 0))
     return new Error(`${uri} answers with only a part of its content.`);
-  // Without both headers, only the end of the connection ends the body. A server's crash would look the same.
+  // If both headers are missing, the body ends when the connection closes. A truncated body would then look complete.
   if (!('content-length' in answer.headers || /chunked$/i.test(String(answer.headers['transfer-encoding'])))) {
     return new UnrecoverableError(
       `${uri} answers without Content-Length or chunks, so a cut download would look complete; download it, and read the file.`,
@@ -99,6 +99,7 @@ function versionOf({ headers, target }: Answer): string {
   // request.
   const isGenerated = /\bno-store\b/i.test(String(headers['cache-control']));
   const version = encodeURIComponent(String(headers.etag ?? (isGenerated ? '' : (headers['last-modified'] ?? ''))));
-  // Two targets can have the same ETag. Their hosts and queries do not count, because mirrors and signatures vary.
+  // Includes the redirect's path, because two targets can share an ETag. Omits host and query, because mirrors and
+  // signatures vary.
   return version === '' || target === null ? version : `${version}-${hash('sha1', target, 'base64url')}`;
 }

@@ -128,7 +128,8 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
   const { shard, topic, timerAt, period } = cells as Required<Record<'shard' | 'timerAt' | 'period', number>> & Cells;
   switch (kind) {
     case 'listed':
-      // `ttlS: 0` makes the row last only as long as its cell. Otherwise it would remain after a marker has expired.
+      // With `ttlS: 0`, the row exists only through its cell. So the row disappears when a later deletion marker in
+      // that cell expires.
       return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
       // The time is part of the hash, so that no tenant can choose names that leave no marker.

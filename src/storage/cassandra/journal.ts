@@ -95,7 +95,7 @@ export class Journal {
     const [id, slot] = [this.#connection.runtime.token(), this.count % KNOBS.journalRecords];
     const header = updateHeader(
       this.name,
-      // Writing `open` again ends its expiry.
+      // Rewriting `open` removes its time to live.
       { revision: time, open: true, number: Math.min(needed, this.count) },
       { revision: this.#revision, open: true },
     );

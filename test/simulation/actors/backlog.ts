@@ -97,7 +97,7 @@ export class Backlog extends Client<World> {
     await this.#ask((queue) => queue.settle({ ack }));
   }
 
-  /** Leases all ready tasks, which must be these. @returns the lease of each, by its message id */
+  /** Leases all ready tasks, and checks that their message ids equal `messageIds`. Returns the leases by message id. */
   async #lease(messageIds: readonly string[]): Promise<Record<string, string>> {
     const leases: Record<string, string> = {};
     const payloads: unknown[] = [];
