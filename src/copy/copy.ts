@@ -24,7 +24,7 @@ import { type Change, StoreDamagedError } from '../storage/store.ts';
 import { expires, type Table } from '../storage/tables.ts';
 import { batchesOf, cellsOf, keyOf, type Position, type TableRow } from './items.ts';
 import { Seal } from './seal.ts';
-import { COPIED, itemsOf } from './tables.ts';
+import { COPIED, itemsOf } from './source-rows.ts';
 
 export interface StoreCopyOptions {
   /** Whether servers may use the source afterwards, as after a backup. Default: the source stays sealed. */

@@ -11,7 +11,7 @@ import { auditAt } from '../../src/audit/run.ts';
 import { copy as copyCommand } from '../../src/cli/copy.ts';
 import { copyStore, unsealStore } from '../../src/copy/copy.ts';
 import { Seal } from '../../src/copy/seal.ts';
-import { COPIED } from '../../src/copy/tables.ts';
+import { COPIED } from '../../src/copy/source-rows.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';

@@ -4,8 +4,8 @@ import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { RULES } from '../../src/audit/audit.ts';
 import { CHART, peersChart } from './generated/chart.ts';
+import { withTables } from './generated-sections.ts';
 import { blocksOf, PAGES, ROOT, readPage } from './support/markdown.ts';
-import { withTables } from './tables.ts';
 
 describe.each(PAGES)('%s', (page) => {
   const text = readPage(page);

@@ -19,7 +19,7 @@ import { remoteQueue } from '../connect.ts';
 import { EXIT, usage } from '../failure.ts';
 import { note } from '../output.ts';
 import { type IngestSettings, readIngestSettings } from './settings.ts';
-import { openTable, optional } from './tables.ts';
+import { openTable, optional } from './table-writer.ts';
 
 export interface IngestFlags extends Flags {
   readonly redrive?: boolean;
