@@ -166,7 +166,7 @@ describe('an operator', () => {
     await page.route(/prefix=mail/, () => {});
     await Promise.all([
       page.waitForRequest(/prefix=mail/),
-      page.locator('.folders').getByRole('link', { name: 'mail/' }).click(),
+      page.locator('.child-prefixes').getByRole('link', { name: 'mail/' }).click(),
     ]);
     expect(await page.getByRole('button', { name: 'Purge…' }).count()).toBe(0);
   });

@@ -177,7 +177,7 @@ function Buttons(props: { readonly prefix: string; readonly group: DeadLetterGro
           Redrive…
         </Action>
       ) : (
-        mayChange && <small>To redrive, open a folder or a topic.</small>
+        mayChange && <small>To redrive, open a prefix or a topic.</small>
       )}
       <Action
         run={discard}

@@ -130,7 +130,7 @@ function Ranked({ prefix, query }: Props) {
       {tab === 'charts' && <Charts scope={`${prefix}*`} figures={{ counts, at: live.at }} query={query} />}
       {tab === 'settings' && info !== null && <Settings info={info} topics={active} />}
       {tab === 'topics' && prefixes.length > 0 && prefixes[0]!.prefix !== prefix && (
-        <Folders prefix={prefix} prefixes={prefixes} isSampled={sample !== null} />
+        <ChildPrefixes prefix={prefix} prefixes={prefixes} isSampled={sample !== null} />
       )}
       {tab === 'topics' && (
         <Card note={sort !== 'name' && (topics.length > 0 || sort === 'paused') && notes.filter(Boolean).join(' ')}>
@@ -158,16 +158,16 @@ function Ranked({ prefix, query }: Props) {
 
 const activeTopics = (top: Overview): string => atLeast(top.isLowerBound) + counted(top.count, 'active topic');
 
-const FOLDERS = 12;
+const SHOWN_PREFIXES = 12;
 
-const Folders = ({
+const ChildPrefixes = ({
   prefix,
   prefixes,
   isSampled,
 }: { readonly prefix: string } & Pick<Overview, 'prefixes' | 'isSampled'>) => (
   <>
-    <ul class="folders">
-      {prefixes.slice(0, FOLDERS).map((child) => (
+    <ul class="child-prefixes">
+      {prefixes.slice(0, SHOWN_PREFIXES).map((child) => (
         <li key={child.prefix}>
           <a href={toPrefix(child.prefix)}>
             <Icon of={Folder} />
@@ -179,8 +179,8 @@ const Folders = ({
         </li>
       ))}
     </ul>
-    {(isSampled || prefixes.length > FOLDERS) && (
-      <p class="quiet">There {prefixes.length > FOLDERS ? 'are' : 'may be'} more prefixes.</p>
+    {(isSampled || prefixes.length > SHOWN_PREFIXES) && (
+      <p class="quiet">There {prefixes.length > SHOWN_PREFIXES ? 'are' : 'may be'} more prefixes.</p>
     )}
   </>
 );

@@ -35,7 +35,7 @@ export function Facets({ prefix, state, find, everyMs }: Props) {
     .sort((a, b) => (a.name < b.name ? -1 : 1));
   const totals: Partial<Record<string, number>> = top?.counts ?? {};
   const sample = top && sampleOf(top, top.count);
-  const folder = prefix.slice(0, prefix.lastIndexOf('/') + 1);
+  const wholePrefix = prefix.slice(0, prefix.lastIndexOf('/') + 1);
   const parent = prefix.replace(/[^/]*\/?$/, '');
   return (
     <div class="facets">
@@ -69,7 +69,7 @@ export function Facets({ prefix, state, find, everyMs }: Props) {
               key={`${isPrefix} ${name}`}
               // As a prefix, `shop-1` would also select `shop-10`. So a topic leads to its own page.
               href={isPrefix ? withParams({ prefix: name }) : toTopic(name, { state, find })}
-              name={name.slice(folder.length) || name}
+              name={name.slice(wholePrefix.length) || name}
               figure={hasCounts && figure(sumOf(counts), isLowerBound)}
             >
               <Icon of={isPrefix ? Folder : Layers} />
