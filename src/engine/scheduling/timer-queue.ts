@@ -41,6 +41,16 @@ export class TimerQueue<K> {
     return this.#timers.has(key);
   }
 
+  /** Returns the timer of a key. It stays the same object until it fires, is cleared, or is set to an earlier time. */
+  get(key: K): { readonly at: number } | undefined {
+    return this.#timers.get(key);
+  }
+
+  /** Replaces the system timer, in case it was lost. */
+  rearm(): void {
+    if (!this.#isStopped) this.#arm(this.#env.now());
+  }
+
   /** Sets the timer of a key, unless it is already set to an earlier time. */
   set(key: K, at: number): void {
     if (this.#isStopped || at >= (this.#timers.get(key)?.at ?? Number.POSITIVE_INFINITY)) return;

@@ -96,24 +96,25 @@ export class Rescuer {
     const expiries = topic.logs.flatMap(({ wakeAt, scanCursor, nextId }) =>
       scanCursor < nextId ? (wakeAt ?? []) : [],
     );
-    const timers = [
-      ['the timer of delayed tasks', delayedPromoter, delayed?.delayed ? (delayed.wakeAt ?? 0) : null],
-      ['the timer of expiring tasks', taskExpirer, Math.min(...expiries)],
-      ['the timer of the retention', logTrimmer, scheduler.retention.nextAt(topic)],
+    const { timers, retention } = scheduler;
+    const delayedAt = delayed?.delayed ? (delayed.wakeAt ?? 0) : null;
+    const kinds = [
+      ['the timer of delayed tasks', delayedPromoter, timers.delayed, delayedAt],
+      ['the timer of expiring tasks', taskExpirer, timers.waiting, Math.min(...expiries)],
+      ['the timer of the retention', logTrimmer, timers.trims, retention.nextAt(topic)],
     ] as const;
-    return timers
-      .filter(([, job, at]) => isOverdue(at, env.now()) && !job.has(topic.name))
-      .map(([what, job, at]) => ({
-        // The evidence for delayed tasks is their due time, not the topic's fingerprint. A change of the topic renews
-        // the other timers, but not this one.
-        ...{
-          kind: 'timers',
-          topic: topic.name,
-          what,
-          evidence: job === delayedPromoter ? [topic, at] : fingerprintOf(topic),
-        },
-        repair: () => job.add([topic.name]),
-      }));
+    return kinds.flatMap(([what, job, queue, at]): readonly Symptom[] => {
+      const timer = queue.get(topic.name);
+      // The timer's own time counts too, because each settlement postpones an overdue trim mark.
+      if (at === null || !isOverdue(Math.min(at, timer?.at ?? at), env.now()) || job.has(topic.name)) return [];
+      const repair = (): void => {
+        queue.clear(topic.name);
+        queue.rearm();
+        job.add([topic.name]);
+      };
+      // The due time alone is no evidence: a long deletion keeps it, but sets a new timer after each step.
+      return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
+    });
   }
 
   /**
@@ -243,10 +244,7 @@ export class Rescuer {
   }
 }
 
-/**
- * Returns values that differ after any change of a topic. A change sets the topic's timers and wakes waiting calls, so
- * it ends a symptom.
- */
+/** Returns values that differ after any change of a topic. A change wakes waiting calls, so it ends a lost wake-up. */
 const fingerprintOf = (topic: Topic): readonly unknown[] => [
   topic,
   topic.settings,

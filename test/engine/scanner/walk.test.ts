@@ -303,3 +303,26 @@ test('a pass loads no healthy topic that has settings of its own', async () => {
   await server.pass(200_000);
   expect(queue.status().loads).toBe(loads);
 });
+
+test.each(['expiry', 'retention'])('the scanner replaces the lost %s timer of a busy topic', async (kind) => {
+  const server = await serverWith(0);
+  const { queue } = server;
+  const update = vi.spyOn(Scheduler.prototype, 'update');
+  await queue.configure('t', { retentionMs: 300_000 });
+  const { timers } = update.mock.contexts[0] as Scheduler;
+  update.mockRestore();
+  // The first system timer of this timer queue never fires.
+  const { now, timer } = server.clock.environment;
+  const name = kind === 'expiry' ? 'waiting' : 'trims';
+  const original = timers[name];
+  const lossy = new TimerQueue<string>({ now, timer: vi.fn(timer).mockReturnValueOnce(() => {}) }, (topics) => {
+    for (const topic of topics) original.set(topic, now());
+  });
+  Object.assign(timers, { [name]: lossy });
+  for (let round = 0; round < 200; round++) {
+    await queue.enqueue('t', { payload: round, ttlMs: 1_000 });
+    if (kind === 'retention') await queue.settle({ ack: (await queue.lease()).map(({ leaseId }) => ({ leaseId })) });
+    await server.pass(500);
+  }
+  expect((await queue.cursors('t')).scanner.repairs).toEqual({ ...NO_REPAIRS, timers: 1 });
+});
