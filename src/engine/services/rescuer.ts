@@ -97,7 +97,8 @@ export class Rescuer {
       scanCursor < nextId ? (wakeAt ?? []) : [],
     );
     const { timers, retention } = scheduler;
-    const delayedAt = delayed?.delayed ? (delayed.wakeAt ?? 0) : null;
+    // Without `wakeAt`, the delayed tasks are either hidden (see `#hiddenSymptoms`), or lost, which no timer repairs.
+    const delayedAt = delayed?.delayed ? delayed.wakeAt : null;
     const kinds = [
       ['the timer of delayed tasks', delayedPromoter, timers.delayed, delayedAt],
       ['the timer of expiring tasks', taskExpirer, timers.waiting, Math.min(...expiries)],

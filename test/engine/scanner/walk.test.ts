@@ -326,3 +326,14 @@ test.each(['expiry', 'retention'])('the scanner replaces the lost %s timer of a 
   }
   expect((await queue.cursors('t')).scanner.repairs).toEqual({ ...NO_REPAIRS, timers: 1 });
 });
+
+test('the scanner counts no repair for a delayed task whose row is lost', async () => {
+  const server = await serverWith(0);
+  await server.queue.enqueue('t', { payload: 1, delayMs: 5_000 });
+  const [row] = await server.store.scan('delayed', null, 1);
+  await server.store.commit([{ table: 'delayed', before: row!, after: null }], []);
+  await server.queue.stop();
+  const queue = await server.start({ scanner: SCANNER });
+  await server.pass(200_000);
+  expect(queue.status().repairs).toBe(0);
+});
