@@ -14,7 +14,7 @@ import type { ScannerOptions } from '../../api/environment.ts';
 import type { ScannerStatus } from '../../api/types.ts';
 import { SCANNER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { StoreDamagedError } from '../../storage/store.ts';
+import { StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import {
@@ -138,16 +138,20 @@ export class CompletionScanner implements Service {
       const { topic, tier } = log;
       const isUnindexed = unindexed.some((key) => key.topic === topic && key.tier === tier);
       const reading = tier === DELAYED_TIER ? this.#readFirstDelayed(log) : this.#walkBetweenCursors(log);
-      const findings = await reading.catch((error: unknown) => this.#skipDamaged(log, error));
+      const findings = await reading.catch((error: unknown) => this.#skipUnreadable(log, error));
       suspects.push({ topic, tier, isUnindexed, ...findings });
     }
     return suspects;
   }
 
   /** Lets the pass go on after a log whose tasks cannot be read. Rethrows any other error. */
-  #skipDamaged(log: CheckpointRow, error: unknown): Findings {
-    if (!(error instanceof StoreDamagedError)) throw error;
+  #skipUnreadable(log: CheckpointRow, error: unknown): Findings {
     const { engine, warn } = this.#context;
+    if (error instanceof StoreUnavailableError) {
+      warn({ err: toQueueError(error), topic: log.topic }, 'failed to scan an unavailable topic; will retry');
+      return NO_FINDINGS;
+    }
+    if (!(error instanceof StoreDamagedError)) throw error;
     // Only the owner can be sure. To another server, content that the owner has just deleted looks like damage.
     if (engine.owns('checkpoint', log))
       warn({ err: error, topic: log.topic }, 'failed to scan a damaged topic; skipped it');

@@ -7,7 +7,7 @@ import { Scheduler } from '../../../src/engine/scheduling/scheduler.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { OpenTasks } from '../../../src/engine/state/open-tasks.ts';
 import { Residents } from '../../../src/engine/state/residents.ts';
-import { StoreDamagedError } from '../../../src/storage/store.ts';
+import { StoreDamagedError, StoreUnavailableError } from '../../../src/storage/store.ts';
 import { DELAYED_TIER } from '../../../src/storage/tables.ts';
 import { NO_ROOM } from '../support/parking.ts';
 import { FaultyStore, Server, started } from '../support/server.ts';
@@ -336,4 +336,12 @@ test('the scanner counts no repair for a delayed task whose row is lost', async 
   const queue = await server.start({ scanner: SCANNER });
   await server.pass(200_000);
   expect(queue.status().repairs).toBe(0);
+});
+
+test('a pass goes on after a topic whose tasks are unavailable', async () => {
+  const server = await serverWith(2);
+  await server.queue.lease({ topics: ['t/0'], leaseMs: 600_000 });
+  vi.spyOn(server.store, 'readRange').mockRejectedValue(new StoreUnavailableError('no quorum'));
+  await server.pass(30_000);
+  expect((await server.queue.cursors('t/1')).scanner.lastPass).not.toBeNull();
 });
