@@ -37,8 +37,15 @@ export interface Ending {
   readonly error?: AttemptError | null;
 }
 
-export const parseHistory = (text: string | null): readonly PastAttempt[] =>
-  text === null ? [] : (JSON.parse(text) as PastAttempt[]);
+/** Parses a history. It omits unreadable attempts, because they must not keep a task from being retried or settled. */
+export function parseHistory(text: string | null): readonly PastAttempt[] {
+  if (text === null) return [];
+  try {
+    return (JSON.parse(text) as PastAttempt[]).filter((past) => typeof past?.outcome === 'string');
+  } catch {
+    return [];
+  }
+}
 
 /** Appends an ended attempt to the JSON history of its task, and keeps the history within its bounds. */
 export function withAttempt(

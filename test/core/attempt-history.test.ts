@@ -62,3 +62,12 @@ describe('history', () => {
     expect(parseHistory(null)).toEqual([]);
   });
 });
+
+test.each(['{', '{}', 'null', '[null]'])('the unreadable history %s begins again', (text) => {
+  const history = withAttempt(
+    text,
+    { attempt: 1, worker: null, leasedAt: 1 },
+    { outcome: 'lapsed', reason: null, at: 2 },
+  );
+  expect(parseHistory(history)).toMatchObject([{ attempt: 2, outcome: 'lapsed' }]);
+});
