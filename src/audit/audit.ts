@@ -12,11 +12,15 @@ import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { FALLBACK_SETTINGS, parseSettings } from '../core/settings.ts';
 import { entryFault, laneOf } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
+import { assertLease } from '../engine/state/invariants.ts';
+import { openRangesOf } from '../engine/state/open-tasks.ts';
 import { PREFIXES_VERSION } from '../engine/state/prefix-slots.ts';
 import { rowsWithinBytes } from '../engine/state/steps.ts';
+import { decode } from '../engine/state/task-content.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { dueTime, isPurged, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
+import { areMarksValid } from '../engine/state/trim-marks.ts';
 import { type AuditableStore, scanPages, scanRows } from '../storage/auditable-store.ts';
 import { assertNotCopying, readSeal } from '../storage/seal.ts';
 import { type Change, delayedAfter, pagesOf } from '../storage/store.ts';
@@ -39,6 +43,7 @@ export const RULES = {
   'unlisted-log': ['lost', 'an index lacks a log with tasks, so no server loads it in time'],
   'missing-tasks': ['lost', 'ids were given out, but their tasks are missing'],
   'missing-content': ['lost', 'the payload or the result of a task is missing'],
+  'damaged-task': ['lost', 'a task has content that is not JSON, or an incomplete lease'],
   'unfound-task': ['lost', 'a task cannot be found by its id, or its message id is free'],
   'taken-id': ['lost', 'a message id is taken by a task that has ended or is gone'],
   'late-timer': ['lost', 'a task is due, or expires, before the timer of its checkpoint'],
@@ -46,6 +51,7 @@ export const RULES = {
   'unreadable-schedule': ['disorder', 'the pattern or the time zone of a schedule cannot be read, so it does not run'],
   'cursor-order': ['disorder', 'the order trimmed ≤ completion ≤ scan ≤ next id is broken'],
   'wrong-cursor': ['disorder', 'a cursor has passed a task that waits or is leased'],
+  'wrong-ranges': ['disorder', 'the open ranges or the trim marks of a checkpoint are wrong'],
   'wrong-count': ['disorder', 'the counts of a checkpoint differ from its tasks'],
   'wrong-sum': ['lost', 'the sums of a prefix differ from its checkpoints, so leases may skip its topics'],
 } as const satisfies Rules;
@@ -81,6 +87,8 @@ type Tally = {
   readonly untouched: number | null;
   /** The id of the first unsettled task. Null: there is none. */
   readonly unsettled: number | null;
+  /** The id of the first open task that the checkpoint's `openRanges` omit. Null: there is none. */
+  readonly uncovered: number | null;
   readonly gap: Gap | null;
 };
 
@@ -212,7 +220,10 @@ class StoreAudit {
         `task ${tally.unsettled} is open, but the completion cursor is ${completionCursor}`,
       ]);
     }
-    faults.push(...countFaults(log, tally.counts));
+    // The ranges depend on the cursors, so a wrong cursor would be reported twice.
+    if (faults.length === 0 && tally.uncovered !== null)
+      faults.push(['wrong-ranges', `task ${tally.uncovered} is open, but outside the ranges ${log.openRanges}`]);
+    faults.push(...markFaults(log), ...countFaults(log, tally.counts));
     if (tally.gap !== null) {
       const [from, to] = tally.gap;
       this.#report('missing-tasks', { topic, tier, id: from }, `tasks ${from} to ${to - 1}`, 'restore a backup');
@@ -244,7 +255,7 @@ class StoreAudit {
       if (rows.length < limit) break;
       from = delayedAfter(rows.at(-1)!);
     }
-    const faults = countFaults(log, tally);
+    const faults = [...markFaults(log), ...countFaults(log, tally)];
     await this.#write(log, faults.length === 0 ? {} : tally, faults);
   }
 
@@ -268,6 +279,8 @@ class StoreAudit {
     const tally: Counts = { ...NO_COUNTS };
     let untouched: number | null = null;
     let unsettled: number | null = null;
+    let uncovered: number | null = null;
+    const ranges = openRangesOf(log);
     const gaps = new GapFinder(log, this.#store.segmentSize);
     for (let id = 0; ; ) {
       const limit = pageRowsAt(log, id);
@@ -277,6 +290,7 @@ class StoreAudit {
         if (isSettled(row)) continue;
         unsettled ??= row.id;
         if (isUntouched(row)) untouched ??= row.id;
+        else if (!ranges.some(({ from, to }) => from <= row.id && row.id < to)) uncovered ??= row.id;
         if (row.status === 'leased') tally.leased++;
         else {
           tally[row.dueAt === null ? 'ready' : 'delayed']++;
@@ -288,7 +302,8 @@ class StoreAudit {
       }
       for (const { dueAt } of await this.#purgedAmong(rows)) tally[dueAt === null ? 'purgedReady' : 'purgedDelayed']++;
       await this.#checkTasks(rows);
-      if (rows.length < limit) return { counts: tally, end: gaps.end, untouched, unsettled, gap: gaps.finish() };
+      if (rows.length < limit)
+        return { counts: tally, end: gaps.end, untouched, unsettled, uncovered, gap: gaps.finish() };
       id = rows.at(-1)!.id + 1;
     }
   }
@@ -311,6 +326,8 @@ class StoreAudit {
     for (const [rule, detail] of faults) this.#report(rule, { topic, tier }, detail, null);
     if (ofEntries !== null) this.#report('unlisted-log', { topic, tier }, ofEntries, null);
     const row = { ...log, ...patch, openRanges: null, version: log.version + 1 };
+    // Without marks, the retention of the log's settled tasks begins again.
+    if (!areMarksValid(row.trimMarks, row.completionCursor)) row.trimMarks = null;
     // Sets the timer to now. So the next owner loads the topic at once, and corrects its index entries.
     const now = isActive(row) ? this.#store.now() : null;
     await this.#repair({
@@ -321,7 +338,7 @@ class StoreAudit {
   }
 
   /**
-   * Checks the large content of tasks, and their `message` rows. If an unsettled task has a message id, or keeps its id
+   * Checks the leases and content of tasks, and their `message` rows. If an unsettled task has a message id, or keeps its id
    * from before a move (`taskId`), a `message` row must point to the task.
    */
   async #checkTasks(tasks: readonly AnyTask[]): Promise<void> {
@@ -332,7 +349,10 @@ class StoreAudit {
       topic,
       key: messageId === null ? uidKey(uid) : messageIdKey(messageId),
     }));
-    for (const task of tasks) await this.#checkContent(task);
+    for (const task of tasks) {
+      this.#checkLease(task);
+      await this.#checkContent(task);
+    }
     const rows = await this.#store.read('message', keys);
     for (const [index, task] of named.entries()) {
       const row = rows[index]!;
@@ -371,14 +391,19 @@ class StoreAudit {
     return row?.place === placeOf(task);
   }
 
-  async #checkContent({ topic, uid, payload, result }: AnyTask): Promise<void> {
-    for (const [name, content] of [
-      ['payload', payload],
-      ['result', result],
-    ] as const) {
-      if (!isContentRef(content)) continue;
-      const [row] = await this.#store.read('content', [{ topic, uid, name }]);
-      if (row === null) this.#report('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
+  #checkLease(task: AnyTask): void {
+    const fault = isDelayed(task) || task.status !== 'leased' ? null : faultOf(() => assertLease(task));
+    if (fault !== null) this.#report('damaged-task', { topic: task.topic, uid: task.uid }, fault, 'restore a backup');
+  }
+
+  async #checkContent(task: AnyTask): Promise<void> {
+    const { topic, uid } = task;
+    for (const name of ['payload', 'result', 'metadata', 'progress'] as const) {
+      const isLarge = (name === 'payload' || name === 'result') && isContentRef(task[name]);
+      const value = isLarge ? (await this.#store.read('content', [{ topic, uid, name }]))[0]?.value : task[name];
+      if (value === undefined) this.#report('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
+      else if (!isOver(task) && faultOf(() => decode(value)) !== null)
+        this.#report('damaged-task', { topic, uid }, `its ${name} is not JSON`, 'restore a backup');
     }
   }
 
@@ -455,6 +480,9 @@ function countFaults(log: CheckpointRow, found: Counts): readonly [Rule, string]
     ? [...faults, ['late-timer', `a task is due at ${found.wakeAt}, but the timer is at ${log.wakeAt}`]]
     : faults;
 }
+
+const markFaults = ({ trimMarks, completionCursor }: CheckpointRow): readonly [Rule, string][] =>
+  areMarksValid(trimMarks, completionCursor) ? [] : [['wrong-ranges', `the trim marks are ${trimMarks}`]];
 
 function faultOf(read: () => unknown): string | null {
   try {

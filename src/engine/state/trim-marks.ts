@@ -47,3 +47,17 @@ export function areMarksAhead(text: string | null, now: number): boolean {
     return true;
   }
 }
+
+/** Whether stored marks have the format of `formatMarks`, and none lies beyond the completion cursor. */
+export function areMarksValid(text: string | null, completionCursor: number): boolean {
+  if (text === null) return true;
+  try {
+    const numbers = JSON.parse(text) as readonly number[];
+    const isId = (value: number): boolean => Number.isInteger(value) && value <= completionCursor;
+    return (
+      numbers.length % 2 === 1 && numbers.every((value, at) => (at % 2 === 0 ? Number.isFinite(value) : isId(value)))
+    );
+  } catch {
+    return false;
+  }
+}
