@@ -22,12 +22,24 @@ const RATE_FIELDS: ReadonlySet<string> = new Set(Object.keys(RATE_BOUNDS));
 /**
  * Validates a change of settings.
  * @param settings the settings in force before the change
+ * @param inherited the values to which unset settings return
  * @returns the changed settings. The value of an unset setting is `undefined`
  * @throws QueueError `invalid-input`, also if the new values conflict with other settings
  */
-export function checkSettings(settings: TopicSettings, patch: SettingsPatch): Partial<TopicSettings> {
+export function checkSettings(
+  settings: TopicSettings,
+  inherited: TopicSettings,
+  patch: SettingsPatch,
+): Partial<TopicSettings> {
   const changes = checkChanges(patch, '');
-  checkConflicts({ ...settings, ...changes }, changes);
+  const reverted = (patch.unset ?? []).filter(
+    (name) => changes[name] === undefined && inherited[name] !== settings[name],
+  );
+  const newValues = Object.fromEntries([
+    ...Object.entries(changes).filter(([, value]) => value !== undefined),
+    ...reverted.map((name) => [name, inherited[name]]),
+  ]);
+  checkConflicts({ ...settings, ...newValues }, newValues);
   return changes;
 }
 
@@ -97,7 +109,7 @@ function checkRate(value: unknown, path: string, example: string): RateSettings 
     throw invalid(path, value, 'an object of tasks, perMs and burst', example);
   }
   checkFields(value, path, 'a rate', RATE_FIELDS, example);
-  const { tasks, perMs, burst = tasks } = value as Partial<RateSettings>;
+  const { tasks, perMs, burst } = value as Partial<RateSettings>;
   const check = (field: keyof RateSettings, given: unknown): number =>
     integer(given, `${path}/${field}`, RATE_BOUNDS[field].min, RATE_BOUNDS[field].max);
   return { tasks: check('tasks', tasks), perMs: check('perMs', perMs), burst: check('burst', burst) };

@@ -19,13 +19,13 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   if (!isPrefix(checkTopics(name))) {
     return engine.execute(() => {
       const topic = state.topic(name);
-      changeTopic(state, topic, patched(topic.own, topic.settings, patch), {});
+      changeTopic(state, topic, patched(topic.own, topic.settings, state.prefixes.inheritedBy(name), patch), {});
       return infoOf(engine, topic);
     });
   }
   const changing = withAllPrefixes(engine, () => {
     const before = state.prefixes.ownOf(name);
-    const own = patched(before, state.prefixes.settingsOf(name), patch);
+    const own = patched(before, state.prefixes.settingsOf(name), state.prefixes.inheritedBy(name), patch);
     // Index entries depend on these two settings: the active index on `ordered`, and the timer index on `retentionMs`.
     const movesEntries = own.ordered !== before.ordered || own.retentionMs !== before.retentionMs;
     const revision = movesEntries ? nextChange(engine) : state.prefixes.revisionOf(name);
@@ -42,8 +42,8 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
  * @param all the effective settings, inherited ones included
  * @throws QueueError `invalid-input`, `settings-conflict`
  */
-function patched(own: Own, all: TopicSettings, patch: SettingsPatch): Own {
-  const next = merged(own, checkSettings(all, patch));
+function patched(own: Own, all: TopicSettings, inherited: TopicSettings, patch: SettingsPatch): Own {
+  const next = merged(own, checkSettings(all, inherited, patch));
   if (patch.ifOwn === undefined) return next;
   const changed = differences(own, merged(own, checkChanges(patch.ifOwn, '/ifOwn')));
   // A patch that changes nothing succeeds, so that a caller can repeat it after a lost answer.

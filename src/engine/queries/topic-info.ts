@@ -2,8 +2,9 @@
 
 import type { BusyTopic, PriorityCursors, TopicCursors, TopicInfo, TopicPage, TopicSummary } from '../../api/queue.ts';
 import type { TierFilter } from '../../api/recent-workers.ts';
+import { invalidCursor } from '../../api/validate.ts';
 import { DEAD_TIER, PAGE_TASKS } from '../../core/bounds.ts';
-import { QueueError } from '../../core/errors.ts';
+import { invalid, QueueError } from '../../core/errors.ts';
 import { checkTopic, checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import { DELAYED_TIER, type PrefixCountRow } from '../../storage/tables.ts';
@@ -83,6 +84,8 @@ export async function topics(
 ): Promise<TopicPage> {
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const { after = '', prefix = '' } = request;
+  if (typeof after !== 'string') throw invalidCursor(after);
+  if (typeof prefix !== 'string') throw invalid('/prefix', prefix, 'a string', '"crawl/"');
   const found: TopicSummary[] = [];
   for await (const names of activeNames(engine, { begin: prefix, after })) {
     for (let from = 0; from < names.length && found.length <= limit; ) {

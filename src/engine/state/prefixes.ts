@@ -306,6 +306,12 @@ export class Prefixes {
     return layers.reduce((inherited, layer) => layer?.over(inherited) ?? inherited, DEFAULT_SETTINGS);
   }
 
+  /** Returns the settings that a topic or prefix would have without its own. */
+  inheritedBy(name: string): TopicSettings {
+    const parent = prefixesOf(name).findLast((prefix) => prefix !== name);
+    return parent === undefined ? DEFAULT_SETTINGS : this.settingsOf(parent);
+  }
+
   /** The shortest prefix that pauses a topic. Null: none does. */
   pausedPrefixOf(topic: string): string | null {
     return this.#configs.size === 0 ? null : (prefixesOf(topic).find((prefix) => this.ownOf(prefix).paused) ?? null);
