@@ -14,7 +14,7 @@ const CLI = ['test/cli/**/*.test.ts'];
 const THOROUGH = [
   'test/{start,client/blocking,client/examples,examples/demo,deploy/deploy,deploy/haproxy,docs/readme,docs/types}.test.ts',
   'test/{outbox,ingest,ingest/conformance}/postgres.test.ts',
-  'test/{simulation/simulate,simulation/memory-floor,ingest/simulation/simulation,engine/reference}.test.ts',
+  'test/{simulation/simulate,simulation/memory-floor,simulation/containment,ingest/simulation/simulation,engine/reference}.test.ts',
   'test/{storage/sqlite/journal,http/exhaustion,http/confinement}.test.ts',
   'test/{cluster/forwarding,cluster/partial-outage,cassandra/commit-size,copy/copy}.test.ts',
   'test/{engine/parking,engine/step-bytes,queue/selections,testing/test-queue}.test.ts',

@@ -9,10 +9,11 @@
  */
 import { LRUCache } from 'lru-cache';
 
-/** The number of API keys whose floors a server sends. Peers have long heard of the older ones. */
+/** The number of API keys with a floor of their own. An evicted floor applies to all keys from then on. */
 const SENT_FLOORS = 100;
 /** The number of floors that a server remembers of all its peers. Those of dead servers are evicted. */
 const RECEIVED_FLOORS = 10_000;
+const ALL_KEYS = '*';
 
 /** `key` is the id of the call's API key, and empty for a call without one. */
 export type Stamp = readonly [caller: string, key: string, epoch: number, floors: readonly Floor[]];
@@ -22,7 +23,13 @@ export class WriteFence {
   /** The same for all peers, because a peer that rejoins gets a new name. */
   readonly #id: string;
   #epoch = 0;
-  readonly #floors = new LRUCache<string, number>({ max: SENT_FLOORS });
+  #commonFloor = 0;
+  readonly #floors = new LRUCache<string, number>({
+    max: SENT_FLOORS,
+    dispose: (floor, _key, reason) => {
+      if (reason === 'evict') this.#commonFloor = Math.max(this.#commonFloor, floor);
+    },
+  });
   readonly #received = new LRUCache<string, number>({ max: RECEIVED_FLOORS });
 
   /** @param id unique among all processes */
@@ -33,7 +40,7 @@ export class WriteFence {
   /** Stamps a call. A ping carries the floors of all keys, and any other call that of its own key. */
   stamp(key: string, isPing: boolean): Stamp {
     const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];
-    return [this.#id, key, this.#epoch, floors];
+    return [this.#id, key, this.#epoch, [...floors, [ALL_KEYS, this.#commonFloor]]];
   }
 
   /** Gives up on a write. Other writes of its key may be refused too, and the router then retries them. */
@@ -45,6 +52,6 @@ export class WriteFence {
   receive([caller, key, epoch, floors]: Stamp): boolean {
     const floorOf = (key: string): number => this.#received.get(`${caller}/${key}`) ?? 0;
     for (const [key, floor] of floors) if (floor > floorOf(key)) this.#received.set(`${caller}/${key}`, floor);
-    return epoch >= floorOf(key);
+    return epoch >= Math.max(floorOf(key), floorOf(ALL_KEYS));
   }
 }

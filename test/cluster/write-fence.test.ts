@@ -12,11 +12,10 @@ test.each([
   expect(stamps.map((stamp) => owner.receive(stamp))).toEqual([true, true, true, false]);
 });
 
-test('a key can write after the caller has forgotten its floor', () => {
+test('each retry passes, and fences its first try, however many keys give up at once', () => {
   const [caller, owner] = [new WriteFence('caller'), new WriteFence('owner')];
-  for (let key = 0; key < 1_000; key++) {
-    caller.giveUp(caller.stamp(String(key), false));
-    owner.receive(caller.stamp(String(key), false));
-  }
-  expect(owner.receive(caller.stamp('0', false))).toBe(true);
+  const late = Array.from({ length: 1_000 }, (_, key) => caller.stamp(String(key), false));
+  for (const stamp of late) caller.giveUp(stamp);
+  for (const [key, stamp] of late.entries())
+    expect([owner.receive(caller.stamp(String(key), false)), owner.receive(stamp)]).toEqual([true, false]);
 });

@@ -11,13 +11,15 @@ import type { Running, Servers } from './world/servers.ts';
 
 const SHARDS = 12;
 const CLUSTER = { shards: SHARDS, timeScale: 1_000, restartMs: 5 };
+/** Keeps all topics in memory, so that a server accepts tasks that it cannot write. */
+const ROOMY = { topicBytes: 2 ** 30, budgets: { cacheBytes: 2 ** 26, spareTopics: 1_000 } };
 const ALL_SHARDS = Array.from({ length: SHARDS }, (_, shard) => shard);
 /** A server gives its highest shard away first. */
 const SHARD = SHARDS - 1;
 
 const topicIn = (shard: number, prefix: string): string =>
   namesOf(prefix, 200).find((name) => shardOf(name, SHARDS) === shard)!;
-const TOPIC = topicIn(SHARD, 'affected');
+const TOPIC = topicIn(SHARD, 'affected/');
 
 /** The shards in which a task cannot be enqueued, or not be leased by its prefix, through a server. */
 async function failingShards({ queue }: Running): Promise<readonly number[]> {
@@ -40,6 +42,7 @@ const EVENTS: Readonly<Record<string, (servers: Servers) => unknown>> = {
 };
 const PARTITIONS: readonly (readonly [string, WideTable, (row: Cells) => boolean])[] = [
   ["a topic's tasks", wideTableOf('task'), ({ topic }) => topic === TOPIC],
+  ["a prefix's counts", wideTableOf('prefixCount'), ({ prefix }) => prefix === 'affected/*'],
   ["a shard's active index", ACTIVE, ({ shard }) => shard === SHARD],
   ["a shard's timers", WAKE, ({ shard }) => shard === SHARD],
 ];
@@ -56,7 +59,11 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
         .map((row) => tokenOfRow(table, row));
       expect(lost).not.toEqual([]);
       await queue.enqueue(TOPIC, { payload: 3, delayMs: 10_000 });
-      await queue.enqueue(topicIn(SHARD, 'new'), { payload: 4 });
+      // Unwritten rows of healthy partitions share requests with those of the affected one.
+      await fill(
+        queue,
+        ALL_SHARDS.map((shard) => topicIn(shard, 'new')),
+      );
       data.hasQuorum = (token) => !lost.includes(token);
       EVENTS[event]!(servers);
       await loop.sleep(20_000);
@@ -94,20 +101,49 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
 test('a server refuses new tasks when the rows that it cannot write fill its buffer', () => {
   setKnobs({ unwrittenBytes: 100_000 });
   onTestFinished(() => setKnobs());
-  return inCalmCluster(
-    { ...CLUSTER, servers: 1, topicBytes: 2 ** 30 },
-    async (loop, servers, { cassandra: { data } }) => {
+  return inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
+    const { queue } = servers.running[0]!;
+    await fill(queue, [TOPIC]);
+    data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
+    await fill(queue, [TOPIC], 400);
+    await expect(queue.enqueue(TOPIC, { payload: 1 })).rejects.toMatchObject({ code: 'store-full' });
+    data.hasQuorum = () => true;
+    await loop.sleep(5_000);
+    await queue.enqueue(TOPIC, { payload: 1 });
+  });
+});
+
+test('a server keeps a shard whose rows wait behind the failed write of another shard', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
+    const [{ queue }, topics] = [servers.running[0]!, [topicIn(1, 'affected/'), TOPIC]];
+    await fill(queue, topics);
+    await loop.sleep(3_000);
+    data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('prefixCount'), { prefix: 'affected/*' });
+    for (const topic of topics) await fill(queue, [topic]).then(() => loop.sleep(3_000));
+    servers.add();
+    await servers.untilHealthy();
+  }));
+
+test.each([1, 3])(
+  '%d servers go on if a partition refuses more rows than a journal can carry',
+  { timeout: 120_000 },
+  (count) =>
+    inCalmCluster({ ...CLUSTER, servers: count, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
       const { queue } = servers.running[0]!;
       await fill(queue, [TOPIC]);
       data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
-      await fill(queue, [TOPIC], 400);
-      await expect(queue.enqueue(TOPIC, { payload: 1 })).rejects.toMatchObject({ code: 'store-full' });
+      for (let task = 0; task < 26; task++) await queue.enqueue(TOPIC, { payload: 'x'.repeat(500_000) });
+      await expect(async () => {
+        for (let record = 0; record < 70; record++) await fill(queue, [topicIn(SHARD, 'other')]);
+      }).rejects.toThrow();
+      await loop.sleep(20_000);
+      expect(await readyServers(servers)).toHaveLength(count);
+      expect(await failingShards(servers.running[0]!)).toEqual([SHARD]);
       data.hasQuorum = () => true;
-      await loop.sleep(5_000);
-      await queue.enqueue(TOPIC, { payload: 1 });
-    },
-  );
-});
+      await servers.untilHealthy();
+      expect((await queue.topic(TOPIC)).counts.ready).toBe(27);
+    }),
+);
 
 test.each([3, 4])('if %d servers are cut in pairs, two of them serve all topics', (count) =>
   inCalmCluster({ ...CLUSTER, servers: count }, async (loop, servers, { network }) => {

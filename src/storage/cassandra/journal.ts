@@ -147,6 +147,16 @@ export class Journal {
     ]);
   }
 
+  /**
+   * Fences this server, and leaves the records for the next owners.
+   * @throws FencedError when it has succeeded
+   */
+  async abandon(): Promise<never> {
+    this.#connection.log.warn({}, 'abandoning the journal, because the tables refuse more rows than it can carry');
+    await closeJournal(this.#connection, this.name);
+    throw new FencedError('this server has closed its journal, because the tables refuse its rows');
+  }
+
   async #hasRevision(time: number): Promise<boolean> {
     const header = await this.#read(HEADER);
     return header?.open === true && header.revision === time;

@@ -7,7 +7,8 @@
  *
  * If a write to the tables has failed, the record must carry its data instead: large content, or the rows of the old
  * record that it overwrites. If that makes the record too large for Cassandra, the batcher waits until enough of those
- * writes have succeeded.
+ * writes have succeeded. If old rows still fill the record then, no later commit could succeed either. So the server
+ * abandons its journal, and a failover takes all shards but those of the refused rows.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -95,9 +96,11 @@ export class RecordBatcher {
     const bytes = commits.reduce((sum, commit) => sum + commit.bytes, 0);
     const largeBytes = bytes > KNOBS.recordBytes ? KNOBS.largeInLargeRecordBytes : KNOBS.largeBytes;
     let writes = this.#large.writesOf(commits, largeBytes, time);
+    const draftOf = (commits: readonly PendingCommit[]) =>
+      this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
     for (let attempt = 1, deadline: number | null = null; ; attempt++) {
       const failures = await failuresOf(writes);
-      const draft = this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
+      const draft = draftOf(commits);
       const record = draft.writes.length === 0 ? null : toRecord(draft.writes);
       const recordBytes = Buffer.byteLength(record ?? '');
       if (recordBytes <= MAX_RECORD_BYTES) {
@@ -108,6 +111,8 @@ export class RecordBatcher {
       if (failures.size + draft.moved.size === 0) throw new StoreUnavailableError(tooLarge);
       deadline ??= this.#runtime.monotonic() + TABLES_MS;
       if (this.#runtime.monotonic() >= deadline) {
+        const carriedBytes = Buffer.byteLength(toRecord(draftOf([]).writes));
+        if (carriedBytes > MAX_RECORD_BYTES / 2) await this.#journal.abandon();
         const [cause] = failures.values();
         throw new StoreUnavailableError(`${tooLarge}, and the tables took too little in ${TABLES_MS} ms`, { cause });
       }

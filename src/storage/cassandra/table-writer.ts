@@ -39,14 +39,20 @@ export class TableWriter {
   readonly #indexes: IndexTables;
   readonly #now: () => number;
   readonly #slots = new Semaphore(KNOBS.concurrentBatches);
-  readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<void>;
+  /** Resolves to false if the request has failed, and other partitions were in it. */
+  readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<boolean>;
 
   /** @param journal the writer stops when it is closed. Only index entries need no fence: a stale one just costs a read */
   constructor({ database, runtime, indexes, clock }: Keyspace, journal: Journal) {
     this.#send = (mutations) => journal.whileOpen(() => database.write(mutations));
     this.#indexes = indexes;
     this.#now = () => clock.now();
-    this.#writeShared = batched(runtime, SHARED.bytes, (partitions) => this.#writeBatch(partitions.flat()));
+    this.#writeShared = batched(runtime, SHARED.bytes, (partitions) =>
+      this.#writeBatch(partitions.flat()).then(
+        () => true,
+        (error: unknown) => (partitions.length > 1 ? false : Promise.reject(error)),
+      ),
+    );
   }
 
   /** Writes rows of one partition, and the index entries of its checkpoints. */
@@ -66,8 +72,11 @@ export class TableWriter {
       batch.push(write);
       bytes += size;
     }
+    if (batch.length === 0) return;
     // Small batches of several partitions share a request. A batch above `SHARED.bytes` goes alone.
-    if (batch.length > 0) await this.#writeShared(batch, Math.max(bytes, SHARED.bytes / SHARED.partitions));
+    const isWritten = await this.#writeShared(batch, Math.max(bytes, SHARED.bytes / SHARED.partitions));
+    // Another partition without a quorum may have failed the request.
+    if (!isWritten) await this.#writeBatch(batch);
   }
 
   #writeBatch(writes: readonly RowWrite[]): Promise<void> {

@@ -9,10 +9,11 @@ import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
 import { FencedError, StoreUnavailableError } from '../store.ts';
+import { shardOfRow } from '../tables.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import type { Partition } from './pending-writes.ts';
-import { shardOfWrite, type Write } from './record.ts';
+import type { Write } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
 import type { TableWriter } from './table-writer.ts';
 
@@ -31,8 +32,8 @@ export class WriteBehind {
   #isStopped = false;
   /** The writes under way that have not failed so far. */
   #healthyWrites = 0;
-  /** The writes that have failed, and are being retried. */
-  readonly #retried = new Set<readonly Write[]>();
+  /** The partitions whose write has failed, and is being retried. */
+  readonly #stalled = new Set<Partition>();
 
   constructor(keyspace: Keyspace, journal: Journal, writer: TableWriter, buffer: RowBuffer) {
     this.#keyspace = keyspace;
@@ -41,12 +42,14 @@ export class WriteBehind {
     this.#buffer = buffer;
   }
 
-  /** The shards with a write that is being retried. */
+  /** The shards with rows in a stalled partition. A partition of prefix counts has rows of many shards. */
   get stalledShards(): ReadonlySet<number> {
-    const shards = new Set<number>();
-    for (const writes of this.#retried)
-      for (const write of writes) shards.add(shardOfWrite(write, this.#keyspace.shards));
-    return shards;
+    const [stalled, { shards }] = [new Set<number>(), this.#keyspace];
+    for (const { entries, trims } of this.#stalled) {
+      for (const { table, key } of entries.values()) stalled.add(shardOfRow(table, key, shards));
+      for (const { range } of trims) stalled.add(shardOfRow('task', range, shards));
+    }
+    return stalled;
   }
 
   /** Call this after each commit. It starts a timer, which repeats until the tables have all durable rows. */
@@ -107,22 +110,22 @@ export class WriteBehind {
     for (const partition of this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2)) {
       if (only !== undefined && partition !== only) continue;
       // The write rejects only after `stop`, or after the connection or the journal has been closed.
-      this.#buffer.write(partition, (writes) => this.#writeWithRetries(writes)).catch(() => this.stop());
+      this.#buffer.write(partition, (writes) => this.#writeWithRetries(partition, writes)).catch(() => this.stop());
     }
   }
 
-  async #writeWithRetries(writes: readonly Write[]): Promise<void> {
+  async #writeWithRetries(partition: Partition, writes: readonly Write[]): Promise<void> {
     const { database, runtime } = this.#keyspace;
     for (let attempt = 1; ; attempt++) {
       const healthy = Number(attempt === 1);
       this.#healthyWrites += healthy;
       try {
         await this.#writer.write(writes).finally(() => (this.#healthyWrites -= healthy));
-        this.#retried.delete(writes);
+        this.#stalled.delete(partition);
         return;
       } catch (error) {
         if (this.#isStopped || database.isClosed || error instanceof FencedError) throw error;
-        this.#retried.add(writes);
+        this.#stalled.add(partition);
         const fields = { err: error, attempt, unwrittenBytes: this.#buffer.bytes };
         database.warn(fields, 'failed to write rows from the journal to the tables; will retry');
         await pause(runtime, backoffMs(attempt, RETRY, runtime.random()));

@@ -241,7 +241,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'late-write-applied',
     'an owner applies a forwarded write that arrives after its retry',
-    'return epoch >= floorOf(key);',
+    'return epoch >= Math.max(floorOf(key), floorOf(ALL_KEYS));',
     'return true;',
     { test: 'test/cluster/forwarding.test.ts' },
   ),
@@ -381,7 +381,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'hand-over-stuck',
     'one row without a quorum keeps all shards of a hand-over without a server',
-    'this.#retried.add(writes);',
+    'this.#stalled.add(partition);',
     '',
     BY_CONTAINMENT,
   ),
