@@ -26,7 +26,8 @@ export function plan(
   const names = new Set(alive.map(({ name }) => name));
   const owners = eligibleOwners(alive, shards);
   const free = shards.filter(({ owner }) => owner === null || !names.has(owner));
-  if (free.length > 0) {
+  // A server that has withdrawn takes nothing. It does not wait for the failover, which may be stuck.
+  if (free.length > 0 && owners.includes(self)) {
     const mine = free.filter((_, index) => owners[index % owners.length] === self);
     const formerOwners = [...new Set(mine.map(({ owner }) => owner))];
     return { take: formerOwners.map((former) => mine.filter(({ owner }) => owner === former)), give: new Map() };

@@ -8,9 +8,8 @@
  * the writes of the others (Q10).
  */
 import { LRUCache } from 'lru-cache';
+import { KNOBS } from '../core/knobs.ts';
 
-/** The number of API keys with a floor of their own. An evicted floor applies to all keys from then on. */
-const SENT_FLOORS = 100;
 /** The number of floors that a server remembers of all its peers. Those of dead servers are evicted. */
 const RECEIVED_FLOORS = 10_000;
 const ALL_KEYS = '*';
@@ -23,9 +22,10 @@ export class WriteFence {
   /** The same for all peers, because a peer that rejoins gets a new name. */
   readonly #id: string;
   #epoch = 0;
+  /** The highest evicted floor. It applies to all keys. */
   #commonFloor = 0;
   readonly #floors = new LRUCache<string, number>({
-    max: SENT_FLOORS,
+    max: KNOBS.fencedKeys,
     dispose: (floor, _key, reason) => {
       if (reason === 'evict') this.#commonFloor = Math.max(this.#commonFloor, floor);
     },

@@ -179,6 +179,8 @@ export const KNOBS = {
   journalPageRecords: 8,
   /** The maximum size of the commits that share a journal record. A larger commit gets a record of its own. */
   recordBytes: MIB,
+  /** The most bytes of older, unwritten rows that a journal record carries. With more, it waits for the tables. */
+  carriedBytes: 10 * MIB,
   /** Content of this size is written straight to the tables. The journal record then holds only a reference. */
   largeBytes: 16 * KIB,
   /** Replaces `largeBytes` in a record that exceeds `recordBytes`. */
@@ -246,6 +248,8 @@ export const KNOBS = {
   handoutLeases: 50_000,
   /** The period at which a server deletes the journals of former servers. */
   journalCleanerMs: 60_000,
+  /** The number of API keys whose forwarded writes are fenced separately. */
+  fencedKeys: 100,
   /** The duration of one long poll at a peer. */
   peerPollMs: 20_000,
   /** How long a call waits for its topic to get an owner that answers. */

@@ -140,6 +140,7 @@ export class Engine {
   /** The prefix cleaner's timer for each prefix that has no settings left. */
   readonly emptyPrefixes: TimerQueue<string>;
   readonly walkPrefixes: EngineListeners['walksDue'];
+  readonly logFailedRead: EngineListeners['readFailed'];
   /** Logs that the rows of some topics are unavailable, and takes those topics out of the leases for a moment. */
   readonly backOff: (error: TopicsUnavailableError) => void;
   /** The end of the last interval that the history recorder has found idle, and has therefore not stored. */
@@ -159,6 +160,7 @@ export class Engine {
     this.env = env;
     this.steps = new StepScheduler(env, store.shards > 1);
     this.walkPrefixes = on.walksDue;
+    this.logFailedRead = on.readFailed;
     this.backOff = (error) => {
       // A slow load needs no back-off. It ends with `onLoaded` or `onSlowLoadFailed`.
       if (error instanceof TopicsLoadingError) return;

@@ -46,6 +46,10 @@ describe('shard plans', () => {
     expect(settle(held('c', 'c', 'c'), servers)[0]).toBe('c');
   });
 
+  it('let a server that has withdrawn give its shards away during a failover', () => {
+    expect(plan('a', held('a', 'dead'), [server('a', null), server('b')]).give).toEqual(new Map([['b', [0]]]));
+  });
+
   it('give no shard to a server without an address, unless no server has one', () => {
     expect(settle(held('a', 'a', 'a'), [server('a', null), server('b')])).toEqual(['b', 'b', 'b']);
     expect(settle(held(null, null), [server('a', null), server('b', null)])).toEqual(['a', 'a']);

@@ -1,38 +1,52 @@
-/** A lease call that fails after its commit releases its tasks, so that they lose no attempt. */
-import { afterEach, expect, test, vi } from 'vitest';
+/** A payload that a lease call cannot read after its commit costs no other task an attempt. */
+import { afterEach, describe, expect, test, vi } from 'vitest';
 import { StoreDamagedError, StoreUnavailableError } from '../../src/storage/store.ts';
+import { work } from './support/parking.ts';
 import { type Server, started } from './support/server.ts';
+
+const LARGE = { payload: 'x'.repeat(100_000) };
+const UNAVAILABLE = new StoreUnavailableError('the disk is gone');
+const DAMAGED = new StoreDamagedError('a page is unreadable');
 
 afterEach(() => void vi.restoreAllMocks());
 
-/** Leases a small and a large task in one call, whose read of the large payload fails once. */
-async function afterFailedLease(fail: (server: Server) => Error): Promise<Server> {
-  const server = await started();
-  await server.queue.enqueue('small', { payload: 1 });
-  await server.queue.enqueue('large', { payload: 'x'.repeat(100_000) });
-  const read = server.store.read.bind(server.store);
-  const spy = vi.spyOn(server.store, 'read').mockImplementation(async (table, keys) => {
-    if (table !== 'content') return read(table, keys);
-    spy.mockRestore();
-    throw fail(server);
-  });
-  await expect(server.queue.lease({ max: 2 })).rejects.toThrow();
-  await server.settle();
-  return server;
+function failLargePayloads({ store }: Server, fail: () => Error): void {
+  const read = store.read.bind(store);
+  vi.spyOn(store, 'read').mockImplementation((table, keys) =>
+    table === 'content' ? Promise.reject(fail()) : read(table, keys),
+  );
 }
 
-test('all tasks are released when the store is available again', async () => {
-  const server = await afterFailedLease(({ store }) => {
-    store.isFailing = true;
-    return new StoreUnavailableError('the disk is gone');
+test('the task is released when the store is available again', async () => {
+  const server = await started();
+  await server.queue.enqueue('t', LARGE);
+  failLargePayloads(server, () => {
+    server.store.isFailing = true;
+    return UNAVAILABLE;
   });
+  await expect(server.queue.lease()).rejects.toMatchObject({ code: 'store-unavailable' });
+  await server.settle();
   await server.pass(2_000);
+  vi.restoreAllMocks();
   server.store.isFailing = false;
-  await server.pass(1_000);
-  expect(await server.queue.lease({ max: 2 })).toMatchObject([{ attempt: 1 }, { attempt: 1 }]);
+  await server.pass(2_000);
+  expect(await server.queue.lease()).toMatchObject([{ attempt: 1 }]);
 });
 
-test('only a task with a damaged payload keeps its lease', async () => {
-  const { queue } = await afterFailedLease(() => new StoreDamagedError('a page is unreadable'));
-  expect(await queue.lease({ max: 2 })).toMatchObject([{ topic: 'small', attempt: 1 }]);
+describe.each([UNAVAILABLE, DAMAGED])('after «$message»', (error) => {
+  test.each([false, true])('the call returns the other tasks that may run (ordered: %s)', async (ordered) => {
+    const server = await started();
+    const { queue } = server;
+    await queue.configure('t', { ordered });
+    await queue.enqueue('t', [{ payload: 'before' }, LARGE, { payload: 'after' }]);
+    await queue.enqueue('other', { payload: 1 });
+    failLargePayloads(server, () => error);
+    const request = { max: 10, maxPerTopic: 10 };
+    expect((await work(queue, 1, request)).toSorted()).toEqual(ordered ? ['other', 't'] : ['other', 't', 't']);
+    vi.restoreAllMocks();
+    await server.pass(60_000);
+    const attempts = (await queue.lease(request)).map(({ attempt }) => attempt);
+    expect(attempts[0]).toBe(error === DAMAGED ? 2 : 1);
+    expect(attempts.slice(1).filter((attempt) => attempt > 1)).toEqual([]);
+  });
 });

@@ -35,12 +35,8 @@ const LONG_PAUSE_MS = 12_000;
 const WOKEN_MS = 1_500;
 /** The deadline for each call after faults have stopped, including long polls. */
 const CALL_TIMEOUT_MS = 60_000;
-/** Half of the workers have an API key. Its limit is never reached, because the checkers expect no refusals. */
-const WORKER_KEYS = [
-  undefined,
-  undefined,
-  ...['c', 'd'].map((id) => ({ id: id.repeat(12), share: 0.5, limit: 100_000 })),
-];
+/** Half of the producers, workers and operators have an API key. Its limit is never reached, because the checkers expect no refusals. */
+const API_KEYS = [undefined, undefined, ...['c', 'd'].map((id) => ({ id: id.repeat(12), share: 0.5, limit: 100_000 }))];
 
 export class Phases {
   readonly #world: World;
@@ -160,16 +156,16 @@ export class Phases {
       Array.from({ length: count }, (_, index) => make(index));
     const produced = Promise.all(
       many(scenario.producers, (index) =>
-        new Producer(`producer ${index}`, this.#random.fork(), this.#world).run(
+        new Producer(`producer ${index}`, this.#random.fork(), this.#world, this.#random.pick(API_KEYS)).run(
           Math.ceil(scenario.tasks / scenario.producers),
         ),
       ),
     );
     const workers = many(scenario.workers, (index) =>
-      new Worker(`worker ${index}`, this.#random.fork(), this.#world).run(this.#random.pick(WORKER_KEYS)),
+      new Worker(`worker ${index}`, this.#random.fork(), this.#world, this.#random.pick(API_KEYS)).run(),
     );
     const operators = many(scenario.operators, (index) =>
-      new Operator(`operator ${index}`, this.#random.fork(), this.#world).run(),
+      new Operator(`operator ${index}`, this.#random.fork(), this.#world, this.#random.pick(API_KEYS)).run(),
     );
     const squatter = scenario.squatter && new Squatter('squatter', this.#random.fork(), this.#world).run();
     const hoarder = scenario.hoarder && new Hoarder('hoarder', this.#random.fork(), this.#world).run();

@@ -2,23 +2,28 @@
 import type { LeasedTask } from '../../api/queue.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
 import { pause } from '../../core/runtime.ts';
-import { StoreUnavailableError } from '../../storage/store.ts';
-import { isContentRef } from '../../storage/tables.ts';
+import { StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
+import { type Content, isContentRef } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { withDecoding } from '../state/read-budget.ts';
 import { decode, decodedBytes, type Grant, metadataOf, missingContent, sized } from '../state/task-content.ts';
 import { settle } from './settle.ts';
 
 const RELEASE_AGAIN_MS = 500;
+/** The delay of a task whose payload was unavailable. It lets the later tasks of its topic overtake it (Q5). */
+const UNAVAILABLE_DELAY_MS = 1_000;
 
 /**
- * Adds the content to leased tasks. If a payload is gone and the task's lease has ended meanwhile, the task is left out.
- * @throws the errors of `Store.read`. The tasks are then released
+ * Adds the content to leased tasks. It leaves a task out in three cases:
+ * - Its payload is gone, because its lease has ended meanwhile.
+ * - Its payload is unavailable. The task is released.
+ * - Its content is damaged. The task keeps its lease, so it uses up its attempts, and becomes a dead letter.
+ * @throws the error of such a task, if no task is left
  */
 export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {
   const topic = grants[0]?.row.topic ?? '';
   const bytes = grants.reduce((sum, { row }) => sum + decodedBytes(row), 0);
-  const decodeAll = () => decodeOrRelease(engine, grants);
+  const decodeAll = () => decodeReadable(engine, grants);
   const hasLargePayload = grants.some(({ row }) => isContentRef(row.payload));
   return withDecoding(engine, topic, bytes, decodeAll, hasLargePayload ? undefined : engine.loader.budget.leasing);
 }
@@ -27,10 +32,12 @@ export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<
  * Releases tasks that no worker will receive, so that they lose no attempt. It tries again while the store is unavailable
  * and a lease lasts. It never rejects.
  */
-export async function releaseGrants(engine: Engine, grants: readonly Grant[]): Promise<void> {
+export async function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs = 0): Promise<void> {
   for (let left = grants; left.length > 0; left = left.filter((grant) => isHeld(engine, grant))) {
     try {
-      await settle(engine, { release: left.map(({ task }) => ({ leaseId: task.leaseId })) });
+      await settle(engine, {
+        release: left.map(({ task }) => ({ leaseId: task.leaseId, ...(delayMs > 0 && { delayMs }) })),
+      });
       return;
     } catch (error) {
       if (!(error instanceof StoreUnavailableError) || engine.scheduler.waiters.isStopped) return;
@@ -39,26 +46,36 @@ export async function releaseGrants(engine: Engine, grants: readonly Grant[]): P
   }
 }
 
-async function decodeOrRelease(engine: Engine, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {
+async function decodeReadable(engine: Engine, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {
   const tasks: LeasedTask[] = [];
+  /** The last error of each topic. */
+  const errors = new Map<string, unknown>();
   for (const grant of grants) {
-    const { row, task } = grant;
+    const { topic, payload: inRow } = grant.row;
+    // The end of the unreadable task's lease recalls the later tasks of an ordered topic.
+    if (errors.has(topic) && engine.state.topics.get(topic)?.settings.ordered) continue;
     try {
-      const payload = isContentRef(row.payload) ? await readPayload(engine, grant) : row.payload;
-      if (payload === undefined) continue;
-      tasks.push(
-        Object.assign(task, { payload: decode(payload), metadata: metadataOf(row), progress: decode(row.progress) }),
-      );
+      const payload = isContentRef(inRow) ? await readPayload(engine, grant) : inRow;
+      if (payload !== undefined) tasks.push(withParsed(grant, payload));
     } catch (error) {
-      // A damaged task keeps its lease, and so uses up its attempts. Otherwise each later call would fail at it too.
-      void releaseGrants(
-        engine,
-        error instanceof StoreUnavailableError ? grants : grants.filter((other) => other !== grant),
-      );
-      throw error;
+      errors.set(topic, error);
+      if (error instanceof StoreUnavailableError) void releaseGrants(engine, [grant], UNAVAILABLE_DELAY_MS);
     }
   }
+  for (const error of errors.values()) {
+    if (tasks.length === 0) throw error;
+    engine.logFailedRead(error);
+  }
   return tasks;
+}
+
+function withParsed({ row, task }: Grant, payload: Content | null): LeasedTask {
+  try {
+    return Object.assign(task, { payload: decode(payload), metadata: metadataOf(row), progress: decode(row.progress) });
+  } catch {
+    // The parser's error would quote the content, which may be confidential.
+    throw new StoreDamagedError(`the content of a task in ${row.topic} is not JSON`);
+  }
 }
 
 /** Reads a large payload, after other calls have had their turn. @returns undefined if it is gone with its lease */

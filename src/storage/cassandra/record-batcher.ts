@@ -103,7 +103,9 @@ export class RecordBatcher {
       const draft = draftOf(commits);
       const record = draft.writes.length === 0 ? null : toRecord(draft.writes);
       const recordBytes = Buffer.byteLength(record ?? '');
-      if (recordBytes <= MAX_RECORD_BYTES) {
+      const carriesTooMuch =
+        recordBytes > KNOBS.carriedBytes && Buffer.byteLength(toRecord(draftOf([]).writes)) > KNOBS.carriedBytes;
+      if (recordBytes <= MAX_RECORD_BYTES && !carriesTooMuch) {
         await this.#journal.append(record, time, this.#buffer.oldestRecord);
         return draft;
       }
@@ -111,8 +113,7 @@ export class RecordBatcher {
       if (failures.size + draft.moved.size === 0) throw new StoreUnavailableError(tooLarge);
       deadline ??= this.#runtime.monotonic() + TABLES_MS;
       if (this.#runtime.monotonic() >= deadline) {
-        const carriedBytes = Buffer.byteLength(toRecord(draftOf([]).writes));
-        if (carriedBytes > MAX_RECORD_BYTES / 2) await this.#journal.abandon();
+        if (carriesTooMuch) await this.#journal.abandon();
         const [cause] = failures.values();
         throw new StoreUnavailableError(`${tooLarge}, and the tables took too little in ${TABLES_MS} ms`, { cause });
       }

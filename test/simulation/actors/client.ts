@@ -33,8 +33,11 @@ export class Client<W extends ActorWorld = ActorWorld> {
   readonly name: string;
   readonly random: Random;
   readonly world: W;
+  /** The API key of the actor's calls. */
+  readonly key: LeaseRequest['key'];
 
-  constructor(name: string, random: Random, world: W) {
+  constructor(name: string, random: Random, world: W, key?: LeaseRequest['key']) {
+    this.key = key;
     this.name = name;
     this.random = random;
     this.world = world;
@@ -54,11 +57,13 @@ export class Client<W extends ActorWorld = ActorWorld> {
     args: Calls[K]['args'],
     invoke: (queue: ServerQueue, signal: AbortSignal | undefined) => Promise<Calls[K]['value']>,
   ): Promise<Answer<Calls[K]['value']>> {
+    const withKey: typeof invoke = (queue, signal) =>
+      invoke(((this.key && queue.onBehalfOf?.(this.key)) ?? queue) as ServerQueue, signal);
     for (;;) {
       const { disconnects } = this.world.scenario;
       const disconnectAfterMs =
         !this.world.quiet && this.random.chance(disconnects) ? this.random.exponential(5) : undefined;
-      const answer = await this.world.servers.call(this.name, kind, args, invoke, disconnectAfterMs);
+      const answer = await this.world.servers.call(this.name, kind, args, withKey, disconnectAfterMs);
       if (answer !== null) return answer;
       await this.sleep(this.random.exponential(20));
     }
@@ -71,11 +76,7 @@ export class Client<W extends ActorWorld = ActorWorld> {
       topics: [...new Set(topicsOf(scenario).map(([first]) => `${first}*`))],
     };
     return this.call('lease', request, (queue, signal) =>
-      ((request.key && queue.onBehalfOf?.(request.key)) ?? queue).lease({
-        ...others,
-        ...request,
-        ...abortedBy(signal),
-      }),
+      queue.lease({ ...others, ...(this.key && { key: this.key }), ...request, ...abortedBy(signal) }),
     );
   }
 

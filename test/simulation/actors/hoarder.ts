@@ -10,6 +10,8 @@ export const HOARDER_KEY = { id: 'e'.repeat(12), share: HOARDED_LEASES / 1_024, 
  * settles nothing, and makes calls that are cheap to send and costly to answer.
  */
 export class Hoarder extends Client {
+  override readonly key = HOARDER_KEY;
+
   async run(): Promise<void> {
     while (!this.world.quiet) {
       const burst = Array.from({ length: this.random.int(1, 4) }, () => this.#hoard());
@@ -24,7 +26,7 @@ export class Hoarder extends Client {
     return this.lease({
       topics: [`${random.pick(world.scenario.topics).name[0]}*`, this.#newTopic(), `${this.#newTopic()}/*`],
       ...{ max: 100, maxPerTopic: 100, leaseMs: 2_000, waitMs: random.pick([0, 1_000]) },
-      ...{ key: HOARDER_KEY, worker: this.name },
+      worker: this.name,
     });
   }
 

@@ -4,10 +4,9 @@ import { Client } from './client.ts';
 
 /** An actor that leases tasks and settles them at random: correctly, late, twice, in conflicting ways, or never. */
 export class Worker extends Client {
-  /** @param key the API key that the worker's leases count for */
-  async run(key?: LeaseRequest['key']): Promise<void> {
+  async run(): Promise<void> {
     while (!this.world.quiet) {
-      const request = { ...this.#request(), ...(key && { key }) };
+      const request = this.#request();
       const answer = await this.lease(request);
       if (answer.kind !== 'ok' || answer.value.length === 0) {
         await this.pause(answer.kind === 'refused' ? 200 : 20);

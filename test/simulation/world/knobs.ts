@@ -96,6 +96,8 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   pinnedBytes: [100_000, 1_000_000],
   slowLoadMs: [5, 100],
   concurrentRows: [20, 400],
+  carriedBytes: [30_000, 100_000],
+  fencedKeys: [1],
 };
 
 /** The first, and mostly smallest, value of each knob. */
