@@ -87,6 +87,12 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     return Promise.all([...byOwner.values()].map((some) => this.#router.of(some[0]!.topic, 'rescue', [some])));
   };
 
+  hasOwner(topic: string): boolean {
+    const { members, store } = this.#self.joined;
+    const shard = shardOf(topic, store.shards);
+    return store.owns(shard) || members.ownerOf(shard) !== null;
+  }
+
   endLeasesOfKeys: Queue['endLeasesOfKeys'] = async (ids) => this.#self.session?.queue.endLeasesOfKeys(ids);
   backup: Queue['backup'] = () => this.#self.joined.queue.backup();
 

@@ -74,6 +74,8 @@ const DEFAULT_SPARE_TOPICS = 10_000;
 export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' | 'recentEvents' | 'backlogs'> {
   /** Sends the logs that the completion scanner suspects to their owners. @returns the repairs of each owner */
   readonly rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
+  /** Whether a live server owns a topic. If not, a call for it waits for up to `KNOBS.ownerWaitMs`. */
+  hasOwner(topic: string): boolean;
 }
 
 export interface EngineOptions

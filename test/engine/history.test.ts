@@ -189,6 +189,7 @@ test('adds up the events and the backlogs of several servers', async () => {
   await first.start({
     ...RECORDING,
     cluster: {
+      hasOwner: () => true,
       enqueue: second.queue.enqueue,
       task: second.queue.task,
       topic: second.queue.topic,
@@ -240,6 +241,7 @@ test('the history does not show the time as idle in which the recorder cannot re
   await server.start({
     ...RECORDING,
     cluster: {
+      hasOwner: () => true,
       enqueue: peer.queue.enqueue,
       task: peer.queue.task,
       topic: peer.queue.topic,

@@ -145,6 +145,20 @@ test.each([1, 3])(
     }),
 );
 
+test('a schedule fires on time beside many schedules whose topic has no owner', { timeout: 120_000 }, () =>
+  inCalmCluster({ ...CLUSTER, servers: 2, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
+    const { queue } = servers.running[0]!;
+    const { name, shards } = (await queue.servers()).find(({ shards }) => !shards.includes(0))!;
+    const set = (name: string, shard: number, pattern: string) =>
+      queue.setSchedule(name, { topic: topicIn(shard, 't'), pattern, payload: 1 });
+    await Promise.all(namesOf('stuck', 250).map((name) => set(name, shards[0]!, '* * * * *')));
+    await set('healthy', 0, '* * * * * *');
+    data.hasQuorum = (token) => token !== tokenOfRow(JOURNAL, { server: name });
+    await loop.sleep(60_000);
+    expect(servers.clock - (await queue.schedule('healthy')).nextAt!).toBeLessThan(1_000);
+  }),
+);
+
 test.each([3, 4])('if %d servers are cut in pairs, two of them serve all topics', (count) =>
   inCalmCluster({ ...CLUSTER, servers: count }, async (loop, servers, { network }) => {
     const processes = servers.running.map(({ process }) => process);

@@ -104,7 +104,7 @@ export class Phases {
       await loop.sleep(MAX_LATENCY_MS / 5);
       if (!servers.idle) idleSince = loop.now;
     }
-    this.violations.push(...(await Promise.all(idleWorkers.map((worker) => worker.checkWakeUp(WOKEN_MS)))).flat());
+    this.violations.push(...(await Promise.all(idleWorkers.map((worker) => worker.checkWakeUp()))).flat());
     await inspector.prepareDrain();
     if (keeper !== null && !(await loop.within(CALL_TIMEOUT_MS, keeper.delete()))) {
       this.violations.push('liveness: the schedule missed a firing, or could not be deleted');

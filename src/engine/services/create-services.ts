@@ -31,6 +31,7 @@ import { expireTasks } from './task-expirer.ts';
  * topics.
  */
 const ISOLATED_SHARE = 1 / 2;
+const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];
 const BACKLOG_PAUSE_MS = 10;
 /** The lag of the timer reader at which the look-ahead begins, and the pause of the look-ahead when it has caught up. */
 const LOOKAHEAD_MS = 250;
@@ -49,7 +50,7 @@ export function createServices(context: ServiceContext) {
   const { env, store } = engine;
   // Only a remote store can be unavailable for some topics and work for the others.
   const isolates = (error: unknown): boolean =>
-    engine.commits.isRemote && error instanceof QueueError && error.code === 'store-unavailable';
+    engine.commits.isRemote && error instanceof QueueError && ISOLATED_ERRORS.includes(error.code);
   /**
    * Returns a factory of jobs for topics or schedules. The jobs skip keys whose shard now belongs to another server.
    */

@@ -3,6 +3,11 @@ import { WAIT_MS } from '../../../src/core/bounds.ts';
 import { RETENTION_MS } from '../world/deployment.ts';
 import { Client, type World } from './client.ts';
 
+/** A request that a fault has hit can take 6 s to time out, and a back-off of up to 4 s follows. */
+const WOKEN_MS = 10_000;
+/** The time for a connection that was dropped in silence (docs/cassandra.md). */
+const WOKEN_AFTER_CUT_MS = 25_000;
+
 /**
  * A worker that waits on an empty topic throughout the faults. When they have ended, it must get the topic's first task.
  * So a fault must not leave a long poll waiting at a former owner, or on a dead connection.
@@ -12,9 +17,10 @@ export class IdleWorker extends Client<World> {
   readonly #topic = `${this.#prefix}topic`;
   readonly #leased = this.#poll(this.random.pick([this.#topic, `${this.#prefix}*`]));
 
-  /** Enqueues the task. @returns a violation, unless the worker gets it within `ms` */
-  async checkWakeUp(ms: number): Promise<readonly string[]> {
-    const { servers, loop } = this.world;
+  /** Enqueues the task. @returns a violation, unless the worker gets it in time */
+  async checkWakeUp(): Promise<readonly string[]> {
+    const { servers, loop, scenario } = this.world;
+    const ms = scenario.keyspaceFaults.includes('link') ? WOKEN_AFTER_CUT_MS : WOKEN_MS;
     await servers.direct((queue) => queue.configure(this.#topic, { retentionMs: RETENTION_MS }));
     await servers.direct((queue) => queue.enqueue(this.#topic, { payload: 'wake up' }));
     const isWoken = await loop.within(ms, this.#leased);

@@ -233,7 +233,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   // ── several servers ───────────────────────────────────────────────────────────────────────────────────────────
   onKeyspace(
     'schedule-dies',
-    'a schedule stops for good if its topic has no owner for half a minute',
+    'a schedule stops for good if its topic has no owner at a firing',
     'const results = await enqueuing.catch(',
     `if (await enqueuing.then(() => false, (error) => (error.cause ?? error).code === 'not-owner')) return;
     const results = await enqueuing.catch(`,
