@@ -41,7 +41,7 @@ export interface Ending {
 export function parseHistory(text: string | null): readonly PastAttempt[] {
   if (text === null) return [];
   try {
-    return (JSON.parse(text) as PastAttempt[]).filter((past) => typeof past?.outcome === 'string');
+    return (JSON.parse(text) as PastAttempt[]).filter((past) => typeof past === 'object' && past !== null);
   } catch {
     return [];
   }
