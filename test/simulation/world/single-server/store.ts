@@ -240,6 +240,7 @@ export class SimulatedStore implements Store {
       const isRefused = fault === 'unavailable' || fault === 'unknown-before';
       if (isRefused) faults.count('unavailable');
       this.#arrivesAt = Math.max(this.#arrivesAt, this.#loop.now + requestMs);
+      faults.inFlightUntil = Math.max(faults.inFlightUntil, this.#arrivesAt);
       this.#loop.after(this.#arrivesAt - this.#loop.now, () => this.#arrive(isRefused));
     });
   }
