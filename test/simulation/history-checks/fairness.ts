@@ -88,6 +88,8 @@ export function noMissedTasks(facts: Facts): readonly string[] {
   const ready = readyIntervals(facts);
   return facts.calls('lease').flatMap((call) => {
     if (call.answer?.kind !== 'ok' || call.answer.value.length > 0) return [];
+    // An owner refuses a key that holds its share of the leases (Q10), and the other owners may have nothing.
+    if (call.actor === 'hoarder') return [];
     const missed = ready.find(
       (one) => one.from + KNOWN_AFTER_MS < call.ended!.at && one.to > call.ended!.at && asksFor(facts, call, one),
     );
