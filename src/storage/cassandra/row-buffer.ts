@@ -265,10 +265,10 @@ export class RowBuffer {
     const [oldest = Number.POSITIVE_INFINITY] = this.#reads;
     while (this.#evictable.length > 0 && this.#evictable[0]!.since < oldest) {
       const { partition } = this.#evictable.shift()!;
-      // Skips a partition that is being written. It is queued for eviction again when that write ends.
-      if (this.#writing.has(partition)) continue;
-      const { entries, trims } = partition;
+      const { entries, trims, writing } = partition;
       for (const [name, entry] of entries) {
+        // Skips only the rows of the write in flight. A busy partition, such as the counts of `*`, always has one.
+        if (writing?.states.has(entry)) continue;
         if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit || entry.missedBy >= oldest)
           continue;
         entries.delete(name);
@@ -277,7 +277,7 @@ export class RowBuffer {
         this.#baseBytes -= entry.baseBytes;
       }
       trims.splice(0, trims.length, ...trims.filter(({ missedBy }) => missedBy === null || missedBy >= oldest));
-      const isDone = entries.size + trims.length === 0 && !this.#dirty.has(partition);
+      const isDone = entries.size + trims.length === 0 && !this.#dirty.has(partition) && writing === null;
       // After an earlier eviction, a new partition object may have the same name.
       if (isDone && this.#partitions.get(partition.name) === partition) this.#partitions.delete(partition.name);
     }
