@@ -50,3 +50,15 @@ describe.each([UNAVAILABLE, DAMAGED])('after «$message»', (error) => {
     expect(attempts.slice(1).filter((attempt) => attempt > 1)).toEqual([]);
   });
 });
+
+test('a damaged task of an ordered topic dies alone', async () => {
+  const server = await started();
+  const { queue } = server;
+  await queue.configure('t', { ordered: true, maxAttempts: 1 });
+  await queue.enqueue('t', [LARGE, { payload: 1 }, { payload: 2 }]);
+  failLargePayloads(server, () => DAMAGED);
+  await expect(queue.lease({ max: 10, maxPerTopic: 10 })).rejects.toThrow();
+  await server.settle();
+  await server.pass(60_000);
+  expect((await queue.topic('t')).counts).toMatchObject({ dead: 1, ready: 2 });
+});

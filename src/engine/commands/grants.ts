@@ -50,10 +50,14 @@ async function decodeReadable(engine: Engine, grants: readonly Grant[]): Promise
   const tasks: LeasedTask[] = [];
   /** The last error of each topic. */
   const errors = new Map<string, unknown>();
+  /** The tasks behind an unreadable one in an ordered topic, which must not overtake it. */
+  const followers: Grant[] = [];
   for (const grant of grants) {
     const { topic, payload: inRow } = grant.row;
-    // The end of the unreadable task's lease recalls the later tasks of an ordered topic.
-    if (errors.has(topic) && engine.state.topics.get(topic)?.settings.ordered) continue;
+    if (errors.has(topic) && engine.state.topics.get(topic)?.settings.ordered) {
+      followers.push(grant);
+      continue;
+    }
     try {
       const payload = isContentRef(inRow) ? await readPayload(engine, grant) : inRow;
       if (payload !== undefined) tasks.push(withParsed(grant, payload));
@@ -62,6 +66,7 @@ async function decodeReadable(engine: Engine, grants: readonly Grant[]): Promise
       if (error instanceof StoreUnavailableError) void releaseGrants(engine, [grant], UNAVAILABLE_DELAY_MS);
     }
   }
+  if (followers.length > 0) void releaseGrants(engine, followers);
   for (const error of errors.values()) {
     if (tasks.length === 0) throw error;
     engine.logFailedRead(error);
