@@ -10,27 +10,32 @@ import { pause } from '../../core/runtime.ts';
 import { StoreUnavailableError } from '../store.ts';
 import type { ConditionalMutation, Connection } from './wide-column.ts';
 
-/** How long a write is retried while Cassandra is unavailable. A write with an unknown outcome is retried without a limit. */
+/** How long a write is retried while Cassandra is unavailable. */
 const GIVE_UP_MS = 10_000;
 const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
 
 /**
  * Sends a conditional write, and repeats it until its outcome is certain. That can take as long as an outage.
- * @param wasApplied reads whether an earlier attempt was applied. It runs only after a refused repetition
+ * @param wasApplied reads whether an earlier attempt was applied. It runs only after a refused repetition. Absent:
+ * the write does no harm if it applies late, so the call gives up after `GIVE_UP_MS` even if the outcome is unknown
  * @returns whether the database applied the write
- * @throws StoreUnavailableError if no attempt was applied, or if the connection was closed meanwhile
+ * @throws StoreUnavailableError if it has given up, or if the connection was closed meanwhile
  */
 export async function writeIf(
   { database, runtime }: Connection,
   mutations: readonly ConditionalMutation[],
-  wasApplied: () => Promise<boolean> = async () => false,
+  wasApplied?: () => Promise<boolean>,
 ): Promise<boolean> {
   const startedAt = runtime.monotonic();
   let isUnknown = false;
   for (let attempt = 1; ; await pause(runtime, backoffMs(attempt++, RETRY, runtime.random()))) {
     try {
       const outcome = await database.writeIf(mutations);
-      if (outcome.kind !== 'unknown') return outcome.kind === 'applied' || (isUnknown && (await wasApplied()));
+      if (outcome.kind !== 'unknown') return outcome.kind === 'applied' || (isUnknown && (await wasApplied!()));
+      if (wasApplied === undefined)
+        throw new StoreUnavailableError(`${database.name}: a conditional write got no answer`, {
+          cause: outcome.error,
+        });
       isUnknown = true;
       database.warn({ err: outcome.error, attempt }, 'failed to learn the outcome of a conditional write; will retry');
     } catch (error) {

@@ -7,7 +7,7 @@
  *
  * If a write to the tables has failed, the record must carry its data instead: large content, or the rows of the old
  * record that it overwrites. If that makes the record too large for Cassandra, the batcher waits until enough of those
- * writes have succeeded. If old rows still fill the record then, no later commit could succeed either. So the server
+ * writes have succeeded. If refused rows still fill the record then, no later commit could succeed either. So the server
  * abandons its journal, and a failover takes all shards but those of the refused rows.
  */
 import { backoffMs } from '../../core/backoff.ts';
@@ -19,6 +19,7 @@ import type { ChunkWrite, LargeContent } from './large-content.ts';
 import type { Draft, PendingCommit } from './pending-writes.ts';
 import { toRecord } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
+import type { WriteBehind } from './write-behind.ts';
 
 /** The maximum size of a journal record. Cassandra accepts at most 16 MiB in one write, including overhead. */
 const MAX_RECORD_BYTES = 12 * 1024 * 1024;
@@ -46,15 +47,24 @@ export class RecordBatcher {
   readonly #journal: Journal;
   readonly #buffer: RowBuffer;
   readonly #large: LargeContent;
+  readonly #writeBehind: WriteBehind;
   readonly #onDurable: () => void;
   readonly #waiters: Waiter[] = [];
 
   /** @param onDurable runs after each record */
-  constructor(runtime: Runtime, journal: Journal, buffer: RowBuffer, large: LargeContent, onDurable: () => void) {
+  constructor(
+    runtime: Runtime,
+    journal: Journal,
+    buffer: RowBuffer,
+    large: LargeContent,
+    writeBehind: WriteBehind,
+    onDurable: () => void,
+  ) {
     this.#runtime = runtime;
     this.#journal = journal;
     this.#buffer = buffer;
     this.#large = large;
+    this.#writeBehind = writeBehind;
     this.#onDurable = onDurable;
   }
 
@@ -113,7 +123,8 @@ export class RecordBatcher {
       if (failures.size + draft.moved.size === 0) throw new StoreUnavailableError(tooLarge);
       deadline ??= this.#runtime.monotonic() + TABLES_MS;
       if (this.#runtime.monotonic() >= deadline) {
-        if (carriesTooMuch) await this.#journal.abandon();
+        const isStalled = [...draft.moved].some((partition) => this.#writeBehind.isStalled(partition));
+        if (carriesTooMuch && isStalled) await this.#journal.abandon();
         const [cause] = failures.values();
         throw new StoreUnavailableError(`${tooLarge}, and the tables took too little in ${TABLES_MS} ms`, { cause });
       }

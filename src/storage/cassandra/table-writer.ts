@@ -8,6 +8,7 @@
  * docs/adr/0006-tombstones-and-pointers.md.
  */
 
+import pMap from 'p-map';
 import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { Semaphore } from '../../core/semaphore.ts';
@@ -62,21 +63,14 @@ export class TableWriter {
   }
 
   async #writeRows(writes: readonly RowWrite[]): Promise<void> {
-    let [batch, bytes]: [RowWrite[], number] = [[], 0];
-    for (const write of writes) {
-      const size = bytesOf(write);
-      if (batch.length === KNOBS.batchRows || (bytes + size > KNOBS.batchBytes && bytes > 0)) {
-        await this.#writeBatch(batch);
-        [batch, bytes] = [[], 0];
-      }
-      batch.push(write);
-      bytes += size;
-    }
-    if (batch.length === 0) return;
+    const batches = batchesOf(writes);
+    // A large partition takes half of the slots. One batch at a time would take seconds, and hold up a failover.
+    const concurrency = Math.ceil(KNOBS.concurrentBatches / 2);
+    if (batches.length !== 1) return void (await pMap(batches, ({ rows }) => this.#writeBatch(rows), { concurrency }));
     // Small batches of several partitions share a request. A batch above `SHARED.bytes` goes alone.
-    const isWritten = await this.#writeShared(batch, Math.max(bytes, SHARED.bytes / SHARED.partitions));
+    const isWritten = await this.#writeShared(writes, Math.max(batches[0]!.bytes, SHARED.bytes / SHARED.partitions));
     // Another partition without a quorum may have failed the request.
-    if (!isWritten) await this.#writeBatch(batch);
+    if (!isWritten) await this.#writeBatch(writes);
   }
 
   #writeBatch(writes: readonly RowWrite[]): Promise<void> {
@@ -145,6 +139,21 @@ export class TableWriter {
     if (at == null || at / 1_000 + EXPIRY_SLACK_S > LAST_EXPIRY_S) return 0;
     return Math.max(MIN_TTL_S, Math.ceil((at - this.#now()) / 1_000) + EXPIRY_SLACK_S);
   }
+}
+
+/** Splits writes into batches within `KNOBS.batchRows` and `KNOBS.batchBytes`. */
+function batchesOf(writes: readonly RowWrite[]) {
+  const batches: { readonly rows: RowWrite[]; bytes: number }[] = [];
+  for (const write of writes) {
+    const [last, bytes] = [batches.at(-1), bytesOf(write)];
+    if (last === undefined || last.rows.length === KNOBS.batchRows || last.bytes + bytes > KNOBS.batchBytes) {
+      batches.push({ rows: [write], bytes });
+    } else {
+      last.rows.push(write);
+      last.bytes += bytes;
+    }
+  }
+  return batches;
 }
 
 const partOf = (table: Table): Cells => (hasParts(table) ? { part: '' } : {});

@@ -32,7 +32,7 @@ export class WriteBehind {
   #isStopped = false;
   /** The writes under way that have not failed so far. */
   #healthyWrites = 0;
-  /** The partitions whose write has failed, and is being retried. */
+  /** The partitions whose write has failed, and has not succeeded since. */
   readonly #stalled = new Set<Partition>();
 
   constructor(keyspace: Keyspace, journal: Journal, writer: TableWriter, buffer: RowBuffer) {
@@ -40,6 +40,10 @@ export class WriteBehind {
     this.#journal = journal;
     this.#writer = writer;
     this.#buffer = buffer;
+  }
+
+  isStalled(partition: Partition): boolean {
+    return this.#isStopped || this.#stalled.has(partition);
   }
 
   /** The shards with rows in a stalled partition. A partition of prefix counts has rows of many shards. */
@@ -124,8 +128,8 @@ export class WriteBehind {
         this.#stalled.delete(partition);
         return;
       } catch (error) {
-        if (this.#isStopped || database.isClosed || error instanceof FencedError) throw error;
         this.#stalled.add(partition);
+        if (this.#isStopped || database.isClosed || error instanceof FencedError) throw error;
         const fields = { err: error, attempt, unwrittenBytes: this.#buffer.bytes };
         database.warn(fields, 'failed to write rows from the journal to the tables; will retry');
         await pause(runtime, backoffMs(attempt, RETRY, runtime.random()));
