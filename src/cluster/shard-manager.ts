@@ -224,7 +224,8 @@ export class ShardManager {
     const { servers, shards } = this.#view;
     const orphans = this.#availableShards.filter(({ shard }) => this.ownerOf(shard) === null);
     const isFenced = ({ owner }: Shard) => servers.some(({ name, revision }) => name === owner && revision === null);
-    return !this.isLoading && !this.#awaitsShards && 2 * orphans.length < shards.length && orphans.every(isFenced);
+    const owned = this.#availableShards.length - orphans.length;
+    return !this.isLoading && !this.#awaitsShards && 2 * owned > shards.length && orphans.every(isFenced);
   }
 
   /** Whether the shard table names this server for a shard that it does not serve. */
