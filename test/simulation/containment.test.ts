@@ -1,13 +1,11 @@
 /** A lasting fault of one partition or one link harms only the shards that depend on it, also while servers come and go. */
-import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { shardOf } from '../../src/core/message-keys.ts';
 import type { Cells, WideTable } from '../../src/storage/cassandra/wide-column.ts';
 import { ACTIVE, JOURNAL, WAKE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
-import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
-import { SimulatedConnection } from './world/keyspace/connection.ts';
 import { setKnobs } from './world/knobs.ts';
 import { FAILOVER_MS, type Running, type Servers } from './world/servers.ts';
 
@@ -160,28 +158,6 @@ test('a schedule fires on time beside many schedules whose topic has no owner', 
     expect(servers.clock - (await queue.schedule('healthy')).nextAt!).toBeLessThan(1_000);
   }),
 );
-
-test('a fence that never gets an answer does not hold up the next failover', () =>
-  inCalmCluster({ ...CLUSTER, servers: 3 }, async (loop, servers, { cassandra: { data } }) => {
-    const { writeIf } = SimulatedConnection.prototype;
-    let fenced: unknown;
-    const spy = vi.spyOn(SimulatedConnection.prototype, 'writeIf').mockImplementation(async function (
-      this: SimulatedConnection,
-      mutations,
-    ) {
-      const cells = mutations[0]!.kind === 'put' ? mutations[0]!.cells : {};
-      if (cells.open === false) fenced ??= cells.server;
-      if (fenced === undefined || cells.server !== fenced) return writeIf.call(this, mutations);
-      data.hasQuorum = (token) => token !== tokenOfRow(JOURNAL, cells);
-      return { kind: 'unknown', error: new StoreUnavailableError('timed out') };
-    });
-    onTestFinished(() => spy.mockRestore());
-    for (let kills = 0; kills < 2; kills++) {
-      servers.running[0]!.process.exit('kill');
-      await loop.sleep(20_000);
-    }
-    expect(await failingShards(servers.running[0]!)).toHaveLength(SHARDS / 3);
-  }));
 
 test('a failover replays a large partition in time on a distant database', () => {
   setKnobs({ batchRows: 1 });

@@ -48,7 +48,9 @@ test('no field of a server grows with the tenants that have left', { timeout: 30
   setKnobs(SMALLEST_KNOBS);
   onTestFinished(() => setKnobs());
   const budgets = { cacheBytes: 0, spareTopics: 0 };
-  const rounds = await inCalmCluster({ servers: 2, topicBytes: 0, timeScale: 30, budgets }, async (loop, servers) => {
+  // Each cached feed has up to one round for each shard. With more shards, that bounded number varies by a leak's size.
+  const cluster = { servers: 2, shards: 2, topicBytes: 0, timeScale: 30, budgets };
+  const rounds = await inCalmCluster(cluster, async (loop, servers) => {
     await servers.direct((queue) => queue.configure('*', { retentionMs: RETENTION_MS, dedupWindowMs: 1_000 }));
     const counts: ReadonlyMap<string, number>[] = [];
     for (let tenant = 1; tenant <= 3 * TENANTS; tenant++) {
