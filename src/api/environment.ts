@@ -56,7 +56,7 @@ export const settingsBy = <S extends { readonly blockedUntil: number | null }>(c
     ? settings
     : { ...settings, blockedUntil: settings.blockedUntil - clock.now() + clock.monotonic() };
 
-export { pause } from '../core/runtime.ts';
+export { pause, within } from '../core/runtime.ts';
 
 /**
  * Calls back after `ms` milliseconds, or when the signal is aborted.
@@ -76,20 +76,6 @@ export function whenOver(
     cancel?.();
     signal?.removeEventListener('abort', call);
   };
-}
-
-/** Returns the result of `work`, or `late` if the work takes longer than `ms`. */
-export async function within<T>(
-  { timer }: Pick<Environment, 'timer'>,
-  ms: number,
-  work: Promise<T>,
-  late: T,
-): Promise<T> {
-  let cancel = (): void => {};
-  const over = new Promise<T>((resolve) => {
-    cancel = timer(ms, () => resolve(late));
-  });
-  return Promise.race([work, over]).finally(cancel);
 }
 
 const COUNT_DIGITS = 4;

@@ -35,6 +35,15 @@ export function withTimeout<T>(
   });
 }
 
+/** Returns the result of `work`, or `late` if the work takes longer than `ms`. */
+export async function within<T>({ timer }: Pick<Runtime, 'timer'>, ms: number, work: Promise<T>, late: T): Promise<T> {
+  let cancel = (): void => {};
+  const over = new Promise<T>((resolve) => {
+    cancel = timer(ms, () => resolve(late));
+  });
+  return Promise.race([work, over]).finally(cancel);
+}
+
 /** A rest ends when other work has taken this long in it. So a busy server still gets back to the resting work. */
 const LONGEST_REST_MS = 20;
 const MOST_RESTED_TURNS = 100;

@@ -50,7 +50,7 @@ test('a command that only reads sends heartbeats, so that no other command takes
   const store = await takeIdleKeyspace(reopened);
   onTestFinished(() => store.close());
   const revision = async () =>
-    (await serversOf(reopened)).find(({ name }) => name === store.shardTable.name)!.revision!;
+    (await serversOf(reopened)).servers.find(({ name }) => name === store.shardTable.name)!.revision!;
   const atOpen = await revision();
   await vi.waitUntil(async () => (await revision()) > atOpen, { timeout: 20_000 });
 });

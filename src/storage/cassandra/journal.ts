@@ -12,7 +12,8 @@
  * Each record has a random id. After a time-out, the id tells whether the database applied the write (`conditional.ts`).
  */
 import { KNOBS } from '../../core/knobs.ts';
-import { FencedError } from '../store.ts';
+import { within } from '../../core/runtime.ts';
+import { FencedError, PartitionUnavailableError } from '../store.ts';
 import { writeIf } from './conditional.ts';
 import { fromRecord, type Write } from './record.ts';
 import type { Cells, Connection } from './wide-column.ts';
@@ -26,6 +27,8 @@ const TRUSTED_MS = 3_600_000;
  * table `server`, so no peer could delete it.
  */
 const UNUSED_TTL_S = 86_400;
+/** How long a read of several journals waits for the slowest one. Two such waits still let a server see its own heartbeat in time. */
+const STRAGGLER_MS = 1_500;
 const FENCED = 'another server has taken the shards of this one';
 
 /**
@@ -185,6 +188,32 @@ export async function readRevisions(
   const query = { table: JOURNAL, key: { server: names, slot: HEADER }, columns: ['server', 'revision', 'open'] };
   const rows = names.length === 0 ? [] : await database.read(query);
   return new Map(rows.flatMap(({ server, revision, open }) => (open ? [[server as string, revision as number]] : [])));
+}
+
+/**
+ * Reads the revision of each named journal, or null for a closed one. It leaves out a journal that lacks a quorum, or that
+ * answers much later than the others. Otherwise one partition would hide the heartbeats of all servers.
+ */
+export async function readAvailableRevisions(
+  connection: Connection,
+  names: readonly string[],
+): Promise<ReadonlyMap<string, number | null>> {
+  const found = new Map<string, number | null>();
+  const read = async (some: readonly string[]): Promise<void> => {
+    const revisions = await readRevisions(connection, some);
+    for (const name of some) found.set(name, revisions.get(name) ?? null);
+  };
+  const ignoreNoQuorum = (error: unknown): void => {
+    if (!(error instanceof PartitionUnavailableError)) throw error;
+  };
+  const together = read(names);
+  await within(connection.runtime, STRAGGLER_MS, together.catch(ignoreNoQuorum), undefined);
+  if (found.size === names.length) return found;
+  const separate = names.map((name) => read([name]));
+  // The time limit begins with the first answer, because the whole database may be slow.
+  await Promise.any([together, ...separate]).catch(() => together);
+  if (found.size < names.length) await within(connection.runtime, STRAGGLER_MS, Promise.allSettled(separate), []);
+  return found;
 }
 
 /** Reads the last revision of a journal, also of a closed one. 0: the journal does not exist. */

@@ -14,7 +14,7 @@ import { WRITTEN_AHEAD_CACHE } from '../pieces.ts';
 import type { Change } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
 import { CONTENTS, type ContentColumn, contentText, hasParts, partitionName, type Row, rowName } from './layout.ts';
-import type { Chunks, Entry, PendingCommit } from './pending-writes.ts';
+import type { Chunks, Entry, Partition, PendingCommit } from './pending-writes.ts';
 import type { TableWriter } from './table-writer.ts';
 
 interface WrittenAhead {
@@ -28,7 +28,10 @@ interface WrittenAhead {
 }
 
 /** The write of one value's chunks. It is idempotent, so it can be repeated after a failure. */
-export type ChunkWrite = () => Promise<void>;
+export interface ChunkWrite {
+  readonly partition: Partition;
+  run(): Promise<void>;
+}
 
 const cellOf = (table: Table, key: object, column: string): string =>
   `${column}/${rowName(table, key)}/${partitionName(table, key)}`;
@@ -80,7 +83,8 @@ export class LargeContent {
         if (ahead !== null) keep(ahead);
         else if (content !== null && content.length >= bytes) {
           const chunks = this.#newChunks(after as Task, column, time);
-          writes.push(() => this.#write(entry.table, after as Task, chunks).then(keep));
+          const run = () => this.#write(entry.table, after as Task, chunks).then(keep);
+          writes.push({ partition: entry.partition, run });
         }
       }
     }

@@ -1,7 +1,7 @@
 /** Opens a store in a keyspace, for a single server or for one of several. */
 import { KNOBS } from '../../core/knobs.ts';
 import { pause } from '../../core/runtime.ts';
-import { FencedError, StoreInUseError } from '../store.ts';
+import { FencedError, StoreInUseError, StoreUnavailableError } from '../store.ts';
 import { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { serversOf } from './shard-table.ts';
@@ -44,7 +44,12 @@ export async function takeKeyspace(keyspace: Keyspace): Promise<CassandraStore> 
 export async function takeIdleKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
   try {
     const since = (keyspace.clock.now() - ALIVE_MS) * 1_000;
-    const alive = (await serversOf(keyspace)).filter(({ revision }) => revision !== null && revision > since);
+    const { servers, unreadable } = await serversOf(keyspace);
+    if (unreadable.size > 0)
+      throw new StoreUnavailableError(
+        `${keyspace.database.name}: failed to read ${unreadable.size} journals of servers`,
+      );
+    const alive = servers.filter(({ revision }) => revision !== null && revision > since);
     if (alive.length > 0) {
       const names = alive.map(({ address }) => address ?? 'one without an address').join(', ');
       throw new StoreInUseError(`${keyspace.database.name} is in use by ${alive.length} servers: ${names}`);

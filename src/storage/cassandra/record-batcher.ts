@@ -109,7 +109,11 @@ export class RecordBatcher {
     const draftOf = (commits: readonly PendingCommit[]) =>
       this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
     for (let attempt = 1, deadline: number | null = null; ; attempt++) {
-      const failures = await failuresOf(writes);
+      // A write to a stalled partition would make all commits wait for its time-out. So it runs only if the record is too large.
+      const isPutOff = ({ partition }: ChunkWrite): boolean => attempt === 1 && this.#writeBehind.isStalled(partition);
+      const putOff = writes.filter(isPutOff);
+      const failures = await failuresOf(writes.filter((write) => !isPutOff(write)));
+      writes = [...putOff, ...failures.keys()];
       const draft = draftOf(commits);
       const record = draft.writes.length === 0 ? null : toRecord(draft.writes);
       const recordBytes = Buffer.byteLength(record ?? '');
@@ -120,7 +124,7 @@ export class RecordBatcher {
         return draft;
       }
       const tooLarge = `failed to commit ${recordBytes} bytes; the limit is ${MAX_RECORD_BYTES}`;
-      if (failures.size + draft.moved.size === 0) throw new StoreUnavailableError(tooLarge);
+      if (writes.length + draft.moved.size === 0) throw new StoreUnavailableError(tooLarge);
       deadline ??= this.#runtime.monotonic() + TABLES_MS;
       if (this.#runtime.monotonic() >= deadline) {
         const isStalled = [...draft.moved].some((partition) => this.#writeBehind.isStalled(partition));
@@ -128,7 +132,6 @@ export class RecordBatcher {
         const [cause] = failures.values();
         throw new StoreUnavailableError(`${tooLarge}, and the tables took too little in ${TABLES_MS} ms`, { cause });
       }
-      writes = [...failures.keys()];
       await pause(this.#runtime, backoffMs(attempt, RETRY, this.#runtime.random()));
     }
   }
@@ -148,6 +151,6 @@ export class RecordBatcher {
 /** Runs writes concurrently. @returns the error of each write that has failed */
 async function failuresOf(writes: readonly ChunkWrite[]): Promise<ReadonlyMap<ChunkWrite, unknown>> {
   const failures = new Map<ChunkWrite, unknown>();
-  await Promise.all(writes.map((write) => write().catch((error: unknown) => failures.set(write, error))));
+  await Promise.all(writes.map((write) => write.run().catch((error: unknown) => failures.set(write, error))));
   return failures;
 }

@@ -54,7 +54,7 @@ export class RowBuffer {
     this.#monotonic = monotonic;
   }
 
-  /** The estimated memory of the buffer. A small change keeps its whole row in memory. */
+  /** The estimated memory of the buffer: the unwritten changes, plus the whole rows that they apply to. */
   get retainedBytes(): number {
     return this.bytes + this.#baseBytes;
   }

@@ -15,9 +15,8 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { groupBy } from '../../core/group-by.ts';
-import { PartitionUnavailableError } from '../store.ts';
 import { writeIf } from './conditional.ts';
-import { closeJournal, type Journal, readJournal, readLastRevision, readRevisions } from './journal.ts';
+import { closeJournal, type Journal, readAvailableRevisions, readJournal, readLastRevision } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite, type Write } from './record.ts';
 import type { TableWriter } from './table-writer.ts';
@@ -45,7 +44,7 @@ export interface Shard {
 
 export interface View {
   readonly servers: readonly Server[];
-  /** The names of further servers, whose journals lack a quorum. They cannot commit, and no peer can fence them. */
+  /** The names of further servers, whose journals lack a quorum or did not answer in time. No peer tries to fence them. */
   readonly unreadable: ReadonlySet<string>;
   readonly shards: readonly Shard[];
 }
@@ -107,12 +106,8 @@ export class ShardTable {
 
   /** Reads all servers and all shards. */
   async view(): Promise<View> {
-    const unreadable = new Set<string>();
-    const [servers, shards] = await Promise.all([
-      serversOf(this.#keyspace, (name) => unreadable.add(name)),
-      this.#readIfChanged(),
-    ]);
-    return { servers, unreadable, shards };
+    const [servers, shards] = await Promise.all([serversOf(this.#keyspace), this.#readIfChanged()]);
+    return { ...servers, shards };
   }
 
   /**
@@ -132,7 +127,8 @@ export class ShardTable {
     }
     await prepare?.();
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
-    // Commits the advanced timestamp as this journal's revision, so that the next owner starts above it.
+    // Stores the revision that `advancePast` has raised, so that a server that later takes these shards from this one
+    // writes with higher timestamps.
     await this.#commit();
     const since = await this.#setOwner(this.#journal.name, shards);
     if (since === null) return [];
@@ -258,27 +254,14 @@ export class ShardTable {
   }
 }
 
-/**
- * Reads all servers, with the state of their journals.
- * @param onUnreadable gets each server whose journal lacks a quorum, and which the result omits. Absent: the call fails
- */
-export async function serversOf(keyspace: Keyspace, onUnreadable?: (name: string) => void): Promise<readonly Server[]> {
-  const withRevisions = async (rows: readonly Cells[]): Promise<readonly Server[]> => {
-    const names = rows.map(({ server }) => server as string);
-    try {
-      const revisions = await readRevisions(keyspace, names);
-      return rows.map(({ address, secret }, index) => ({
-        name: names[index]!,
-        address: address as string | null,
-        secret: secret as string,
-        revision: revisions.get(names[index]!) ?? null,
-      }));
-    } catch (error) {
-      if (onUnreadable === undefined || !(error instanceof PartitionUnavailableError)) throw error;
-      if (rows.length > 1) return (await Promise.all(rows.map((row) => withRevisions([row])))).flat();
-      onUnreadable(names[0]!);
-      return [];
-    }
-  };
-  return withRevisions(await keyspace.database.read({ table: SERVER, key: { part: PART } }));
+/** Reads all servers, with the state of their journals. */
+export async function serversOf(keyspace: Keyspace): Promise<Pick<View, 'servers' | 'unreadable'>> {
+  const rows = await keyspace.database.read({ table: SERVER, key: { part: PART } });
+  const names = rows.map(({ server }) => server as string);
+  const revisions = await readAvailableRevisions(keyspace, names);
+  const servers = rows.flatMap(({ server: name, address, secret }) => {
+    const revision = revisions.get(name as string);
+    return revision === undefined ? [] : [{ name, address, secret, revision } as Server];
+  });
+  return { servers, unreadable: new Set(names.filter((name) => !revisions.has(name))) };
 }

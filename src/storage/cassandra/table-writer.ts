@@ -13,7 +13,7 @@ import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { Semaphore } from '../../core/semaphore.ts';
 import { piecesOf } from '../pieces.ts';
-import type { TrimmedRange } from '../store.ts';
+import { StoreUnavailableError, type TrimmedRange } from '../store.ts';
 import { expires, type Table } from '../tables.ts';
 import { batched } from './combine-requests.ts';
 import type { IndexTables } from './index-tables.ts';
@@ -32,6 +32,8 @@ const EXPIRY_SLACK_S = 60;
 const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 /** The latest expiry that Cassandra can store in its compatible format, in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;
+/** `writeAll` gives up after this many attempts in a row that wrote nothing of a partition. */
+const FRUITLESS_ATTEMPTS = 2;
 
 type RowWrite = Exclude<Write, IndexWrite>;
 
@@ -56,21 +58,33 @@ export class TableWriter {
     );
   }
 
-  /** Writes rows of one partition, and the index entries of its checkpoints. */
-  async write(writes: readonly Write[]): Promise<void> {
-    const entries = writes.filter(isIndexWrite).map((write) => this.#indexes.write(write));
-    await Promise.all([this.#writeRows(writes.filter((write): write is RowWrite => !isIndexWrite(write))), ...entries]);
+  /**
+   * Writes rows of one partition, and the index entries of its checkpoints. It removes each finished write from
+   * `unwritten`, so a retry repeats only the rest. Otherwise rare time-outs would fail each attempt at a large partition.
+   */
+  async write(unwritten: Set<Write>): Promise<void> {
+    const writes = [...unwritten];
+    const finish = (some: readonly Write[]): void => {
+      for (const write of some) unwritten.delete(write);
+    };
+    const rows = writes.filter((write): write is RowWrite => !isIndexWrite(write));
+    const entries = writes.filter(isIndexWrite).map((write) => this.#indexes.write(write).then(() => finish([write])));
+    await Promise.all([this.#writeRows(rows, finish), ...entries]);
   }
 
-  async #writeRows(writes: readonly RowWrite[]): Promise<void> {
+  async #writeRows(writes: readonly RowWrite[], onWritten: (rows: readonly RowWrite[]) => void): Promise<void> {
     const batches = batchesOf(writes);
-    // A large partition takes half of the slots. One batch at a time would take seconds, and hold up a failover.
-    const concurrency = Math.ceil(KNOBS.concurrentBatches / 2);
-    if (batches.length !== 1) return void (await pMap(batches, ({ rows }) => this.#writeBatch(rows), { concurrency }));
+    if (batches.length !== 1) {
+      // A large partition takes half of the slots. One batch at a time would take seconds, and hold up a failover.
+      const concurrency = Math.ceil(KNOBS.concurrentBatches / 2);
+      await pMap(batches, ({ rows }) => this.#writeBatch(rows).then(() => onWritten(rows)), { concurrency });
+      return;
+    }
     // Small batches of several partitions share a request. A batch above `SHARED.bytes` goes alone.
     const isWritten = await this.#writeShared(writes, Math.max(batches[0]!.bytes, SHARED.bytes / SHARED.partitions));
     // Another partition without a quorum may have failed the request.
     if (!isWritten) await this.#writeBatch(writes);
+    onWritten(writes);
   }
 
   #writeBatch(writes: readonly RowWrite[]): Promise<void> {
@@ -98,12 +112,22 @@ export class TableWriter {
     ]);
   }
 
-  /** Writes rows of any number of partitions. */
+  /** Writes rows of any number of partitions. It retries a partition for as long as that makes progress. */
   async writeAll(writes: readonly Write[]): Promise<void> {
     const partitions = groupBy(writes, (write) =>
       write.kind === 'trimmed' ? partitionName('task', idOf(write.range)) : partitionName(write.table, write.cells),
     );
-    await Promise.all([...partitions.values()].map((some) => this.write(some)));
+    await Promise.all([...partitions.values()].map((some) => this.#writeWhileProgressing(new Set(some))));
+  }
+
+  async #writeWhileProgressing(unwritten: Set<Write>): Promise<void> {
+    for (let fruitless = 0; unwritten.size > 0; ) {
+      const { size } = unwritten;
+      await this.write(unwritten).catch((error: unknown) => {
+        fruitless = unwritten.size < size ? 0 : fruitless + 1;
+        if (!(error instanceof StoreUnavailableError) || fruitless === FRUITLESS_ATTEMPTS) throw error;
+      });
+    }
   }
 
   #mutationsOf(write: RowWrite): readonly Mutation[] {

@@ -120,11 +120,12 @@ export class WriteBehind {
 
   async #writeWithRetries(partition: Partition, writes: readonly Write[]): Promise<void> {
     const { database, runtime } = this.#keyspace;
+    const unwritten = new Set(writes);
     for (let attempt = 1; ; attempt++) {
       const healthy = Number(attempt === 1);
       this.#healthyWrites += healthy;
       try {
-        await this.#writer.write(writes).finally(() => (this.#healthyWrites -= healthy));
+        await this.#writer.write(unwritten).finally(() => (this.#healthyWrites -= healthy));
         this.#stalled.delete(partition);
         return;
       } catch (error) {

@@ -108,7 +108,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'record-never-waits',
     'a commit fails at once if failed writes to the tables make its record too large',
-    'if (failures.size + draft.moved.size === 0)',
+    'if (writes.length + draft.moved.size === 0)',
     'if (true)',
     { test: 'test/cassandra/record-batcher.test.ts' },
   ),
@@ -374,8 +374,8 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'one-journal-stops-all',
     'one journal without a quorum fails each poll of the servers',
-    'onUnreadable === undefined ||',
-    'true ||',
+    'together.catch(ignoreNoQuorum)',
+    'together',
     BY_CONTAINMENT,
   ),
   onKeyspace(

@@ -25,6 +25,8 @@ export class SimulatedCassandra {
   readonly clockErrors = [0, 0, 0];
   /** The servers that cannot reach the database. The key null stands for all servers. */
   readonly outages = new Map<ServerProcess | null, Outage>();
+  /** How requests for a partition without a quorum fail. They time out until the nodes notice that its replicas are gone. */
+  noQuorum: Outage = 'refused';
   readonly #onApplied: Options['onApplied'];
   /** Conditional writes that Paxos has accepted but not committed. The next serial request finishes them. */
   readonly #proposals = new Map<() => void, WideTable>();

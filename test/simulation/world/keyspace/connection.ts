@@ -11,13 +11,15 @@ import type {
   ScanQuery,
   WideColumnDatabase,
 } from '../../../../src/storage/cassandra/wide-column.ts';
-import { StoreUnavailableError } from '../../../../src/storage/store.ts';
+import { PartitionUnavailableError, StoreUnavailableError } from '../../../../src/storage/store.ts';
 import type { Pages } from '../../wide-column/memory-database.ts';
 import type { ServerProcess } from '../server-process.ts';
 import type { SimulatedCassandra } from './cassandra.ts';
 
 /** The driver's time-out for one request. */
 const REQUEST_MS = 6_000;
+/** How long a node waits for replicas, by Cassandra's defaults. */
+const REPLICA_MS = { read: 5_000, write: 2_000 };
 /** A request that takes longer counts as a fault. */
 const SLOW_MS = 50;
 
@@ -54,7 +56,8 @@ export class SimulatedConnection implements WideColumnDatabase {
     const { data, faults } = this.#cassandra;
     return this.#request(true, (isAnswered) => {
       // A batch that times out may reach only some of its partitions.
-      if (!data.write(mutations, () => isAnswered || faults.random.chance(0.7))) throw new TimeoutError('no quorum');
+      if (!data.write(mutations, () => isAnswered || faults.random.chance(0.7)))
+        throw new PartitionUnavailableError('no quorum');
     });
   }
 
@@ -126,7 +129,9 @@ export class SimulatedConnection implements WideColumnDatabase {
             const value = run(true);
             process.after(backMs, () => resolve(value));
           } catch (error) {
-            fail(backMs, error as Error);
+            if (error instanceof PartitionUnavailableError && cassandra.noQuorum === 'silent')
+              fail(isWrite ? REPLICA_MS.write : REPLICA_MS.read, new TimeoutError('the replicas have timed out'));
+            else fail(backMs, error as Error);
           }
         });
         return;

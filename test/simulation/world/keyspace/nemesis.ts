@@ -68,6 +68,7 @@ export class Nemesis {
       }
       case 'no quorum': {
         const [from, width] = [random.next(), random.pick([0.05, 0.3])];
+        this.#cassandra.noQuorum = random.pick(['refused', 'silent'] as const);
         data.hasQuorum = (token) => (token - from + 1) % 1 >= width;
         await loop.sleep(ms);
         data.hasQuorum = () => true;
