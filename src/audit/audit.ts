@@ -1,6 +1,7 @@
 /**
  * An audit compares the tables of a store with each other. The task rows are the source of truth, and checkpoints and
- * message rows must agree with them. So a repair rewrites checkpoints and message rows, but never a task.
+ * message rows must agree with them. So a repair rewrites checkpoints and message rows. In a task, it only fills
+ * in an incomplete lease.
  *
  * No server may have the store open. An earlier crash does no harm, because each commit leaves the store consistent.
  */
@@ -12,7 +13,7 @@ import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { FALLBACK_SETTINGS, parseSettings } from '../core/settings.ts';
 import { entryFault, laneOf } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
-import { assertLease } from '../engine/state/invariants.ts';
+import { hasWholeLease } from '../engine/state/invariants.ts';
 import { openRangesOf } from '../engine/state/open-tasks.ts';
 import { PREFIXES_VERSION } from '../engine/state/prefix-slots.ts';
 import { rowsWithinBytes } from '../engine/state/steps.ts';
@@ -43,7 +44,8 @@ export const RULES = {
   'unlisted-log': ['lost', 'an index lacks a log with tasks, so no server loads it in time'],
   'missing-tasks': ['lost', 'ids were given out, but their tasks are missing'],
   'missing-content': ['lost', 'the payload or the result of a task is missing'],
-  'damaged-task': ['lost', 'a task has content that is not JSON, or an incomplete lease'],
+  'damaged-task': ['lost', 'a task has content that is not JSON'],
+  'incomplete-lease': ['lost', 'a leased task lacks a part of its lease, so its topic is quarantined'],
   'unfound-task': ['lost', 'a task cannot be found by its id, or its message id is free'],
   'taken-id': ['lost', 'a message id is taken by a task that has ended or is gone'],
   'late-timer': ['lost', 'a task is due, or expires, before the timer of its checkpoint'],
@@ -350,7 +352,7 @@ class StoreAudit {
       key: messageId === null ? uidKey(uid) : messageIdKey(messageId),
     }));
     for (const task of tasks) {
-      this.#checkLease(task);
+      await this.#checkLease(task);
       await this.#checkContent(task);
     }
     const rows = await this.#store.read('message', keys);
@@ -391,9 +393,17 @@ class StoreAudit {
     return row?.place === placeOf(task);
   }
 
-  #checkLease(task: AnyTask): void {
-    const fault = isDelayed(task) || task.status !== 'leased' ? null : faultOf(() => assertLease(task));
-    if (fault !== null) this.#report('damaged-task', { topic: task.topic, uid: task.uid }, fault, 'restore a backup');
+  /** An incomplete lease quarantines its topic. The repair fills it in, so that the lease runs out and the task returns. */
+  async #checkLease(task: AnyTask): Promise<void> {
+    if (isDelayed(task) || task.status !== 'leased' || hasWholeLease(task)) return;
+    const { topic, tier, id, uid, version, changedAt, leaseId, leasedAt, leaseUntil } = task;
+    this.#report('incomplete-lease', { topic, tier, id, uid }, 'its id, its start or its end is missing', null);
+    const lease = {
+      leaseId: leaseId ?? 'unknown',
+      leasedAt: leasedAt ?? changedAt,
+      leaseUntil: leaseUntil ?? changedAt,
+    };
+    await this.#repair({ table: 'task', before: task, after: { ...task, ...lease, version: version + 1 } });
   }
 
   async #checkContent(task: AnyTask): Promise<void> {

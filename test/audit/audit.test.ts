@@ -59,7 +59,7 @@ test.each([
   ['open ranges', "UPDATE checkpoint SET open_ranges = '[0,1]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['unreadable trim marks', "UPDATE checkpoint SET trim_marks = '{' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['a trim mark', "UPDATE checkpoint SET trim_marks = '[1,99,2]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
-  ['a lease', 'UPDATE task SET leased_at = NULL WHERE id = 2', { 'damaged-task': [1, 0] }, { 'damaged-task': [1, 0] }],
+  ['a lease', 'UPDATE task SET leased_at = NULL WHERE id = 2', { 'incomplete-lease': [1, 1] }, {}],
   ['a payload', "UPDATE task SET payload = '{' WHERE id = 3", { 'damaged-task': [1, 0] }, { 'damaged-task': [1, 0] }],
   ['a lane', 'UPDATE checkpoint SET lane = 12 WHERE tier = 5', { 'unlisted-log': [1, 1] }, {}],
   ['a timer', 'UPDATE checkpoint SET timer_at = NULL WHERE tier = 11', { 'unlisted-log': [1, 1] }, {}],

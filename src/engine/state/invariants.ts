@@ -84,7 +84,9 @@ export function assertTransition(nextId: number, before: TaskRow | null, after: 
 /** The row of a leased task. */
 export type LeasedRow = TaskRow & { readonly leaseId: string; readonly leasedAt: number; readonly leaseUntil: number };
 
+export const hasWholeLease = ({ leaseId, leasedAt, leaseUntil }: TaskRow): boolean =>
+  leaseId !== null && leasedAt !== null && leaseUntil !== null;
+
 export function assertLease(row: TaskRow): asserts row is LeasedRow {
-  const isComplete = row.leaseId !== null && row.leasedAt !== null && row.leaseUntil !== null;
-  invariant(row.status === 'leased' && isComplete, row, 'a leased task has no lease');
+  invariant(row.status === 'leased' && hasWholeLease(row), row, 'a leased task has no lease');
 }
