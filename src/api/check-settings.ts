@@ -32,6 +32,9 @@ export function checkSettings(
   patch: SettingsPatch,
 ): Partial<TopicSettings> {
   const changes = checkChanges(patch, '');
+  // A caller may send back the settings that it has read, which include `purgedAt`.
+  if (patch.purgedAt != null && patch.purgedAt !== settings.purgedAt)
+    throw invalid('/purgedAt', patch.purgedAt, 'the current value, which only a purge changes', `${settings.purgedAt}`);
   const reverted = (patch.unset ?? []).filter(
     (name) => changes[name] === undefined && inherited[name] !== settings[name],
   );
@@ -44,7 +47,7 @@ export function checkSettings(
 }
 
 /**
- * Validates each setting of a patch by itself. It skips the patch's precondition.
+ * Validates each setting of a patch by itself. It skips the patch's `ifOwn` and `purgedAt`.
  * @param path the JSON pointer of the patch in the input
  * @returns as `checkSettings`
  */
@@ -55,7 +58,7 @@ export function checkChanges(patch: SettingsPatch, path: string): Partial<TopicS
   const changes: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(patch)) {
     const at = `${path}/${name}`;
-    if (value === undefined || at === '/ifOwn') continue;
+    if (value === undefined || at === '/ifOwn' || at === '/purgedAt') continue;
     if (name === 'unset') for (const unset of checkNames(value, at)) changes[unset] = undefined;
     else if (isSettingName(name)) changes[name] = checkValue(TOPIC_SETTINGS[name], value, at);
     else throw invalid(at, name, `a setting (${SETTING_NAMES.join(', ')})`, PATCH_EXAMPLE);

@@ -1,19 +1,7 @@
 /** The schemas of topic settings, derived from the table in `core/settings.ts`. */
 import { TIERS } from '../../core/bounds.ts';
 import * as Settings from '../../core/settings.ts';
-import {
-  Flag,
-  HttpOnly,
-  List,
-  Nullable,
-  OneOf,
-  Optional,
-  type Schema,
-  Strict,
-  Time,
-  TRAITS,
-  Within,
-} from './schema.ts';
+import { Flag, List, Nullable, OneOf, Optional, type Schema, Strict, Time, TRAITS, Within } from './schema.ts';
 
 function valueSchema(setting: Settings.Setting): Schema {
   switch (setting.type) {
@@ -72,9 +60,14 @@ export const SettingsPatch = Strict(
         'A precondition, in the form of a change. Fails with `settings-conflict`, unless the topic itself sets these values, and none of the settings in `unset`.',
       examples: [{ unset: ['maxInFlight'] }],
     }),
-    // Allows the read-only `purgedAt`, so that a caller can send back the settings that it has read.
-    purgedAt: HttpOnly(Nullable(Time('Accepted as an answer gave it, and ignored.'))),
+    purgedAt: Optional(
+      Nullable(
+        Time(
+          'Changes nothing. It must be null or the current value, so you can send back settings that you have read.',
+        ),
+      ),
+    ),
   },
   'The settings to change. Absent ones stay as they are; null removes a limit.',
   { minProperties: 1, examples: [{ maxInFlight: 1, cooldownMs: 1000 }] },
-) as Schema<SettingsChange & { readonly ifOwn?: SettingsChange }>;
+) as Schema<SettingsChange & { readonly ifOwn?: SettingsChange; readonly purgedAt?: number | null }>;

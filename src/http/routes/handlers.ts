@@ -92,7 +92,7 @@ function leaseHandlers(context: RouteContext): HandlersOf<'lease' | 'settle' | '
   };
 }
 
-const topicHandlers = ({ waits }: RouteContext): HandlersOf<'topic' | 'configure'> => ({
+const topicHandlers = ({ waits }: RouteContext): HandlersOf<'topic'> => ({
   async topic({ caller: { queue }, query, admission }, reply, topic) {
     const { drainedWaitMs: timeoutMs } = query as { readonly drainedWaitMs?: number };
     if (timeoutMs === undefined) return queue.topic(topic);
@@ -101,17 +101,6 @@ const topicHandlers = ({ waits }: RouteContext): HandlersOf<'topic' | 'configure
       const drained = await queue.drained(topic, { timeoutMs, signal });
       return { ...(await queue.topic(topic)), drained };
     });
-  },
-
-  async configure({ caller: { queue } }, _reply, topic, body) {
-    const { purgedAt = null, ...patch } = body as typeof body & { readonly purgedAt?: number | null };
-    if (purgedAt === null) return queue.configure(topic, patch);
-    // Accepts an unchanged `purgedAt`, so that a caller can send back the settings that it has read. Only a purge changes it.
-    const info = await queue.topic(topic).catch(expecting('topic-not-found'));
-    const current = info instanceof QueueError ? null : info.settings.purgedAt;
-    if (current === purgedAt) return queue.configure(topic, patch);
-    const message = `${purgedAt} is not the current value (${current}), and only a purge changes it; for example: DELETE /v1/topics/{topic}`;
-    throw new QueueError('invalid-input', `body /purgedAt: ${message}`, [{ path: '/purgedAt', message }]);
   },
 });
 

@@ -228,6 +228,7 @@ class AsyncOperations(ABC):
         paused: bool | None = None,
         unset: Sequence[Literal["leaseMs", "maxAttempts", "maxRunMs", "backoffMs", "maxBackoffMs", "maxInFlight", "minIntervalMs", "cooldownMs", "rate", "blockedUntil", "retentionMs", "deadRetentionMs", "dedupWindowMs", "bands", "buckets", "ordered", "stopAtDead", "weight", "tierShare", "maxWaiting", "maxWaitingBytes", "paused"]] | None = None,
         if_own: Mapping[str, object] | None = None,
+        purged_at: datetime | None | Unset = UNSET,
     ) -> models.TopicInfo:
         """Change the settings of a topic or a prefix. See `Client.configure`."""
         call = Call(
@@ -259,6 +260,7 @@ class AsyncOperations(ABC):
                 "paused": paused,
                 "unset": unset,
                 "ifOwn": if_own,
+                "purgedAt": nullable(purged_at),
             },
         )
         return await self._call(call, models.TopicInfo)

@@ -290,6 +290,7 @@ class Operations(ABC):
         paused: bool | None = None,
         unset: Sequence[Literal["leaseMs", "maxAttempts", "maxRunMs", "backoffMs", "maxBackoffMs", "maxInFlight", "minIntervalMs", "cooldownMs", "rate", "blockedUntil", "retentionMs", "deadRetentionMs", "dedupWindowMs", "bands", "buckets", "ordered", "stopAtDead", "weight", "tierShare", "maxWaiting", "maxWaitingBytes", "paused"]] | None = None,
         if_own: Mapping[str, object] | None = None,
+        purged_at: datetime | None | Unset = UNSET,
     ) -> models.TopicInfo:
         """Change the settings of a topic or a prefix.
 
@@ -333,6 +334,8 @@ class Operations(ABC):
         unset: Settings that the topic takes from its prefix again, or from the defaults.
         if_own: A precondition, in the form of a change. Fails with `settings-conflict`, unless the topic itself sets
             these values, and none of the settings in `unset`.
+        purged_at: Changes nothing. It must be None or the current value, so you can send back settings that you have
+            read.
         """
         call = Call(
             "PUT",
@@ -363,6 +366,7 @@ class Operations(ABC):
                 "paused": paused,
                 "unset": unset,
                 "ifOwn": if_own,
+                "purgedAt": nullable(purged_at),
             },
         )
         return self._call(call, models.TopicInfo)
