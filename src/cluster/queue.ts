@@ -40,7 +40,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     const here: LeaseHere = {
       lease: (request, interrupt) => router.unlessMoved(() => self.joined.queue.leaseUntil(request, interrupt)),
       ready: (request) => self.joined.queue.ready(request),
-      release: (leaseIds) => this.#release(leaseIds),
+      release: (leaseIds) => void this.releaseUndelivered(leaseIds),
     };
     const leasing: LeaseFanOut = new LeaseFanOut(self.env, here, ({ key, topics }) =>
       new Router(self, key ?? null).sourcesOf(topics),
@@ -50,7 +50,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     this.#router = router;
     this.#leasing = leasing;
     this.#startedAt = context.env.now();
-    this.peers = new PeerHandler(self, router, () => this.status(), this.#release);
+    this.peers = new PeerHandler(self, router, () => this.status(), here.release);
     this.keys = new Keyring(sharedKeys(self, router), self.env);
   }
 
@@ -69,21 +69,14 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     return new RoutedQueue(this.#self, new Router(this.#self, key), this.#leasing);
   }
 
-  /** Releases leases that no worker has received. `settle` waits for the owners, also during a failover. */
-  readonly #release = (leaseIds: readonly string[]): void => {
-    if (leaseIds.length === 0) return;
-    this.settle({ release: leaseIds.map((leaseId) => ({ leaseId })) }).catch((error: unknown) =>
-      this.#self.warn({ err: error }, 'failed to release undelivered tasks; they return when their leases end'),
-    );
-  };
-
   /**
-   * Sends the completion scanner's findings to the owners of their logs, for repair. If a shard moves meanwhile, the
-   * next pass finds them again.
+   * Sends the completion scanner's findings to the owners of their logs, for repair. If a shard lacks an owner, or moves
+   * meanwhile, the next pass finds them again.
    */
   readonly rescue = (suspects: readonly Suspect[]) => {
     const { members, store } = this.#self.joined;
-    const byOwner = groupBy(suspects, ({ topic }) => members.ownerOf(shardOf(topic, store.shards))?.name);
+    const owned = suspects.filter(({ topic }) => this.hasOwner(topic));
+    const byOwner = groupBy(owned, ({ topic }) => members.ownerOf(shardOf(topic, store.shards))?.name);
     return Promise.all([...byOwner.values()].map((some) => this.#router.of(some[0]!.topic, 'rescue', [some])));
   };
 

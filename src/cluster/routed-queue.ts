@@ -27,6 +27,7 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
 import { MERGES } from '../engine/bindings.ts';
 import { checkShape } from '../engine/commands/settle.ts';
+import { RELEASE_FAILED, type ReleaseContext, releaseUndelivered } from '../engine/release-undelivered.ts';
 import { enqueueAtOwner, enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
@@ -63,7 +64,8 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     if (route === 'meta') return this.#router.of(null, name, args as never);
     if (route === 'leases') return watchOnOwners(this.#router, this.#self.joined, args[0] as never);
     if (route === 'all') {
-      // If shards move, `each` drops the answers so far. For a bulk change, they count what has been changed.
+      // Bulk changes use `inTurn`, which keeps earlier answers if shards move. `each` would drop them, and so
+      // undercount the changes.
       const answers = await (PEER_METHODS[name].bulk
         ? this.#router.inTurn(name, () => args as never)
         : this.#router.each(name, args as never));
@@ -113,11 +115,22 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const tasks = await traceLease(() => this.#leasing.lease(request, () => this.#self.isStopped));
     if (tasks.length > 0 && request.signal?.aborted) {
-      await this.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
+      await this.releaseUndelivered(tasks.map(({ leaseId }) => leaseId));
       return [];
     }
     if (tasks.length === 0 && this.#self.isStopped && !request.signal?.aborted) throw new QueueError('shutting-down');
     return tasks;
+  }
+
+  /** Releases leases that no worker has received. `settle` waits for the owners, also during a failover. */
+  protected releaseUndelivered(leaseIds: readonly string[]): Promise<void> {
+    const context: ReleaseContext = {
+      timer: this.#self.env.timer,
+      settle: (request) => this.settle(request),
+      isOver: () => this.#self.isStopped,
+      onError: (err) => this.#self.warn({ err }, RELEASE_FAILED),
+    };
+    return releaseUndelivered(context, leaseIds);
   }
 
   async settle(request: SettleRequest): Promise<SettleResult> {

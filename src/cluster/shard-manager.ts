@@ -197,7 +197,10 @@ export class ShardManager {
     return this.#state === 'joined' || this.#state === 'withdrawing';
   }
 
-  /** The live owner of each shard, as one text. It also changes if an owner was presumed dead, and turns out to be alive. */
+  /**
+   * The live owners' names, joined for comparison. The text changes when a shard moves, or an owner is presumed dead or
+   * recovers.
+   */
   get #liveOwners(): string {
     return this.#view.shards.map(({ shard }) => this.ownerOf(shard)?.name).join();
   }

@@ -19,7 +19,10 @@ export type Stamp = readonly [caller: string, key: string, epoch: number, floors
 type Floor = readonly [key: string, epoch: number];
 
 export class WriteFence {
-  /** The same for all peers, because a peer that rejoins gets a new name. */
+  /**
+   * Identifies this process as a caller. It sends the same id to every peer, so its floors still apply when a peer
+   * rejoins under a new name.
+   */
   readonly #id: string;
   #epoch = 0;
   /** The highest evicted floor. It applies to all keys. */

@@ -8,7 +8,7 @@
 import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
-import { type DelayedPage, delayedPage, type Store, StoreDamagedError } from '../storage/store.ts';
+import { type DelayedPage, delayedPage, type Store } from '../storage/store.ts';
 import {
   type CheckpointRow,
   DELAYED_TIER,
@@ -18,6 +18,7 @@ import {
   type TaskRow,
   type TopicRow,
 } from '../storage/tables.ts';
+import { locateDamage } from './damaged-topics.ts';
 import type { StepScheduler } from './scheduling/step-scheduler.ts';
 import { type SlowLoadContext, SlowLoads } from './slow-loads.ts';
 import { type CachedTable, ROW_BYTES } from './state/cache-entry.ts';
@@ -138,7 +139,8 @@ export class Loader {
     const { topic, tier } = log;
     const to = from + Math.min(count, rowsWithinBytes(log, from));
     return withReserved(pool, topic, (to - from) * largeBytesAt(log, from), async () => {
-      const rows = await this.#context.store.readRange('task', { topic, tier, id: from }, to - from);
+      const read = () => this.#context.store.readRange('task', { topic, tier, id: from }, to - from);
+      const rows = await locateDamage([log], read);
       return { rows: rows.filter(({ id }) => id < to), to };
     });
   }
@@ -146,7 +148,7 @@ export class Loader {
   /** Reads at most `count` delayed tasks of a topic, bypassing the cache. It reads fewer if their rows are large. */
   readDelayed(log: Log | CheckpointRow, from: KeyOf<'delayed'>, count: number): Promise<DelayedPage> {
     const limit = Math.min(count, rowsWithinBytes(log, 0));
-    const read = () => delayedPage(this.#context.store, from, limit);
+    const read = () => locateDamage([from], () => delayedPage(this.#context.store, from, limit));
     return withReserved(this.budget.rows, from.topic, limit * largeBytesAt(log, 0), read);
   }
 
@@ -199,7 +201,7 @@ export class Loader {
     if ('table' in request) return this.#loadKeys(request, loaded);
     if (!('log' in request)) return;
     const { log } = request;
-    const load = () => this.#loadRange(request, loaded);
+    const load = () => locateDamage([{ topic: log.topic.name }], () => this.#loadRange(request, loaded));
     return this.#share(log, () => loadIsolated([log], ({ topic }) => topic.name, load));
   }
 
@@ -241,11 +243,12 @@ export class Loader {
             loaded.bytes += sizeIfLarge(state.residents.cache.adopt(table, key, rows[index] ?? null));
         },
       );
+    const loadOfTopics = (some: readonly never[]) => locateDamage(some, load);
     for (let from = 0; from < keys.length && (from === 0 || loaded.bytes < loaded.maxBytes); ) {
       const step = withinBytes(keys.slice(from), (key) => this.#largeBytesOfKey(table, key));
       from += step.length;
       for (const key of step) this.#checkOwner(table, key);
-      await ('topic' in step[0]! ? loadIsolated(step, ({ topic }) => topic, load) : load(step));
+      await ('topic' in step[0]! ? loadIsolated(step, ({ topic }) => topic, loadOfTopics) : load(step));
     }
   }
 
@@ -307,11 +310,7 @@ export class Loader {
         for (let id = from; id < from + count; id++)
           loaded.bytes += sizeIfLarge(state.residents.cache.adopt('task', { topic, tier, id }, byId.get(id) ?? null));
       },
-    ).catch((error: unknown) => {
-      // Without a quarantine, each lease of a prefix would fail at this task, and get nothing from the other topics.
-      if (error instanceof StoreDamagedError && log.topic.isServed) state.quarantine(log.topic, error.message);
-      throw error;
-    });
+    );
   }
 
   /** Makes topics resident, with their checkpoints, their prefixes and the ids of their open tasks, or starts slow loads. */

@@ -30,7 +30,7 @@ import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
 import { enqueue } from './commands/enqueue.ts';
 import { enqueueMany } from './commands/enqueue-many.ts';
-import { decodeGrants } from './commands/grants.ts';
+import { decodeGrants, releaseGrants } from './commands/grants.ts';
 import { leaseOrWait, untilReady } from './commands/long-poll.ts';
 import { applyPrefix, refreshPrefixes, withAllPrefixes } from './commands/prefix-settings.ts';
 import { settle } from './commands/settle.ts';
@@ -205,7 +205,7 @@ export class EngineQueue extends QueueBase implements Queue {
         const [checked, signal] = [checkLease(request), request.signal];
         const tasks = await leaseOrWait(this.#engine, checked, signal);
         if (tasks.length > 0 && signal?.aborted) {
-          await settle(this.#engine, { release: tasks.map(({ task }) => ({ leaseId: task.leaseId })) });
+          await releaseGrants(this.#engine, tasks);
           return [];
         }
         if (tasks.length === 0 && this.#stopped !== null && !signal?.aborted) throw new QueueError('shutting-down');

@@ -100,16 +100,31 @@ test('a ready task that cannot be read quarantines its topic, and leases go on w
   const server = await started();
   for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: topic });
   const queue = await server.start();
-  const readRange = server.store.readRange.bind(server.store);
-  server.store.readRange = async (table, from, limit) => {
-    if (table === 'task' && (from as { topic: string }).topic === 'a')
-      throw new StoreDamagedError('the payload of a task is missing');
-    return readRange(table, from, limit);
-  };
+  server.store.failTasksOf('a', new StoreDamagedError('the payload of a task is missing'));
   await expect(queue.lease({ max: 10 })).rejects.toThrow('the payload of a task is missing');
   expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b' }]);
   await expect(queue.enqueue('a', { payload: 1 })).rejects.toMatchObject(damaged);
 });
+
+test.each(['a retry', 'a lapsed lease', 'a delayed task'])(
+  '%s that cannot be read quarantines only its topic',
+  async (kind) => {
+    const server = await started();
+    for (const topic of ['a', 'b'])
+      await server.queue.enqueue(topic, { payload: 1, delayMs: kind === 'a delayed task' ? 5_000 : 0 });
+    const nack = (await server.queue.lease({ max: 2, leaseMs: 5_000 })).map(({ leaseId }) => ({ leaseId, delayMs: 0 }));
+    if (kind === 'a retry') await server.queue.settle({ nack });
+    await server.queue.stop();
+    const queue = await server.start({ scanner: { intervalMs: 30_000 } });
+    await Promise.all([queue.topic('a'), queue.topic('b')]);
+    server.store.failTasksOf('a', new StoreDamagedError('the payload of a task is missing'));
+    await server.pass(120_000);
+    if (kind === 'a retry') await expect(queue.lease({ max: 10 })).rejects.toThrow('the payload of a task is missing');
+    expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b' }]);
+    expect((await queue.why('a')).blockers).toMatchObject([{ code: 'damaged' }]);
+    expect((await queue.cursors('b')).scanner.lastPass!.startedAt).toBeGreaterThan(server.clock.now - 60_000);
+  },
+);
 
 test('a settle call applies the other reports if one topic cannot be read', async () => {
   const server = await started();

@@ -33,6 +33,17 @@ test('the task is released when the store is available again', async () => {
   expect(await server.queue.lease()).toMatchObject([{ attempt: 1 }]);
 });
 
+test('the tasks of an aborted call are released, although the store refuses the first release', async () => {
+  const [server, abort] = [await started(), new AbortController()];
+  await server.queue.enqueue('t', { payload: 1 });
+  server.store.failCommit(2);
+  const commit = server.store.commit.bind(server.store);
+  vi.spyOn(server.store, 'commit').mockImplementation((...args) => commit(...args).finally(() => abort.abort()));
+  expect(await server.queue.lease({ signal: abort.signal })).toEqual([]);
+  await server.pass(2_000);
+  expect(await server.queue.lease()).toMatchObject([{ attempt: 1 }]);
+});
+
 describe.each([UNAVAILABLE, DAMAGED])('after «$message»', (error) => {
   test.each([false, true])('the call returns the other tasks that may run (ordered: %s)', async (ordered) => {
     const server = await started();

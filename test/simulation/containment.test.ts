@@ -76,8 +76,13 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
     }),
   );
 
-  test.each(['a former', 'a running'])('while the journal of %s server lacks a quorum', (whose) =>
-    inCalmCluster({ ...CLUSTER, servers: 3 }, async (loop, servers, { cassandra: { data } }) => {
+  test.each([
+    ['a former', 'refused'],
+    ['a running', 'refused'],
+    ['a running', 'silent'],
+  ] as const)('while the journal of %s server lacks a quorum (%s)', (whose, noQuorum) =>
+    inCalmCluster({ ...CLUSTER, servers: 3 }, async (loop, servers, { cassandra }) => {
+      const { data } = Object.assign(cassandra, { noQuorum });
       servers.running[0]!.process.exit('kill');
       await servers.untilHealthy();
       const { queue } = servers.running.at(-1)!;
@@ -171,6 +176,48 @@ test('a failover replays a large partition in time on a distant database', () =>
     expect(loop.now - killedAt).toBeLessThan(FAILOVER_MS);
   });
 });
+
+test('a failover replays a large partition in time, although one write in 50 times out', () => {
+  setKnobs({ batchRows: 1 });
+  onTestFinished(() => setKnobs());
+  return inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra }) => {
+    await fill(servers.running[0]!.queue, [TOPIC], 1_000);
+    const [killedAt, flaky] = [loop.now, tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 })];
+    cassandra.noQuorum = 'silent';
+    cassandra.data.hasQuorum = (token) => token !== flaky || !cassandra.faults.random.chance(0.02);
+    servers.running[0]!.process.exit('kill');
+    await servers.untilHealthy();
+    expect(loop.now - killedAt).toBeLessThan(FAILOVER_MS);
+  });
+});
+
+test('large payloads for a partition that times out do not delay the commits of other topics', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra }) => {
+    const { queue } = servers.running[0]!;
+    await fill(queue, [TOPIC, 'other']);
+    cassandra.noQuorum = 'silent';
+    cassandra.data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
+    await loop.sleep(10_000);
+    const [startedAt, payload] = [loop.now, 'x'.repeat(20_000)];
+    await Promise.all([queue.enqueue(TOPIC, { payload }), fill(queue, ['other'])]);
+    expect(loop.now - startedAt).toBeLessThan(1_000);
+    servers.running[0]!.process.exit('kill');
+    cassandra.data.hasQuorum = () => true;
+    await servers.untilHealthy();
+    expect(await servers.direct((queue) => queue.lease({ topics: [TOPIC], max: 2 }))).toMatchObject([{}, { payload }]);
+  }));
+
+test('the scanner walks the other slices of the checkpoints while one lacks a quorum', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1, timeScale: 1 }, async (loop, servers, { cassandra: { data } }) => {
+    await fill(servers.running[0]!.queue, [TOPIC]);
+    await loop.sleep(3_000);
+    data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('checkpoint'), { topic: TOPIC, segment: 0 });
+    await loop.sleep(60_000);
+    const slices = data.rowsOf(wideTableOf('scanner'));
+    expect(slices.filter(({ lastFinishedAt }) => Number(lastFinishedAt) > servers.clock - 30_000)).toHaveLength(
+      SHARDS - 1,
+    );
+  }));
 
 test.each([3, 4])('if %d servers are cut in pairs, two of them serve all topics', (count) =>
   inCalmCluster({ ...CLUSTER, servers: count }, async (loop, servers, { network }) => {

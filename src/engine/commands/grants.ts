@@ -1,15 +1,14 @@
 /** The last part of a lease call: it adds the content to the leased tasks, or releases them if the call fails. */
 import type { LeasedTask } from '../../api/queue.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
-import { pause } from '../../core/runtime.ts';
 import { StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
 import { type Content, isContentRef } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { type ReleaseContext, releaseUndelivered } from '../release-undelivered.ts';
 import { withDecoding } from '../state/read-budget.ts';
 import { decode, decodedBytes, type Grant, metadataOf, missingContent, sized } from '../state/task-content.ts';
 import { settle } from './settle.ts';
 
-const RELEASE_AGAIN_MS = 500;
 /** The delay of a task whose payload was unavailable. It lets the later tasks of its topic overtake it (Q5). */
 const UNAVAILABLE_DELAY_MS = 1_000;
 
@@ -28,22 +27,17 @@ export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<
   return withDecoding(engine, topic, bytes, decodeAll, hasLargePayload ? undefined : engine.loader.budget.leasing);
 }
 
-/**
- * Releases tasks that no worker will receive, so that they lose no attempt. It tries again while the store is unavailable
- * and a lease lasts. It never rejects.
- */
-export async function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs = 0): Promise<void> {
-  for (let left = grants; left.length > 0; left = left.filter((grant) => isHeld(engine, grant))) {
-    try {
-      await settle(engine, {
-        release: left.map(({ task }) => ({ leaseId: task.leaseId, ...(delayMs > 0 && { delayMs }) })),
-      });
-      return;
-    } catch (error) {
-      if (!(error instanceof StoreUnavailableError) || engine.scheduler.waiters.isStopped) return;
-      await pause(engine.env, RELEASE_AGAIN_MS);
-    }
-  }
+/** Releases tasks that no worker will receive. See `releaseUndelivered`. */
+export function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs = 0): Promise<void> {
+  const context: ReleaseContext = {
+    timer: engine.env.timer,
+    settle: (request) => settle(engine, request),
+    isOver: () => engine.scheduler.waiters.isStopped || !grants.some((grant) => isHeld(engine, grant)),
+    // The engine has logged such an error already, as a quarantine or a failed commit.
+    onError: () => {},
+  };
+  const leaseIds = grants.map(({ task }) => task.leaseId);
+  return releaseUndelivered(context, leaseIds, delayMs);
 }
 
 async function decodeReadable(engine: Engine, grants: readonly Grant[]): Promise<readonly LeasedTask[]> {

@@ -7,6 +7,7 @@ import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { PartitionUnavailableError } from '../../storage/store.ts';
 import { decisionBytes, roughDecisionBytes } from '../commit-size.ts';
+import { quarantineDamaged } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { CacheMiss } from '../state/cache-miss.ts';
@@ -121,6 +122,7 @@ class LongPoll {
     try {
       await this.#engine.execute(this.#decide, () => false);
     } catch (error) {
+      quarantineDamaged(this.#engine.state, error);
       return this.#avoidUnavailable(error);
     }
     // If the feeder's read has failed, throws its error now. This affects only a call that has found no task and would

@@ -48,8 +48,8 @@ interface ShardTimers {
   /** Whether due timers were still unread after the last page. */
   isBehind: boolean;
   /**
-   * Whether the position should be stored again: timers have fired since it was last stored, or fired timers still hold
-   * it back.
+   * Whether `#storePosition` should try to advance the stored position: timers have fired since its last try, or
+   * `fired` was not yet empty then.
    */
   hasProgress: boolean;
   /** When the position was last stored, in monotonic time. */

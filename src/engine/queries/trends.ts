@@ -13,8 +13,9 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 
 /**
- * The latest work of a scope: as few steps of ten minutes as have this many attempts, within this time. A fixed time would
- * hide a slowdown, because a slow handler ends far fewer attempts than the fast one before it.
+ * A scope's latest work is a sample: add ten-minute steps, newest first, until they hold `attempts` attempts or span
+ * `withinMs`. A fixed time would hide a slowdown, because a slow handler ends far fewer attempts than the fast one
+ * before it.
  */
 const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
@@ -47,7 +48,8 @@ export async function trends(engine: Engine): Promise<Trends> {
   const pastSteps = byScope(day, (step) => step.startsAt < todayFrom && hasRuns(step));
   const pastHours = byScope(week, (step) => step.startsAt < todayFrom && hasRuns(step));
   const latest = [...today.values()].flatMap((steps) => latestWork(steps, lastEnded, LATEST.attempts) ?? []);
-  // One of many equal tenants may be recorded only since it got slow. Its prefix stands in for its past.
+  // A scope may have no history, because its recording began only when it got slow. It is then compared with the
+  // nearest prefix that has one.
   const newcomers = latest.filter(({ scope }) => !pastHours.has(scope));
   const nearestFirst = [...pastHours.keys()].filter(isPrefix).sort((a, b) => b.length - a.length);
   const trendOf = (recent: LatestWork): readonly Trend[] => {

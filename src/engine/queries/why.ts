@@ -26,7 +26,8 @@ const LEASES_SHOWN = 10;
 export function why(engine: Engine, name: string, id: string | undefined): Explanation {
   const topic = existingTopic(engine, name);
   const ofTopic = blockersOf(engine, topic, true);
-  const running = runningIn(engine, topic);
+  // The rows of a quarantined topic may be unreadable.
+  const running = topic.damage === null ? runningIn(engine, topic) : {};
   if (id === undefined) {
     const hasWorkers = areWorkersThere(engine, topic);
     const blockers = [

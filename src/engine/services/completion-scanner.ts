@@ -14,7 +14,7 @@ import type { ScannerOptions } from '../../api/environment.ts';
 import type { ScannerStatus } from '../../api/types.ts';
 import { SCANNER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
+import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import {
@@ -48,6 +48,8 @@ export class CompletionScanner implements Service {
   readonly #job: PeriodicJob;
   /** The rows read for the current page. They count only when it is finished, so the metric shows a stuck scanner. */
   #pageRows = 0;
+  /** When the last page of a slice has failed, by the slice's number. */
+  readonly #failedAt = new Map<number, number>();
 
   /** @param rescue passes each suspect to the owner of its topic, and returns the repairs of each owner */
   constructor(
@@ -80,12 +82,22 @@ export class CompletionScanner implements Service {
    */
   async #scanNextPage(): Promise<number> {
     const { engine, run } = this.#context;
-    const { state, store, env } = engine;
-    const { intervalMs } = this.#options;
-    const [progress] = (await run(() => ownedSlices(engine))).toSorted((a, b) => this.#dueAt(a) - this.#dueAt(b));
-    const waitMs = progress === undefined ? intervalMs : this.#dueAt(progress) - env.now();
-    if (progress === undefined || waitMs > 0) return waitMs;
+    const [slice] = (await run(() => ownedSlices(engine))).toSorted((a, b) => this.#dueAt(a) - this.#dueAt(b));
+    const waitMs = slice === undefined ? this.#options.intervalMs : this.#dueAt(slice) - engine.env.now();
+    if (slice === undefined || waitMs > 0) return waitMs;
+    try {
+      await this.#scanPageOf(slice);
+      this.#failedAt.delete(slice.shard);
+      return 0;
+    } catch (error) {
+      this.#failedAt.set(slice.shard, engine.env.now());
+      throw error;
+    }
+  }
 
+  async #scanPageOf(progress: ScannerRow): Promise<void> {
+    const { engine, run } = this.#context;
+    const { state, store, env } = engine;
     this.#pageRows = 0;
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
     const startedAt = after === null ? env.now() : progress.startedAt;
@@ -110,16 +122,17 @@ export class CompletionScanner implements Service {
       }),
     );
     engine.counters.scannedRows += this.#pageRows;
-    return 0;
   }
 
   /**
    * Returns when a slice is due for its next pass. An interrupted pass comes first. Next come slices that were never
-   * finished, or whose finish time lies in the future.
+   * finished, or whose finish time lies in the future. A slice whose page has failed goes behind all that were due then.
    */
-  #dueAt({ afterTopic, lastFinishedAt }: ScannerRow): number {
+  #dueAt({ shard, afterTopic, lastFinishedAt }: ScannerRow): number {
+    const [now, failedAt] = [this.#context.engine.env.now(), this.#failedAt.get(shard)];
+    if (failedAt !== undefined) return Math.min(failedAt, now);
     if (afterTopic !== '') return 0;
-    const isKnown = lastFinishedAt !== null && lastFinishedAt <= this.#context.engine.env.now();
+    const isKnown = lastFinishedAt !== null && lastFinishedAt <= now;
     return isKnown ? lastFinishedAt + this.#options.intervalMs : 1;
   }
 
@@ -130,7 +143,11 @@ export class CompletionScanner implements Service {
   async #suspectsAmong(logs: readonly CheckpointRow[]): Promise<readonly Suspect[]> {
     if (logs.length === 0) return [];
     const { engine } = this.#context;
-    const unindexed = await engine.store.checkpoints.unindexed(logs);
+    const unindexed = await engine.store.checkpoints.unindexed(logs).catch((error: unknown) => {
+      if (!(error instanceof PartitionUnavailableError)) throw error;
+      // Suspects all logs. Their owners check the index again, and skip only the unavailable part.
+      return logs;
+    });
     // Each log costs two reads: the check of its index entries here, and the owner's own read of its checkpoint.
     await this.#spend(2 * logs.length);
     const suspects: Suspect[] = [];

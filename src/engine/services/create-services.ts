@@ -6,6 +6,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { fire, setScheduleTimers } from '../commands/cron-schedules.ts';
 import { refreshPrefixes } from '../commands/prefix-settings.ts';
 import { finishPurge } from '../commands/purge.ts';
+import { quarantineDamaged } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import { INTERVAL_MS } from '../history/activity.ts';
 import { TimerLookahead } from '../parking/timer-lookahead.ts';
@@ -38,19 +39,16 @@ const LOOKAHEAD_MS = 250;
 
 export type Services = ReturnType<typeof createServices>;
 
-/**
- * Ignores `topic-damaged`, and rethrows other errors. Retrying a quarantined topic would occupy a job slot for ever.
- */
-function dropIfDamaged(error: unknown): void {
-  if (!isDamageError(error)) throw error;
-}
-
 export function createServices(context: ServiceContext) {
   const { engine, log, warn, run } = context;
   const { env, store } = engine;
   // Only a remote store can be unavailable for some topics and work for the others.
   const isolates = (error: unknown): boolean =>
     engine.commits.isRemote && error instanceof QueueError && ISOLATED_ERRORS.includes(error.code);
+  /** Quarantines a topic with an unreadable row, and ends its job. Retries would occupy a job slot for ever. */
+  const dropIfDamaged = (error: unknown): void => {
+    if (!quarantineDamaged(engine.state, error) && !isDamageError(error)) throw error;
+  };
   /**
    * Returns a factory of jobs for topics or schedules. The jobs skip keys whose shard now belongs to another server.
    */

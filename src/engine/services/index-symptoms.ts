@@ -89,7 +89,10 @@ function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): bo
   return !mayAwaitTimer(stored, env.now()) && feeder.hasPassedOver(log.topic, log, shard);
 }
 
-/** Whether a log's timer may be the end of a limit. A timer beyond all limits belongs to an expiry or to the retention. */
+/**
+ * Whether the log may be waiting for its timer because of a limit, such as a cooldown. A timer later than any limit
+ * could require is for an expiry or the retention.
+ */
 function mayAwaitTimer({ log, settings }: StoredLog, now: number): boolean {
   const { ordered, blockedUntil, minIntervalMs, cooldownMs, rate } = settings;
   if (log.timerAt === null || !(hasLimits(settings) || ordered)) return false;

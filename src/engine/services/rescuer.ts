@@ -5,6 +5,8 @@
  * rescuer examines twice, and repairs only a symptom that has not changed in between. Correct code never needs a repair. The
  * server logs and counts each repair, and the simulator treats a repair as a failure.
  */
+
+import { PartitionUnavailableError } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
 import {
@@ -19,6 +21,8 @@ import { advanceCursors } from '../state/checkpoints.ts';
 import { inSteps } from '../state/steps.ts';
 import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
+import { toQueueError } from '../store-errors.ts';
+import { loadIsolated } from '../unavailable-topics.ts';
 import { indexSymptoms } from './index-symptoms.ts';
 import type { KeyedJob } from './keyed-job.ts';
 import { handleDeadline } from './lease-reaper.ts';
@@ -55,7 +59,7 @@ export class Rescuer {
     await sleep(CONFIRM_MS);
     for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects)) {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
-      if ((await repair()) === false) continue;
+      if ((await Promise.resolve(repair()).catch(this.#skipUnavailable)) === false) continue;
       repairs[kind]++;
       engine.counters.repairs++;
       warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
@@ -63,7 +67,23 @@ export class Rescuer {
     return repairs;
   }
 
+  /** Returns the symptoms by their names. It skips the topics whose partitions are unavailable. */
   async #examine(suspects: readonly Suspect[]): Promise<ReadonlyMap<string, Symptom>> {
+    const found = new Map<string, Symptom>();
+    const examine = async (some: readonly Suspect[]): Promise<void> => {
+      for (const symptom of await this.#symptomsOf(some)) found.set(`${symptom.what}\n${symptom.topic}`, symptom);
+    };
+    await loadIsolated(suspects, ({ topic }) => topic, examine).catch(this.#skipUnavailable);
+    return found;
+  }
+
+  readonly #skipUnavailable = (error: unknown): false => {
+    if (!(error instanceof PartitionUnavailableError)) throw error;
+    this.#context.warn({ err: toQueueError(error) }, 'failed to scan an unavailable topic; will retry');
+    return false;
+  };
+
+  async #symptomsOf(suspects: readonly Suspect[]): Promise<readonly Symptom[]> {
     const { engine } = this.#context;
     const { state, store, shards } = engine;
     const isEntered = (log: Suspect): boolean => shards.isEntered(shardOfRow('checkpoint', log, store.shards));
@@ -82,10 +102,11 @@ export class Rescuer {
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
       if (log === undefined || !log.topic.isServed) continue;
       symptoms.push(...this.#timerSymptoms(log.topic), ...this.#wakeUpSymptoms(log), ...this.#retrySymptoms(log));
-      if (suspect.isCursorStuck) symptoms.push(...(await this.#cursorSymptoms(log)));
-      if (suspect.stalledIds.length > 0) symptoms.push(...(await this.#taskSymptoms(log, suspect.stalledIds)));
+      if (suspect.isCursorStuck) symptoms.push(...(await this.#cursorSymptoms(log).catch(noneIfDamaged)));
+      if (suspect.stalledIds.length > 0)
+        symptoms.push(...(await this.#taskSymptoms(log, suspect.stalledIds).catch(noneIfDamaged)));
     }
-    return new Map(symptoms.map((symptom) => [`${symptom.what}\n${symptom.topic}`, symptom]));
+    return symptoms;
   }
 
   /** Finds delayed tasks, expiries and deletions whose timer has not fired. */
@@ -251,3 +272,8 @@ const fingerprintOf = (topic: Topic): readonly unknown[] => [
   topic.settings,
   ...topic.logs.map(({ version }) => version),
 ];
+
+function noneIfDamaged(error: unknown): readonly Symptom[] {
+  ignoreDamage(error);
+  return [];
+}

@@ -1,6 +1,8 @@
 import type { FastifyReply } from 'fastify';
+import { systemTimers } from '../../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../../api/queue.ts';
 import { aheadWithin } from '../../core/quota.ts';
+import { RELEASE_FAILED, type ReleaseContext, releaseUndelivered } from '../../engine/release-undelivered.ts';
 import type { RouteContext } from '../app.ts';
 import type { Caller } from '../auth/access.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
@@ -109,14 +111,14 @@ export class Leasing {
 
   /** Releases leased tasks that no worker received. Otherwise they would stay leased until their leases expire. */
   #release(queue: TopicQueue, tasks: readonly LeasedTask[], delayMs = 0): void {
-    const release = () =>
-      queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, ...(delayMs > 0 && { delayMs }) })) });
-    this.#budgets.returning(tasks.length, release).catch((error: unknown) => {
-      this.#log?.warn(
-        { err: error, tasks: tasks.length },
-        'failed to release tasks whose client is gone; they return when their leases end',
-      );
-    });
+    const leaseIds = tasks.map(({ leaseId }) => leaseId);
+    const context: ReleaseContext = {
+      ...systemTimers,
+      settle: (request) => queue.settle(request),
+      isOver: () => this.#waits.isStopping,
+      onError: (err) => this.#log?.warn({ err, tasks: tasks.length }, RELEASE_FAILED),
+    };
+    void this.#budgets.returning(tasks.length, () => releaseUndelivered(context, leaseIds, delayMs));
   }
 }
 

@@ -7,7 +7,7 @@ import { Scheduler } from '../../../src/engine/scheduling/scheduler.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { OpenTasks } from '../../../src/engine/state/open-tasks.ts';
 import { Residents } from '../../../src/engine/state/residents.ts';
-import { StoreDamagedError, StoreUnavailableError } from '../../../src/storage/store.ts';
+import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../../src/storage/store.ts';
 import { DELAYED_TIER } from '../../../src/storage/tables.ts';
 import { NO_ROOM } from '../support/parking.ts';
 import { FaultyStore, Server, started } from '../support/server.ts';
@@ -344,4 +344,14 @@ test('a pass goes on after a topic whose tasks are unavailable', async () => {
   vi.spyOn(server.store, 'readRange').mockRejectedValue(new StoreUnavailableError('no quorum'));
   await server.pass(30_000);
   expect((await server.queue.cursors('t/1')).scanner.lastPass).not.toBeNull();
+});
+
+test('a pass goes on while the index is unavailable', async () => {
+  const server = await serverWith(2);
+  vi.spyOn(server.store.checkpoints, 'unindexed').mockRejectedValue(new PartitionUnavailableError('no quorum'));
+  await server.pass(30_000);
+  expect((await server.queue.cursors('t/1')).scanner).toMatchObject({
+    lastPass: { startedAt: expect.any(Number) },
+    repairs: NO_REPAIRS,
+  });
 });

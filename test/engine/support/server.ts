@@ -25,6 +25,7 @@ export class FaultyStore extends MemoryStore {
   /** Refuses all commits and reads. */
   isFailing = false;
   #isRefusing = false;
+  readonly #readErrors = new Map<string, Error>();
   #held: (() => void)[] | null = null;
 
   constructor(tables: MemoryTables, now: () => number) {
@@ -39,6 +40,18 @@ export class FaultyStore extends MemoryStore {
     this.#fault = index === 0 ? null : { at: this.commits + index, kind };
   }
 
+  /** Makes each read of a topic's tasks fail. */
+  failTasksOf(topic: string, error: Error): void {
+    this.#readErrors.set(topic, error);
+  }
+
+  #checkReadable(table: Table, keys: readonly object[]): void {
+    if (this.isFailing) throw new StoreUnavailableError('the disk is gone');
+    if (table !== 'task' && table !== 'delayed') return;
+    for (const { topic } of keys as readonly KeyOf<'topic'>[])
+      if (this.#readErrors.has(topic)) throw this.#readErrors.get(topic);
+  }
+
   /** Delays each range read until the test calls `answerRange`. The read returns the rows as they were when it began. */
   holdRanges(): void {
     this.#held = [];
@@ -49,7 +62,7 @@ export class FaultyStore extends MemoryStore {
   }
 
   override async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
-    if (this.isFailing) throw new StoreUnavailableError('the disk is gone');
+    this.#checkReadable(table, keys);
     return super.read(table, keys);
   }
 
@@ -58,7 +71,7 @@ export class FaultyStore extends MemoryStore {
     from: KeyOf<T>,
     limit: number,
   ): Promise<readonly Rows[T][]> {
-    if (this.isFailing) throw new StoreUnavailableError('the disk is gone');
+    this.#checkReadable(table, [from]);
     const rows = await super.readRange(table, from, limit);
     const held = this.#held;
     if (held !== null) await new Promise<void>((resolve) => held.push(resolve));

@@ -1,0 +1,42 @@
+/**
+ * A read fails if one of its rows is damaged, such as a task whose large payload is gone. This file finds the topics with
+ * such rows. Leases and timers quarantine them, because they would otherwise fail at the same row for ever.
+ */
+import { groupBy } from '../core/group-by.ts';
+import { StoreDamagedError } from '../storage/store.ts';
+import type { State } from './state/state.ts';
+
+class TopicsDamagedError extends StoreDamagedError {
+  /** The fault of each damaged topic. */
+  readonly faults: ReadonlyMap<string, string>;
+
+  constructor(faults: ReadonlyMap<string, string>, cause: Error) {
+    super(cause.message, { cause });
+    this.faults = faults;
+  }
+}
+
+/** Runs a read. If it meets damage, it reads the keys of each topic again, so that `quarantineDamaged` knows the topics. */
+export async function locateDamage<K extends { readonly topic: string }, R>(
+  keys: readonly K[],
+  read: (keys: readonly K[]) => Promise<R>,
+): Promise<R> {
+  try {
+    return await read(keys);
+  } catch (cause) {
+    if (!(cause instanceof StoreDamagedError)) throw cause;
+    const faults = new Map<string, string>();
+    for (const [topic, own] of groupBy(keys, ({ topic }) => topic)) {
+      await read(own).catch((error: unknown) => error instanceof StoreDamagedError && faults.set(topic, error.message));
+    }
+    throw new TopicsDamagedError(faults, cause);
+  }
+}
+
+/** Quarantines the topics that `locateDamage` has found. @returns whether the error names a topic in quarantine */
+export function quarantineDamaged(state: State, error: unknown): boolean {
+  if (!(error instanceof TopicsDamagedError)) return false;
+  const topics = [...error.faults.keys()].flatMap((name) => state.topics.get(name) ?? []);
+  for (const topic of topics) if (topic.isServed) state.quarantine(topic, error.faults.get(topic.name)!);
+  return topics.some(({ damage }) => damage !== null);
+}
