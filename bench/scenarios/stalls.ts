@@ -14,7 +14,10 @@ const CALLERS = 4;
 
 interface Load {
   readonly tasks: number;
-  /** Makes a task to enqueue. Null: the store begins with one topic for each task, all due at the same moment. */
+  /**
+   * Makes each task to enqueue. If this field is null, the store is prefilled instead: one task per topic, all due
+   * together.
+   */
   readonly taskOf: ((index: number) => Omit<TopicTask, 'payload'>) | null;
 }
 

@@ -67,7 +67,10 @@ export type KeyCalls = {
 export interface StoredKeys {
   readonly version: number;
   readonly keys: readonly KeyRow[];
-  /** Whether `keys` may lack a change up to `version` that is not confirmed yet. A later read of this version can differ. */
+  /**
+   * Whether `version` may count an unconfirmed change that `keys` lacks. If so, a refresh reads the keys again, even at
+   * the same version.
+   */
   readonly isProvisional?: boolean;
 }
 

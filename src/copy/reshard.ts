@@ -10,7 +10,10 @@ import type { Route } from './logs.ts';
 export interface Converter<Row> {
   /** Whether the rows can be copied as they are. */
   isUnchanged(route: Route): boolean;
-  /** Merges a source row into the earlier rows of its producer or prefix. @returns null if there is nothing to copy */
+  /**
+   * Merges `row` into `earlier`, the result so far for the same producer or prefix.
+   * @returns null if there is nothing to copy
+   */
   merge(earlier: Row | null, row: Row, route: Route): Row | null;
   /** Returns the target's rows, in the order of their shards. */
   spread(merged: Row, route: Route): readonly Row[];

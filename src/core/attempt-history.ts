@@ -85,7 +85,7 @@ function withinSize(attempts: readonly PastAttempt[]): string {
   return `[${texts.join()}]`;
 }
 
-/** Ends the reason of a time-out that the server has enforced. A live worker reports its time-outs itself. */
+/** The suffix of an attempt's `reason` if the server enforced the time-out. A live worker reports its time-outs itself. */
 export const UNREPORTED = ', without a report of its worker';
 
 /** Counts the attempts whose lease ran out without a report, as it does when a worker dies. */

@@ -218,8 +218,8 @@ export interface Move {
   /** Why the input is dead. Null: it is not. */
   readonly error: string | null;
   /**
-   * How long the input has failed at its position. Set when a worker gives it back to the queue, so that all workers
-   * count `retryMs` from the first failure. A move without it clears the stored time.
+   * How long the input has been failing at this position. A worker sets this when it releases the input, so that all
+   * workers count `retryMs` from the first failure. If absent, the stored time is cleared.
    */
   readonly failingMs?: number | undefined;
   /** The number of records in the commit, without rejects. */

@@ -58,7 +58,10 @@ export interface Sending<T> {
   readonly tasks: readonly T[];
   /** Whether the caller passed a list. */
   readonly isBatch: boolean;
-  /** The span kind to use instead of PRODUCER if each task already has a trace context. Remote calls use CLIENT. */
+  /**
+   * The span's kind if all tasks already have a trace context, so that this span is not their PRODUCER. It is CLIENT
+   * for a call to a server.
+   */
   readonly kindOtherwise: SpanKind;
 }
 

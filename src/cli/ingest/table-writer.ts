@@ -236,7 +236,7 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
     // In a column of type `json[]`, a nested array is one JSON element, not a further dimension.
     return `{${value.map((item) => arrayElement(postgresValue(item, element, isCsv)))}}`;
   }
-  // Other types skip what they do not understand: as an interval, `{"days":30}` is 30 seconds.
+  // PostgreSQL may silently misread JSON in such a column: as an interval, `{"days":30}` is 30 seconds.
   if (isObject(value) && !TAKES_JSON.includes(column.category)) {
     throw new UnrecoverableError(
       `the column ${show(column.name)} takes no object or array; use the type jsonb, or pick a field with columns`,

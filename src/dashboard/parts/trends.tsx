@@ -11,7 +11,10 @@ import { Ago, Badge, Card, NumberCell, Table } from './basics.tsx';
 const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
 /** A larger factor only tells that yesterday's duration was near zero. */
 const MAX_FACTOR = 100;
-/** How many rows show at first: of scopes with a past of their own, and of those that are compared with a prefix. */
+/**
+ * The number of rows shown at first. `own`: scopes compared with their own history. `borrowed`: scopes compared with a
+ * prefix's history.
+ */
 const SHOWN = { own: 6, borrowed: 3 };
 /** Earlier work that is older than this was not yesterday's. */
 const YESTERDAY_MS = 36 * 3_600_000;

@@ -22,6 +22,10 @@ export class LongPolls {
   readonly #onLoss = new WeakMap<ServerResponse, () => void>();
   #stopping = false;
 
+  get isStopping(): boolean {
+    return this.#stopping;
+  }
+
   #begin(reply: FastifyReply): Wait {
     const { socket } = reply.request.raw;
     const controller = new AbortController();

@@ -6,7 +6,7 @@ import { IncomingMessage } from 'node:http';
 import { QueueError } from '../../core/errors.ts';
 import { lastAnswer } from '../errors/lingering-close.ts';
 
-/** A body may have `free` pieces, and one more for each `bytes`. That is less than the smallest usual TCP segment. */
+/** A body may arrive in 4,096 pieces, plus one per 512 bytes. Usual TCP segments are larger than 512 bytes. */
 const PIECES = { free: 4_096, bytes: 512 };
 /** After this many pieces, the request joins small ones in groups of the same number. */
 const JOINED_PIECES = 64;

@@ -20,7 +20,10 @@ import { compareKeys, compareValues, isLive, type Key, Partition, type StoredRow
 
 /** Cassandra's limits, with the defaults of `cassandra.yaml`. */
 export const CASSANDRA_LIMITS = {
-  /** `tombstone_failure_threshold`, for one page of this many rows. */
+  /**
+   * The most tombstones that one page may scan (`tombstone_failure_threshold`). It is a function, so that the simulator
+   * can scale it with the page size.
+   */
   tombstones: (_pageRows: number): number => 100_000,
   /** `batch_size_warn_threshold` and `batch_size_fail_threshold`. Both apply only to a batch of several partitions. */
   batchWarnBytes: 5 * 1024,
