@@ -17,7 +17,7 @@ import {
 } from '../store.ts';
 import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
 import { BulkDeletes } from './bulk-deletes.ts';
-import { isDamage, isDiskError, isUnconfirmed, storeError } from './driver-errors.ts';
+import { isDamage, isDiskError, isUnconfirmed, sqliteCode, storeError } from './driver-errors.ts';
 import { FileGuard, type GuardLog } from './file-guard.ts';
 import { SCHEMA } from './format.ts';
 import { CheckpointIndexes } from './indexes.ts';
@@ -36,7 +36,7 @@ export interface SqliteOptions {
   readonly segmentSize?: number;
   /** `false`: refuse a file that is missing. Default: create it. */
   readonly migrate?: boolean;
-  /** The logger that is told when the file disappears, and when it returns. */
+  /** The logger that is told when the file disappears or returns, and when an index is damaged. */
   readonly log?: GuardLog;
 }
 
@@ -52,6 +52,7 @@ const TRIM_ROWS = 1_000;
 const PROBE_BYTES = 64 * 1024;
 /** `whenIdle` waits for at most this many turns of the event loop. */
 const BUSY_TURNS = 8;
+const REINDEX = 'REINDEX checkpoint_active; REINDEX checkpoint_timer';
 
 export class SqliteStore implements AuditableStore, Writes {
   readonly description: string;
@@ -68,6 +69,7 @@ export class SqliteStore implements AuditableStore, Writes {
   readonly #path: string;
   readonly #maxBytes: number;
   readonly #snapshots: Snapshots | null;
+  readonly #log: GuardLog | undefined;
   readonly #guard: FileGuard;
   readonly #tables: AllRows;
   readonly #indexes: CheckpointIndexes;
@@ -85,6 +87,7 @@ export class SqliteStore implements AuditableStore, Writes {
   #isDiskSuspect = false;
   /** The latest time of a commit. Rows that expire up to then may be deleted, even if the clock was set back since. */
   #expiredUpTo = 0;
+  #hasRepairedIndexes = false;
   #damage: unknown = null;
 
   /** @throws StoreInUseError, StoreDamagedError, StoreMissingError, StoreUnavailableError */
@@ -99,6 +102,7 @@ export class SqliteStore implements AuditableStore, Writes {
     this.#db = db;
     this.#path = path;
     this.#maxBytes = maxBytes ?? Number.POSITIVE_INFINITY;
+    this.#log = log;
     this.#guard = new FileGuard(file, path, log);
     const tables = Object.keys(TABLES).map((table) => [table, new TableRows(db, table as Table)]);
     this.#tables = Object.fromEntries(tables) as AllRows;
@@ -108,7 +112,7 @@ export class SqliteStore implements AuditableStore, Writes {
       try {
         this.#commitReplay();
       } catch (error) {
-        if (!isDiskError(error)) throw error;
+        if (!isDiskError(error) && !this.#tryToRepairIndexes(error)) throw error;
         this.#rollBack();
         this.#isDiskSuspect = true;
       }
@@ -238,7 +242,7 @@ export class SqliteStore implements AuditableStore, Writes {
     reindex: () =>
       this.#guarded(() => {
         this.#prepareWrite();
-        this.#db.exec('REINDEX checkpoint_active; REINDEX checkpoint_timer');
+        this.#db.exec(REINDEX);
       }),
   };
 
@@ -328,9 +332,29 @@ export class SqliteStore implements AuditableStore, Writes {
       // After some errors, such as a full disk, SQLite has already rolled back.
       this.#rollBack();
       this.#isDiskSuspect ||= isDiskError(error);
+      if (this.#tryToRepairIndexes(error))
+        throw new StoreUnavailableError(`${this.#path}: an index lacked a row; nothing was written`, { cause: error });
       const storeFailure = storeError(error, this.#path);
       if (storeFailure !== error && isDamage(storeFailure)) this.#damage = storeFailure;
       throw storeFailure;
+    }
+  }
+
+  /**
+   * Rebuilds the indexes if a write has missed a row in one, before the completion scanner has. It does so only once,
+   * because a second fault points to a failing disk.
+   * @returns whether the store can go on
+   */
+  #tryToRepairIndexes(error: unknown): boolean {
+    if (sqliteCode(error) !== 'SQLITE_CORRUPT_INDEX' || this.#hasRepairedIndexes) return false;
+    this.#hasRepairedIndexes = true;
+    this.#log?.error({ err: error }, 'rebuilding the indexes, because one lacks a row; check the disk');
+    try {
+      this.#rollBack();
+      this.#db.exec(`${REINDEX}; REINDEX message_end; REINDEX producer_end`);
+      return true;
+    } catch {
+      return false;
     }
   }
 
