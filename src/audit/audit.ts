@@ -13,7 +13,7 @@ import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { FALLBACK_SETTINGS, parseSettings } from '../core/settings.ts';
 import { entryFault, laneOf } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
-import { hasWholeLease } from '../engine/state/invariants.ts';
+import { areCursorsInOrder, hasWholeLease } from '../engine/state/invariants.ts';
 import { openRangesOf } from '../engine/state/open-tasks.ts';
 import { PREFIXES_VERSION } from '../engine/state/prefix-slots.ts';
 import { rowsWithinBytes } from '../engine/state/steps.ts';
@@ -207,10 +207,7 @@ class StoreAudit {
   async #checkLog(log: CheckpointRow): Promise<void> {
     const { topic, tier, nextId, scanCursor, completionCursor, trimmed } = log;
     const tally = await this.#count(log);
-    const faults: [Rule, string][] = [];
-    if (!(trimmed <= completionCursor && completionCursor <= scanCursor && scanCursor <= nextId)) {
-      faults.push(['cursor-order', `they are ${trimmed}, ${completionCursor}, ${scanCursor}, ${nextId}`]);
-    }
+    const faults = [...orderFaults(log)];
     if (tally.end > nextId)
       faults.push(['cursor-order', `there is a task ${tally.end - 1}, but the next id is ${nextId}`]);
     if (tally.untouched !== null && tally.untouched < scanCursor) {
@@ -238,7 +235,7 @@ class StoreAudit {
       nextId: end,
       scanCursor: untouched,
       completionCursor: unsettled,
-      trimmed: Math.min(trimmed, unsettled),
+      trimmed: Math.max(0, Math.min(trimmed, unsettled)),
     };
     await this.#write(log, { ...cursors, ...tally.counts }, faults);
   }
@@ -257,8 +254,8 @@ class StoreAudit {
       if (rows.length < limit) break;
       from = delayedAfter(rows.at(-1)!);
     }
-    const faults = [...markFaults(log), ...countFaults(log, tally)];
-    await this.#write(log, faults.length === 0 ? {} : tally, faults);
+    const faults = [...orderFaults(log), ...markFaults(log), ...countFaults(log, tally)];
+    await this.#write(log, faults.length === 0 ? {} : { ...tally, ...NO_CURSORS }, faults);
   }
 
   /** Checks that a log with tasks has a checkpoint. */
@@ -266,7 +263,7 @@ class StoreAudit {
     const [known] = await this.#store.read('checkpoint', [{ topic, tier }]);
     if (known !== null) return;
     const row: CheckpointRow = {
-      ...{ topic, tier, version: 1, nextId: 0, scanCursor: 0, completionCursor: 0, trimmed: 0, ...NO_COUNTS },
+      ...{ topic, tier, version: 1, ...NO_CURSORS, ...NO_COUNTS },
       ...{ largeBytes: 0, largeUntil: 0, leasedAt: null, settledAt: null, openRanges: null, trimMarks: null },
       ...{ lastLeaseCall: 0, lane: null, listedAt: null, timerAt: null },
     };
@@ -479,6 +476,15 @@ const NO_COUNTS: Readonly<Counts> = {
   ...{ ready: 0, delayed: 0, leased: 0, purgedReady: 0, purgedDelayed: 0 },
   ...{ bytes: 0, wakeAt: null, readySince: null },
 };
+
+const NO_CURSORS = { nextId: 0, scanCursor: 0, completionCursor: 0, trimmed: 0 };
+
+function orderFaults(log: CheckpointRow): readonly [Rule, string][] {
+  const { tier, trimmed, completionCursor, scanCursor, nextId } = log;
+  // Delayed tasks have no ids.
+  if (areCursorsInOrder(log) && (tier !== DELAYED_TIER || nextId === 0)) return [];
+  return [['cursor-order', `they are ${trimmed}, ${completionCursor}, ${scanCursor}, ${nextId}`]];
+}
 
 function countFaults(log: CheckpointRow, found: Counts): readonly [Rule, string][] {
   const faults = COUNTS.filter((name) => log[name] !== found[name]).map((name): [Rule, string] => [

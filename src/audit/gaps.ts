@@ -27,7 +27,7 @@ export class GapFinder {
   constructor(log: CheckpointRow, segmentSize: number) {
     this.#log = log;
     this.#segmentSize = segmentSize;
-    this.end = log.trimmed;
+    this.end = Math.max(0, log.trimmed);
   }
 
   /** Call it for each row of the log, in the order of their ids. */

@@ -92,6 +92,6 @@ export const UNREPORTED = ', without a report of its worker';
 export function lapsesOf(history: string | null): number {
   if (history === null || !(history.includes('"lapsed"') || history.includes(UNREPORTED))) return 0;
   return parseHistory(history).filter(
-    ({ outcome, reason }) => outcome === 'lapsed' || (outcome === 'timed-out' && reason?.endsWith(UNREPORTED)),
+    ({ outcome, reason }) => outcome === 'lapsed' || (outcome === 'timed-out' && String(reason).endsWith(UNREPORTED)),
   ).length;
 }

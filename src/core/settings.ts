@@ -138,12 +138,24 @@ export const describeSetting = ({ about, type }: Setting): string => about.repla
 /** Replaces unreadable settings. It pauses the topic, because the lost settings may have had limits. */
 export const FALLBACK_SETTINGS = { paused: true } as const;
 
-/** Parses the stored settings of a topic or prefix. Null: the text is not a JSON object. */
+/** Parses the stored settings of a topic or prefix. Null: the text is not a JSON object, or a value is unusable. */
 export function parseSettings(text: string): Partial<TopicSettings> | null {
   try {
-    const value: unknown = JSON.parse(text);
-    return typeof value === 'object' && !Array.isArray(value) ? value : null;
+    const own: unknown = JSON.parse(text);
+    if (typeof own !== 'object' || own === null || Array.isArray(own)) return null;
+    // An unknown name may come from a newer server.
+    const known = Object.entries(own).filter(([name]) => isSettingName(name));
+    return known.every(([name, value]) => isUsable(TOPIC_SETTINGS[name as SettingName], value)) ? own : null;
   } catch {
     return null;
   }
+}
+
+/** Whether the engine can compute with a stored value. */
+function isUsable(setting: Setting, value: unknown): boolean {
+  if (value === null) return isNullable(setting);
+  if (setting.type === 'boolean') return typeof value === 'boolean';
+  if (setting.type === 'bands') return Array.isArray(value) && value.length > 0 && value.length <= TIERS;
+  if (setting.type === 'rate') return Object.keys(RATE_BOUNDS).every((field) => Object(value)[field] >= 1);
+  return typeof value === 'number' && value >= setting.min;
 }

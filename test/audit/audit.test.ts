@@ -61,6 +61,8 @@ test.each([
   ['a trim mark', "UPDATE checkpoint SET trim_marks = '[1,99,2]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['a lease', 'UPDATE task SET leased_at = NULL WHERE id = 2', { 'incomplete-lease': [1, 1] }, {}],
   ['a payload', "UPDATE task SET payload = '{' WHERE id = 3", { 'damaged-task': [1, 0] }, { 'damaged-task': [1, 0] }],
+  ['a cursor of delayed tasks', 'UPDATE checkpoint SET trimmed = 1 WHERE tier = 11', { 'cursor-order': [1, 1] }, {}],
+  ['a negative cursor', 'UPDATE checkpoint SET trimmed = -1 WHERE tier = 5', { 'cursor-order': [1, 1] }, {}],
   ['a lane', 'UPDATE checkpoint SET lane = 12 WHERE tier = 5', { 'unlisted-log': [1, 1] }, {}],
   ['a timer', 'UPDATE checkpoint SET timer_at = NULL WHERE tier = 11', { 'unlisted-log': [1, 1] }, {}],
   ['the sums of a prefix', 'UPDATE prefix_count SET ready = 0', { 'wrong-sum': [1, 1] }, {}],

@@ -48,23 +48,26 @@ test('a count of a task that does not exist quarantines its topic, and starves n
   await expect(queue.lease({ topics: ['a'] })).rejects.toMatchObject(damaged);
 });
 
-test.each(['{', 'null'])('the stored settings %s quarantine their topic, and pause their prefix', async (settings) => {
-  const server = await started();
-  for (const topic of ['a', 'b', 'p/c']) await server.queue.enqueue(topic, { payload: topic });
-  const row = { version: 1, settings, generation: 0 };
-  await server.store.commit(
-    [
-      { table: 'topic', before: null, after: { ...row, topic: 'a', era: 0, purging: 0 } },
-      { table: 'prefix', before: null, after: { ...row, slot: 1, incarnation: 1, prefix: 'p/*', revision: 0 } },
-    ],
-    [],
-  );
-  const queue = await server.start();
-  expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b' }]);
-  await expect(queue.enqueue('a', { payload: 1 })).rejects.toMatchObject(damaged);
-  await queue.resume('p/*');
-  expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'p/c' }]);
-});
+test.each(['{', 'null', '{"weight":0}'])(
+  'the stored settings %s quarantine their topic, and pause their prefix',
+  async (settings) => {
+    const server = await started();
+    for (const topic of ['a', 'b', 'p/c']) await server.queue.enqueue(topic, { payload: topic });
+    const row = { version: 1, settings, generation: 0 };
+    await server.store.commit(
+      [
+        { table: 'topic', before: null, after: { ...row, topic: 'a', era: 0, purging: 0 } },
+        { table: 'prefix', before: null, after: { ...row, slot: 1, incarnation: 1, prefix: 'p/*', revision: 0 } },
+      ],
+      [],
+    );
+    const queue = await server.start();
+    expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b' }]);
+    await expect(queue.enqueue('a', { payload: 1 })).rejects.toMatchObject(damaged);
+    await queue.resume('p/*');
+    expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'p/c' }]);
+  },
+);
 
 test('a purge of a prefix goes on after a damaged topic, and then reports it', async () => {
   const server = await started();
