@@ -259,7 +259,7 @@ function routeOf(name: HttpOperation) {
       // Unknown options are sent too, so that the server refuses a misspelt one.
       for (const [field, value] of Object.entries(optionsOf(args))) {
         if (value === undefined || (field === 'signal' && takesSignal(operation))) continue;
-        if (body === undefined || Object.hasOwn(inQuery, field)) search.set(field, String(value));
+        if (body === undefined || Object.hasOwn(inQuery, field)) search.set(field, queryValue(value, field));
         else inBody[field] = value;
       }
       return {
@@ -273,7 +273,7 @@ function routeOf(name: HttpOperation) {
     isOwn(status: number, answer: unknown): boolean {
       if (output === undefined) return status === 204;
       if (typeof answer !== 'object' || answer === null) return false;
-      return outputFields.length === 0 || outputFields.some((field) => field in answer);
+      return outputFields.length === 0 || outputFields.some((field) => field in answer || `${field}Base64` in answer);
     },
     decode: bytesConverter(output, fromWire) ?? ((value: unknown) => value),
     waitOf(args: readonly unknown[]): CallOptions {
@@ -297,6 +297,12 @@ const ROUTES = Object.fromEntries(HTTP_OPERATIONS.map((name) => [name, routeOf(n
 function pathSegment(value: unknown, name: string): string {
   if (typeof value === 'string' && value !== '' && isWellFormed(value)) return encodeURIComponent(value);
   throw invalid(`/${name}`, value, 'well-formed text of at least one character', '"mail/welcome"');
+}
+
+/** Converts an option to text. Without the check, the server would take `null` for a topic of that name. */
+function queryValue(value: unknown, name: string): string {
+  if (typeof value !== 'object') return String(value);
+  throw invalid(`/${name}`, value, 'a text, a number or a boolean', 'leave the option out');
 }
 
 /** Parses JSON. Returns undefined if the text is invalid. */

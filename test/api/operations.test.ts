@@ -5,6 +5,7 @@ import { join, resolve } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { documentedTypes } from '../../scripts/documented-types.ts';
 import { HTTP_OPERATIONS, OPERATIONS, QUEUE_OPERATIONS } from '../../src/api/operations/index.ts';
+import { traitsOf } from '../../src/api/schemas/schema.ts';
 import { isPeerMethod } from '../../src/cluster/peer-methods.ts';
 
 const root = resolve(import.meta.dirname, '../..');
@@ -14,6 +15,17 @@ test.each(HTTP_OPERATIONS)('the path of %s names its parameters in order, and GE
   expect(http!.match(/(?<=:)\w+/g) ?? []).toEqual(params.map((param) => param.name));
   if (name !== 'presence' && name !== 'watchLeases') expect(writes).toBe(!http!.startsWith('GET'));
 });
+
+test.each(HTTP_OPERATIONS)(
+  '%s has no list or object in its URL, and answers an object with a required field',
+  (name) => {
+    const { query = {}, output } = OPERATIONS[name];
+    for (const { type } of Object.values(traitsOf(query).fields ?? {})) expect(['array', 'object']).not.toContain(type);
+    // `presence` answers with a stream.
+    if (output === undefined || name === 'presence') return;
+    expect(Object.values(traitsOf(output).fields ?? {}).filter((field) => !traitsOf(field).isOptional)).not.toEqual([]);
+  },
+);
 
 test('a peer accepts every operation of a queue, and no other method', () => {
   expect(QUEUE_OPERATIONS.filter((name) => !isPeerMethod(name))).toEqual([]);

@@ -19,6 +19,15 @@ onBoth('operations', (start) => {
     await expect(client.configure('pay/*', { cooldownMs: '2' })).rejects.toThrow(/cooldownMs: "2" is not .* a unit/);
   });
 
+  it('accept the settings that they have returned, and refuse null for an option', async () => {
+    const client = (await start()).connect();
+    await client.publisher().publish('mail', 1);
+    await client.purge('mail');
+    const { settings } = await client.topic('mail');
+    expect(await client.configure('mail', settings)).toMatchObject({ settings });
+    await expect(client.topics({ after: null as never })).rejects.toMatchObject({ code: 'invalid-input' });
+  });
+
   it('find, cancel and redrive tasks, and wait for a result by its id', async () => {
     const { connect, queue } = await start();
     const client = connect();

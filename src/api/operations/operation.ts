@@ -17,11 +17,15 @@ interface Signature {
   readonly summary: string;
   readonly description?: string;
   readonly params?: readonly Param[];
+  /** The options in the URL. Each is a text, a number or a flag. */
   readonly query?: Schema;
   readonly body?: Schema;
   /** Whether a caller may omit the body. */
   readonly optionalBody?: true;
-  /** The schema of the result. If absent, the method returns nothing, and the route answers 204. */
+  /**
+   * The schema of the result. If absent, the method returns nothing, and the route answers 204. The result of a route is an
+   * object with a required field, by which clients tell it from a proxy's answer.
+   */
   readonly output?: Schema;
   /** The error codes specific to this operation, without those that all operations share. */
   readonly errors?: readonly ErrorCode[];
