@@ -118,6 +118,7 @@ export interface TaskFlow {
   settle(request: SettleRequest): Promise<SettleResult>;
 }
 
+/** A queue in this process. Its answers are copies. It may read the arguments of a call until that call has ended. */
 export interface Queue extends QueueMethods, TaskFlow {
   /** Enqueues tasks, and resolves once they are on disk. A refused task has the `id` null, and a `code` such as `topic-full`. */
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;

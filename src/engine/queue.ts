@@ -45,6 +45,7 @@ import type { Prefix } from './state/prefixes.ts';
 import { placeIdOf } from './state/task-id.ts';
 import type { Topic } from './state/topic.ts';
 import { reasonOf, toQueueError } from './store-errors.ts';
+import { copyAnswer } from './util/copy-answer.ts';
 import { deferred } from './util/deferred.ts';
 
 export class EngineQueue extends QueueBase implements Queue {
@@ -63,7 +64,7 @@ export class EngineQueue extends QueueBase implements Queue {
   #stopped: Promise<void> | null = null;
 
   private constructor(store: Store, env: EngineOptions, log: QueueLogger) {
-    super((name, args) => this.#run(() => invoke(this.#operations, name, args)));
+    super((name, args) => this.#run(async () => copyAnswer(await invoke(this.#operations, name, args))));
     this.#events = new EventWaits(env);
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {

@@ -77,9 +77,9 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
 export const missingContent = (name: string, topic: string): Error =>
   new StoreDamagedError(`the ${name} of a task in ${topic} is missing`);
 
-/** Parses JSON text, and returns bytes unchanged. */
+/** Parses JSON text, or copies bytes. A handler may edit its payload, or transfer it to a thread. */
 export const decode = (content: Content | null): TaskPayload =>
-  typeof content === 'string' ? JSON.parse(content) : content;
+  typeof content === 'string' ? JSON.parse(content) : content && new Uint8Array(content);
 
 export const metadataOf = ({ metadata }: Pick<Task, 'metadata'>): Record<string, string> =>
   metadata === null ? {} : JSON.parse(metadata);
