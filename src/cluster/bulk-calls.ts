@@ -6,7 +6,10 @@ import { type Environment, whenOver } from '../api/environment.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { LOST } from './peer-client.ts';
 
-/** How often in a row the peer must deny that the call is running. After one denial, the answer may be on its way. */
+/**
+ * A call counts as lost after this many "not running" replies in a row. After only one, its answer may still be in
+ * transit.
+ */
 const DENIALS = 2;
 
 /**

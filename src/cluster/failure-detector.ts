@@ -31,7 +31,7 @@ interface PeerState {
   isUnreachable: boolean;
   /** The ids of the API keys whose lease calls have timed out since the peer's last heartbeat. Null stands for no key. */
   readonly suspectedBy: Set<string | null>;
-  /** The peer's latency, from which the time-out of lease calls follows. A call with tasks sets it; a time-out raises it. */
+  /** The latency that `leaseTimeoutMs` is based on. A lease call that returns tasks sets it; a time-out raises it. */
   leaseLatencyMs: number;
 }
 

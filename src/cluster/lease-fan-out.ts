@@ -42,7 +42,7 @@ export interface LeaseHere {
  * peers before it returns empty.
  */
 const TRUSTED_WAIT_MS = 1_000;
-/** Once a call has tasks, the maximum fraction of their lease time that it spends on asking further servers. */
+/** A call that already has tasks asks further servers for at most this fraction of the tasks' lease time. */
 const FAN_OUT_SHARE = 0.25;
 /** The `Source.name` of the local server. */
 const HERE = '';
@@ -77,7 +77,7 @@ export class LeaseFanOut {
   });
 
   #newRotations = 0;
-  /** The number of calls of `changed`. */
+  /** Counts the calls of `changed`, so that a lease call can detect a change of owners during its round. */
   #changes = 0;
 
   /** @param sourcesOf returns the owners of a request's topics */
@@ -128,7 +128,7 @@ export class LeaseFanOut {
         if (asksAll || trustsReports) return [];
         continue;
       }
-      // The owners have changed during the round. A wait at the former ones would miss each new task.
+      // The owners changed during the round, so start again. Waiting on the former owners would miss new tasks.
       if (changes !== this.#changes) continue;
       // After an error, the wait is short, so that the next round retries the failed sources.
       const ms = errors.size > 0 ? Math.min(leftMs, PEER_TIMEOUT_MS) : leftMs;
@@ -138,7 +138,7 @@ export class LeaseFanOut {
     }
   }
 
-  /** Makes all calls read the owners again. Call it whenever `sourcesOf` may return a server that it did not before. */
+  /** Makes all lease calls look up the owners again. Call it whenever `sourcesOf` may return an additional server. */
   changed(): void {
     this.#changes++;
     this.#selections.closeWatches();

@@ -16,7 +16,7 @@ import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError } from './
 const CUT_MS = 8_000;
 /** The minimum number of failed pings for a cut. A pause of this server alone can make one or two fail. */
 const CUT_PINGS = 3;
-/** A cut that lasts this long has no minority, because a minority would have withdrawn by then. */
+/** A cut that lasts this long is a stalemate: any server in a minority would already have withdrawn. */
 const STALEMATE_MS = 20_000;
 
 interface Link {

@@ -56,7 +56,7 @@ export class Membership {
   #address: string | null = null;
   #isRejoining = false;
 
-  /** @param cluster returns the queue that routes calls to a topic's owner. Schedules and the completion scanner use it to reach other servers */
+  /** @param cluster returns the routing queue, through which schedules and the completion scanner reach peers */
   constructor({ env, log, transport }: ServerContext, cluster: () => ClusterCalls, onOwnersChanged: () => void) {
     // All servers use the database's clock.
     this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };
@@ -224,8 +224,8 @@ export class Membership {
 }
 
 /**
- * The log fields of a failure to open or join. The log omits the `detail` of a QueueError, which may quote a caller's
- * input. These errors have no caller, and their detail says what to change.
+ * The log fields of a failure to open or join. The logger normally omits a QueueError's `detail`, which may quote user
+ * input. Here the detail only tells the operator what to fix, so it gets its own field.
  */
 const fieldsOf = (error: unknown): object =>
   error instanceof QueueError ? { err: error, detail: error.detail } : { err: error };

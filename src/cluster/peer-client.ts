@@ -22,7 +22,7 @@ export class PeerUnreachableError extends Error {
   }
 }
 
-/** The abort reason of an RPC whose answer is lost. After any other abort, the caller just needs no answer. */
+/** The abort reason for an RPC whose answer is lost. Metrics count it as an error, unlike a normal cancellation. */
 export const LOST = new Error('the answer is lost');
 
 /** The fields of a server that an RPC needs. */
@@ -33,7 +33,7 @@ export interface PeerRequest {
   readonly method: string;
   /** The name of the connection pool. Each method has its own. */
   readonly pool: string;
-  /** The API key that the request counts for. Null: the server makes the call for itself, or requires no keys. */
+  /** The API key that the request is charged to. Null: the call is internal, or the server requires no keys. */
   readonly key: KeyShare | null;
   readonly body: Uint8Array;
   readonly signal: AbortSignal;

@@ -57,8 +57,8 @@ export const targetOf = (method: string, args: readonly unknown[]): string =>
   method === 'share' ? String(args[0]) : method;
 
 /**
- * Replaces the signal in the options of a call. A signal cannot be sent: the caller closes the connection instead, and
- * the peer makes a new signal from that.
+ * Replaces the signal in the options of a call. A signal cannot be serialized. So the caller aborts by closing the
+ * connection, and the peer passes its engine a signal that aborts on that close.
  * @returns the new arguments, and the replaced signal
  */
 export function swapSignal(
@@ -78,7 +78,7 @@ export function isRepeatable(method: Method, args: readonly unknown[]): boolean 
   return typeof repeatable === 'boolean' ? repeatable : repeatable(...(args as never[]));
 }
 
-/** The arguments for the retry of a call. A call that waits goes on with the rest of its time. */
+/** The arguments for the retry of a call. A long poll's wait is shortened by the time already spent. */
 export function afterWaiting<M extends Method>(method: M, args: ArgsOf<M>, waitedMs: number): ArgsOf<M> {
   const { waits = '' } = PEER_METHODS[method];
   const options = args.at(-1) as Readonly<Record<string, unknown>> | undefined;

@@ -24,12 +24,12 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
   }
 
   /**
-   * Sends the prefix's row to all owners, once the tables have it. A server reads the tables before it takes a shard. So each
-   * owner gets either this message, or finds the row there.
+   * Waits until the tables have the prefix's row, then sends the row to all owners. A server that takes a shard later
+   * reads the row from the tables, so no owner misses the change.
    */
   async function broadcast(prefix: string): Promise<void> {
     const rows = await router.of(null, 'prefix', [prefix]);
-    // This call was so slow that the prefix cleaner has freed the slot. The owners will find that in the tables.
+    // The prefix cleaner has freed the row's slot meanwhile. The owners will see the free slot in the tables.
     if (rows[0] === null) throw new QueueError('outcome-unknown');
     const written = Promise.all(rows.map((row) => row && untilWritten(self, 'prefix', row, row.version)));
     await written.finally(() => rows[0] && router.each('applyPrefix', [rows[0]]));

@@ -77,7 +77,7 @@ export class Router {
   async each<M extends Method>(method: M, args: ArgsOf<M>): Promise<readonly AnswerOf<M>[]> {
     return this.untilOwned(method, args, async ({ members }) => {
       const calls = members.owners.map((owner) => this.#shareOf(owner, method, args));
-      // A write must have ended at each owner before a retry. Otherwise it could arrive after the retry has succeeded.
+      // Waits for all owners before retrying a write. Otherwise a slow first attempt could apply after the retry.
       if (isWrite(method)) await Promise.allSettled(calls);
       const all = await Promise.all(calls);
       this.#checkComplete(all);
@@ -87,8 +87,8 @@ export class Router {
 
   /**
    * Calls all owners, one after the other. If shards move meanwhile, calls all owners again, and keeps the earlier answers.
-   * @param next returns the arguments of the next call, or null to stop. `isPartial`: an owner has met a quarantined
-   * topic, so its changes are in no answer
+   * @param next returns the arguments of the next call, or null to stop. `isPartial`: an owner failed on a quarantined
+   * topic, so `answers` omits that owner's changes
    * @throws QueueError `topic-damaged`, after the other owners have had their turn. `outcome-unknown` if the call fails
    * after an owner has made changes
    */

@@ -45,8 +45,8 @@ export interface ShardManagerContext extends ShardMoverContext {
 }
 
 /**
- * A server cycles through `joining`, `joined`, `withdrawing` and `withdrawn`. While it is `joining` or `withdrawing`, it
- * writes its address. A failed write may have been applied, so the server repeats it, also if the links have changed.
+ * A server cycles through `joining`, `joined`, `withdrawing` and `withdrawn`. It stores its address while `joining`,
+ * and clears it while `withdrawing`. A failed write may still apply, so the server retries even if the links change.
  */
 type JoinState = 'new' | 'joining' | 'joined' | 'withdrawing' | 'withdrawn';
 
@@ -206,8 +206,8 @@ export class ShardManager {
   }
 
   /**
-   * The shards that servers can serve. Those of an unreadable journal wait for its quorum, as the topics of any other
-   * partition do. They hold up neither the readiness of this server nor the moves of other shards.
+   * All shards except those whose owner's journal is unreadable. The omitted shards wait until that journal has a
+   * quorum again. They block neither this server's readiness nor the moves of other shards.
    */
   get #availableShards(): readonly Shard[] {
     const { shards, unreadable } = this.#view;
@@ -220,8 +220,9 @@ export class ShardManager {
   }
 
   /**
-   * Whether only a minority of the shards lacks an owner, and their former owners are fenced. A failover stops there if
-   * the tables refuse rows of those shards. All servers see that alike, so being unready would stop the other shards too.
+   * Whether most shards have a live owner, and the former owners of the rest are fenced. A failover sticks in this
+   * state if the tables refuse the replayed rows. The server then stays ready. Otherwise all servers would turn unready
+   * together, and the healthy shards would get no traffic.
    */
   get #isFailoverStuck(): boolean {
     const { servers, shards } = this.#view;
@@ -262,7 +263,7 @@ export class ShardManager {
     const { store, env, onOwnersChanged } = this.#context;
     const [owners, moves] = [this.#liveOwners, this.#mover.moves];
     const view = await store.shardTable.view();
-    // An unreadable journal counts as one without a new heartbeat.
+    // A server whose journal is unreadable keeps its last known revision, as if it had sent no heartbeat.
     const silent = this.servers.filter(({ name }) => view.unreadable.has(name));
     const hasRecovered = await this.detector.observe([...view.servers, ...silent]);
     if (this.#isStopped) return;

@@ -17,7 +17,7 @@ export interface ShardMoverContext {
   readonly log: QueueLogger;
   /** Makes the engine read the settings of prefixes. It runs after a shard's former owner has stopped serving it. */
   prepare(): Promise<void>;
-  /** Makes the engine load the active topics of these shards. */
+  /** Makes the engine load the counts and first timers of these shards, and begin to serve them. */
   enter(shards: readonly number[]): Promise<void>;
   /** Makes the engine send its pending commit, call `release`, and drop the topics of the released shards. */
   leave<T>(release: () => T): T;
@@ -41,7 +41,7 @@ export class ShardMover {
     this.#warn = warn;
   }
 
-  /** Whether this server owns a shard whose active topics are not all resident yet. */
+  /** Whether this server owns a shard that the engine has not finished loading. */
   get isLoading(): boolean {
     return this.#loading.size > 0;
   }

@@ -26,7 +26,7 @@ export function plan(
   const names = new Set(alive.map(({ name }) => name));
   const owners = eligibleOwners(alive, shards);
   const free = shards.filter(({ owner }) => owner === null || !names.has(owner));
-  // A server that has withdrawn takes nothing. It does not wait for the failover, which may be stuck.
+  // A withdrawn server skips this branch, so it can give its shards away even while a failover is stuck.
   if (free.length > 0 && owners.includes(self)) {
     const mine = free.filter((_, index) => owners[index % owners.length] === self);
     const formerOwners = [...new Set(mine.map(({ owner }) => owner))];

@@ -3,8 +3,8 @@
  * owner is slow. A revocation succeeds only when the tables have it. So a server that is cut off from its peers still
  * learns of each revocation.
  *
- * The write-behind can write the version of all keys before the row of a changed key. So a revocation waits for both
- * rows, and a read from the tables is provisional.
+ * The write-behind can write the row `KEYS_VERSION` before the row of the changed key. So a revocation waits for both
+ * rows, and a read from the tables is marked as provisional.
  */
 
 import { within } from '../api/environment.ts';
@@ -20,7 +20,7 @@ import { untilWritten, writtenVersion } from './until-written.ts';
  * two seconds that the keyring allows for a refresh.
  */
 const OWNER_MS = 400;
-/** The least version of a revoked key's row. Only its creation comes before a revocation. */
+/** The minimum version of a revoked key's row: the creation writes version 1, and the revocation adds 1. */
 const REVOKED_VERSION = 2;
 
 export function sharedKeys(self: Membership, router: Router): KeyStore {

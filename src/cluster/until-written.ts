@@ -1,4 +1,4 @@
-/** The wait for the write-behind, for rows that other servers read from the tables. */
+/** Waits until the write-behind has written a row that other servers read directly from the tables. */
 import { pause } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import type { Membership } from './membership.ts';

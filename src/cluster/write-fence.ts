@@ -10,7 +10,7 @@
 import { LRUCache } from 'lru-cache';
 import { KNOBS } from '../core/knobs.ts';
 
-/** The number of floors that a server remembers of all its peers. Those of dead servers are evicted. */
+/** The maximum number of floors cached for all peers together. The LRU cache evicts those of dead peers in time. */
 const RECEIVED_FLOORS = 10_000;
 const ALL_KEYS = '*';
 
@@ -40,13 +40,13 @@ export class WriteFence {
     this.#id = id;
   }
 
-  /** Stamps a call. A ping carries the floors of all keys, and any other call that of its own key. */
+  /** Stamps a call. A ping carries the floors of all keys. Other calls carry their own key's and the common floor. */
   stamp(key: string, isPing: boolean): Stamp {
     const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];
     return [this.#id, key, this.#epoch, [...floors, [ALL_KEYS, this.#commonFloor]]];
   }
 
-  /** Gives up on a write. Other writes of its key may be refused too, and the router then retries them. */
+  /** Fences an unanswered write. Peers may also refuse its key's other writes in flight; the router retries those. */
   giveUp([, key, epoch]: Stamp): void {
     if (epoch >= (this.#floors.peek(key) ?? 0)) this.#floors.set(key, ++this.#epoch);
   }

@@ -206,7 +206,7 @@ export class MemoryStore implements AuditableStore {
     return this.#tables.page(table, after, limit) as readonly Rows[T][];
   }
 
-  /** This store has no index that could lack a log. */
+  /** This store keeps no indexes, so there are no entries to check or repair. */
   readonly checkpoints: CheckpointWalk = {
     page: async (_slice, after, limit) => wholeTopics(await this.scan('checkpoint', afterTopic(after), limit), limit),
     unindexed: async () => [],

@@ -89,8 +89,8 @@ export interface Store extends Indexes {
   ): Promise<readonly Rows[T][]>;
 
   /**
-   * Like `readRange` for tasks, but a row may lack its content and its texts. Only a driver that keeps large content in
-   * the task's row needs it.
+   * Like `readRange` for tasks, but may omit the long columns, such as payload, metadata and history. Only a driver
+   * that keeps large content in the task's row needs this method.
    */
   readonly readTaskHeads?: ((from: KeyOf<'task'>, limit: number) => Promise<readonly Rows['task'][]>) | undefined;
 
@@ -100,8 +100,8 @@ export interface Store extends Indexes {
   /**
    * Reads one page of a table, in the store's order. Fewer than `limit` rows mean the end.
    * @param after the last row of the previous page. Null: the first page
-   * @param isPastEnd whether a key lies beyond the rows that the caller needs. A driver whose reads must skip deleted
-   * rows stops there. The page may still have such rows
+   * @param isPastEnd whether a key lies beyond the rows that the caller needs. It lets a driver stop skipping deleted
+   * rows early. The page may still include rows beyond that end
    */
   readPage<T extends Paged>(
     table: T,
@@ -113,8 +113,8 @@ export interface Store extends Indexes {
   /**
    * Stores all changes or none. Each row may occur only once, with its final state. An empty commit is an ordering
    * barrier: it resolves after all earlier commits.
-   * @param onRefused a store that may accept later commits calls this at the moment of a failure, before it rejects the
-   * promise. The caller must not send a commit that builds on this one
+   * @param onRefused runs at the moment of a failure, before the promise rejects. The caller must then send no commit
+   * that builds on this one. A store that refuses all later commits need not call it
    */
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused?: () => void): Promise<void>;
 

@@ -12,9 +12,9 @@
  *     unsure ──the first measurement, or 3 that agree within 2 s──▶ sure
  *     sure ──a measurement that is 2 s off, or none for 60 s──▶ unsure
  *
- * The monotonic clock stands still while the machine is suspended, so this clock is behind afterwards. A task that got
- * such a time would expire or fall due early. `vouch` keeps these times out of the store. It sees a suspension by the
- * wall clock. If that stood still too, as in a paused virtual machine, only the next measurement shows it.
+ * The monotonic clock stops while the machine is suspended, so the database clock is behind afterwards. A task stamped
+ * then would expire or fall due early. So the store refuses changes while `vouch` returns false. A jump of the wall
+ * clock reveals a suspension. In a paused virtual machine both clocks may stop; only the next measurement detects that.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { JUMP_MS, type Runtime } from '../../core/runtime.ts';
@@ -77,22 +77,22 @@ export class DatabaseClock {
     this.#schedule();
   }
 
-  /** Measures often enough to follow a jump at once. One slow answer could also leave the offset seconds too low. */
+  /** Measures several times in a row, enough to confirm a jump. One slow answer could leave the offset too low. */
   async sync(): Promise<void> {
     this.#noteSuspension();
     for (let count = 0; count <= AGREEING; count++) await this.measure();
   }
 
   /**
-   * Whether all times since the last call can be trusted. They cannot if the machine may have been suspended; the clock
-   * then syncs in the background. Nor can they while a measurement says that this clock is behind.
+   * Whether the times that `now` has returned since the last `vouch` can be trusted. False after a possible suspension,
+   * which starts a sync in the background. Also false while a measurement shows that this clock is behind.
    */
   vouch(): boolean {
     this.#noteSuspension();
     const isBehind = this.#outliers.some((offset) => offset > this.#offset!);
     if (isBehind) this.#recovery ??= 'ending';
     const recovery = this.#recovery;
-    // The first call after the recovery still fails, because it covers times from before.
+    // The first call after the recovery still returns false, because `now` may have returned stale times before it.
     if (recovery === 'ending' && !isBehind) this.#recovery = null;
     if (recovery === 'needed') void this.#recover();
     return recovery === null;

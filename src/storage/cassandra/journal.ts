@@ -20,14 +20,17 @@ import type { Cells, Connection } from './wide-column.ts';
 import { JOURNAL } from './wide-tables.ts';
 
 const HEADER = -1;
-/** How long a server relies on having seen its journal open. It is far below the grace period of tombstones. */
+/** How long a server assumes its journal is still open after a check. Far below the tombstones' grace period. */
 const TRUSTED_MS = 3_600_000;
 /**
  * A new journal expires after this long, unless it gets a commit. A server that dies right after opening it is not in the
  * table `server`, so no peer could delete it.
  */
 const UNUSED_TTL_S = 86_400;
-/** How long a read of several journals waits for the slowest one. Two such waits still let a server see its own heartbeat in time. */
+/**
+ * How long a read of several journals waits for the slowest one. A poll can wait twice, and must still end before the
+ * failure detector considers this server's own heartbeat overdue.
+ */
 const STRAGGLER_MS = 1_500;
 const FENCED = 'another server has taken the shards of this one';
 
@@ -117,8 +120,8 @@ export class Journal {
    * Fences a write to the tables. A late write normally loses to the next owner's deletions, by its timestamp. But if a
    * fenced server returns after Cassandra has purged those tombstones, its writes would restore deleted rows.
    *
-   * So after a long silence, the write waits for a read of the header. It also does after a failed write, because all
-   * clocks of a paused virtual machine may stand still.
+   * So the write first reads the header if the journal was last seen open over `TRUSTED_MS` ago. A failed write also
+   * forces that check, because the clocks of a paused virtual machine may not show the elapsed time.
    * @throws FencedError if the journal is closed. The errors of `write`
    */
   async whileOpen(write: () => Promise<void>): Promise<void> {
@@ -152,7 +155,7 @@ export class Journal {
 
   /**
    * Fences this server, and leaves the records for the next owners.
-   * @throws FencedError when it has succeeded
+   * @throws FencedError always, once the journal is closed
    */
   async abandon(): Promise<never> {
     this.#connection.log.warn({}, 'abandoning the journal, because the tables refuse more rows than it can carry');

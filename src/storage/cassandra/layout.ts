@@ -10,6 +10,7 @@
  *     delayed       topic, 0       | due_at, uid
  *     prefix        0              | slot
  *     prefix_count  prefix         | shard
+ *     scanner       0              | shard
  *     prefix_walk   prefix         | shard
  *     round         shard          | slot
  *     history       span           | slot

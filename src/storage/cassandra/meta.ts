@@ -49,9 +49,9 @@ export async function agreeOnFormat(connection: Connection, format: Format): Pro
 }
 
 /**
- * Refuses a keyspace that was loaded from the snapshot of one with another number of shards. Its indexes would hide
- * most topics. The loaded row of `meta` loses to the newer one. So the number is also stored as a key, where both
- * survive.
+ * Refuses a keyspace restored from a snapshot with a different number of shards, whose indexes would hide most topics.
+ * `meta` cannot show this mismatch, because its newer row wins over the restored row. So the table `shard` also stores
+ * the number in a row's key. After such a restore, it has two of these rows.
  */
 async function checkOneCount(connection: Connection, shards: number): Promise<void> {
   const { database } = connection;

@@ -16,7 +16,7 @@ export async function joinKeyspace(keyspace: Keyspace): Promise<CassandraStore> 
   return new CassandraStore(keyspace, await Journal.open(keyspace, () => keyspace.clock.now()));
 }
 
-/** Opens a store and takes all shards, which fences their owners. Closing the store closes the keyspace, and so does an error. */
+/** Opens a store and takes all shards, fencing their owners. The keyspace closes with the store, or if this fails. */
 export async function takeKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
   const { runtime } = keyspace;
   for (;;) {
@@ -63,10 +63,10 @@ export async function takeIdleKeyspace(keyspace: Keyspace): Promise<CassandraSto
   return store;
 }
 
-/** An audit and the source of a copy only read. Without heartbeats, a second such command would fence them. */
+/** Marks a store as in use while an audit or a copy only reads it. Otherwise a second command would fence it. */
 function sendHeartbeats(store: CassandraStore, { runtime, close }: Keyspace): void {
   const beat = (): void => {
-    // The store's user meets the same failure at its next call, and reports it.
+    // Ignores a failure, because the next call to the store fails in the same way and reports it.
     store.commit([], []).catch(() => {});
     cancel = runtime.timer(KNOBS.heartbeatMs, beat);
   };

@@ -2,8 +2,8 @@
  * The read scheduler limits the concurrent reads of a server, and shares them among tenants (Q10). One call can need a
  * thousand reads. In a single FIFO queue, a few hundred such calls would delay all other reads for minutes.
  *
- * It also limits the rows that reads have asked for. The server parses answers as they arrive, and the answer to a commit
- * waits behind them.
+ * It also limits the total rows that running reads request. The server parses responses in order of arrival, so large
+ * reads would delay the response to a commit.
  */
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -18,7 +18,7 @@ const MAX_WAIT_MS = 10_000;
 
 /** A read of up to this many rows does not count for `KNOBS.concurrentRows`, so it never waits behind long ones. */
 const FEW_ROWS = 16;
-/** The rows of a read stop counting after this time. Otherwise a few silent partitions would block all long reads. */
+/** A read releases its reserved rows after this time. Otherwise a few hanging reads would block all large reads. */
 const SILENT_MS = 1_000;
 
 export class ReadScheduler {

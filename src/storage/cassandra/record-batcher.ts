@@ -6,9 +6,9 @@
  * build on them. The row buffer then rolls back to its durable state.
  *
  * If a write to the tables has failed, the record must carry its data instead: large content, or the rows of the old
- * record that it overwrites. If that makes the record too large for Cassandra, the batcher waits until enough of those
- * writes have succeeded. If refused rows still fill the record then, no later commit could succeed either. So the server
- * abandons its journal, and a failover takes all shards but those of the refused rows.
+ * record that it overwrites. If the record is then too large, the batcher waits up to `TABLES_MS` for those writes. If
+ * rows that the tables refuse still fill the record, no later commit could succeed either. So the server abandons its
+ * journal. A failover then recovers all shards except those with refused rows.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -39,9 +39,9 @@ interface Waiter {
 }
 
 export class RecordBatcher {
-  /** Resolves when no commit waits. Null: none waits now. */
+  /** Resolves when all waiting commits are done. Null: the batcher is idle. */
   running: Promise<void> | null = null;
-  /** Set after another server has closed the journal. No commit can succeed then. */
+  /** Set once the journal is closed, by a peer or by `Journal.abandon`. No commit can succeed then. */
   fenced: FencedError | null = null;
   readonly #runtime: Runtime;
   readonly #journal: Journal;
@@ -109,7 +109,8 @@ export class RecordBatcher {
     const draftOf = (commits: readonly PendingCommit[]) =>
       this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
     for (let attempt = 1, deadline: number | null = null; ; attempt++) {
-      // A write to a stalled partition would make all commits wait for its time-out. So it runs only if the record is too large.
+      // The first attempt skips chunk writes to stalled partitions, because their time-outs would delay all commits.
+      // The record carries that content instead, if it fits.
       const isPutOff = ({ partition }: ChunkWrite): boolean => attempt === 1 && this.#writeBehind.isStalled(partition);
       const putOff = writes.filter(isPutOff);
       const failures = await failuresOf(writes.filter((write) => !isPutOff(write)));

@@ -44,7 +44,7 @@ export interface Shard {
 
 export interface View {
   readonly servers: readonly Server[];
-  /** The names of further servers, whose journals lack a quorum or did not answer in time. No peer tries to fence them. */
+  /** The servers omitted from `servers`, because their journals lack a quorum or timed out. They are not fenced. */
   readonly unreadable: ReadonlySet<string>;
   readonly shards: readonly Shard[];
 }
@@ -137,10 +137,10 @@ export class ShardTable {
   }
 
   /**
-   * Replays a journal's writes of some shards. Its other shards may have moved long ago, and replaying their old writes
-   * could restore deleted rows.
+   * Replays a journal's writes for the given shards only. The journal's other shards may have moved long ago, and
+   * replaying their old writes could restore deleted rows.
    * @returns the shards whose writes have all succeeded
-   * @throws the error of a write, if there is no such shard
+   * @throws the error of a write, if the replay fails for every shard
    */
   async #replay(shards: readonly Shard[], all: readonly Write[]): Promise<readonly Shard[]> {
     const byShard = groupBy(all, (write) => shardOfWrite(write, this.#keyspace.shards));

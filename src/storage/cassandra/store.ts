@@ -259,7 +259,7 @@ export class CassandraStore implements AuditableStore {
   }
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused = () => {}): Promise<void> {
-    // A heartbeat stores no time. Refusing it would only make peers presume this server dead.
+    // An empty commit (a heartbeat) needs no trusted clock. Refusing it would make peers presume this server dead.
     const isOnTime = this.#keyspace.clock.vouch() || changes.length + trimmed.length === 0;
     if (isOnTime || this.#commits.fenced !== null) return this.#commit(changes, trimmed, onRefused);
     onRefused();
@@ -271,7 +271,7 @@ export class CassandraStore implements AuditableStore {
     if (this.#closing !== null) return Promise.reject(new StoreUnavailableError(`${this.description} is closed`));
     if (this.#commits.fenced !== null) return Promise.reject(this.#commits.fenced);
     const durable = this.#commits.add(this.#buffer.send(changes, trimmed), onRefused);
-    // A call that changes a prefix waits for the tables (`cluster/prefix-calls.ts`).
+    // Writes prefix rows at once, because the caller waits until the tables have them (`cluster/prefix-calls.ts`).
     const prefixes = changes.some(({ table }) => table === 'prefix') && this.#buffer.partition('prefix', {});
     if (prefixes) durable.then(() => this.#writeBehind.writeNow(prefixes)).catch(() => {});
     return durable;
@@ -288,7 +288,7 @@ export class CassandraStore implements AuditableStore {
     return assertUnsealed(this.description, this.#keyspace.reader);
   }
 
-  /** The shards with rows that the tables have refused so far. No peer could serve them. */
+  /** The shards with rows that the tables have refused so far. They cannot move until those rows are written. */
   get stalledShards(): ReadonlySet<number> {
     return this.#writeBehind.stalledShards;
   }

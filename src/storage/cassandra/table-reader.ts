@@ -94,9 +94,9 @@ export class TableReader {
   }
 
   /**
-   * Passes the placeholders after a row, in a table without chunks. A page of whole rows must be short, because each may
-   * have a payload. This read takes only the keys, and so passes many more.
-   * @returns the last placeholder that it has passed, or else `after`
+   * Skips the placeholders after a row, in a table without chunks. It reads only keys and versions, so its page can be
+   * much longer than a page of rows with payloads.
+   * @returns the last skipped placeholder, or `after` if there is none
    */
   async skipPlaceholders(table: Table, after: Row): Promise<Row> {
     const [wide, key] = [wideTableOf(table), placeOf(table, after)];
@@ -113,7 +113,7 @@ export class TableReader {
     const rows: Row[] = [];
     // Topics and checkpoints share one wide table, and differ in their tier.
     const isOwn = ({ tier }: Cells): boolean => !isOfTopic(table) || (tier === SETTINGS_TIER) === (table === 'topic');
-    // The caller's limit allows for the size of the rows, so a page is no larger.
+    // The caller chose `limit` to suit the row size. So only pages of small rows (topics, checkpoints) may exceed it.
     const pageRows = isOfTopic(table) ? KNOBS.scanRows : Math.min(limit, KNOBS.scanRows);
     for await (const page of this.#pages(wideTableOf(table), after && primaryKeyOf(table, after), pageRows)) {
       for (const row of page) if (isOwn(row) && !isPlaceholder(row)) rows.push(rowOf(table, row));
@@ -159,7 +159,7 @@ export class TableReader {
   async #ofTopic(key: object): Promise<readonly Cells[]> {
     const { topic } = key as KeyOf<'topic'>;
     const rows = await this.#readTogether(topic).catch((error: unknown) => {
-      // The unavailable partition may belong to another topic of the same request.
+      // Retries this topic alone, because the unavailable partition may belong to another topic of the request.
       if (error instanceof PartitionUnavailableError) return this.#readTopics([topic]);
       throw error;
     });
@@ -168,7 +168,7 @@ export class TableReader {
 
   #readTopics(topics: readonly string[]): Promise<readonly Cells[]> {
     const query = { table: wideTableOf('checkpoint'), key: { topic: [...new Set(topics)], segment: 0 } };
-    // A read for several tenants must not wait behind the backlog of one of them.
+    // Queues the read under the topics' common prefix, so that it does not wait behind a single tenant's backlog.
     return this.#reads.run(topics.reduce(commonPrefixOf), () => this.#database.read(query));
   }
 }

@@ -42,10 +42,10 @@ export class TableWriter {
   readonly #indexes: IndexTables;
   readonly #now: () => number;
   readonly #slots = new Semaphore(KNOBS.concurrentBatches);
-  /** Resolves to false if the request has failed, and other partitions were in it. */
+  /** Writes in a request shared with other partitions. False: the shared request failed, so retry these rows alone. */
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<boolean>;
 
-  /** @param journal the writer stops when it is closed. Only index entries need no fence: a stale one just costs a read */
+  /** @param journal once closed, it fences all row writes. Index writes need no fence: a stale entry costs one read */
   constructor({ database, runtime, indexes, clock }: Keyspace, journal: Journal) {
     this.#send = (mutations) => journal.whileOpen(() => database.write(mutations));
     this.#indexes = indexes;
@@ -75,14 +75,14 @@ export class TableWriter {
   async #writeRows(writes: readonly RowWrite[], onWritten: (rows: readonly RowWrite[]) => void): Promise<void> {
     const batches = batchesOf(writes);
     if (batches.length !== 1) {
-      // A large partition takes half of the slots. One batch at a time would take seconds, and hold up a failover.
+      // A large partition uses up to half of the slots. Sequential batches would take seconds, and delay a failover.
       const concurrency = Math.ceil(KNOBS.concurrentBatches / 2);
       await pMap(batches, ({ rows }) => this.#writeBatch(rows).then(() => onWritten(rows)), { concurrency });
       return;
     }
     // Small batches of several partitions share a request. A batch above `SHARED.bytes` goes alone.
     const isWritten = await this.#writeShared(writes, Math.max(batches[0]!.bytes, SHARED.bytes / SHARED.partitions));
-    // Another partition without a quorum may have failed the request.
+    // Retries alone, because the shared request may have failed for another partition's lack of a quorum.
     if (!isWritten) await this.#writeBatch(writes);
     onWritten(writes);
   }

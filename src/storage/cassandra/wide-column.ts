@@ -49,7 +49,7 @@ export interface RangeQuery extends Query {
   readonly from: readonly Value[] | null;
   /** Whether the range includes the rows at `from`. */
   readonly isInclusive: boolean;
-  /** Counts only live rows. Cassandra fails a page that passes too many tombstones. */
+  /** The maximum number of live rows. Tombstones do not count, but Cassandra fails a page that scans too many. */
   readonly limit: number;
 }
 

@@ -2,8 +2,8 @@
  * The write-behind is the background service that copies durable rows from the row buffer to the tables. It waits about a
  * second, so a task that is enqueued, leased and acked in that time costs one write.
  *
- * Its budget: one write for each partition at a time, and the limits of `TableWriter`. It retries a failed write until it
- * stops. The journal keeps the rows meanwhile, and the store refuses new tasks when the buffer is full.
+ * Its budget: one write for each partition at a time, and the limits of `TableWriter`. It retries a failed write until
+ * `stop` is called. The journal keeps the rows meanwhile, and the store refuses new tasks when the buffer is full.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';

@@ -192,7 +192,7 @@ export class Journal {
     else {
       group.rows.set(idOf(after), { table, before, after });
       this.#rows++;
-      // `MAX_LENGTH` bounds the content that updates add.
+      // Counts only the row's existing content, because `MAX_LENGTH` already bounds the content that updates add.
       if ('uid' in before) this.#content += contentLength(before);
     }
   }

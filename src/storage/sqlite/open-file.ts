@@ -95,7 +95,7 @@ export function openFile(path: string, mayCreate = true): OpenFile {
   };
 }
 
-/** A store has every payload, so only its owner may read it. SQLite gives the WAL the permissions of this file. */
+/** Creates the file for its owner only, because it holds all payloads. SQLite gives the WAL the same permissions. */
 function createPrivately(file: string): void {
   try {
     appendFileSync(file, '', { mode: 0o600 });
@@ -196,7 +196,6 @@ function guarded<T>(file: string, act: () => T): T {
 
 /** The size of a file's WAL. */
 export const logBytes = (file: string): number => statSync(`${file}-wal`, { throwIfNoEntry: false })?.size ?? 0;
-/** Whether a file has a WAL that is not empty. */
 export const hasWal = (file: string): boolean => logBytes(file) > 0;
 
 /** Resolves symbolic links, because SQLite puts the WAL beside the real file. */
@@ -231,7 +230,7 @@ function identityOf(file: string): string | null {
 const SIDE_FILE = /-(?:wal|shm|journal|server)$/i;
 
 /**
- * Refuses the name of a side file for a store or a backup. The store next to it would overwrite or delete it.
+ * Refuses a store or backup named like a side file, such as `a.db-wal`. The store `a.db` would overwrite or delete it.
  * @throws StoreUnavailableError
  */
 export function checkFileName(path: string): void {
@@ -242,7 +241,7 @@ export function checkFileName(path: string): void {
   );
 }
 
-/** Checks that a directory exists. @throws StoreUnavailableError */
+/** @throws StoreUnavailableError if the directory does not exist */
 export function checkDirectory(directory: string): void {
   if (statSync(directory, { throwIfNoEntry: false })?.isDirectory()) return;
   throw new StoreUnavailableError(`the directory ${directory} does not exist: create it, or correct the path`);

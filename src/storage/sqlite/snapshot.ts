@@ -167,7 +167,7 @@ class OpenSnapshot implements Snapshot {
       if (bytesRead === 0) throw new StoreUnavailableError(`${this.#path} ends after ${this.#at + filled} bytes`);
       filled += bytesRead;
     }
-    // If the snapshot ended during the read, these bytes may be newer than the rest.
+    // Checks again: if the snapshot ended during the read, a WAL checkpoint may have changed these bytes.
     this.#assertOpen();
     if (this.#overlay !== null) this.#applyOverlay(piece.fill(0, filled), this.#overlay);
     this.#at += piece.length;

@@ -85,7 +85,7 @@ export class SqliteStore implements AuditableStore, Writes {
   #isReplayed = false;
   /** Whether the disk has failed since the last commit. */
   #isDiskSuspect = false;
-  /** The latest time of a commit. Rows that expire up to then may be deleted, even if the clock was set back since. */
+  /** The highest clock value at any commit. Rows that expired by then may be gone, even if the clock went back. */
   #expiredUpTo = 0;
   #hasRepairedIndexes = false;
   #damage: unknown = null;
@@ -341,8 +341,8 @@ export class SqliteStore implements AuditableStore, Writes {
   }
 
   /**
-   * Rebuilds the indexes if a write has missed a row in one, before the completion scanner has. It does so only once,
-   * because a second fault points to a failing disk.
+   * Rebuilds the indexes if a write fails on a missing index entry that the completion scanner has not repaired yet.
+   * The store tries this only once, because a second fault points to a failing disk.
    * @returns whether the store can go on
    */
   #tryToRepairIndexes(error: unknown): boolean {

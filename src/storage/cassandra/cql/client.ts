@@ -31,8 +31,8 @@ const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
 /**
- * A call is not retried after this long, which only a frozen process or a suspended machine reaches. A write must then
- * pass the journal's fence again (`Journal.whileOpen`).
+ * Retries stop after this long. Only a frozen process or a suspended machine takes that long, and it may be fenced by
+ * then. So the write fails, and `Journal.whileOpen` checks the fence before the next attempt.
  */
 const RETRY_WITHIN_MS = ATTEMPTS * CALL_MS;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */
@@ -201,7 +201,7 @@ export class CqlClient {
     }
   }
 
-  /** Runs `check` after each `ALTER KEYSPACE`. Reads hold back their rows meanwhile. @param check must not reject */
+  /** Runs `check` after each `ALTER KEYSPACE`. Reads return only after it ends. @param check must not reject */
   onAltered(check: () => Promise<void>): void {
     onKeyspaceAltered(this.#client, this.keyspace, () => {
       this.#checking = this.#checking.then(check);

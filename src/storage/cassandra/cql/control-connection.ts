@@ -71,9 +71,9 @@ export function keepHosts(client: Client): void {
     setLocalInfo(isNew && control.hosts.get(connection.endpoint) === undefined, isCurrent, connection, result);
   control._initializeConnection = async () => {
     await connect();
-    // The new connection has filled the pool, so the pool makes no attempt of its own that would mark the node as up.
+    // Marks the node as up. Normally its pool does so on connecting, but the new connection has already filled it.
     control.host?.setUp();
-    // A shutdown in the meantime has missed this connection.
+    // A shutdown that began during `connect` did not see this connection, so close it here.
     if (control._isShuttingDown) await control.host?.shutdown();
   };
 }

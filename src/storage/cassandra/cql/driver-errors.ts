@@ -81,7 +81,7 @@ export const coordinatorOf = (error: unknown): string | null => detailsOf(error)
 export const isWorthAnotherTry = (error: unknown): boolean =>
   wasSilent(error) || detailsOf(error).isSocketError === true || detailsOf(error).code === CODES.readTimeout;
 
-/** Converts a driver error to a store error (`../store.ts`). Any other error is a bug, and passes unchanged. */
+/** Converts a driver error to a store error (`storage/store.ts`). Any other error is a bug, and passes unchanged. */
 export function storeError(error: unknown, store: string): unknown {
   if (error instanceof StoreUnavailableError || error instanceof StoreDamagedError) return error;
   const { code, message = '' } = detailsOf(error);

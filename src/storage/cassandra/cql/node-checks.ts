@@ -8,7 +8,7 @@ import type { CqlClient, Row } from './client.ts';
 const OLDEST_MAJOR = 5;
 /** The maximum number of nodes that one measurement of the clock queries. */
 const CLOCK_NODES = 9;
-/** A silent node delays a measurement of the clock by only this long, because commits may wait for it. */
+/** How long a clock measurement waits for slow nodes. Kept short, because commits may depend on the measurement. */
 const CLOCK_STRAGGLER_MS = 200;
 
 /** The advice that goes with each warning about too few copies. `replication.ts` gives the reason. */
@@ -91,7 +91,7 @@ async function settingsOf(client: CqlClient, log: StoreLog): Promise<readonly No
 
 /** Reads the clock of each node. @throws the first error if all nodes fail */
 export async function readClocks(client: CqlClient): Promise<readonly ClockReading[]> {
-  // Not CQL's `now()`: after a clock has been set back, that function stands still until the clock has caught up.
+  // Avoids CQL's `now()`, which stands still after a clock is set back, until the clock has caught up.
   const query = 'SELECT toUnixTimestamp(currentTimestamp()) AS now FROM system.local';
   const answered = await queryEach(client, client.hosts.slice(0, CLOCK_NODES), query, CLOCK_STRAGGLER_MS);
   return answered.map(({ rows, sentAt, answeredAt }) => ({ theirs: Number(String(rows[0]?.now)), sentAt, answeredAt }));

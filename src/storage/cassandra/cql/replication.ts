@@ -1,5 +1,5 @@
 /**
- * The replication of a keyspace is its number of copies in each datacenter. It must not change under a server.
+ * A keyspace's replication is its number of copies in each datacenter. It must not change while a server runs.
  *
  * After `ALTER KEYSPACE`, a quorum can consist of copies that lack rows, until a repair has ended. A server that reads
  * such a quorum misses checkpoints, and gives new tasks the ids of waiting ones. No query tells whether the repair has
@@ -68,7 +68,7 @@ export async function guardReplication(client: CqlClient, address: CassandraAddr
   return atStart.get(client.dc) ?? 0;
 }
 
-/** Refuses an address from before the copies were added. Otherwise a restart during the repair would lose tasks. */
+/** Refuses an address with fewer copies than the keyspace has. A start before the repair ends could lose tasks. */
 function checkAddress(client: CqlClient, asked: CassandraAddress['replication'], found: Replication, log: StoreLog) {
   if (asked === null) return;
   const wanted = typeof asked === 'number' ? { ...Object.fromEntries(found), [client.dc]: asked } : asked;
