@@ -85,7 +85,7 @@ export class SqliteStore implements AuditableStore, Writes {
   #isReplayed = false;
   /** Whether the disk has failed since the last commit. */
   #isDiskSuspect = false;
-  /** The highest clock value at any commit. Rows that expired by then may be gone, even if the clock went back. */
+  /** The highest clock value at any deletion of expired rows. They stay deleted, even if the clock goes back. */
   #expiredUpTo = 0;
   #hasRepairedIndexes = false;
   #damage: unknown = null;
@@ -260,8 +260,7 @@ export class SqliteStore implements AuditableStore, Writes {
 
   #write(all: readonly RowChange[], trimmed: readonly TrimmedRange[]): void {
     this.#prepareWrite();
-    const now = this.now();
-    this.#expiredUpTo = Math.max(this.#expiredUpTo, now);
+    const now = this.#expiryTime();
     this.#begin.run();
     const { changes, committed } = this.#journal.write(all, trimmed);
     const messages: RowChange[] = [];
@@ -284,6 +283,13 @@ export class SqliteStore implements AuditableStore, Writes {
     this.commits++;
     this.#isDiskSuspect = false;
     this.#snapshots?.committed();
+  }
+
+  /** Returns the time up to which the caller may delete expired rows. */
+  #expiryTime(): number {
+    const now = this.now();
+    this.#expiredUpTo = Math.max(this.#expiredUpTo, now);
+    return now;
   }
 
   #ofContent(change: RowChange): RowChange {
@@ -395,8 +401,9 @@ export class SqliteStore implements AuditableStore, Writes {
     let deleted = TRIM_ROWS;
     while (deleted === TRIM_ROWS) {
       await this.whenIdle(() => {
-        deleted = this.#deletes.expireMessages(this.now(), TRIM_ROWS);
-        deleted += this.#deletes.expireProducers(this.now(), TRIM_ROWS - deleted);
+        const now = this.#expiryTime();
+        deleted = this.#deletes.expireMessages(now, TRIM_ROWS);
+        deleted += this.#deletes.expireProducers(now, TRIM_ROWS - deleted);
       });
     }
   }
