@@ -3,8 +3,8 @@ import { JUMP_MS } from '../core/runtime.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
 
 /**
- * Returns a check that throws if the clock has jumped forward since this call. Commands keep the time at which they began
- * while they load rows. If that time was behind, as after a suspension, their tasks would expire or fall due early.
+ * Returns a check that throws if the clock has jumped forward since this call. A command reads the time once, before it
+ * loads rows. If the clock was behind then, as after a suspension, its tasks would expire or fall due early.
  */
 export function watchForJump(env: Pick<Environment, 'now' | 'monotonic'>): () => void {
   const offset = env.now() - env.monotonic();

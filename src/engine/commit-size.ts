@@ -8,17 +8,17 @@ import type { State } from './state/state.ts';
 import { jsonBytes } from './state/task-row.ts';
 
 /**
- * The maximum size of one decision's changes. A store refuses a commit above 12 MiB, and with it the calls of all tenants
- * that share the commit. A larger decision fails alone instead (Q10).
+ * The maximum size of one decision's changes. A decision above it fails alone (Q10). Otherwise the commit could exceed
+ * the store's limit of 12 MiB, which would fail the calls of all tenants in that commit.
  */
 export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 
 /** The estimated size of a row's numbers and ids. */
 const ROW_BYTES = 300;
-/** The same for a checkpoint, or the sums of a prefix. */
+/** The estimated size of a checkpoint, or of the sums of a prefix. */
 const COUNTS_BYTES = 150;
 const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'worker'] as const;
-/** A commit names each row by its key, even if that has not changed. */
+/** The key columns. A commit includes them for each row, even if they have not changed. */
 const KEYS = ['topic', 'key'] as const;
 const CONTENTS = ['payload', 'result', 'progress'] as const;
 

@@ -1,6 +1,6 @@
 /**
- * A read fails if one of its rows is damaged, such as a task whose large payload is gone. This file finds the topics with
- * such rows. Leases and timers quarantine them, because they would otherwise fail at the same row for ever.
+ * A read fails if one of its rows is damaged, such as a task whose large payload is gone. This file finds the topics
+ * with such rows. Lease calls and services quarantine those topics, to avoid failing at the same row for ever.
  */
 import { groupBy } from '../core/group-by.ts';
 import { StoreDamagedError } from '../storage/store.ts';
@@ -16,7 +16,7 @@ class TopicsDamagedError extends StoreDamagedError {
   }
 }
 
-/** Runs a read. If it meets damage, it reads the keys of each topic again, so that `quarantineDamaged` knows the topics. */
+/** Runs a read. If a row is damaged, rereads each topic separately, and throws an error that names the damaged ones. */
 export async function locateDamage<K extends { readonly topic: string }, R>(
   keys: readonly K[],
   read: (keys: readonly K[]) => Promise<R>,

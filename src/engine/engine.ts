@@ -60,7 +60,7 @@ import { TopicsLoadingError, type TopicsUnavailableError } from './unavailable-t
  * largest row. If a bug reaches this limit, one call fails instead of the whole process.
  */
 const MAX_DECISION_BYTES = 128 * 1024 * 1024;
-/** How often a call loads its topics again after a broken pin. Without a limit, topics that do not fit would load for ever. */
+/** How often a call may reload its topics after a broken cache pin. It ends the loop if they never fit in memory. */
 const MAX_BROKEN_PINS = 2;
 const DOES_NOT_FIT =
   'The topics of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
@@ -143,7 +143,7 @@ export class Engine {
   readonly emptyPrefixes: TimerQueue<string>;
   readonly walkPrefixes: EngineListeners['walksDue'];
   readonly logFailedRead: EngineListeners['readFailed'];
-  /** Logs that the rows of some topics are unavailable, and takes those topics out of the leases for a moment. */
+  /** Logs that the rows of some topics are unavailable, and makes lease calls skip those topics for a moment. */
   readonly backOff: (error: TopicsUnavailableError) => void;
   /** The end of the last interval that the history recorder has found idle, and has therefore not stored. */
   idleUntil = 0;
@@ -353,8 +353,8 @@ export class Engine {
   }
 
   /**
-   * Like `resumableStep`, for a decision that ends up to `count` tasks. It tries fewer while the decision is too large. The
-   * size is not known before, because the end of a small task can release a large one that it holds (`debounce`).
+   * Like `resumableStep`, for a decision that ends up to `count` tasks. If the decision is too large, it retries with
+   * fewer. The size is unknown in advance: ending a small task can release a large debounced one (see `HELD`).
    */
   shrinkingStep<A>(topic: string, count: number, decide: (count: number) => A): Promise<A> {
     return withShrinking(Math.min(count, this.steps.rows), (fewer, maxBytes) =>
@@ -449,7 +449,7 @@ export class Engine {
     }
     const { residents } = this.state;
     residents.evict(this.commits.inFlight);
-    // Eviction runs only after commits. If a pin has held it back, the end of that pin starts another one.
+    // Eviction runs only after commits. If a pin has blocked eviction, the end of that pin starts another commit.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
     if (pin !== undefined) pin.onEnd = () => void this.commits.join();
   }

@@ -22,7 +22,7 @@ interface SentCommit {
   /** When the commit was sent, in monotonic time. */
   readonly sentAt: number;
   readonly durable: Deferred<void>;
-  /** Whether the store has refused the commit. Its promise tells so only some microtasks later. */
+  /** Whether the store has refused the commit. This is set at once; the store's promise rejects a little later. */
   isRefused: boolean;
 }
 
@@ -40,7 +40,7 @@ interface CommitEvents {
 }
 
 export class GroupCommit {
-  /** Whether the store is in another process. Only such a store has several shards, so the number of shards tells. */
+  /** Whether the store is in another process. This is inferred: only a remote store has several shards. */
   readonly isRemote: boolean;
   readonly #store: Store;
   readonly #state: State;
@@ -98,7 +98,7 @@ export class GroupCommit {
   /**
    * Makes an empty commit, unless one is in flight or was sent in the last `idleMs`. `isLate` watches commits, so
    * without this it could not detect an outage on an idle server.
-   * @throws FencedError if any commit has been fenced, also that of another caller
+   * @throws FencedError if the store has fenced any commit of this server, not only a heartbeat
    */
   async heartbeat(idleMs: number): Promise<void> {
     if (this.#fenced !== null) throw this.#fenced;

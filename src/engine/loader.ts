@@ -37,7 +37,7 @@ import { UNRECORDED } from './util/deadlines.ts';
 /** The row limit for reading a topic's checkpoints. No topic has this many, so one read returns them all. */
 const MAX_CHECKPOINTS = 100;
 
-/** The estimated memory of a topic during its load, with its reads and eight prefixes. One call can name a thousand. */
+/** The estimated memory of a loading topic, with its reads and eight prefixes. One call can load 1,000 topics. */
 const LOADING_TOPIC_BYTES = 8 * 1024;
 
 /** A topic gets a slow load if the open tasks of one of its logs take more pages than this. */
@@ -95,8 +95,8 @@ export class Loader {
   }
 
   /**
-   * Selects the requests of a cache miss that `load` should get now. Slow loads come after all other topics, and alone. So
-   * a call that waits for them needs no reserved memory.
+   * Selects the requests of a cache miss that `load` should get now. Slow loads are selected only when no other topic
+   * is missing, and never with other requests. So a call reserves no memory while it waits for them.
    */
   nextRequests(requests: readonly LoadRequest[]): readonly LoadRequest[] {
     const slow = requests.filter((request) => this.awaitsSlowLoad(request));
@@ -266,7 +266,7 @@ export class Loader {
 
   /**
    * Runs `read` with the cache pinned, and passes the result to `adopt`. If this server has handed over shards
-   * meanwhile, it discards the result, because the new owner may have changed the rows. It does the same if the pin breaks.
+   * meanwhile, it discards the result, because the new owner may have changed the rows. A broken pin discards it too.
    */
   async #read<T>(read: () => Promise<T>, adopt: (result: T) => void): Promise<T> {
     const { residents } = this.#context.state;
@@ -313,7 +313,7 @@ export class Loader {
     );
   }
 
-  /** Makes topics resident, with their checkpoints, their prefixes and the ids of their open tasks, or starts slow loads. */
+  /** Loads topics with their checkpoints, prefixes and open task ids. A topic with many open tasks gets a slow load. */
   async #loadTopics(names: readonly string[]): Promise<void> {
     for (const topic of names) this.#checkOwner('topic', { topic });
     const readQuick = async () => {
@@ -334,7 +334,8 @@ export class Loader {
   }
 
   /**
-   * Finishes the load of a topic with many open tasks. Reading those needs no pin, because only a resident topic can change.
+   * Finishes the load of a topic with many open tasks. It reads them without a cache pin, because a topic cannot change
+   * until it is resident.
    * @returns false if shards have moved meanwhile
    */
   async #loadSlowly(topic: StoredTopic): Promise<boolean> {
@@ -400,13 +401,14 @@ export class Loader {
     return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
   }
 
-  /** Reads the rows of prefixes. A remote store needs a request for each, so there this is long work (Q10). */
+  /** Reads the rows of prefixes. A remote store needs a request for each, so it is read in steps (Q10). */
   async #readInSteps(keys: readonly KeyOf<'prefixCount'>[]): Promise<readonly (PrefixCountRow | null)[]> {
     const { store, steps } = this.#context;
     const size = store.shards > 1 ? KNOBS.prefixesPerStep : keys.length;
     const rows: (PrefixCountRow | null)[] = [];
     while (rows.length < keys.length) {
-      // Loads have a branch of their own, below `/`. They pin the cache, so they must not wait behind a tenant's steps.
+      // The leading `/` queues loads apart from the tenant's other steps. A load pins the cache, so it must not wait
+      // behind them.
       if (rows.length > 0) await steps.turn(`/${keys[rows.length]!.prefix.split('/', 1)[0]}`);
       rows.push(...(await store.read('prefixCount', keys.slice(rows.length, rows.length + size))));
     }
@@ -454,7 +456,7 @@ export class Loader {
   }
 }
 
-/** A damaged cursor could make the read of open tasks endless. `onLoaded` quarantines such a topic. */
+/** False if the cursors are out of order, because the read could be endless. `onLoaded` quarantines such a topic. */
 const hasOpenTasks = (log: CheckpointRow): boolean => log.completionCursor < log.scanCursor && areCursorsInOrder(log);
 
 const pagesOfOpenTasks = (log: CheckpointRow): number =>

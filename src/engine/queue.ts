@@ -329,7 +329,7 @@ export class EngineQueue extends QueueBase implements Queue {
   /**
    * Checks by a commit whether this server is fenced. Such a server can see false damage, because the new owner changes
    * the rows while it reads them.
-   * @returns null if it is not, or if the store does not answer
+   * @returns null if the server is not fenced, or if the store does not answer
    */
   async #fenceError(): Promise<FencedError | null> {
     const { commits } = this.#engine;
@@ -337,7 +337,7 @@ export class EngineQueue extends QueueBase implements Queue {
     return error instanceof FencedError ? error : null;
   }
 
-  /** Logs a quarantine, unless this server turns out to be fenced. It waits out an outage to learn that. */
+  /** Logs a quarantine, unless this server turns out to be fenced. It retries a commit until it knows. */
   async #reportDamage({ name, damage }: Topic, log: QueueLogger): Promise<void> {
     const { commits } = this.#engine;
     while (commits.isRemote) {

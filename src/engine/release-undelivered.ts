@@ -1,4 +1,4 @@
-/** The release of leases that no worker will receive. If such a lease ran out instead, its task would lose an attempt. */
+/** Releases leases that no worker will receive. If such a lease ran out instead, its task would lose an attempt. */
 import type { Queue } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import type { Runtime } from '../core/runtime.ts';
@@ -17,8 +17,8 @@ export interface ReleaseContext extends Pick<Runtime, 'timer'>, Pick<Queue, 'set
 }
 
 /**
- * Releases leases. It resolves after the first attempt, and never rejects. In an outage, it retries in the background. A
- * repetition does no harm, because a lease id counts only once.
+ * Releases leases. It resolves after the first attempt, and never rejects. In an outage, it retries in the background.
+ * Retries are safe, because a release is idempotent.
  * @param delayMs how long the tasks wait before they are ready again
  */
 export async function releaseUndelivered(

@@ -16,7 +16,7 @@ interface SlowLoad {
 }
 
 export interface SlowLoadContext extends Pick<Environment, 'timer'> {
-  /** Runs when an overdue load has ended without its topic. The services that have skipped it must come back. */
+  /** Runs when an overdue load has failed or was discarded. The services that have skipped the topic must retry it. */
   onSlowLoadFailed(error: TopicsUnavailableError): void;
 }
 
@@ -42,7 +42,8 @@ export class SlowLoads {
     });
     const end = (failure: Error | null): void => {
       cancelTimer();
-      // Keeps the error for later callers. A service would otherwise skip each new load before it fails, and never move on.
+      // Keeps the failed load, so that later callers get its error at once. Otherwise a service would start a new load
+      // each time, skip it as overdue, and never see the damage.
       if (failure instanceof StoreDamagedError && isOverdue) return;
       this.#loads.delete(topic);
       if (failure !== null && isOverdue) this.#context.onSlowLoadFailed(new TopicsUnavailableError([topic], failure));

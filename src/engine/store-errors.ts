@@ -17,8 +17,8 @@ export function toQueueError(error: unknown): unknown {
 }
 
 /**
- * The error of a call that has failed after an earlier one of its commits became durable. The cause must not reach the
- * caller as it is: `store-unavailable` and `not-owner` say that nothing was written, so clients and peers would repeat it.
+ * The error of a call that has failed after an earlier one of its commits became durable. It wraps the cause, because
+ * `store-unavailable` and `not-owner` mean that nothing was written. Clients and peers would repeat the call.
  */
 export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
 
@@ -42,7 +42,7 @@ const NOTHING_WRITTEN: ReadonlySet<string> = new Set([
   'rate-limited',
 ]);
 
-/** Rethrows the error of a call that some servers may have carried out already. */
+/** Rethrows the error of a partly applied call. An error in `NOTHING_WRITTEN` becomes `outcome-unknown`. */
 export function failAfterChange(error: unknown): never {
   throw error instanceof QueueError && NOTHING_WRITTEN.has(error.code) ? partlyDone(error) : error;
 }

@@ -16,8 +16,8 @@ export class TopicsUnavailableError extends PartitionUnavailableError {
 }
 
 /**
- * These topics take long to load, and the caller need not wait for them (`slow-loads.ts`). It must act on the end of each
- * load. If it came back later instead, the topic could be evicted by then, and be skipped again each time.
+ * These topics take long to load, and the caller need not wait for them (`slow-loads.ts`). The caller must use each
+ * topic as soon as its load ends. A later retry could find the topic evicted, and skip it again each time.
  */
 export class TopicsLoadingError extends TopicsUnavailableError {
   /** The load of each topic. It resolves to whether the topic has become resident, and never rejects. */

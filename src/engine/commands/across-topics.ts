@@ -3,7 +3,7 @@ import { isDamageError } from '../state/state.ts';
 import { partlyDone } from '../store-errors.ts';
 
 /**
- * Runs such a command. A quarantined topic does not keep it from the other topics.
+ * Runs a command on many topics. If one topic is quarantined, the command continues with the others.
  * @param run must pass the error of each topic to `deferDamage`
  * @param isPartlyDone says whether the caller must learn that the failed command has changed topics
  * @throws QueueError `topic-damaged` at the end. `outcome-unknown` for any other failure after a change

@@ -202,7 +202,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
 /** Enqueues one task for each time. Large tasks first wait for memory, because many schedules fire at once (Q10). */
 function enqueueFirings(engine: Engine, row: ScheduleRow, times: readonly number[]): Promise<readonly EnqueueResult[]> {
   return withReserved(engine.loader.budget.firings, row.topic, times.length * decodedBytes(row), () => {
-    // Waiting for an owner would keep a slot of the schedule runner from the schedules of other topics.
+    // Fails at once if the topic has no owner. Waiting would occupy a job slot that other schedules need.
     if (engine.env.cluster?.hasOwner(row.topic) === false) throw new QueueError('not-owner');
     const tasks = times.map((at) => taskOf(row, at));
     return engine.env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {});

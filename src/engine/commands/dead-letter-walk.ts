@@ -57,8 +57,8 @@ export async function walkDeadLetters(
 }
 
 /**
- * Selects the dead letters with one kind of failure, which stays the same while they are dead. It works in slices of
- * time, because one long stack can take two milliseconds (Q10). It holds no rows during its pauses.
+ * Selects the dead letters with one kind of failure. A letter's kind never changes, so the result stays valid. It works
+ * in time slices, because classifying one long stack trace can take 2 ms (Q10). It holds no rows during its pauses.
  */
 async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason: string) {
   const { state, env, topicScan } = engine;

@@ -51,11 +51,11 @@ export interface Call {
    * order.
    */
   readonly isTopicFull?: boolean;
-  /** Whether an earlier try may have stored the tasks, and only their message ids can tell. */
+  /** Whether an earlier try may have stored the tasks. Without a receipt, only message ids can detect duplicates. */
   readonly isRetry: boolean;
 }
 
-/** A server retries a call for less than this: it waits for an answer, for an owner, and for that owner's answer. */
+/** An upper bound for the time a server spends on retrying a call: the first try, a failover, and the second try. */
 const RETRY_SPAN_MS = 120_000;
 
 export async function enqueue(
@@ -295,7 +295,7 @@ function isDuplicate(
   return onDuplicate !== 'again' && onDuplicate !== 'debounce' && (windowMs === null || now < settledAt + windowMs);
 }
 
-/** With a short window, the task of an earlier try may have run, and left no trace. A retry would then run it again. */
+/** Refuses a retry if the dedup window is so short that the first try's task may have run and been forgotten. */
 function assertWouldRemember(topic: Topic, messageId: string): void {
   const windowMs = dedupWindowOf(messageId, topic.settings);
   if (windowMs === null || windowMs >= RETRY_SPAN_MS) return;

@@ -77,7 +77,10 @@ function withParsed({ row, task }: Grant, payload: Content | null): LeasedTask {
   }
 }
 
-/** Reads a large payload, after other calls have had their turn. @returns undefined if it is gone with its lease */
+/**
+ * Reads a large payload, after other calls have had their turn.
+ * @returns undefined if the lease has ended and the payload is deleted
+ */
 async function readPayload(engine: Engine, grant: Grant) {
   const { topic, uid, payload } = grant.row;
   if (engine.env.yieldToEventLoop?.()) await engine.steps.turn();

@@ -161,7 +161,8 @@ const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= req
  * Whether a task may wait in a worker's buffer. These tasks may not:
  * - A task of a topic with limits (see `allowsPrefetch`).
  * - A task with a time-out, because the time would run while it waits.
- * - A task with several lapses, because other suspects would wait for it (`client/suspects.ts`).
+ * - A task whose lease ran out several times. Other tasks suspected of crashes would wait for it
+ *   (`client/suspects.ts`).
  * - A task on its last attempt, because a crash of the worker would dead-letter it before it runs.
  */
 const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, history }: TaskRow): boolean =>
@@ -263,7 +264,8 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
         share.count++;
         share.allowed--;
         left--;
-        // A worker may give a suspect back without running it. It must not then hold the tasks that follow in order.
+        // A worker may release a task unstarted if an earlier lease of it ran out (`client/suspects.ts`). So the call
+        // takes no later task of an ordered topic.
         if (topic.settings.ordered && lapsesOf(row.history) > 0) [share.allowed, left] = [0, 0];
       }
     }

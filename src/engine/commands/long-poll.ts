@@ -98,7 +98,7 @@ class LongPoll {
         }
       }
     } catch (error) {
-      // The failed commit may have been stored nevertheless.
+      // Releases the tasks, because the store may have applied the commit despite the error.
       if (this.#state.name === 'committing') void releaseGrants(this.#engine, this.#state.tasks);
       this.#enter({ name: 'answered', tasks: [] });
       throw error;
@@ -271,7 +271,7 @@ export async function untilReady(
 }
 
 /**
- * Whether a report for `order: 'priority'` may lack a tier that should go first, because the feeder still searches it.
+ * Whether the feeder is still searching a tier that `counts` lacks, and that `order: 'priority'` should serve first.
  * The peer would then lease from a lower tier (Q7).
  */
 function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: readonly number[]): boolean {

@@ -10,7 +10,7 @@ import type { PrefixRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { FREE_SLOT, PREFIXES_VERSION } from '../state/prefix-slots.ts';
 
-/** Returns a number that is higher for each change of any prefix. Call it in the decision that makes the change. */
+/** Returns the sequence number of the next change of any prefix. Call it in the decision that makes the change. */
 export const nextChange = ({ state }: Engine): number => (state.get('prefix', PREFIXES_VERSION)?.version ?? 0) + 1;
 
 /**

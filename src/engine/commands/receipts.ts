@@ -92,7 +92,7 @@ function parse(row: ProducerRow): Stored {
 
 const byNumber = (entries: readonly Entry[]): Map<number, Entry> => new Map(entries.map((entry) => [entry[0], entry]));
 
-/** Whether one call can have both numbers. */
+/** Whether two sequence numbers are close enough to belong to the same call. */
 const isNear = (sequence: number, highest: number): boolean => sequence > highest - ENQUEUE_TASKS;
 
 const mergedValue = (entries: readonly Entry[], highest: number): string =>
@@ -148,8 +148,8 @@ export class Receipt {
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(isStoreFull: boolean): void {
-    // Refusals alone create no receipt, so that they cannot fill the store (Q10). A duplicate does while the store
-    // has room, because its retry can come after the dedup window.
+    // Refusals alone create no receipt, so that they cannot fill the store (Q10). A deduplicated task creates one
+    // unless the store is full, because its retry can come after the dedup window.
     if (!this.#hasNewEntries || (this.#row === null && (isStoreFull || !this.#hasAccepted))) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {
@@ -157,7 +157,7 @@ export class Receipt {
       version: (this.#row?.version ?? 0) + 1,
       sequence: Math.max(last, this.#highest),
       keepUntil: this.#now + RECEIPT_MS,
-      // A call that has only filled gaps keeps the merged entries. Its next step, or its other half, needs them.
+      // A call that has only filled gaps keeps the merged entries. The rest of that call still needs them.
       value:
         last > this.#highest
           ? JSON.stringify(this.#entries)

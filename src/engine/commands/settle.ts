@@ -52,11 +52,11 @@ interface Item<K extends Kind = Kind> {
   readonly token: LeaseToken;
   /**
    * When the call arrived. The due time of a retry is computed from this and `jitter`, so it is the same in each run of
-   * the decision. It must be, because large content is written between two runs, under a key that contains it.
+   * the decision. That matters, because large content is written between two runs, under a key with the due time.
    */
   readonly receivedAt: number;
   readonly jitter: number;
-  /** Whether the report has a payload, and the store was full on its arrival. That payload itself may fill it later. */
+  /** Whether the report has a payload and the store was full. Checked once, because that payload may fill the store. */
   readonly isStoreFull: boolean;
 }
 
@@ -144,8 +144,8 @@ const isUnreadable = (error: unknown): boolean =>
   error instanceof TopicsUnavailableError || error instanceof StoreDamagedError;
 
 /**
- * The share of a step's bytes that a nack or a release takes. That is 10 KiB, which it adds to a task's attempt history
- * at most, unless its texts need many escapes.
+ * The share of a step's bytes that is budgeted for each nack or release: 10 KiB. One report adds at most that much to a
+ * task's attempt history, unless its texts need many JSON escapes.
  */
 const HISTORY_SHARE = 1 / 400;
 
@@ -212,7 +212,7 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
 
 /**
  * Whether a task whose lease has ended is already as this report asks. Such a report succeeds, so settlements are
- * idempotent. A task that the engine has released for its worker got no delay or change, and is no dead letter.
+ * idempotent. But if `releaseFollowers` ended the lease, a report that asks for a delay, change or dead letter fails.
  */
 function isApplied({ kind, input }: Item, row: TaskRow): boolean {
   if (row.status === 'done') return kind === 'ack';

@@ -49,8 +49,8 @@ export class Activity {
   readonly #reportedRuns = new WeakMap<TaskRow, number>();
 
   /**
-   * Takes a worker's word for how long its handler ran, before the lease ends. The lease can be much longer, because a
-   * prefetched task waits in the worker.
+   * Records the handler's run time that a worker reports. Call it before the lease ends. The lease can be much longer
+   * than the run, because a prefetched task waits in the worker's buffer.
    */
   reportRun(leased: TaskRow, ms: number): void {
     this.#reportedRuns.set(leased, ms);

@@ -18,7 +18,7 @@ export const TREND_MS = 7_200_000;
 
 /**
  * The steps of each span. A ring also keeps the `olderMs` before its span. If the queue was idle when the span began,
- * its counts at that time are in one of those older rows. In the ring `1d`, they are also the past of the trends.
+ * its counts at that time are in one of those older rows. In the ring `1d`, they also give trends yesterday's steps.
  */
 export const RINGS: Readonly<Record<HistorySpan, Readonly<Record<'stepMs' | 'steps' | 'olderMs', number>>>> = {
   '5m': { stepMs: INTERVAL_MS, steps: 30, olderMs: HEARTBEAT_MS },

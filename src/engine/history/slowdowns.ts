@@ -23,9 +23,9 @@ export interface Comparison {
 
 /**
  * Returns at most one slowdown of each measure.
- * @param latest few attempts, which show a large slowdown soon
- * @param longer more attempts, which also show a slowdown of a small share of the tasks. It counts only while the latest
- * attempts agree, so a topic that has recovered leaves the list
+ * @param latest a small recent sample, which shows a large slowdown early
+ * @param longer a larger sample, which also shows a slowdown of only some tasks. It counts only while `latest` may be
+ * slow too, so a topic that has recovered is not reported
  */
 export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Slowdown[] {
   return (['runMs', 'waitMs'] as const).flatMap((measure) => {
@@ -38,7 +38,8 @@ export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Sl
         const above = (ms: number): number => Math.max(least.factor * ms, ms + least.ms);
         const slowMs = above(before.ms);
         const isSlow = Math.min(now.atLeast, estimate(latest.recent[name], rank)?.atMost ?? 0) >= slowMs;
-        // Yesterday's percentile is uncertain too. Its upper bound suffices for a few attempts, but one outlier raises it.
+        // Yesterday's percentile is uncertain too. So today's must exceed its upper bound, which works for small
+        // samples. One outlier can inflate that bound, so a significant z-test also counts.
         if (isSlow && (now.atLeast >= above(before.atMost) || zScore(recent[name], yesterday[name], slowMs) >= Z_SCORE))
           return { measure, percentile: rank, recentMs: now.ms, yesterdayMs: before.ms };
       }
@@ -48,8 +49,8 @@ export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Sl
 }
 
 /**
- * A percentile with its confidence interval, from the binomial distribution of its rank. Among 100 attempts, six decide
- * the 95th percentile, so chance can multiply it. Null: the histogram is empty.
+ * A percentile with its confidence interval, from the binomial distribution of its rank. Among 100 attempts, the six
+ * slowest decide the 95th percentile, so it varies widely by chance. Null: the histogram is empty.
  */
 function estimate(histogram: Histogram, rank: number) {
   const share = rank / 100;

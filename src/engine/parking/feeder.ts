@@ -193,7 +193,7 @@ export class Feeder {
     scheduler.waiters.offer(topic, topic.readyRows);
   }
 
-  /** Whether a feed has finished its scan without finding a log's ready tasks. If they are leasable, a wake-up was lost. */
+  /** Whether a feed has completed its round and missed a log's ready tasks. If they are leasable, a wake-up is lost. */
   hasPassedOver(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>, shard: number): boolean {
     if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
     return [...this.#feeds.of(topic)].some(
@@ -202,8 +202,8 @@ export class Feeder {
   }
 
   /**
-   * Makes the feeds of a request resume from their stored positions, because a lease could not read one of these. That
-   * fails for the affected shard, whose topics thus stay out of the lines.
+   * Resets a request's feeds after a lease call has failed to read a feed's stored position. Each feed reads its
+   * positions again. That read fails for the unavailable shard, so the shard's topics stay out of the lines.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;
@@ -211,7 +211,7 @@ export class Feeder {
     scheduler.waiters.wakeAll();
   }
 
-  /** Makes the feeds and the waiting calls look for topics again that they have skipped, and that are not resident. */
+  /** Makes the feeds and the waiting calls look again for non-resident topics whose back-off has ended. */
   onBackoffsEnded(topics: readonly string[]): void {
     const { scheduler, store } = this.#engine;
     for (const topic of topics) {
@@ -246,7 +246,7 @@ export class Feeder {
     return [...this.#feeds.of(topic.name)].filter((feed) => topic.hasReady(feed.tiers) && !feed.line.has(topic.name));
   }
 
-  /** Takes `count` topics from the feeds' queues, round robin. The least recently served feed comes first. */
+  /** Takes `count` topics from the feeds' lines, round robin. The least recently served feed comes first. */
   #frontOfLines(feeds: readonly Feed[], selection: Selection, count: number): readonly Topic[] {
     const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
     const share = Math.ceil(count / waiting.length);

@@ -25,7 +25,7 @@ const NEVER = Number.POSITIVE_INFINITY;
 
 /**
  * Evicting a topic loses `Log.expiries`, so the task expirer must later read all its ready tasks again. The topic is
- * therefore evicted only if its next expiry is at least this far away for each ready task.
+ * therefore evicted only if the time until its next expiry is at least this value times its number of ready tasks.
  */
 const EXPIRY_MS_PER_TASK = 10;
 

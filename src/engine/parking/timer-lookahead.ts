@@ -117,8 +117,8 @@ export class TimerLookahead {
 }
 
 /**
- * The position after all timers that have the time and the prefix of two entries. So a million topics that are due
- * together cost only a few pages. Null: the entries differ in their time, or share no prefix.
+ * Returns the position after all timers with the same time and common prefix as two entries. Skipping to it passes a
+ * million simultaneous timers in a few pages. Null: the entries differ in their time, or share no prefix.
  */
 function afterCommonPrefix(first: TimerEntry, last: TimerEntry): TimerEntry | null {
   const prefix = commonPrefixOf(first.topic, last.topic);

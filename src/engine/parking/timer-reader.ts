@@ -8,9 +8,8 @@
  * The reader stores its position as `timersFrom`, but never beyond a fired timer that is still in the index. So after a
  * crash, the next owner reads that timer again.
  *
- * The reader skips a topic that the store cannot read now, so that the later timers fire. It returns to it afterwards.
- * It does not wait for a slow load either.
- * While it lags, `timer-lookahead.ts` serves other tenants.
+ * The reader skips a topic that the store cannot read now, so that the later timers fire. It retries that topic later.
+ * It does not wait for a slow load either. While the reader lags, `timer-lookahead.ts` serves other tenants.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';

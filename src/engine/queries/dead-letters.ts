@@ -21,7 +21,7 @@ const READ_OF_TOPIC = 1_000;
  * failure cannot hide a new one.
  */
 const READ_OF_RECENT = 20;
-/** A summary passes over this many discarded or redriven dead letters for the cost of reading one. */
+/** This many discarded or redriven dead letters count as one against the budget `READ`. */
 const GONE_PER_READ = 20;
 const GROUPS = 100;
 const TOPICS_OF_GROUP = 10;
@@ -51,7 +51,7 @@ export async function deadLetterSummary(
 /**
  * Groups about `limit` dead letters of a topic by their reason. It reads the newest ids first. If too many of those are
  * no longer dead letters, it fills up with the oldest.
- * @returns also the number of ids that it has passed over
+ * @returns the groups, and in `gone` the number of skipped ids that are no longer dead letters
  */
 async function lettersOf(
   { loader, topicScan }: Engine,

@@ -11,7 +11,7 @@ import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
 import { readSums } from './topic-info.ts';
 
-/** A history ends with its last recorded interval, but at most this long ago. Later steps then have no values. */
+/** A history ends with its last recorded interval. If that is older than this, steps without values are appended. */
 const LATE_MS = 120_000;
 
 interface Step {

@@ -227,7 +227,7 @@ function add(page: Page, task: AnyTask, now: number): boolean {
   return found.size >= page.limit || page.foundBytes >= ANSWER_BYTES;
 }
 
-/** A shorter text would match generated values by chance, such as the id of a trace. */
+/** The minimum length for a search text to match generated values, like trace ids. Shorter texts match by chance. */
 const LONG_TEXT = 16;
 const TRACE_FIELDS: readonly string[] = ['traceparent', 'tracestate'];
 

@@ -10,7 +10,7 @@ const CACHE_FACTOR = 10;
  * If the last scan took longer than this, callers do not wait for the next one. They get the previous result instead.
  */
 const SLOW_MS = 50;
-/** Callers never get a result that is older than this. */
+/** The maximum age of a previous result that callers get while a new scan runs. */
 const STALE_MS = 60_000;
 
 interface Entry {

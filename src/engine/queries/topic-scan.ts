@@ -89,7 +89,7 @@ export class TopicScan {
   /**
    * Yields between two steps of a long read. Only one paused read resumes in each slice of the step scheduler. So concurrent
    * long reads delay other calls no more than a single read does.
-   * @param name the topic or prefix that the read is for. Tenants take turns by it
+   * @param name the topic or prefix that the read is for. It identifies the tenant, because tenants take turns
    * @returns how long other work ran during this pause, in milliseconds
    */
   async pause(name = ''): Promise<number> {

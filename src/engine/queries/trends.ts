@@ -19,8 +19,8 @@ const DAY_MS = 24 * HOUR_MS;
  */
 const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
- * The earlier work of a scope: the same steps of yesterday. If they have fewer attempts than this, the nearest hours count,
- * within this time. The whole day would hide a slowdown behind the long waits of a nightly batch.
+ * A scope's earlier work is the same steps of yesterday. If those have fewer than `attempts` attempts, the nearest
+ * hours are used, up to `withinMs` beyond the closest one. A whole day's sum would let a nightly batch hide a slowdown.
  */
 const EARLIER = { attempts: 20, withinMs: 12 * HOUR_MS };
 
@@ -33,7 +33,7 @@ type Work = ScopeEvents & { readonly from: number; readonly to: number };
 /** Without `steps`, the work is compared with whole hours of the past. */
 type LatestWork = Work & { readonly steps?: readonly Step[] };
 
-/** For a nightly job, the latest work can lie up to a day back. For a weekly job, the earlier work can lie a week back. */
+/** Computes the trends. A nightly job's latest work can be a day old, and a weekly job's earlier work a week old. */
 export async function trends(engine: Engine): Promise<Trends> {
   const [day, week] = await Promise.all([readRing(engine, '1d'), readRing(engine, '7d')]);
   const now = engine.env.now();
@@ -78,7 +78,7 @@ const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
  * @param enough the number of attempts after which older steps do not count
  */
 function latestWork(all: readonly Step[], lastEnded: number, enough: number): LatestWork | undefined {
-  // The first seconds of a step can hold nothing but a batch. So the current step counts only for work that has just begun.
+  // Ignores the unfinished step, which one batch could dominate, unless no recent finished step has attempts.
   const ended = all.filter(({ startsAt }) => startsAt <= lastEnded);
   const steps = ended.some((step) => hasRuns(step) && step.startsAt > lastEnded - LATEST.withinMs) ? ended : all;
   const newestFirst = steps.toSorted((a, b) => b.startsAt - a.startsAt);
@@ -89,8 +89,8 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   let attempts = 0;
   for (const step of newestFirst) {
     if (attempts >= enough || step.startsAt <= lastRunAt - LATEST.withinMs) break;
-    // The oldest step only fills the sample up, or its many fast attempts would hide the few slow ones after it. But a
-    // finished job counts in full, because its last attempts are often its slowest.
+    // Weights the oldest step down to the attempts still needed, or its many fast attempts would hide later slow ones.
+    // A finished job counts in full, because its last attempts are often its slowest.
     const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (enough - attempts) / attemptsOf(step)) : 1;
     latest.push({ ...step, weight });
     attempts += attemptsOf(step);
@@ -98,7 +98,8 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   const work = workOf(latest);
   if (ready + leased > 0 || lastRunAt >= stepOf('7d', lastEnded))
     return work.from > lastEnded - LATEST.withinMs ? { ...work, steps: latest } : work;
-  // A job may run a little earlier or later each day. It counts in whole hours, or its end would be compared with all of it.
+  // A job's start varies from day to day, so a finished job is compared in whole hours. Otherwise its last steps today
+  // would be compared with its whole run yesterday.
   return workOf(steps.filter(({ startsAt }) => startsAt >= stepOf('7d', work.from)));
 }
 

@@ -26,7 +26,7 @@ interface Watched extends LeaseToken {
 type Why = { readonly cause: EndCause; readonly detail: string };
 const LOST: Why = { cause: 'lease-lost', detail: ERROR_CODES['lease-lost'] };
 
-/** The most characters in all details of an answer. Many watches end at once, and each detail can have 1,024. */
+/** The limit on all `detail` texts of an answer. Many leases can end at once, each with up to 1,024 characters. */
 const DETAIL_CHARACTERS = 64 * 1024;
 
 export async function watchLeases(

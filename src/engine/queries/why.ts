@@ -54,7 +54,7 @@ export function why(engine: Engine, name: string, id: string | undefined): Expla
   return { topic: name, task: { id: info.id, state: info.state }, servable, blockers, hasWorkers, ...running };
 }
 
-/** Whether a blocker of a topic will still hold a delayed task back when that is due. */
+/** Whether a blocker of a topic will still hold a delayed task back when the task is due. */
 const outlasts = ({ code, until }: Blocker, dueAt: number | null): boolean =>
   code === 'paused' || code === 'damaged' || (code === 'blocked' && until! > (dueAt ?? 0));
 

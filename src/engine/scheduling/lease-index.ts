@@ -38,7 +38,6 @@ export class LeaseIndex {
   readonly #byKey = new Map<string, Holdings>();
   readonly #pinned = new Map<Topic, PinnedTopic>();
 
-  /** Adds the lease of a leased task. */
   add(log: Log, row: TaskRow): void {
     assertLease(row);
     const { topic, tier, id, worker, leaseId, leasedAt } = row;

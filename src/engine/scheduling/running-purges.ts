@@ -6,7 +6,7 @@ export class RunningPurges {
   readonly #last = new Map<string, Promise<void>>();
   #topics = 0;
 
-  /** Runs the cancellation of a topic's tasks, after those that began earlier in the same topic. */
+  /** Runs `cancel` after all earlier cancellations of the same topic have ended. */
   async inTurn(topic: string, cancel: () => Promise<void>): Promise<void> {
     const cancelling = this.#last.get(topic)?.then(cancel, cancel) ?? cancel();
     this.#last.set(topic, cancelling);
@@ -14,8 +14,8 @@ export class RunningPurges {
   }
 
   /**
-   * Purges topics in batches. All calls share one page of topics, but each may always work on one. So no call waits for
-   * the purge of another tenant.
+   * Purges topics in batches. Concurrent calls share a budget of `KNOBS.indexPageTopics` topics, but each call gets at
+   * least one topic. So no call waits for the purge of another tenant.
    * @param select loads a batch, and returns the topics that need a purge
    */
   async inBatches(

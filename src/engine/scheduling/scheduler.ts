@@ -57,7 +57,7 @@ export interface Listeners {
   /**
    * An attempt has failed.
    * @param task the row during the lease
-   * @param isLost true: the lease ran out. False: a nack
+   * @param isLost true: the lease ran out, or an operator ended the attempt. False: a nack
    */
   failed(task: TaskRow, isLost: boolean): void;
   /** The counts or the settings of a topic may have changed. */
@@ -199,7 +199,7 @@ export class Scheduler {
   }
 
   /**
-   * Takes topics out of the leases for a moment, because their rows are unavailable. Otherwise they would stay at the
+   * Makes lease calls skip topics for a moment, because their rows are unavailable. Otherwise they would stay at the
    * front of the round robin, and each lease call would fail at them.
    */
   backOff(names: Iterable<string>): void {

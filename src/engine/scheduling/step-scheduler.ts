@@ -5,10 +5,10 @@
  *     turns of the event loop:  │ slice of steps │ rest │ rest │ rest │ slice of steps │ …
  *
  * - **A slice** starts steps one at a time until its time is up. So a hundred purges delay a call no more than one does.
- * - **The rest** runs no steps. A call needs several turns from its request to its answer, and so meets only one slice.
- *   On an idle server, these turns take microseconds.
+ * - **A rest** is a pause without steps. It spans the turns that a call needs, so a call waits for only one slice. On
+ *   an idle server, these turns take microseconds.
  * - **On a busy server**, slices grow and rests end early, so that services keep up with the calls.
- * - **Tenants take turns**, by the prefixes of their topics. While any is active, slices and steps are short. That
+ * - **Tenants take turns**, by the prefixes of their topics. While a tenant is active, slices and steps are short. That
  *   protects their latency, but about halves the speed of long work.
  */
 import type { Environment } from '../../api/environment.ts';
@@ -17,7 +17,7 @@ import { FairLine } from '../../core/fair-line.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { nextTurn, type Runtime, restAfter } from '../../core/runtime.ts';
 
-/** The length of a slice. On a busy server it grows up to `max`, to half the time that calls took in the rest before. */
+/** The length of a slice. On a busy server it is half the time that calls took in the last rest, up to `max`. */
 const SLICE_MS = { besideTenants: 1, usual: 20, max: 50 };
 
 type StepEnvironment = Pick<Runtime, 'soon' | 'monotonic'> & Pick<Environment, 'isTenantActive'>;
@@ -40,7 +40,7 @@ export class StepScheduler {
     return this.#env.isTenantActive?.() ? SLICE_MS.besideTenants : SLICE_MS.usual;
   }
 
-  /** How many rows a step should have now. On a remote store it never shrinks, because each costs round trips. */
+  /** How many rows a step should have now. Remote stores keep full steps, because each step costs round trips. */
   get rows(): number {
     return !this.#isRemote && this.#env.isTenantActive?.() ? Math.ceil(KNOBS.stepRows / 4) : KNOBS.stepRows;
   }
@@ -55,7 +55,7 @@ export class StepScheduler {
     return new Promise((resolve) => this.#line.add(name, resolve));
   }
 
-  /** Like `turn`, for a step that has loaded its rows. It goes before new steps, because it keeps the cache from evicting. */
+  /** Like `turn`, for a step that has loaded its rows. It runs before new steps, because it pins the cache. */
   resume(): Promise<void> {
     this.#add();
     return new Promise((resolve) => this.#loaded.push(resolve));

@@ -15,7 +15,7 @@ const SHARE_OF_RECORD = { window: 1 / 2, step: 1 / 16 };
 export interface Pacer {
   /** Gets the bytes that a run has written. They are 0 after a cache miss. */
   onRun(bytes: number): void;
-  /** @param holdsPool whether the step holds memory that tenants share. It must not wait behind its own tenant then */
+  /** @param holdsPool whether the step holds memory that tenants share. If so, it bypasses its tenant's queue */
   beforeRerun(holdsPool: boolean): Promise<void>;
 }
 
@@ -47,10 +47,10 @@ export class WriteWindow {
       const turn = this.#bytes.reserve(name, reserved);
       if (turn === null) return;
       await turn;
-      // Otherwise the waiting steps would time out one window after the other.
+      // Fails at once during an outage. Otherwise each batch of waiting steps would wait for its own time-out.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
-    // The empty name belongs to no tenant, and has turns of its own.
+    // The empty name has its own queue, so a step that holds shared memory does not wait behind its tenant's steps.
     const beforeRerun = (holdsPool: boolean) => this.#engine.steps.resume().then(() => reserve(holdsPool ? '' : topic));
     try {
       await reserve(topic);

@@ -46,7 +46,7 @@ export class CompletionScanner implements Service {
   readonly #options: Required<ScannerOptions>;
   readonly #rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
   readonly #job: PeriodicJob;
-  /** The rows read for the current page. They count only when it is finished, so the metric shows a stuck scanner. */
+  /** The rows read for the current page. The metric counts only finished pages, so it stalls if the scanner does. */
   #pageRows = 0;
   /** When the last page of a slice has failed, by the slice's number. */
   readonly #failedAt = new Map<number, number>();
@@ -126,7 +126,8 @@ export class CompletionScanner implements Service {
 
   /**
    * Returns when a slice is due for its next pass. An interrupted pass comes first. Next come slices that were never
-   * finished, or whose finish time lies in the future. A slice whose page has failed goes behind all that were due then.
+   * finished, or whose finish time lies in the future. A failed slice is due at its failure time, so that it cannot
+   * starve the others.
    */
   #dueAt({ shard, afterTopic, lastFinishedAt }: ScannerRow): number {
     const [now, failedAt] = [this.#context.engine.env.now(), this.#failedAt.get(shard)];
@@ -230,7 +231,7 @@ function rangesToRead(log: CheckpointRow, random: () => number): readonly { from
 
 const slicesOf = ({ store }: Engine) => Array.from({ length: store.shards }, (_, shard) => ({ shard }));
 
-/** Unreadable counts begin again at 0, because they must not stop the scanner. */
+/** Parses a slice's repair counts. Unreadable counts restart at 0, so that they cannot stop the scanner. */
 function repairsOf({ repairs }: ScannerRow): Repairs {
   try {
     return { ...NO_REPAIRS, ...JSON.parse(repairs) };

@@ -52,7 +52,7 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
       else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
     });
     const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);
-    // The end of a purged task may release a held task, whose new due time the page does not show.
+    // Cancelling a purged task may release a held task that this page does not show. So the promoter runs again soon.
     const releasedAt =
       due.some(({ era }) => era < log.topic.era) && log.delayed > 0 ? now + 1 : Number.POSITIVE_INFINITY;
     const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt, releasedAt);

@@ -17,7 +17,7 @@ import type { ServiceContext } from './service.ts';
 const RUNNERS_UP = 200;
 /** The factor by which the weight of a scope decays in each interval. */
 const DECAY = 0.9;
-/** The factor on the weight of a scope that has a chart. Otherwise equally busy scopes would take turns, and all have gaps. */
+/** The weight bonus of a charted scope. Without it, equally busy scopes would alternate, leaving gaps in each chart. */
 const INCUMBENT = 1.5;
 /**
  * The delay between the end of an interval and its recording. It allows for small differences between the servers'
@@ -51,7 +51,7 @@ export class HistoryRecorder {
    * too. Otherwise a new scope would have to match the whole weight of another within one interval.
    */
   #weights: ReadonlyMap<string, number> = new Map();
-  /** Yesterday's busiest scopes, as of one hour. They are recorded however quiet they are, so that the days can be compared. */
+  /** Yesterday's busiest scopes, refreshed hourly. They are recorded even if quiet, so that trends can compare days. */
   #yesterday = { hour: Number.NaN, scopes: [] as readonly string[] };
   /** The last draft of each ring that this server has stored. */
   readonly #drafts = new Map<HistorySpan, Draft>();
@@ -154,7 +154,7 @@ export class HistoryRecorder {
     this.#yesterday = { hour, scopes: busiest(sums, RECORDED, loadOf).map(({ scope }) => scope) };
   }
 
-  /** Reads the samples of the ring `7d`, from and to so many hours before `now`. */
+  /** Reads the samples of the ring `7d`, between `from` and `to` hours before `now`, inclusive. */
   async #readHours(now: number, from: number, to: number): Promise<readonly Sample[]> {
     const hours = Array.from(
       { length: from - to + 1 },

@@ -45,7 +45,7 @@ interface StoredLog {
   readonly settings: TopicSettings;
 }
 
-/** Reads the active logs among some keys. It reads a topic's own settings only if they can change a verdict. */
+/** Reads the active logs among some keys. It reads a topic's own settings only if its log looks outdated or missed. */
 async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<readonly StoredLog[]> {
   const { state, store } = engine;
   const logs = (await store.read('checkpoint', keys)).flatMap((log) =>
@@ -82,7 +82,7 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
   return shards.loaded.has(shard) || isTimerMissed || isTimerLate || isLaneSkipped || entryFault(log) !== null;
 }
 
-/** Whether an evicted log has ready tasks, no limit that ends by a timer, and a feed that has stopped looking for it. */
+/** Whether a feed has missed an evicted log's ready tasks, and no limit such as a cooldown explains that. */
 function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): boolean {
   const { log } = stored;
   const shard = shardOfRow('checkpoint', log, store.shards);

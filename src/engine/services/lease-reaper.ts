@@ -15,11 +15,14 @@ import { end, expire } from '../state/transitions.ts';
 
 /** How long the reaper postpones an overdue lease if the worker has reported in time, and that call is still running. */
 const PENDING_REPORT_MS = 500;
-/** How long the reaper waits for a worker to report a time-out. Without that report, the task becomes a suspect. */
+/**
+ * How long the reaper waits for a worker to report a time-out. Without that report, workers suspect the task of causing
+ * a crash (`client/suspects.ts`).
+ */
 const TIME_OUT_REPORT_MS = 500;
 
 /**
- * Handles one step of the overdue open tasks of a topic. It goes by their ids, so that an ordered topic keeps its order.
+ * Handles one step of the overdue open tasks of a topic. It sorts them by id, which ordered topics need.
  * @returns whether more may be overdue
  */
 export async function reapLeases(engine: Engine, name: string): Promise<boolean> {

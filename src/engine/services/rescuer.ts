@@ -134,7 +134,7 @@ export class Rescuer {
         queue.rearm();
         job.add([topic.name]);
       };
-      // The due time alone is no evidence: a long deletion keeps it, but sets a new timer after each step.
+      // The evidence is the timer object. A long deletion keeps its due time, but sets a new timer after each step.
       return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
     });
   }

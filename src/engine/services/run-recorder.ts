@@ -29,7 +29,7 @@ async function recordRunsOf(context: ServiceContext, row: ScheduleRow): Promise<
   if (lastTasks === row.lastTasks) return;
   const record = (): void => {
     const stored = engine.owns('schedule', {}) ? engine.state.get('schedule', { name: row.name }) : null;
-    // A change of the row during a firing would make the firing repeat its enqueue. The next pass catches up.
+    // Skips a schedule that is firing, because a change would make it repeat its enqueue. The next pass catches up.
     const isFiring = stored?.nextAt != null && stored.nextAt <= engine.env.now();
     if (stored?.lastTasks === row.lastTasks && !isFiring)
       engine.state.put('schedule', stored, changed(stored, { lastTasks }));
@@ -39,7 +39,7 @@ async function recordRunsOf(context: ServiceContext, row: ScheduleRow): Promise<
 
 /** Returns a run with the present outcome of its task. The run stays as it is if the task is gone or unavailable. */
 async function withOutcome({ engine, run }: ServiceContext, topic: string, known: Run): Promise<Run> {
-  // Only a dead letter can go back to work.
+  // A recorded outcome is final, except `dead`: a dead letter can be redriven.
   if (known.outcome !== null && known.outcome !== 'dead') return known;
   try {
     const { task } = known;

@@ -49,7 +49,10 @@ export class OpenTasks extends Deadlines {
     );
   }
 
-  /** Queues all open tasks as retries, after a bug has lost one. A lease drops the entries of other tasks. */
+  /**
+   * Queues all open tasks as retries, after a bug has lost one. A lease call drops the entries that are not ready
+   * retries.
+   */
   restoreRetries(): void {
     this.#retries = new TinyQueue(
       Array.from(this, (id) => ({ id, rank: 0, isRolledBack: false })),

@@ -1,6 +1,7 @@
 /**
- * The reports of the settle calls that are running. A call can wait long: for a read, for the write of a large result,
- * or for its own earlier steps. A lease does not run out meanwhile if its worker has reported in time.
+ * A pending report is a worker's report whose settle call is still running. A call can wait long: for a read, for the
+ * write of a large result, or for its own earlier steps. A lease does not run out meanwhile if its worker has reported
+ * in time.
  */
 import { formatLeaseToken } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -17,7 +18,7 @@ export class PendingReports {
   readonly #calls = new Set<Call>();
   readonly #isExtensionLate: (leaseId: string) => boolean;
 
-  /** @param isExtensionLate see `Environment`. Such an extension counts as pending too */
+  /** @param isExtensionLate see `Environment`. A lease for which it returns true counts as having a pending report */
   constructor(isExtensionLate: (leaseId: string) => boolean) {
     this.#isExtensionLate = isExtensionLate;
   }
@@ -33,7 +34,7 @@ export class PendingReports {
   }
 
   /**
-   * Whether a running call has a report on the lease of this task, and has arrived before that lease ended.
+   * Whether a report on this task's lease is pending, and arrived before the lease ran out.
    * @param graceUntil no lease has ended before this time (`Engine.leaseGraceUntil`)
    */
   has(row: TaskRow, graceUntil: number): boolean {

@@ -23,7 +23,7 @@ export class PrefixSlots {
   #last = PREFIXES_VERSION.slot;
   #changes = 0;
 
-  /** The number of changes that this copy has. It lacks some if the row `PREFIXES_VERSION` counts more. */
+  /** The number of changes applied to this copy. If the row `PREFIXES_VERSION` counts more, the copy is behind. */
   get changes(): number {
     return this.#changes;
   }

@@ -350,7 +350,7 @@ export class Prefixes {
     const changes = new Map<string, PrefixRow | null>();
     const former = this.slots.get(slot);
     if (former !== undefined && this.rowOf(former.prefix) === former) changes.set(former.prefix, null);
-    // A prefix may have a new slot before this server learns that its old slot is free. The later slot counts.
+    // A prefix may have a new slot before this server learns that its old slot is free. The newer incarnation wins.
     const isLatest = row !== null && row.incarnation >= (this.rowOf(row.prefix)?.incarnation ?? 0);
     if (isLatest && row.prefix !== FREE_SLOT.prefix) changes.set(row.prefix, row);
     this.slots.set(slot, row);

@@ -14,7 +14,7 @@ export class ReadBudget {
    * would hold a thousand copies at once. Reserve it through `withDecoding`.
    */
   readonly decoding = new FairSemaphore(KNOBS.decodingBytes);
-  /** Like `decoding`, for leased tasks whose content is in memory. Its holders wait for no read, so they delay no worker. */
+  /** Like `decoding`, for leased tasks whose content is in memory. So these leases never queue behind a store read. */
   readonly leasing = new FairSemaphore(KNOBS.decodingBytes);
   /** The pool for the tasks that a search collects from the pages of many topics. */
   readonly searches = new FairSemaphore(KNOBS.readPoolBytes);
@@ -28,7 +28,11 @@ export class ReadBudget {
   readonly topics = new FairSemaphore(KNOBS.readPoolBytes);
 }
 
-/** Waits for bytes of a pool. @param topic decides the caller's turn @returns a function that releases the bytes */
+/**
+ * Waits until it can reserve bytes of a pool.
+ * @param topic identifies the tenant, because tenants take turns
+ * @returns a function that releases the bytes
+ */
 export async function reserve(pool: FairSemaphore, topic: string, bytes: number): Promise<() => void> {
   await pool.reserve(topic, bytes);
   return () => pool.release(bytes);
@@ -56,8 +60,8 @@ export interface Decoder {
 }
 
 /**
- * Builds an answer while it holds this many bytes of a pool. It releases them in the next turn of the event loop, when the
- * server has serialized the answer. A large answer is a step of long work.
+ * Reserves bytes of a pool, and builds an answer. The bytes are released in the next turn of the event loop, when the
+ * server has serialized the answer. A large answer also waits for the step scheduler.
  * @param bytes the `decodedBytes` of the answer's tasks
  */
 export async function withDecoding<T>(

@@ -1,8 +1,8 @@
 /**
  * A resident topic is a topic in memory. Memory is only a cache: the indexes of the store find all other topics.
  *
- * Each resident topic is in one of these groups. Within a group, the topic that has been unchanged for longest goes
- * first.
+ * Each resident topic is in one of these groups. Within a group, the topic that has been unchanged for longest is
+ * evicted first.
  *
  * | group   | topics                                             | evicted                                     |
  * | ------- | -------------------------------------------------- | ------------------------------------------- |

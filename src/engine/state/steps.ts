@@ -29,7 +29,7 @@ export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, 
   topics.get(topic)?.find(tier)?.largeBytesAt(id) ?? 0;
 
 /**
- * Runs a step of up to `count` items, and tries a quarter of them while it turns out much larger than `KNOBS.stepBytes`.
+ * Runs a step of up to `count` items. Each time the decision is too large, retries with a quarter of the items.
  * @param run gets the `maxBytes` for its decision. Undefined: a single item cannot be split
  */
 export async function withShrinking<A>(

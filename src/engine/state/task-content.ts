@@ -77,7 +77,7 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
 export const missingContent = (name: string, topic: string): Error =>
   new StoreDamagedError(`the ${name} of a task in ${topic} is missing`);
 
-/** Parses JSON text, or copies bytes. A handler may edit its payload, or transfer it to a thread. */
+/** Parses JSON text, or copies bytes. The copy protects the cached row, because a handler may edit its payload. */
 export const decode = (content: Content | null): TaskPayload =>
   typeof content === 'string' ? JSON.parse(content) : content && new Uint8Array(content);
 

@@ -74,8 +74,8 @@ export const inlineBytes = ({ payload, metadata, messageId, history, progress, r
   payload.length + lengthOf(metadata) + lengthOf(messageId) + lengthOf(history) + lengthOf(progress) + lengthOf(result);
 
 /**
- * The bytes that a row counts against a step (`steps.ts`). A step may write its rows again, so long texts count with their
- * size in a commit.
+ * The bytes that a row counts against a step (`steps.ts`). A step may rewrite its rows, so a long text counts with the
+ * size that it has in a commit (`jsonBytes`).
  */
 export const stepBytes = (task: Task): number =>
   inlineBytes(task) +

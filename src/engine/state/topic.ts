@@ -383,8 +383,8 @@ export class Topic {
       Math.min(0, Math.max(...times.map((at) => at ?? Number.NEGATIVE_INFINITY)) - clock.now()) + clock.monotonic();
     const lastLeaseAt = last(this.logs.map(({ leasedAt }) => leasedAt));
     const lastSettledAt = last(this.logs.map(({ settledAt }) => settledAt));
-    // The store does not keep the token bucket of the rate limit. Assuming that the last lease emptied it cannot exceed
-    // the rate.
+    // The store does not keep the token bucket of the rate limit. So this assumes that the last lease emptied the
+    // bucket, which keeps the topic within its rate.
     const limits = { lastLeaseAt, lastSettledAt, tokens: 0, refilledAt: lastLeaseAt };
     // Caches the result. Otherwise each call would move a future time to the new «now», and a wait that counts from
     // that time would never end.

@@ -1,4 +1,4 @@
-/** These fields may be large, and `decode` has already made a new value for them. */
+/** These fields are not copied: they may be large, and `decode` has already made a new value for them. */
 const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'progress']);
 
 /** Copies the arrays and plain objects of an answer. An embedded caller can then edit it without changing the engine's state. */
