@@ -273,7 +273,7 @@ export class Keyring implements KeyCalls {
 
 const sha256 = (text: string): Buffer => createHash('sha256').update(text).digest();
 
-const shown = ({ hash: _hash, ...key }: KeyRow): ApiKey => key;
+const shown = ({ hash: _hash, ...key }: KeyRow): ApiKey => structuredClone(key);
 
 const notFound = (id: string): QueueError =>
   new QueueError('key-not-found', `There is no key with the id ${JSON.stringify(id)}`);
