@@ -61,10 +61,10 @@ export const SUITES: readonly Suite[] = [
   },
   {
     name: 'node-24',
-    minutes: 3.5,
+    minutes: 2,
     background: true,
-    // The suite `fast` has run all of these on Node 20. CI repeats those of the SQLite driver and of the HTTP server.
-    short: `${NODE_24} test/storage test/http`,
+    // The suite `fast` has run all of these on Node 20. CI repeats those of the SQLite driver and of sockets.
+    short: `${NODE_24} test/storage http/bodies http/connections http/stop http/tls`,
     full: NODE_24,
   },
   {
