@@ -23,6 +23,14 @@ test('each burst runs once, with its last payload', async () => {
   }
 });
 
+test('`why` names no time for a task that waits for the running one', async () => {
+  const world = await testQueue();
+  await debounce(world, 1);
+  await leaseAll(world);
+  await debounce(world, 2);
+  expect((await world.queue.why('t')).blockers).toMatchObject([{ code: 'no-ready-task', until: null }]);
+});
+
 test('a task waits at most maxDelayMs, and then keeps its turn', async () => {
   const world = await testQueue();
   const timing = { delayMs: 1_000, maxDelayMs: 2_500 };

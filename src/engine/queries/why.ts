@@ -15,7 +15,7 @@ import type { State } from '../state/state.ts';
 import { largeBytesOf, withinBytes } from '../state/steps.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import type { Log, Topic } from '../state/topic.ts';
-import { find, isDelayed } from '../state/transitions.ts';
+import { find, HELD, isDelayed } from '../state/transitions.ts';
 import { TopK } from '../util/top-k.ts';
 import { outlineOf } from './get-task.ts';
 import { areWorkersThere, existingTopic } from './topic-info.ts';
@@ -144,9 +144,9 @@ function nothingReady(topic: Topic): Blocker {
   const { delayed, leased, dead } = topic.counts();
   // Delayed tasks are in two places: in the delayed tier, and, as retries with a short back-off, among a log's open
   // tasks.
-  const dueTimes = topic.logs.flatMap(
-    (log) => (log.tier === DELAYED_TIER ? log.wakeAt : log.delayed > 0 ? log.open?.earliest() : null) ?? [],
-  );
+  const dueTimes = topic.logs
+    .flatMap((log) => (log.tier === DELAYED_TIER ? log.wakeAt : log.delayed > 0 ? log.open?.earliest() : null) ?? [])
+    .filter((at) => at < HELD);
   const comesUp = 'Delayed tasks come up when they are due; reschedule one to have it sooner.';
   const comesBack =
     dead > 0 ? `Dead letters come back with: ebbmark redrive ${shellWord(topic.name)}` : 'Enqueue tasks.';
