@@ -222,6 +222,9 @@ export class StoreUnavailableError extends Error {
  */
 export class PartitionUnavailableError extends StoreUnavailableError {}
 
+/** The replicas of a partition did not answer a read in time. So each further attempt may take seconds to fail. */
+export class PartitionTimeoutError extends PartitionUnavailableError {}
+
 /** A backup or a restore failed to read or write a file other than the store's own. */
 export class FileUnavailableError extends StoreUnavailableError {
   readonly path: string;

@@ -1,7 +1,7 @@
 import cassandra from 'cassandra-driver';
 import { describe, expect, it } from 'vitest';
 import { storeError, verdictOf } from '../../src/storage/cassandra/cql/driver-errors.ts';
-import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../src/storage/store.ts';
+import { PartitionTimeoutError, PartitionUnavailableError, StoreUnavailableError } from '../../src/storage/store.ts';
 
 const { errors, types } = cassandra;
 const { responseErrorCodes: codes, consistencies } = types;
@@ -71,7 +71,8 @@ describe('the verdict on a driver error', () => {
   });
 
   it('distinguishes missing tables from bugs', () => {
-    expect(storeError(response(codes.invalid, 'unconfigured table task'), 's')).toBeInstanceOf(StoreDamagedError);
+    expect(storeError(response(codes.invalid, 'unconfigured table task'), 's')).toBeInstanceOf(StoreUnavailableError);
+    expect(storeError(response(codes.readTimeout), 's')).toBeInstanceOf(PartitionTimeoutError);
     const fault = response(codes.syntaxError, 'line 1');
     expect(storeError(fault, 's')).toBe(fault);
   });

@@ -219,6 +219,17 @@ test('the scanner walks the other slices of the checkpoints while one lacks a qu
     );
   }));
 
+test('leases get the tasks of other topics while the reads of one topic time out', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (_loop, servers, { cassandra }) => {
+    await fill(servers.running[0]!.queue, [TOPIC, 'other'], 5);
+    await servers.stopAll();
+    await servers.start(1);
+    cassandra.noQuorum = 'silent';
+    cassandra.data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
+    for (let call = 0; call < 5; call++)
+      expect(await servers.running[0]!.queue.lease()).toMatchObject([{ topic: 'other' }]);
+  }));
+
 test.each([3, 4])('if %d servers are cut in pairs, two of them serve all topics', (count) =>
   inCalmCluster({ ...CLUSTER, servers: count }, async (loop, servers, { network }) => {
     const processes = servers.running.map(({ process }) => process);

@@ -62,6 +62,7 @@ class LongPoll {
   readonly #startedAt: number;
   /** When the call started or was last woken. The lease latency metric excludes the time spent waiting. */
   #activeSince: number;
+  #failedReads = 0;
   #state: PollState = { name: 'leasing' };
 
   constructor(engine: Engine, request: CheckedLease, signal: AbortSignal | undefined) {
@@ -137,7 +138,9 @@ class LongPoll {
     if (error instanceof TopicsUnavailableError) this.#engine.backOff(error);
     else this.#engine.feeder.resume(this.#request);
     const hasOtherTopics = prefixes.length > 0 || names?.length !== 1;
-    if (!hasOtherTopics || this.#timeLeft(this.#activeSince - this.#startedAt + CLEANUP_MS) <= 0) throw error;
+    // One read that times out uses up all the time. So the call always gets a second attempt.
+    const hasTime = ++this.#failedReads === 1 || this.#timeLeft(this.#activeSince - this.#startedAt + CLEANUP_MS) > 0;
+    if (!hasOtherTopics || !hasTime) throw error;
   }
 
   /**

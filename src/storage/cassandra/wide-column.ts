@@ -6,8 +6,8 @@
  * in UTF-8. Each cell has a timestamp, and the latest write of a cell wins. A deletion wins a tie. A read sees each write
  * that succeeded before it began. It returns its rows page by page, so they need not be from one moment.
  *
- * Each method has a time-out. It throws `StoreUnavailableError` if a later attempt may succeed, and `StoreDamagedError` if a
- * table is missing.
+ * Each method has a time-out. It throws `StoreUnavailableError` if a later attempt may succeed, and
+ * `PartitionUnavailableError` if other partitions may work meanwhile.
  */
 import type { Runtime } from '../../core/runtime.ts';
 import type { Warn } from '../../core/throttled-warnings.ts';

@@ -11,7 +11,12 @@
  * Codes: https://github.com/apache/cassandra/blob/trunk/doc/native_protocol_v4.spec, section 9
  */
 import cassandra from 'cassandra-driver';
-import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../store.ts';
+import {
+  PartitionTimeoutError,
+  PartitionUnavailableError,
+  StoreDamagedError,
+  StoreUnavailableError,
+} from '../../store.ts';
 
 export type Verdict = 'unavailable' | 'unknown' | 'refused';
 
@@ -87,10 +92,12 @@ export function storeError(error: unknown, store: string): unknown {
   const { code, message = '' } = detailsOf(error);
   if (code === CODES.unavailableException || code === CODES.readFailure)
     return new PartitionUnavailableError(`${store}: ${message}`, { cause: error });
+  if (code === CODES.readTimeout) return new PartitionTimeoutError(`${store}: ${message}`, { cause: error });
   if (verdictOf(error) !== 'refused')
     return new StoreUnavailableError(`${store}: ${reasonOf(error)}`, { cause: error });
   if (code === CODES.invalid && /unconfigured table|keyspace .* does not exist|undefined column/i.test(message)) {
-    return new StoreDamagedError(`${store} lacks tables or columns: ${message}`, { cause: error });
+    // The schema was complete at the start (`hasAllTables`), so this node may just be behind the others.
+    return new StoreUnavailableError(`${store} lacks tables or columns: ${message}`, { cause: error });
   }
   return error;
 }

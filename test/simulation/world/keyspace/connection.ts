@@ -11,20 +11,26 @@ import type {
   ScanQuery,
   WideColumnDatabase,
 } from '../../../../src/storage/cassandra/wide-column.ts';
-import { PartitionUnavailableError, StoreUnavailableError } from '../../../../src/storage/store.ts';
+import {
+  PartitionTimeoutError,
+  PartitionUnavailableError,
+  StoreUnavailableError,
+} from '../../../../src/storage/store.ts';
 import type { Pages } from '../../wide-column/memory-database.ts';
 import type { ServerProcess } from '../server-process.ts';
 import type { SimulatedCassandra } from './cassandra.ts';
 
 /** The driver's time-out for one request. */
 const REQUEST_MS = 6_000;
-/** How long a node waits for replicas, by Cassandra's defaults. */
-const REPLICA_MS = { read: 5_000, write: 2_000 };
 /** A request that takes longer counts as a fault. */
 const SLOW_MS = 50;
 
 /** A request has timed out. The database may have executed it, or may execute it later. */
 class TimeoutError extends StoreUnavailableError {}
+
+/** How long a node waits for silent replicas, by Cassandra's defaults, and the error that follows. */
+const replicaTimeout = (isWrite: boolean): [ms: number, Error] =>
+  isWrite ? [2_000, new TimeoutError('write time-out')] : [5_000, new PartitionTimeoutError('read time-out')];
 
 export class SimulatedConnection implements WideColumnDatabase {
   readonly name = 'simulated Cassandra';
@@ -130,7 +136,7 @@ export class SimulatedConnection implements WideColumnDatabase {
             process.after(backMs, () => resolve(value));
           } catch (error) {
             if (error instanceof PartitionUnavailableError && cassandra.noQuorum === 'silent')
-              fail(isWrite ? REPLICA_MS.write : REPLICA_MS.read, new TimeoutError('the replicas have timed out'));
+              fail(...replicaTimeout(isWrite));
             else fail(backMs, error as Error);
           }
         });
