@@ -1,7 +1,7 @@
 /**
  * An audit compares the tables of a store with each other. The task rows are the source of truth, and checkpoints and
- * message rows must agree with them. So a repair rewrites checkpoints and message rows. In a task, it only fills
- * in an incomplete lease.
+ * message rows must agree with them. So a repair rewrites checkpoints and message rows. It changes a task only
+ * if the task would keep its topic in quarantine.
  *
  * No server may have the store open. An earlier crash does no harm, because each commit leaves the store consistent.
  */
@@ -22,7 +22,7 @@ import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { dueTime, isPurged, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
 import { areMarksValid } from '../engine/state/trim-marks.ts';
-import { type AuditableStore, scanPages, scanRows } from '../storage/auditable-store.ts';
+import { type AuditableStore, LOST_CONTENT, scanPages, scanRows } from '../storage/auditable-store.ts';
 import { assertNotCopying, readSeal } from '../storage/seal.ts';
 import { type Change, delayedAfter, pagesOf } from '../storage/store.ts';
 import {
@@ -44,6 +44,7 @@ export const RULES = {
   'unlisted-log': ['lost', 'an index lacks a log with tasks, so no server loads it in time'],
   'missing-tasks': ['lost', 'ids were given out, but their tasks are missing'],
   'missing-content': ['lost', 'the payload or the result of a task is missing'],
+  'lost-chunks': ['lost', 'a part of a large value is missing, so servers cannot read its task'],
   'damaged-task': ['lost', 'a task has content that is not JSON'],
   'incomplete-lease': ['lost', 'a leased task lacks a part of its lease, so its topic is quarantined'],
   'unfound-task': ['lost', 'a task cannot be found by its id, or its message id is free'],
@@ -113,6 +114,7 @@ class StoreAudit {
   async run(): Promise<AuditReport> {
     // An unfinished `ebbmark copy` can resume only if both of its stores are unchanged.
     if (this.#options.repair) assertNotCopying(this.#store.description, await readSeal(this.#store));
+    this.#store.tolerateLostContent?.();
     for await (const page of scanPages(this.#store, 'checkpoint')) {
       await this.#checkIndex(page);
       await this.#checkBySize(
@@ -245,7 +247,7 @@ class StoreAudit {
     const tally: Counts = { ...NO_COUNTS };
     const limit = pageRowsAt(log, 0);
     for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
-      const rows = await this.#store.readRange('delayed', from, limit);
+      const rows = await this.#readTasks('delayed', from, limit);
       tally.wakeAt ??= rows[0]?.dueAt ?? null;
       tally.delayed += rows.length;
       tally.purgedDelayed += (await this.#purgedAmong(rows)).length;
@@ -283,7 +285,7 @@ class StoreAudit {
     const gaps = new GapFinder(log, this.#store.segmentSize);
     for (let id = 0; ; ) {
       const limit = pageRowsAt(log, id);
-      const rows = await this.#store.readRange('task', { topic, tier, id }, limit);
+      const rows = await this.#readTasks('task', { topic, tier, id }, limit);
       for (const row of rows) {
         gaps.add(row);
         if (isSettled(row)) continue;
@@ -305,6 +307,26 @@ class StoreAudit {
         return { counts: tally, end: gaps.end, untouched, unsettled, uncovered, gap: gaps.finish() };
       id = rows.at(-1)!.id + 1;
     }
+  }
+
+  /** Reads a page of tasks. A repair clears their lost values, and lets a task without a payload expire. */
+  async #readTasks<T extends 'task' | 'delayed'>(table: T, from: KeyOf<T>, limit: number): Promise<readonly Rows[T][]> {
+    const rows: AnyTask[] = [...(await this.#store.readRange(table, from, limit))];
+    for (const [index, before] of rows.entries()) {
+      const { topic, uid, messageId, changedAt, version } = before;
+      const patches = {
+        payload: { payload: 'null', expiresAt: changedAt },
+        result: { result: null },
+        progress: { progress: null },
+      };
+      const lost = (['payload', 'result', 'progress'] as const).filter((name) => before[name] === LOST_CONTENT);
+      if (lost.length === 0) continue;
+      this.#report('lost-chunks', { topic, uid, key: messageId }, `its ${lost.join(' and ')}`, null);
+      const after = Object.assign({ ...before, version: version + 1 }, ...lost.map((name) => patches[name]));
+      await this.#repair({ table, before, after } as Change);
+      if (this.#options.repair) rows[index] = after;
+    }
+    return rows as Rows[T][];
   }
 
   /** Returns the tasks that were purged, but are not cancelled yet. @param tasks must belong to the same topic */
@@ -409,7 +431,7 @@ class StoreAudit {
       const isLarge = (name === 'payload' || name === 'result') && isContentRef(task[name]);
       const value = isLarge ? (await this.#store.read('content', [{ topic, uid, name }]))[0]?.value : task[name];
       if (value === undefined) this.#report('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
-      else if (!isOver(task) && faultOf(() => decode(value)) !== null)
+      else if (!isOver(task) && value !== LOST_CONTENT && faultOf(() => decode(value)) !== null)
         this.#report('damaged-task', { topic, uid }, `its ${name} is not JSON`, 'restore a backup');
     }
   }

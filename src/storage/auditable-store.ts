@@ -12,7 +12,12 @@ export interface AuditableStore extends Store {
    * the checkpoints.
    */
   logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>>;
+  /** Makes later reads of tasks return `LOST_CONTENT` instead of failing. Absent: lost content does not fail such reads. */
+  tolerateLostContent?(): void;
 }
+
+/** Stands for a large value that has lost a chunk. No JSON text equals it. */
+export const LOST_CONTENT = '@lost';
 
 const SCAN_PAGE_ROWS = 1_000;
 

@@ -12,7 +12,7 @@ import { tempFile } from '../support/temp.ts';
 async function worked(): Promise<string> {
   const path = tempFile();
   const queue = await EngineQueue.start(opened(path), { ...systemEnvironment(), soon: setImmediate }, silentLogger);
-  const large = 'x'.repeat(10_000);
+  const large = 'x'.repeat(600_000);
   await queue.enqueue('t', [
     { payload: 0 },
     { payload: 1, messageId: 'm' },
@@ -63,6 +63,7 @@ test.each([
   ['a payload', "UPDATE task SET payload = '{' WHERE id = 3", { 'damaged-task': [1, 0] }, { 'damaged-task': [1, 0] }],
   ['a cursor of delayed tasks', 'UPDATE checkpoint SET trimmed = 1 WHERE tier = 11', { 'cursor-order': [1, 1] }, {}],
   ['a negative cursor', 'UPDATE checkpoint SET trimmed = -1 WHERE tier = 5', { 'cursor-order': [1, 1] }, {}],
+  ['a chunk', 'DELETE FROM piece WHERE number = 1', { 'missing-content': [1, 0] }, { 'missing-content': [1, 0] }],
   ['a lane', 'UPDATE checkpoint SET lane = 12 WHERE tier = 5', { 'unlisted-log': [1, 1] }, {}],
   ['a timer', 'UPDATE checkpoint SET timer_at = NULL WHERE tier = 11', { 'unlisted-log': [1, 1] }, {}],
   ['the sums of a prefix', 'UPDATE prefix_count SET ready = 0', { 'wrong-sum': [1, 1] }, {}],

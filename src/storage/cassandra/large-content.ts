@@ -13,7 +13,16 @@ import type { Runtime } from '../../core/runtime.ts';
 import { WRITTEN_AHEAD_CACHE } from '../pieces.ts';
 import type { Change } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
-import { CONTENTS, type ContentColumn, contentText, hasParts, partitionName, type Row, rowName } from './layout.ts';
+import {
+  CONTENTS,
+  type ContentColumn,
+  contentText,
+  hasParts,
+  partitionName,
+  type Row,
+  rowName,
+  textLengthOf,
+} from './layout.ts';
 import type { Chunks, Entry, Partition, PendingCommit } from './pending-writes.ts';
 import type { TableWriter } from './table-writer.ts';
 
@@ -126,7 +135,8 @@ export class LargeContent {
   }
 
   #newChunks(task: Task, column: ContentColumn, time: number): Chunks {
-    return { column, content: task[column]!, name: `${column}/${this.#runtime.token()}`, time };
+    const content = task[column]!;
+    return { column, content, name: `${column}/${this.#runtime.token()}.${textLengthOf(content)}`, time };
   }
 
   async #write(table: Table, task: Task, chunks: Chunks): Promise<Chunks> {

@@ -20,7 +20,7 @@
  *
  * Content is stored as text: JSON unchanged, and bytes as `=` and base64. The chunks of large content follow their
  * task's row, with `NAME/N` in the column `part`. The task's row then holds `@NAME` in place of the content. NAME
- * begins with the content's column, as in `payload/…`.
+ * begins with the content's column and ends with the length of its text, as in `payload/x7Kq.20002`.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { bucketOf, keyIn } from '../../core/message-keys.ts';
@@ -145,6 +145,10 @@ export function contentText(content: Content): string {
   if (typeof content === 'string') return content;
   return `=${Buffer.from(content.buffer, content.byteOffset, content.byteLength).toString('base64')}`;
 }
+
+/** The length of `contentText`, without the cost of encoding. */
+export const textLengthOf = (content: Content): number =>
+  typeof content === 'string' ? content.length : 1 + 4 * Math.ceil(content.length / 3);
 
 export function contentOf(text: string): Content {
   if (!text.startsWith('=')) return text;

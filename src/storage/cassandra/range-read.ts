@@ -3,7 +3,7 @@ import type { Table } from '../tables.ts';
 import { compareRows, hasParts, layoutOf, type Row, rowName, valueIn } from './layout.ts';
 import { isWithin } from './pending-writes.ts';
 import type { RowBuffer } from './row-buffer.ts';
-import { checkContent, type TableReader } from './table-reader.ts';
+import type { TableReader } from './table-reader.ts';
 
 /** One paged read of a partition. Use it only inside `RowBuffer.during`, which keeps changed rows buffered until it ends. */
 export class RangeRead {
@@ -53,7 +53,7 @@ export class RangeRead {
   rows(): readonly Row[] {
     const table = this.#table;
     const partition = this.#buffer.partition(table, this.#from ?? {});
-    if (partition === undefined) return this.#stored.map((row) => checkContent(table, row));
+    if (partition === undefined) return this.#stored.map((row) => this.#reader.checkContent(table, row));
     const rows = new Map(this.#stored.map((row) => [rowName(table, row), row]));
     for (const [name, entry] of partition.entries) {
       if (entry.latest === null) rows.delete(name);
@@ -61,7 +61,7 @@ export class RangeRead {
     }
     return [...rows.values()]
       .filter((key) => !partition.trims.some(({ range }) => isWithin(range, { table, key })))
-      .map((row) => checkContent(table, row))
+      .map((row) => this.#reader.checkContent(table, row))
       .sort((a, b) => compareRows(table, a, b));
   }
 

@@ -37,7 +37,6 @@ import { RangeRead } from './range-read.ts';
 import { RecordBatcher } from './record-batcher.ts';
 import { RowBuffer } from './row-buffer.ts';
 import { type Shard, ShardTable } from './shard-table.ts';
-import { checkContent } from './table-reader.ts';
 import { TableWriter } from './table-writer.ts';
 import { TokenRangeWalk } from './token-range-walk.ts';
 import { HEAD_COLUMNS, META } from './wide-tables.ts';
@@ -122,7 +121,7 @@ export class CassandraStore implements AuditableStore {
           const unwritten = this.#buffer.find(table, key);
           if (unwritten !== undefined) return unwritten;
           const row = stored.get(fullName(table, key));
-          return row && checkContent(table, row);
+          return row && this.#keyspace.reader.checkContent(table, row);
         });
         const missing = keys.filter((_, index) => rows[index] === undefined);
         if (missing.length === 0) return rows as (Rows[T] | null)[];
@@ -236,6 +235,10 @@ export class CassandraStore implements AuditableStore {
 
   #rangeRead(table: Table, operator: '>=' | '>', key: object | null): RangeRead {
     return new RangeRead(this.#keyspace.reader, this.#buffer, table, operator, key);
+  }
+
+  tolerateLostContent(): void {
+    this.#keyspace.reader.toleratesLostContent = true;
   }
 
   /** Reads a page of a whole table. It flushes the row buffer first, because a scan reads only the tables. */

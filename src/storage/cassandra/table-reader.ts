@@ -4,8 +4,9 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { commonPrefixOf } from '../../core/names.ts';
+import { LOST_CONTENT } from '../auditable-store.ts';
 import { PartitionUnavailableError, StoreDamagedError } from '../store.ts';
-import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table } from '../tables.ts';
+import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table, type Task } from '../tables.ts';
 import { batched } from './combine-requests.ts';
 import {
   CONTENTS,
@@ -26,6 +27,8 @@ import type { Cells, Connection, RowsQuery, WideColumnDatabase, WideTable } from
 import { wideTableOf } from './wide-tables.ts';
 
 export class TableReader {
+  /** See `AuditableStore.tolerateLostContent`. */
+  toleratesLostContent = false;
   readonly #database: WideColumnDatabase;
   readonly #reads: ReadScheduler;
   readonly #readTogether: (topic: string) => Promise<readonly Cells[]>;
@@ -50,6 +53,18 @@ export class TableReader {
       return assemble(table, await this.#reads.run(nameIn(key), read, rows));
     });
     return (await Promise.all(reads)).flat();
+  }
+
+  /**
+   * Checks that a fetched row has all its large content. Call it only for rows that have no newer state in the row
+   * buffer. A row with a newer state may rightly lack chunks, because they can be deleted between two pages of a read.
+   * @throws StoreDamagedError
+   */
+  checkContent(table: Table, row: Row): Row {
+    if (!hasParts(table) || this.toleratesLostContent) return row;
+    const lost = CONTENTS.find((column) => (row as Task)[column] === LOST_CONTENT);
+    if (lost !== undefined) throw new StoreDamagedError(`the ${lost} of task ${(row as Task).uid} is missing`);
+    return row;
   }
 
   /**
@@ -215,23 +230,11 @@ function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
     const whole = { ...row };
     for (const column of CONTENTS) {
       const text = row[column] as string | null;
-      if (text?.startsWith('@')) whole[column] = parts.get(text.slice(1)) ?? text;
+      if (!text?.startsWith('@')) continue;
+      const joined = parts.get(text.slice(1)) ?? '';
+      // The name ends with the length. Without this check, a lost chunk would silently shorten the value.
+      whole[column] = text.endsWith(`.${joined.length}`) ? joined : LOST_CONTENT;
     }
     return [rowOf(table, whole)];
   });
-}
-
-/**
- * Checks that a fetched row has all its large content. Call it only for rows that have no newer state in the row
- * buffer. A row with a newer state may rightly lack chunks, because they can be deleted between two pages of a read.
- * @throws StoreDamagedError
- */
-export function checkContent(table: Table, row: Row): Row {
-  for (const column of hasParts(table) ? CONTENTS : []) {
-    const { [column]: content, uid } = row as unknown as Cells;
-    if (typeof content === 'string' && content.startsWith('@')) {
-      throw new StoreDamagedError(`the ${column} of task ${uid} is missing`);
-    }
-  }
-  return row;
 }

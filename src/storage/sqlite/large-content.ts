@@ -10,7 +10,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Database, Statement } from 'better-sqlite3';
 import { LRUCache } from 'lru-cache';
 import { piecesOf, WRITTEN_AHEAD_CACHE } from '../pieces.ts';
-import { type Change, StoreDamagedError } from '../store.ts';
+import type { Change } from '../store.ts';
 import type { Content, ContentRow } from '../tables.ts';
 import type { Writes } from './space.ts';
 
@@ -63,7 +63,7 @@ export class LargeContent {
 
   async #write(contents: readonly Content[]): Promise<void> {
     for (const content of contents) {
-      const [name, ahead] = [`@${randomUUID()}`, { content, isWritten: false }];
+      const [name, ahead] = [`@${randomUUID()}.${content.length}`, { content, isWritten: false }];
       this.#ahead.set(name, ahead);
       try {
         let index = 0;
@@ -93,11 +93,13 @@ export class LargeContent {
     return row;
   }
 
-  /** Replaces a reference to chunks with the joined value. @throws StoreDamagedError */
-  whole(row: ContentRow): ContentRow {
+  /** Replaces a reference to chunks with the joined value. Null: a chunk is missing. */
+  whole(row: ContentRow): ContentRow | null {
     if (!isName(row.value)) return row;
     const pieces = this.#pieces.all(row.value);
-    if (pieces.length === 0) throw new StoreDamagedError(`the ${row.name} of task ${row.uid} is missing`);
+    // The name ends with the length. Without this check, a lost chunk would silently shorten the value.
+    const isWhole = row.value.endsWith(`.${pieces.reduce((sum, piece) => sum + piece.length, 0)}`);
+    if (!isWhole) return null;
     if (typeof pieces[0] === 'string') return { ...row, value: pieces.join('') };
     const { buffer, byteOffset, length } = Buffer.concat(pieces as Uint8Array[]);
     return { ...row, value: new Uint8Array(buffer, byteOffset, length) };
