@@ -1,6 +1,7 @@
 /**
  * Measures the share of a core that the completion scanner takes at its default budget. The engine runs on one thread,
- * so this is also the most throughput that the scanner can cost. Two throughputs would differ by more through noise.
+ * so the scanner costs at most this share of the throughput. Comparing the throughput with and without the scanner
+ * would not work, because the noise is larger than the difference.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { BenchOptions } from '../options.ts';

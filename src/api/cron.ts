@@ -58,7 +58,10 @@ function parse(pattern: unknown, timezone: string): Timetable {
   throw notAPattern(pattern, `there is no such day within ${HORIZON_YEARS} years`);
 }
 
-/** Caches the latest results of `next`. A search for a rare day takes milliseconds, and each read of a schedule has three. */
+/**
+ * Caches the latest results of `next`. Each read of a schedule calls `next` several times, and a search for a rare day
+ * takes milliseconds.
+ */
 function cachingNext({ next, previous }: Timetable): Timetable {
   const searches: { readonly after: number; readonly found: number | null }[] = [];
   return {

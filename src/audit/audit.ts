@@ -359,8 +359,8 @@ class StoreAudit {
   }
 
   /**
-   * Checks the leases and content of tasks, and their `message` rows. If an unsettled task has a message id, or keeps its id
-   * from before a move (`taskId`), a `message` row must point to the task.
+   * Checks the leases, content and `message` rows of tasks. A `message` row must point to each unsettled task that has
+   * a message id or a `taskId` (its id from before a move).
    */
   async #checkTasks(tasks: readonly AnyTask[]): Promise<void> {
     this.#entries += tasks.length;

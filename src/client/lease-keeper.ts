@@ -180,7 +180,7 @@ export class ActiveLease {
     this.#listener.timedOut(new AttemptEndedError('timed-out', detail));
   }
 
-  /** Plans the next extension. The standby steps in if a quarter of the lead passes without it. */
+  /** Plans the next extension. The standby steps in if that extension is late by a quarter of `leadMs`. */
   #schedule(): void {
     const { leaseMs, leadMs, maxRunMs, standby } = this.#keeper.options;
     const extendAt = this.#askedAt + leaseMs - leadMs;

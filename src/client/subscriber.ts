@@ -52,7 +52,9 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   readonly #fetcher: Fetcher;
   readonly #runner: Runner;
   readonly #presence: Presence | null;
-  /** The slots of each run. They are kept during a drain, to run tasks whose results handlers are waiting for. */
+  /**
+   * The slots of each run. A drain keeps them, because a handler may await the result of a task that has yet to run.
+   */
   readonly #runs = new Set<Slots>();
   /** The number of active runs and iterators. The subscriber leases tasks only while there is one. */
   #consumers = 0;

@@ -30,7 +30,7 @@ export const REASON_BYTES = 1024;
 export const HISTORY = { attempts: 20, characters: 24_000 } as const;
 /** How much of an attempt's error the queue keeps: the number of causes, and the characters of each text. */
 export const ATTEMPT_ERROR = { causes: 4, name: 128, message: 256, stack: 2048 } as const;
-/** The statuses of HTTP and SMTP that an attempt's error can have. The exit status of a process is below them. */
+/** The range of `status` in an attempt's error. It covers HTTP and SMTP errors, and excludes process exit codes. */
 export const ERROR_STATUS = { min: 300, max: 599 } as const;
 
 export const ENQUEUE_TASKS = 1_000;

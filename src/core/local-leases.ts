@@ -9,7 +9,7 @@ export interface Cover {
   readonly until: number;
 }
 
-/** The cover of each local lease, by its id. The clients keep this map up to date (`client/standby.ts`). */
+/** Maps the id of each local lease to its `Cover`. The clients keep this map up to date (`client/standby.ts`). */
 export const localLeases = new Map<string, Cover>();
 
 export function isExtensionLate(leaseId: string, now: number): boolean {

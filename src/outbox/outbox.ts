@@ -43,7 +43,10 @@ const PRUNE_RESULTS = 10_000;
  */
 export class Outbox<T, W = unknown> {
   readonly #database: OutboxDatabase<T, W>;
-  /** The call of `once` that has completed each task in hand. A task has one result, so a second step would be skipped. */
+  /**
+   * For each task, the call of `once` that completed it. This detects a second `once` on the same task, which would
+   * otherwise skip its handler silently and return the first result.
+   */
   readonly #completedBy = new WeakMap<object, symbol>();
   #prunedAt = Number.NEGATIVE_INFINITY;
 

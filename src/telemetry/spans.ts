@@ -59,8 +59,8 @@ export interface Sending<T> {
   /** Whether the caller passed a list. */
   readonly isBatch: boolean;
   /**
-   * The span's kind if all tasks already have a trace context, so that this span is not their PRODUCER. It is CLIENT
-   * for a call to a server.
+   * The span's kind if all tasks already have a trace context: CLIENT in a client, INTERNAL in the queue. If a task has
+   * no context, the kind is PRODUCER.
    */
   readonly kindOtherwise: SpanKind;
 }

@@ -31,8 +31,8 @@ export function fileOf(database: SqliteDatabase): string {
 }
 
 /**
- * Runs `call` after all earlier calls of this process on the same database. Otherwise it could join their open
- * transaction. On another connection, it would block the event loop with a wait for their lock.
+ * Runs `call` after all earlier calls of this process on the same database. Overlapping calls on one connection would
+ * share a transaction. On two connections, one call would block the event loop while it waits for the other's lock.
  */
 export async function serialized<R>(database: SqliteDatabase, call: () => R | Promise<R>): Promise<R> {
   const key = fileOf(database) || database;

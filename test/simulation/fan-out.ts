@@ -19,8 +19,8 @@ export interface FanOut {
    */
   readonly atTwo: number;
   /**
-   * The time from an enqueue to the only waiting worker. All other servers still have a watch open, but their workers
-   * are busy.
+   * How long a new task takes to reach the only waiting worker. All other servers still have a watch open, but their
+   * workers are busy.
    */
   readonly pastBusyMs: number;
 }

@@ -63,8 +63,8 @@ function rangeOf({ example, accepts }: Format): Format {
 }
 
 /**
- * The formats, by the name of the type's output function. That also recognises domains. The key of a range is `range`
- * and the output function of its bounds.
+ * The formats, keyed by a type's output function, such as `date_out`. A domain shares that function with its base type,
+ * so it gets the same format. A range has a key such as `range date_out`.
  * @param hasDateOrder whether the user has said if the day or the month comes first
  */
 export function formatsByOutput(hasDateOrder: boolean): ReadonlyMap<string, Format> {

@@ -128,7 +128,8 @@ function numberOf(text: string, type: SqliteType): bigint | number {
   if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
     return BigInt(number);
   const float = Number(number);
-  // SQLite turns a whole float into an integer, which shows the digits that the float has rounded.
+  // Outside REAL columns, SQLite stores a whole float as an integer. If the float is large, that integer can have other
+  // digits than the float's text.
   const changes = !isReal && Number.isInteger(float) && Math.abs(float) < 2 ** 63 && `${BigInt(float)}` !== `${float}`;
   if (!changes && (isReal ? fitsFloat : keepsDigits)(number.replace(/^\+/, ''))) return float;
   throw new UnrecoverableError(`SQLite would round ${show(text)}; use a column of the type TEXT`);

@@ -127,7 +127,7 @@ function Diagnosis({ info, why, cursors, attempts, isTroubled }: Findings) {
     );
   }
   if (isTroubled) return null;
-  // Green needs evidence that attempts succeed. Tasks also flow through a topic in which each of them fails.
+  // Shows green only after an attempt has ended. Until then, nothing shows that attempts succeed.
   const isWell = attempts.ended > 0;
   return (
     <Callout

@@ -67,7 +67,10 @@ export function Consequences({ info, patch }: { readonly info: TopicInfo; readon
   );
 }
 
-/** A patch that gives these settings the values that a topic or prefix sets itself, and unsets the inherited ones. */
+/**
+ * Returns a patch that restores the named settings of a topic or prefix to their present state. The patch sets own
+ * values, and unsets inherited ones.
+ */
 function ownOf({ topic, settings, sources }: TopicInfo, names: readonly SettingName[]): SettingsPatch {
   const own = names.filter((name) => sources?.[name] === topic);
   const unset = names.filter((name) => !own.includes(name));

@@ -211,8 +211,10 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
 }
 
 /**
- * Whether a task whose lease has ended is already as this report asks. Such a report succeeds, so settlements are
- * idempotent. But if `releaseFollowers` ended the lease, a report that asks for a delay, change or dead letter fails.
+ * Whether a report on an ended lease asks for the state that the task already has. Such a report succeeds, so
+ * settlements are idempotent.
+ *
+ * One exception: `releaseFollowers` ended the lease, and the report asks for a delay, a change or a dead letter.
  */
 function isApplied({ kind, input }: Item, row: TaskRow): boolean {
   if (row.status === 'done') return kind === 'ack';

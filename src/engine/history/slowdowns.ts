@@ -57,7 +57,7 @@ function estimate(histogram: Histogram, rank: number) {
   const ms = percentile(histogram, share);
   if (ms === null) return null;
   const margin = DEVIATIONS * Math.sqrt((share * (1 - share)) / Math.max(1, countOf(histogram)));
-  // With weighted counts, rounding can leave a share of exactly 1 without a bucket.
+  // Stays just below 1. At exactly 1, rounding errors in weighted counts can make `percentile` return null.
   const upper = Math.min(share + margin, 1 - 1e-9);
   return { ms, atLeast: percentile(histogram, share - margin)!, atMost: percentile(histogram, upper)! };
 }

@@ -9,7 +9,7 @@ import { isBadQuery } from './query.ts';
 const MAX_ISSUES = 20;
 /** If the input has this many values or more, the answer lists only the first validation error. */
 const LISTED_VALUES = 2_000;
-/** This many characters of a field's name count as one more value. */
+/** Long field names count towards `LISTED_VALUES` too. This many characters count as one value. */
 const NAME_CHARACTERS = 32;
 
 const BAD_QUERY =

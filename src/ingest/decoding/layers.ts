@@ -76,7 +76,7 @@ const LONE_SURROGATE = /(\p{Surrogate})/u;
 const INVALID_BYTE = 0xff;
 
 /**
- * Converts UTF-16 to UTF-8. It converts the byte order mark too, so that the format ignores its `encoding` option. Invalid
+ * Converts UTF-16 to UTF-8. The output keeps a byte order mark, which overrides the format's `encoding` option. Invalid
  * UTF-16 becomes invalid UTF-8, and so spoils only its own record.
  */
 async function* toUtf8(source: ByteReader): AsyncGenerator<Buffer, void> {
