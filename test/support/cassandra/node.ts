@@ -42,8 +42,8 @@ export interface CassandraNode {
 }
 
 const HEAP_MB = 512;
-/** How long a node may take until it answers; the first on two busy cores takes 10 to 20 s. */
-const START_MS = 180_000;
+/** How long a node may take until it answers. Alone it takes 10 to 20 s; beside a cluster under load on two cores, minutes. */
+const START_MS = 360_000;
 const STOP_MS = 20_000;
 const REPAIR_MS = 600_000;
 const POLL_MS = 250;
