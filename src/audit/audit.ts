@@ -22,7 +22,7 @@ import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { dueTime, isPurged, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
 import { areMarksValid } from '../engine/state/trim-marks.ts';
-import { type AuditableStore, LOST_CONTENT, scanPages, scanRows } from '../storage/auditable-store.ts';
+import { type AuditableStore, scanPages, scanRows } from '../storage/auditable-store.ts';
 import { assertNotCopying, readSeal } from '../storage/seal.ts';
 import { type Change, delayedAfter, pagesOf } from '../storage/store.ts';
 import {
@@ -31,6 +31,7 @@ import {
   isActive,
   isContentRef,
   type KeyOf,
+  LOST_CONTENT,
   type MessageRow,
   type Rows,
 } from '../storage/tables.ts';
@@ -430,7 +431,8 @@ class StoreAudit {
     for (const name of ['payload', 'result', 'metadata', 'progress'] as const) {
       const isLarge = (name === 'payload' || name === 'result') && isContentRef(task[name]);
       const value = isLarge ? (await this.#store.read('content', [{ topic, uid, name }]))[0]?.value : task[name];
-      if (value === undefined) this.#report('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
+      if (value === undefined || (isLarge && value === LOST_CONTENT))
+        this.#report('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
       else if (!isOver(task) && value !== LOST_CONTENT && faultOf(() => decode(value)) !== null)
         this.#report('damaged-task', { topic, uid }, `its ${name} is not JSON`, 'restore a backup');
     }

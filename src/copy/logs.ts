@@ -17,6 +17,7 @@ import {
   type DelayedRow,
   isContentRef,
   type KeyOf,
+  LOST_CONTENT,
   type TaskRow,
 } from '../storage/tables.ts';
 import { type Item, keyOf, type LogPosition, type Position, type TableRow } from './items.ts';
@@ -122,7 +123,7 @@ async function inFormOfTarget<T extends TaskRow | DelayedRow>({ source, target }
     const key = { topic: stored.topic, uid: stored.uid, name };
     if (isContentRef(value)) {
       const [row] = await source.read('content', [key]);
-      if (row == null)
+      if (row == null || row.value === LOST_CONTENT)
         throw new StoreDamagedError(`${source.description}: the ${name} of task ${key.uid} in ${key.topic} is missing`);
       value = row.value;
     }

@@ -167,7 +167,7 @@ export class Engine {
       // A slow load needs no back-off. It ends with `onLoaded` or `onSlowLoadFailed`.
       if (error instanceof TopicsLoadingError) return;
       on.readFailed(error);
-      this.scheduler.backOff(error.topics, error.backoffMs);
+      this.scheduler.backOff(error.topics);
     };
     const derived = new DerivedState(this, on);
     const residents = new Residents(

@@ -123,9 +123,8 @@ export class EngineQueue extends QueueBase implements Queue {
   /** Begins to serve shards that this server has taken over. */
   async loadShards(shards: readonly number[]): Promise<void> {
     if (this.#engine.store.owns !== undefined) this.#engine.extendLeaseGrace();
-    const behind = await this.#engine.shards.enter(shards);
+    await this.#engine.shards.enter(shards, (shard) => this.#services.timerReader.add([String(shard)]));
     this.#engine.queryCache.clear();
-    this.#services.timerReader.add(behind.map(String));
     this.#services.prefixWalker.add(this.#engine.state.prefixes.revised);
     if (shards.includes(0)) this.#services.scheduleLoader.add(['0']);
   }

@@ -3,10 +3,7 @@
  * as a whole. This file finds the topics that are affected, so that leases and timers can go on without them.
  */
 import { groupBy } from '../core/group-by.ts';
-import { PartitionTimeoutError, PartitionUnavailableError } from '../storage/store.ts';
-
-/** The back-off of a topic whose read has timed out. It is long, because lease calls wait for each further attempt. */
-const TIMEOUT_BACKOFF_MS = 10_000;
+import { PartitionUnavailableError } from '../storage/store.ts';
 
 /** The rows of these topics cannot be read now. Those of the other topics in the same read were loaded. */
 export class TopicsUnavailableError extends PartitionUnavailableError {
@@ -15,11 +12,6 @@ export class TopicsUnavailableError extends PartitionUnavailableError {
   constructor(topics: Iterable<string>, cause: Error) {
     super(cause.message, { cause });
     this.topics = new Set(topics);
-  }
-
-  /** How long leases should skip the topics. Undefined: the scheduler's usual back-off. */
-  get backoffMs(): number | undefined {
-    return this.cause instanceof PartitionTimeoutError ? TIMEOUT_BACKOFF_MS : undefined;
   }
 }
 

@@ -16,9 +16,6 @@ export interface AuditableStore extends Store {
   tolerateLostContent?(): void;
 }
 
-/** Stands for a large value that has lost a chunk. No JSON text equals it. */
-export const LOST_CONTENT = '@lost';
-
 const SCAN_PAGE_ROWS = 1_000;
 
 /** Yields a whole table, page by page. */

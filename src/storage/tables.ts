@@ -386,6 +386,9 @@ export const contentRef = (value: Content): string => `#${contentBytes(value)}`;
 export const isContentRef = (content: Content | null): boolean =>
   typeof content === 'string' && content.startsWith('#');
 
+/** Stands for a large value that has lost a chunk. No JSON text equals it. */
+export const LOST_CONTENT = '@lost';
+
 /** The size in bytes of a value, or of the value behind a reference. Text counts as UTF-8. */
 export const contentBytes = (content: Content | null): number =>
   content === null ? 0 : isContentRef(content) ? Number((content as string).slice(1)) : Buffer.byteLength(content);

@@ -145,3 +145,14 @@ test.each([
   const { rules } = await auditStore(opened(path, options));
   expect(rules.map(({ rule }) => rule)).toEqual(isLost ? ['missing-tasks'] : []);
 });
+
+test('a publisher can replace a payload that has lost a chunk', async () => {
+  const path = tempFile();
+  const task = { payload: 'x'.repeat(600_000), messageId: 'm', onDuplicate: 'replace' } as const;
+  for (const damage of ['DELETE FROM piece WHERE number = 1', '']) {
+    const queue = await EngineQueue.start(opened(path), { ...systemEnvironment(), soon: setImmediate }, silentLogger);
+    await queue.enqueue('t', task).finally(() => queue.stop());
+    new Database(path).exec(damage).close();
+  }
+  expect(await found(path)).toEqual({});
+});

@@ -219,15 +219,35 @@ test('the scanner walks the other slices of the checkpoints while one lacks a qu
     );
   }));
 
-test('leases get the tasks of other topics while the reads of one topic time out', () =>
-  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (_loop, servers, { cassandra }) => {
-    await fill(servers.running[0]!.queue, [TOPIC, 'other'], 5);
+test('a failover and leases by priority go on while the reads of four urgent topics time out', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra }) => {
+    const urgent = namesOf('urgent/', 4);
+    await servers.running[0]!.queue.enqueueMany(urgent.map((topic) => ({ topic, payload: 1, priority: 9 })));
+    await fill(servers.running[0]!.queue, ['other'], 20);
     await servers.stopAll();
     await servers.start(1);
-    cassandra.noQuorum = 'silent';
-    cassandra.data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
-    for (let call = 0; call < 5; call++)
-      expect(await servers.running[0]!.queue.lease()).toMatchObject([{ topic: 'other' }]);
+    const lost = urgent.map((topic) => tokenOfRow(wideTableOf('task'), { topic, segment: 0 }));
+    const setSilent = (isSilent: boolean): void => {
+      cassandra.noQuorum = 'silent';
+      cassandra.data.hasQuorum = (token) => !isSilent || !lost.includes(token);
+    };
+    const lease = () => servers.running[0]!.queue.lease({ order: 'priority', leaseMs: 600_000 });
+    setSilent(true);
+    const silentAt = loop.now;
+    while (loop.now < silentAt + 30_000 && (await lease().catch(() => [])).length === 0) await loop.sleep(100);
+    const knownAt = loop.now;
+    for (let call = 0; call < 10; call++, await loop.sleep(1_000))
+      expect(await lease()).toMatchObject([{ topic: 'other' }]);
+    expect(loop.now - knownAt).toBeLessThan(11_000);
+    setSilent(false);
+    await loop.sleep(8_000);
+    expect(await lease()).toMatchObject([{ priority: 9 }]);
+
+    await servers.stopAll();
+    setSilent(true);
+    const stoppedAt = loop.now;
+    await servers.start(1);
+    expect(loop.now - stoppedAt).toBeLessThan(5_000);
   }));
 
 test.each([3, 4])('if %d servers are cut in pairs, two of them serve all topics', (count) =>

@@ -2,7 +2,7 @@
 import type { LeasedTask } from '../../api/queue.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
 import { StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
-import { type Content, isContentRef } from '../../storage/tables.ts';
+import { type Content, isContentRef, LOST_CONTENT } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { type ReleaseContext, releaseUndelivered } from '../release-undelivered.ts';
 import { withDecoding } from '../state/read-budget.ts';
@@ -85,7 +85,7 @@ async function readPayload(engine: Engine, grant: Grant) {
   const { topic, uid, payload } = grant.row;
   if (engine.env.yieldToEventLoop?.()) await engine.steps.turn();
   const [content] = await engine.store.read('content', [sized({ topic, uid, name: 'payload' }, payload)]);
-  if (content == null && isHeld(engine, grant)) throw missingContent('payload', topic);
+  if (content == null ? isHeld(engine, grant) : content.value === LOST_CONTENT) throw missingContent('payload', topic);
   return content?.value;
 }
 

@@ -6,6 +6,7 @@
  * all its active topics are resident and none is parked. Calls on a loaded shard need no index.
  */
 import { KNOBS } from '../../core/knobs.ts';
+import { within } from '../../core/runtime.ts';
 import type { Loader } from '../loader.ts';
 import { type Topic, TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
 import { activeNames } from './active-names.ts';
@@ -13,6 +14,12 @@ import type { ParkingContext } from './context.ts';
 import type { Feeder } from './feeder.ts';
 import type { TimerReader } from './timer-reader.ts';
 import { withAvailableTopics } from './with-topics.ts';
+
+/**
+ * How long a failover waits for the warm-up, and again for the first timers. They then go on in the background. Otherwise
+ * one partition that times out would hold up all topics of the shards.
+ */
+const ENTER_WAIT_MS = 2_000;
 
 interface Context extends ParkingContext {
   readonly loader: Loader;
@@ -46,10 +53,11 @@ export class Shards {
 
   /**
    * Begins to serve shards that this server has taken over.
-   * @returns the shards that may have more due timers. The caller must run `TimerReader.step` for them
+   * @param onBehind gets each shard that may have more due timers. It must run `TimerReader.step` for that shard
    */
-  async enter(shards: readonly number[]): Promise<readonly number[]> {
-    const { state, loader, timerReader, scheduler, commits } = this.#engine;
+  async enter(shards: readonly number[], onBehind: (shard: number) => void): Promise<void> {
+    const { state, loader, timerReader, scheduler, commits, env } = this.#engine;
+    const waitBriefly = (work: Promise<unknown>) => (commits.isRemote ? within(env, ENTER_WAIT_MS, work, null) : work);
     await Promise.all(shards.map((shard) => loader.loadRoot(shard)));
     const roots = shards.flatMap((shard) => state.prefixes.rootOf(shard) ?? []);
     const entered = roots.map(({ key }) => key.shard);
@@ -64,14 +72,17 @@ export class Shards {
       const isAwaited = topics <= KNOBS.awaitedTopics;
       const pageTopics = isAwaited || !commits.isRemote ? KNOBS.indexPageTopics : KNOBS.backgroundTopics;
       const warmUp = this.#warmUp(entered, pageTopics).catch(() => {});
-      if (isAwaited) await warmUp;
+      if (isAwaited) await waitBriefly(warmUp);
     }
     scheduler.waiters.wakeAll();
     // Reads the first timers. A failure, such as a full disk, must not prevent a start: the service retries the step,
     // and logs its errors.
-    const areBehind = await Promise.all(entered.map((shard) => timerReader.step(shard).catch(() => true)));
-    for (const shard of entered) this.#entering.delete(shard);
-    return entered.filter((_, index) => areBehind[index]);
+    const readFirstTimers = async (shard: number): Promise<void> => {
+      const isBehind = await timerReader.step(shard).catch(() => true);
+      this.#entering.delete(shard);
+      if (isBehind) onBehind(shard);
+    };
+    await waitBriefly(Promise.all(entered.map(readFirstTimers)));
   }
 
   leave(isLost: (shard: number) => boolean): void {

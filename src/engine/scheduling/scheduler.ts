@@ -202,9 +202,9 @@ export class Scheduler {
    * Makes lease calls skip topics for a moment, because their rows are unavailable. Otherwise they would stay at the
    * front of the round robin, and each lease call would fail at them.
    */
-  backOff(names: Iterable<string>, meanMs = BACKOFF_MS): void {
+  backOff(names: Iterable<string>): void {
     for (const name of names) {
-      this.#backoffs.set(name, this.#env.monotonic() + meanMs * (0.5 + this.#env.random()));
+      this.#backoffs.set(name, this.#env.monotonic() + BACKOFF_MS * (0.5 + this.#env.random()));
       const topic = this.#topics.get(name);
       if (topic !== undefined) this.readyTopics.delete(topic);
     }

@@ -15,6 +15,7 @@ import {
   contentRef,
   isContentRef,
   type KeyOf,
+  LOST_CONTENT,
   type Task,
 } from '../../storage/tables.ts';
 import type { SizedContentKey } from './cache-miss.ts';
@@ -67,6 +68,7 @@ export function withCopiedBytes<I>(input: I): I {
 export function valueIn(state: State, task: Task, name: ContentRow['name']): Content | null {
   if (!isContentRef(task[name])) return task[name];
   const row = state.get('content', sized({ topic: task.topic, uid: task.uid, name }, task[name]));
+  if (row?.value === LOST_CONTENT) throw missingContent(name, task.topic);
   if (row !== null) return row.value;
   // The store has deleted the content, although the settled task is still cached. This can happen after the topic's
   // retention was shortened.

@@ -23,9 +23,10 @@ import {
 } from '../indexes.ts';
 import type { CheckpointRow, PrefixCountRow } from '../tables.ts';
 import { batched } from './combine-requests.ts';
+import type { ReadBreaker } from './read-breaker.ts';
 import type { ReadScheduler } from './read-scheduler.ts';
 import type { IndexWrite } from './record.ts';
-import type { Cells, Connection, Mutation, WideColumnDatabase } from './wide-column.ts';
+import type { Cells, Connection, Mutation } from './wide-column.ts';
 import { ACTIVE, GRACE_S, WAKE } from './wide-tables.ts';
 
 /** The value of `listedAt` in a marker. */
@@ -59,14 +60,14 @@ export function passedWrites(before: PrefixCountRow | null, after: PrefixCountRo
 }
 
 export class IndexTables {
-  readonly #database: WideColumnDatabase;
+  readonly #breaker: ReadBreaker;
   readonly #reads: ReadScheduler;
   readonly #shards: number;
   /** One writer for each shard. Simultaneous writes to one partition share a batch. */
   readonly #writers: readonly ((mutation: Mutation) => Promise<unknown>)[];
 
-  constructor({ database, runtime }: Connection, reads: ReadScheduler, shards: number) {
-    this.#database = database;
+  constructor({ database, runtime }: Connection, reads: ReadScheduler, breaker: ReadBreaker, shards: number) {
+    this.#breaker = breaker;
     this.#reads = reads;
     this.#shards = shards;
     const writeAll = (mutations: readonly Mutation[]) =>
@@ -77,7 +78,7 @@ export class IndexTables {
   async active(shard: number, lane: number, from: string, limit: number): Promise<ActivePage> {
     const query = { table: ACTIVE, key: { shard, lane }, from: [from], isInclusive: true, limit };
     const rows = await this.#reads.run(from, () =>
-      this.#database.readRange({ ...query, columns: ['topic', 'listedAt'] }),
+      this.#breaker.readRange({ ...query, columns: ['topic', 'listedAt'] }),
     );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
     // The next page begins after this page's last topic. If the last row is a marker, a live entry of that topic in
@@ -90,7 +91,7 @@ export class IndexTables {
   async timers(shard: number, { timerAt, topic }: TimerEntry, limit: number): Promise<TimerPage> {
     const period = periodOf(timerAt);
     const query = { table: WAKE, key: { shard, period }, from: [timerAt, topic], isInclusive: true, limit };
-    const rows = await this.#database.readRange({ ...query, columns: ['timerAt', 'topic'] });
+    const rows = await this.#breaker.readRange({ ...query, columns: ['timerAt', 'topic'] });
     const { entries, next } = timerPage(rows as unknown as readonly TimerEntry[], limit);
     return { entries, next: next ?? { timerAt: (period + 1) * KNOBS.timerPeriodMs, topic: '' } };
   }
@@ -104,7 +105,7 @@ export class IndexTables {
     for (const [, group] of groupBy(listed, ({ topic, lane }) => `${shardOf(topic, this.#shards)}/${lane}`)) {
       const shard = shardOf(group[0]!.topic, this.#shards);
       const key = { shard, lane: group[0]!.lane, topic: [...new Set(group.map(({ topic }) => topic))] };
-      const rows = (await this.#database.read({ table: ACTIVE, key })).filter(({ listedAt }) => listedAt !== MARKER);
+      const rows = (await this.#breaker.read({ table: ACTIVE, key })).filter(({ listedAt }) => listedAt !== MARKER);
       const isListed = (log: CheckpointRow) => rows.some(({ topic, tier }) => topic === log.topic && tier === log.tier);
       const isWhole = await Promise.all(group.map((log) => isListed(log) && this.#hasTimer(shard, log)));
       missing.push(...group.filter((_, index) => !isWhole[index]));
@@ -115,7 +116,7 @@ export class IndexTables {
   async #hasTimer(shard: number, { topic, timerAt }: CheckpointRow): Promise<boolean> {
     if (timerAt === null) return true;
     const key = { shard, period: periodOf(timerAt), timerAt, topic };
-    return (await this.#database.read({ table: WAKE, key })).length > 0;
+    return (await this.#breaker.read({ table: WAKE, key })).length > 0;
   }
 
   write({ kind, cells, time }: IndexWrite): Promise<unknown> {

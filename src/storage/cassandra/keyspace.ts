@@ -6,6 +6,7 @@ import type { Migration } from '../store.ts';
 import { DatabaseClock } from './database-clock.ts';
 import { IndexTables } from './index-tables.ts';
 import { agreeOnFormat, type Format, SCHEMA } from './meta.ts';
+import { ReadBreaker } from './read-breaker.ts';
 import { ReadScheduler } from './read-scheduler.ts';
 import { TableReader } from './table-reader.ts';
 import type { Connection } from './wide-column.ts';
@@ -34,13 +35,14 @@ export async function startKeyspace(
   const clock = new DatabaseClock(() => database.readClocks(), runtime, log);
   await clock.start();
   const reads = new ReadScheduler(runtime);
-  const indexes = new IndexTables(connection, reads, shards);
+  const breaker = new ReadBreaker(connection);
+  const indexes = new IndexTables(connection, reads, breaker, shards);
   return {
     ...connection,
     clock,
     indexes,
     shards,
-    reader: new TableReader(connection, reads),
+    reader: new TableReader(connection, reads, breaker),
     migration: { schema: SCHEMA, created: format.isNew },
     close: () => {
       clock.stop();

@@ -4,9 +4,8 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { commonPrefixOf } from '../../core/names.ts';
-import { LOST_CONTENT } from '../auditable-store.ts';
 import { PartitionUnavailableError, StoreDamagedError } from '../store.ts';
-import { type CheckpointRow, DELAYED_TIER, type KeyOf, type Table, type Task } from '../tables.ts';
+import { type CheckpointRow, DELAYED_TIER, type KeyOf, LOST_CONTENT, type Table, type Task } from '../tables.ts';
 import { batched } from './combine-requests.ts';
 import {
   CONTENTS,
@@ -22,6 +21,7 @@ import {
   SETTINGS_TIER,
   valueIn,
 } from './layout.ts';
+import type { ReadBreaker } from './read-breaker.ts';
 import type { ReadScheduler } from './read-scheduler.ts';
 import type { Cells, Connection, RowsQuery, WideColumnDatabase, WideTable } from './wide-column.ts';
 import { wideTableOf } from './wide-tables.ts';
@@ -30,11 +30,13 @@ export class TableReader {
   /** See `AuditableStore.tolerateLostContent`. */
   toleratesLostContent = false;
   readonly #database: WideColumnDatabase;
+  readonly #breaker: ReadBreaker;
   readonly #reads: ReadScheduler;
   readonly #readTogether: (topic: string) => Promise<readonly Cells[]>;
 
-  constructor({ database, runtime }: Connection, reads: ReadScheduler) {
+  constructor({ database, runtime }: Connection, reads: ReadScheduler, breaker: ReadBreaker) {
     this.#database = database;
+    this.#breaker = breaker;
     this.#reads = reads;
     this.#readTogether = batched(runtime, KNOBS.readTopics, (topics) => this.#readTopics(topics));
   }
@@ -48,7 +50,7 @@ export class TableReader {
         .map((row) => rowOf(table, row));
     }
     const reads = readKeysOf(table, keys).map(async (key) => {
-      const read = () => this.#database.read({ table: wideTableOf(table), key, pageRows: KNOBS.pageRows });
+      const read = () => this.#breaker.read({ table: wideTableOf(table), key, pageRows: KNOBS.pageRows });
       const rows = Object.values(key).find(Array.isArray)?.length;
       return assemble(table, await this.#reads.run(nameIn(key), read, rows));
     });
@@ -99,7 +101,7 @@ export class TableReader {
     };
     for (let count = Math.max(limit + 1, KNOBS.leastReadRows); ; count *= 2) {
       const read = () =>
-        this.#database.readRange({ ...query, limit: count, pageRows: columns ? count : KNOBS.pageRows });
+        this.#breaker.readRange({ ...query, limit: count, pageRows: columns ? count : KNOBS.pageRows });
       const found = await this.#reads.run(nameIn(query.key), read, count);
       if (found.length < count) return { rows: assemble(table, found), last: null };
       // Drops the last task, because the page may end between the chunks of its large content.
@@ -117,7 +119,7 @@ export class TableReader {
     const [wide, key] = [wideTableOf(table), placeOf(table, after)];
     const range = { table: wide, key, from: Object.values(orderOf(table, after)), isInclusive: false };
     const page = { columns: [...wide.clustering, 'version'], limit: KNOBS.skippedRows, pageRows: KNOBS.skippedRows };
-    const keys = await this.#reads.run(nameIn(key), () => this.#database.readRange({ ...range, ...page }));
+    const keys = await this.#reads.run(nameIn(key), () => this.#breaker.readRange({ ...range, ...page }));
     const firstLive = keys.findIndex((row) => !isPlaceholder(row));
     const last = firstLive < 0 ? keys.at(-1) : keys[firstLive - 1];
     return last === undefined ? after : rowOf(table, { ...key, ...last });
@@ -162,7 +164,7 @@ export class TableReader {
     for (let last = after; ; ) {
       const key = last && Object.fromEntries(table.partition.map((column) => [column, last![column]!]));
       const from = last && table.clustering.map((column) => last![column]!);
-      let page = key === null ? [] : await this.#database.readRange({ ...query, key, from, isInclusive: false });
+      let page = key === null ? [] : await this.#breaker.readRange({ ...query, key, from, isInclusive: false });
       if (page.length < limit) page = [...page, ...(await this.#database.scan({ ...query, after: key }))];
       yield page;
       if (page.length < limit) return;
@@ -184,7 +186,7 @@ export class TableReader {
   #readTopics(topics: readonly string[]): Promise<readonly Cells[]> {
     const query = { table: wideTableOf('checkpoint'), key: { topic: [...new Set(topics)], segment: 0 } };
     // Queues the read under the topics' common prefix, so that it does not wait behind a single tenant's backlog.
-    return this.#reads.run(topics.reduce(commonPrefixOf), () => this.#database.read(query));
+    return this.#reads.run(topics.reduce(commonPrefixOf), () => this.#breaker.read(query));
   }
 }
 

@@ -11,7 +11,7 @@ import type { Database, Statement } from 'better-sqlite3';
 import { LRUCache } from 'lru-cache';
 import { piecesOf, WRITTEN_AHEAD_CACHE } from '../pieces.ts';
 import type { Change } from '../store.ts';
-import type { Content, ContentRow } from '../tables.ts';
+import { type Content, type ContentRow, LOST_CONTENT } from '../tables.ts';
 import type { Writes } from './space.ts';
 
 /** The length of one chunk. Writing it blocks the process for about 3 ms. Shorter content goes into its commit whole. */
@@ -93,13 +93,13 @@ export class LargeContent {
     return row;
   }
 
-  /** Replaces a reference to chunks with the joined value. Null: a chunk is missing. */
-  whole(row: ContentRow): ContentRow | null {
+  /** Replaces a reference to chunks with the joined value, or with `LOST_CONTENT`. */
+  whole(row: ContentRow): ContentRow {
     if (!isName(row.value)) return row;
     const pieces = this.#pieces.all(row.value);
     // The name ends with the length. Without this check, a lost chunk would silently shorten the value.
     const isWhole = row.value.endsWith(`.${pieces.reduce((sum, piece) => sum + piece.length, 0)}`);
-    if (!isWhole) return null;
+    if (!isWhole) return { ...row, value: LOST_CONTENT };
     if (typeof pieces[0] === 'string') return { ...row, value: pieces.join('') };
     const { buffer, byteOffset, length } = Buffer.concat(pieces as Uint8Array[]);
     return { ...row, value: new Uint8Array(buffer, byteOffset, length) };

@@ -1,0 +1,84 @@
+/**
+ * A circuit breaker for the reads of each partition (https://martinfowler.com/bliki/CircuitBreaker.html).
+ *
+ * If the replicas of a partition hang, each read takes seconds to fail. Lease calls would spend all their time on such
+ * reads, and starve the healthy topics (Q8). So after one time-out, reads of that partition fail at once. A probe repeats
+ * the latest of them in the background, and closes the breaker when it no longer times out.
+ */
+import { pause } from '../../core/runtime.ts';
+import { PartitionTimeoutError } from '../store.ts';
+import type { Cells, Connection, RangeQuery, RowsQuery } from './wide-column.ts';
+
+/** The most partitions with an open breaker. Each has a probe in flight, and other requests need room beside them. */
+const MAX_OPEN = 256;
+/** A breaker also closes if no read has asked for its partition for this long. */
+const UNUSED_MS = 60_000;
+const PROBE_PAUSE_MS = 100;
+
+type Read = () => Promise<readonly Cells[]>;
+
+interface OpenBreaker {
+  readonly error: PartitionTimeoutError;
+  /** The latest read. Repeating the first one could let a single heavy query block the partition for ever. */
+  probe: Read;
+  /** When a read last asked for the partition, by the monotonic clock. */
+  askedAt: number;
+}
+
+export class ReadBreaker {
+  readonly #connection: Connection;
+  readonly #open = new Map<string, OpenBreaker>();
+
+  constructor(connection: Connection) {
+    this.#connection = connection;
+  }
+
+  read(query: RowsQuery): Promise<readonly Cells[]> {
+    return this.#guard(query, () => this.#connection.database.read(query));
+  }
+
+  readRange(query: RangeQuery): Promise<readonly Cells[]> {
+    return this.#guard(query, () => this.#connection.database.readRange(query));
+  }
+
+  async #guard(query: RowsQuery, read: Read): Promise<readonly Cells[]> {
+    if (this.#open.size > 0) this.#refuseIfOpen(partitionsOf(query), read);
+    try {
+      return await read();
+    } catch (error) {
+      const [partition, other] = partitionsOf(query);
+      // A read of several partitions does not show which of them hangs.
+      if (error instanceof PartitionTimeoutError && other === undefined) void this.#trip(partition!, error, read);
+      throw error;
+    }
+  }
+
+  #refuseIfOpen(partitions: readonly string[], read: Read): void {
+    const [breaker] = partitions.flatMap((partition) => this.#open.get(partition) ?? []);
+    if (breaker === undefined) return;
+    breaker.askedAt = this.#connection.runtime.monotonic();
+    if (partitions.length === 1) breaker.probe = read;
+    throw breaker.error;
+  }
+
+  /** Opens a partition's breaker, and resolves when it has closed again. */
+  async #trip(partition: string, error: PartitionTimeoutError, probe: Read): Promise<void> {
+    if (this.#open.has(partition) || this.#open.size >= MAX_OPEN) return;
+    const { runtime } = this.#connection;
+    const breaker = { error, probe, askedAt: runtime.monotonic() };
+    this.#open.set(partition, breaker);
+    while (runtime.monotonic() - breaker.askedAt < UNUSED_MS) {
+      const outcome = await breaker.probe().catch((failure: unknown) => failure);
+      if (!(outcome instanceof PartitionTimeoutError)) break;
+      await pause(runtime, PROBE_PAUSE_MS);
+    }
+    this.#open.delete(partition);
+  }
+}
+
+/** A name for each partition that a query reads. One column of its key may have a list of values. */
+const partitionsOf = ({ table, key }: RowsQuery): readonly string[] =>
+  table.partition.reduce(
+    (names, column) => names.flatMap((name) => [key[column]].flat().map((value) => `${name}\n${value}`)),
+    [table.name],
+  );
