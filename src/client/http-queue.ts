@@ -259,6 +259,9 @@ function routeOf(name: HttpOperation) {
       // Unknown options are sent too, so that the server refuses a misspelt one.
       for (const [field, value] of Object.entries(optionsOf(args))) {
         if (value === undefined || (field === 'signal' && takesSignal(operation))) continue;
+        // JSON would turn such a number into null, which removes a limit.
+        if (typeof value === 'number' && !Number.isFinite(value))
+          throw invalid(`/${field}`, value, 'a finite number', '1');
         if (body === undefined || Object.hasOwn(inQuery, field)) search.set(field, queryValue(value, field));
         else inBody[field] = value;
       }
