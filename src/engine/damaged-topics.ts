@@ -4,7 +4,7 @@
  */
 import { groupBy } from '../core/group-by.ts';
 import { StoreDamagedError } from '../storage/store.ts';
-import type { State } from './state/state.ts';
+import { damageError, type State } from './state/state.ts';
 
 class TopicsDamagedError extends StoreDamagedError {
   /** The fault of each damaged topic. */
@@ -39,4 +39,10 @@ export function quarantineDamaged(state: State, error: unknown): boolean {
   const topics = [...error.faults.keys()].flatMap((name) => state.topics.get(name) ?? []);
   for (const topic of topics) if (topic.isServed) state.quarantine(topic, error.faults.get(topic.name)!);
   return topics.some(({ damage }) => damage !== null);
+}
+
+/** Rethrows an error. Located damage becomes `topic-damaged`, which tells the caller the topic and the remedy. */
+export function rethrowWithTopic(error: unknown): never {
+  const [fault] = error instanceof TopicsDamagedError ? error.faults : [];
+  throw fault === undefined ? error : damageError({ name: fault[0], damage: fault[1] });
 }

@@ -34,6 +34,7 @@ import { decodeGrants, releaseGrants } from './commands/grants.ts';
 import { leaseOrWait, untilReady } from './commands/long-poll.ts';
 import { applyPrefix, refreshPrefixes, withAllPrefixes } from './commands/prefix-settings.ts';
 import { settle } from './commands/settle.ts';
+import { rethrowWithTopic } from './damaged-topics.ts';
 import { Engine, type EngineOptions } from './engine.ts';
 import { busiest } from './queries/topic-info.ts';
 import { endLeasesOfKeys } from './queries/workers.ts';
@@ -64,7 +65,9 @@ export class EngineQueue extends QueueBase implements Queue {
   #stopped: Promise<void> | null = null;
 
   private constructor(store: Store, env: EngineOptions, log: QueueLogger) {
-    super((name, args) => this.#run(async () => copyAnswer(await invoke(this.#operations, name, args))));
+    super((name, args) =>
+      this.#run(async () => copyAnswer(await invoke(this.#operations, name, args))).catch(rethrowWithTopic),
+    );
     this.#events = new EventWaits(env);
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {

@@ -124,10 +124,23 @@ test.each(['a retry', 'a lapsed lease', 'a delayed task'])(
     await server.pass(120_000);
     if (kind === 'a retry') await expect(queue.lease({ max: 10 })).rejects.toThrow('the payload of a task is missing');
     expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b' }]);
-    expect((await queue.why('a')).blockers).toMatchObject([{ code: 'damaged' }]);
+    expect((await queue.inspect('a')).why.blockers).toMatchObject([{ code: 'damaged' }]);
+    await queue.workers();
     expect((await queue.cursors('b')).scanner.lastPass!.startedAt).toBeGreaterThan(server.clock.now - 60_000);
   },
 );
+
+test('a dead letter that cannot be read stops no search, summary or redrive of other topics', async () => {
+  const server = await started();
+  for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: 1, maxAttempts: 1 });
+  await server.queue.settle({ nack: (await server.queue.lease({ max: 2 })).map(({ leaseId }) => ({ leaseId })) });
+  const queue = await server.start();
+  server.store.failTasksOf('a', new StoreDamagedError('the payload of a task is missing'));
+  expect(await queue.findTasks()).toMatchObject({ tasks: [{ topic: 'b' }], isComplete: false });
+  expect(await queue.deadLetterSummary()).toMatchObject({ dead: 2, read: 1 });
+  await expect(queue.redrive('*')).rejects.toMatchObject(damaged);
+  expect((await queue.topic('b')).counts).toMatchObject({ ready: 1, dead: 0 });
+});
 
 test('a settle call applies the other reports if one topic cannot be read', async () => {
   const server = await started();

@@ -1,9 +1,10 @@
 /** The error handling of commands that change many topics, each with commits of its own. */
+import { StoreDamagedError } from '../../storage/store.ts';
 import { isDamageError } from '../state/state.ts';
 import { partlyDone } from '../store-errors.ts';
 
 /**
- * Runs a command on many topics. If one topic is quarantined, the command continues with the others.
+ * Runs a command on many topics. If one topic is damaged, the command continues with the others.
  * @param run must pass the error of each topic to `deferDamage`
  * @param isPartlyDone says whether the caller must learn that the failed command has changed topics
  * @throws QueueError `topic-damaged` at the end. `outcome-unknown` for any other failure after a change
@@ -15,7 +16,7 @@ export async function acrossTopics(
   let damage: unknown;
   try {
     await run((error) => {
-      if (!isDamageError(error)) throw error;
+      if (!isDamageError(error) && !(error instanceof StoreDamagedError)) throw error;
       damage ??= error;
     });
   } catch (error) {

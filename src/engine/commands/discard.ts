@@ -20,6 +20,7 @@ export async function discardDeadLetters(
   only: readonly string[] | null,
 ): Promise<{ readonly discarded: number }> {
   const { prefix = '', reason, until, topics, signal } = request;
+  if (typeof prefix !== 'string') throw invalid('/prefix', prefix, 'a text', '"mail/"');
   if (typeof reason !== 'string')
     throw invalid('/reason', reason, 'the reason of a group of dead letters', '"timeout"');
   const latest = optionalInteger(until, '/until', 0, Number.MAX_SAFE_INTEGER) ?? Number.POSITIVE_INFINITY;

@@ -62,6 +62,6 @@ export async function withAvailableTopics<A>(
 }
 
 /** A `catch` callback that ignores damaged rows, and rethrows any other error. */
-export function ignoreDamage(error: unknown): void {
+export function ignoreDamage(error: unknown): undefined {
   if (!(error instanceof StoreDamagedError)) throw error;
 }

@@ -6,6 +6,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { failureKind } from '../../core/reason.ts';
 import type { TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { ignoreDamage } from '../parking/with-topics.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { rankingBelow } from './rank-by-prefix.ts';
@@ -39,7 +40,9 @@ export async function deadLetterSummary(
     let unspent = READ;
     for (const topic of new Set([...first.dead, ...lastFailed])) {
       if (unspent <= 0 && !lastFailed.includes(topic)) continue;
-      const { gone, ...sample } = await lettersOf(engine, topic, unspent > 0 ? READ_OF_TOPIC : READ_OF_RECENT);
+      const letters = await lettersOf(engine, topic, unspent > 0 ? READ_OF_TOPIC : READ_OF_RECENT).catch(ignoreDamage);
+      if (!letters) continue;
+      const { gone, ...sample } = letters;
       samples.push(sample);
       unspent -= sample.read + gone / GONE_PER_READ;
     }

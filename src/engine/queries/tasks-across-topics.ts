@@ -11,6 +11,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
 import { rangesOf } from '../parking/active-names.ts';
+import { ignoreDamage } from '../parking/with-topics.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { withReserved } from '../state/read-budget.ts';
 import type { Topic } from '../state/topic.ts';
@@ -119,11 +120,12 @@ async function find(engine: Engine, request: FindTasksRequest, only: KeyPrefixes
     const logsWithMore: LogCursor[] = [];
     let cutoff: number | null = null;
     for (const { topic, tier, after } of logsToRead) {
-      if (collector.isOverBudget || topic.isHandedOver) {
+      const mayRead = !collector.isOverBudget && !topic.isHandedOver;
+      const page = mayRead && (await collector.read(topic, { tier, limit }, maxRows, after).catch(ignoreDamage));
+      if (!page) {
         isComplete = false;
         continue;
       }
-      const page = await collector.read(topic, { tier, limit }, maxRows, after);
       cutoff = collector.trim();
       unreadTopics.delete(topic);
       const last = page.tasks.at(-1);

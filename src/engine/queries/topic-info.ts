@@ -150,10 +150,12 @@ const rankOf = ({ tier }: Log): number => (tier === DEAD_TIER ? -1 : tier);
 function cursorsOf(engine: Engine, log: Log): PriorityCursors {
   const { nextId, scanCursor, completionCursor, trimmed, ready, delayed, leased } = log;
   const openCount = log.open?.size ?? 0;
-  const front = frontOf(log);
+  // The tasks of a quarantined topic may be unreadable.
+  const mayRead = log.topic.damage === null;
+  const front = mayRead ? frontOf(log) : null;
   const since = front && waitingSince(front, (key) => engine.state.get('task', key));
   const now = engine.env.now();
-  const hasOpen = completionCursor < scanCursor && log.open !== null;
+  const hasOpen = mayRead && completionCursor < scanCursor && log.open !== null;
   const oldestOpen = hasOpen ? taskAt(engine, log, completionCursor) : null;
   return {
     priority: log.tier === DEAD_TIER ? 'dead' : log.tier,

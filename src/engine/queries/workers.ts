@@ -30,12 +30,12 @@ async function eachLease({ leases, topicScan }: Engine, visit: (lease: Lease) =>
   }
 }
 
-/** The task rows of leases. It skips topics whose shard has moved. @throws CacheMiss */
+/** The task rows of leases. It skips quarantined topics, and those whose shard has moved. @throws CacheMiss */
 const rowsOf = ({ state }: Engine, leases: readonly Lease[]): readonly TaskRow[] =>
   state
     .all(
       'task',
-      leases.filter(({ topic }) => state.topics.has(topic)),
+      leases.filter(({ topic }) => state.topics.get(topic)?.damage === null),
     )
     .filter(({ status }) => status === 'leased');
 

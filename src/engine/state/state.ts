@@ -326,7 +326,7 @@ function restoreSnapshot(target: Log | Prefix, before: Snapshot['before'], store
 }
 
 /** The error for a call that would change a quarantined topic. */
-export const damageError = ({ name, damage }: Topic): QueueError =>
+export const damageError = ({ name, damage }: Pick<Topic, 'name' | 'damage'>): QueueError =>
   new QueueError('topic-damaged', `topic ${name} is damaged: ${damage}. Stop the servers, and run \`ebbmark audit\``);
 
 export const isDamageError = (error: unknown): boolean => error instanceof QueueError && error.code === 'topic-damaged';
