@@ -33,7 +33,7 @@ export function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs 
     timer: engine.env.timer,
     settle: (request) => settle(engine, request),
     isOver: () => engine.scheduler.waiters.isStopped || !grants.some((grant) => isHeld(engine, grant)),
-    // The engine has logged such an error already, as a quarantine or a failed commit.
+    // The tasks then return when their leases end.
     onError: () => {},
   };
   const leaseIds = grants.map(({ task }) => task.leaseId);
