@@ -260,7 +260,7 @@ describe('limits', () => {
   });
 });
 
-test('stored settings must be a JSON object', () => {
-  expect(parseSettings('{"leaseMs": 7}')).toEqual({ leaseMs: 7 });
-  for (const text of ['', '{', 'null', '[]', '7']) expect(parseSettings(text)).toBeNull();
+test('stored settings must be a JSON object with usable values', () => {
+  expect(parseSettings('{"leaseMs": 7000}')).toEqual({ leaseMs: 7000 });
+  for (const text of ['', '{', 'null', '[]', '7', '{"leaseMs": 7}']) expect(parseSettings(text)).toBeNull();
 });
