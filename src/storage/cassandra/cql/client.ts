@@ -138,7 +138,7 @@ export class CqlClient {
     return this.#policy.plan(this.keyspace, null).filter((host) => host.isUp());
   }
 
-  /** Reads all pages of a query. After a time-out, it retries on the next node. */
+  /** Reads all pages of a query. If a node does not answer, it retries on the next one. */
   async rows(
     query: string,
     params: readonly unknown[],
@@ -173,7 +173,7 @@ export class CqlClient {
     });
   }
 
-  /** Writes one unconditional batch, and retries it after a time-out. The statements must be idempotent. */
+  /** Writes one unconditional batch, and retries it if the node does not answer. The statements must be idempotent. */
   async write(statements: readonly Statement[]): Promise<void> {
     await this.#withRetries(() => this.#send(statements));
   }

@@ -82,9 +82,12 @@ export const wasSilent = (error: unknown): boolean => error instanceof cassandra
 
 export const coordinatorOf = (error: unknown): string | null => detailsOf(error).coordinator ?? null;
 
-/** Whether a read or an idempotent write may succeed on another node. */
+/**
+ * Whether a read or an idempotent write may succeed on another node. A time-out that the node reports itself does not
+ * count: another node would ask the same replicas, and each attempt would delay the breaker (`../read-breaker.ts`).
+ */
 export const isWorthAnotherTry = (error: unknown): boolean =>
-  wasSilent(error) || detailsOf(error).isSocketError === true || detailsOf(error).code === CODES.readTimeout;
+  wasSilent(error) || detailsOf(error).isSocketError === true;
 
 /** Converts a driver error to a store error (`storage/store.ts`). Any other error is a bug, and passes unchanged. */
 export function storeError(error: unknown, store: string): unknown {
