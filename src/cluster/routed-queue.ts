@@ -16,6 +16,7 @@ import type {
   TaskFlow,
   TaskInput,
 } from '../api/queue.ts';
+import { RELEASE_FAILED, type ReleaseContext, releaseUndelivered } from '../api/release-undelivered.ts';
 import { traceLease } from '../api/traced-calls.ts';
 import { WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
@@ -27,7 +28,6 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
 import { MERGES } from '../engine/bindings.ts';
 import { checkShape } from '../engine/commands/settle.ts';
-import { RELEASE_FAILED, type ReleaseContext, releaseUndelivered } from '../engine/release-undelivered.ts';
 import { enqueueAtOwner, enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';

@@ -1,12 +1,13 @@
 /** The last part of a lease call: it adds the content to the leased tasks, or releases them if the call fails. */
 import type { LeasedTask } from '../../api/queue.ts';
+import { type ReleaseContext, releaseUndelivered } from '../../api/release-undelivered.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
 import { StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
 import { type Content, isContentRef, LOST_CONTENT } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { type ReleaseContext, releaseUndelivered } from '../release-undelivered.ts';
 import { withDecoding } from '../state/read-budget.ts';
 import { decode, decodedBytes, type Grant, metadataOf, missingContent, sized } from '../state/task-content.ts';
+import { toQueueError } from '../store-errors.ts';
 import { settle } from './settle.ts';
 
 /** The delay of a task whose payload was unavailable. It lets the later tasks of its topic overtake it (Q5). */
@@ -31,7 +32,7 @@ export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<
 export function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs = 0): Promise<void> {
   const context: ReleaseContext = {
     timer: engine.env.timer,
-    settle: (request) => settle(engine, request),
+    settle: (request) => settle(engine, request).catch((error: unknown) => Promise.reject(toQueueError(error))),
     isOver: () => engine.scheduler.waiters.isStopped || !grants.some((grant) => isHeld(engine, grant)),
     // The tasks then return when their leases end.
     onError: () => {},

@@ -1,8 +1,8 @@
 import type { FastifyReply } from 'fastify';
 import { systemTimers } from '../../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../../api/queue.ts';
+import { RELEASE_FAILED, type ReleaseContext, releaseUndelivered } from '../../api/release-undelivered.ts';
 import { aheadWithin } from '../../core/quota.ts';
-import { RELEASE_FAILED, type ReleaseContext, releaseUndelivered } from '../../engine/release-undelivered.ts';
 import type { RouteContext } from '../app.ts';
 import type { Caller } from '../auth/access.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';

@@ -1,8 +1,8 @@
 /** Releases leases that no worker will receive. If such a lease ran out instead, its task would lose an attempt. */
-import type { Queue } from '../api/queue.ts';
+
 import { QueueError } from '../core/errors.ts';
 import type { Runtime } from '../core/runtime.ts';
-import { toQueueError } from './store-errors.ts';
+import type { Queue } from './queue.ts';
 
 const RETRY_MS = 500;
 const OUTAGE_CODES: ReadonlySet<string> = new Set(['store-unavailable', 'not-owner', 'outcome-unknown']);
@@ -32,8 +32,7 @@ export async function releaseUndelivered(
     const items = leaseIds.map((leaseId) => ({ leaseId, ...(delayMs > 0 && { delayMs }) }));
     const { release } = await context.settle({ release: items });
     left = release.flatMap((item) => (!item.ok && OUTAGE_CODES.has(item.code) ? item.leaseId : []));
-  } catch (cause) {
-    const error = toQueueError(cause);
+  } catch (error) {
     if (!(error instanceof QueueError && OUTAGE_CODES.has(error.code))) return context.onError(error);
   }
   if (left.length === 0 || context.isOver()) return;
