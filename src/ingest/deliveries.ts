@@ -132,7 +132,7 @@ export class Deliveries {
       const afterMs = Math.ceil(how.releaseAfterMs / RELEASE_STEP_MS) * RELEASE_STEP_MS;
       this.#releasing.set(afterMs, [...(this.#releasing.get(afterMs) ?? []), delivery]);
     }
-    // Messages that end before this microtask runs share a call. Those that end during a call share the next.
+    // Batches acknowledgements and releases until the next microtask, or until the running request has ended.
     this.#flushing ??= Promise.resolve().then(() => this.#flush());
   };
 
