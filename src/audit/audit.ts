@@ -314,14 +314,14 @@ class StoreAudit {
   async #readTasks<T extends 'task' | 'delayed'>(table: T, from: KeyOf<T>, limit: number): Promise<readonly Rows[T][]> {
     const rows: AnyTask[] = [...(await this.#store.readRange(table, from, limit))];
     for (const [index, before] of rows.entries()) {
+      const lost = (['payload', 'result', 'progress'] as const).filter((name) => before[name] === LOST_CONTENT);
+      if (lost.length === 0) continue;
       const { topic, uid, messageId, changedAt, version } = before;
       const patches = {
         payload: { payload: 'null', expiresAt: changedAt },
         result: { result: null },
         progress: { progress: null },
       };
-      const lost = (['payload', 'result', 'progress'] as const).filter((name) => before[name] === LOST_CONTENT);
-      if (lost.length === 0) continue;
       this.#report('lost-chunks', { topic, uid, key: messageId }, `its ${lost.join(' and ')}`, null);
       const after = Object.assign({ ...before, version: version + 1 }, ...lost.map((name) => patches[name]));
       await this.#repair({ table, before, after } as Change);
