@@ -123,7 +123,7 @@ export function move(
   const placed = place(state, topic, content, to);
   const pointers = pointersOf(state, task);
   for (const pointer of pointers) state.put('message', pointer, changed(pointer, { place: placeOf(placed) }));
-  if (taskId !== null && task.taskId === null && !pointers.some(isByUid)) pointByUid(state, placed, null);
+  if (taskId !== null && !pointers.some(isByUid)) pointByUid(state, placed, null);
   if (isDelayed(task)) state.put('delayed', task, null);
   else {
     const ended = changed<TaskRow>(task, {
