@@ -103,6 +103,26 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
   );
 });
 
+test.each([0, 600, 1_200, 1_800])(
+  'a frozen server fails over in time while the journal of another times out (+%d ms)',
+  (phaseMs) =>
+    inCalmCluster({ ...CLUSTER, servers: 3 }, async (loop, servers, { cassandra }) => {
+      const { queue } = servers.running[2]!;
+      const all = await queue.servers();
+      const [silent, frozen] = servers.running.map(
+        ({ queue }) => all.find(({ status }) => status?.startedAt === queue.status().startedAt)!,
+      );
+      cassandra.noQuorum = 'silent';
+      cassandra.data.hasQuorum = (token) => token !== tokenOfRow(JOURNAL, { server: silent!.name });
+      await loop.sleep(20_000 + phaseMs);
+      const frozenAt = loop.now;
+      servers.running[1]!.process.pause();
+      await queue.topic(topicIn(frozen!.shards[0]!, 't')).catch(({ code }) => expect(code).toBe('topic-not-found'));
+      expect(loop.now - frozenAt).toBeGreaterThan(5_000);
+      expect(loop.now - frozenAt).toBeLessThan(FAILOVER_MS);
+    }),
+);
+
 test('a server refuses new tasks when the rows that it cannot write fill its buffer', () => {
   setKnobs({ unwrittenBytes: 100_000 });
   onTestFinished(() => setKnobs());

@@ -196,10 +196,12 @@ export async function readRevisions(
 /**
  * Reads the revision of each named journal, or null for a closed one. It leaves out a journal that lacks a quorum, or that
  * answers much later than the others. Otherwise one partition would hide the heartbeats of all servers.
+ * @param expectsStraggler true if the last read left a journal out. This read then does not wait for the combined query
  */
 export async function readAvailableRevisions(
   connection: Connection,
   names: readonly string[],
+  expectsStraggler: boolean,
 ): Promise<ReadonlyMap<string, number | null>> {
   const found = new Map<string, number | null>();
   const read = async (some: readonly string[]): Promise<void> => {
@@ -210,7 +212,7 @@ export async function readAvailableRevisions(
     if (!(error instanceof PartitionUnavailableError)) throw error;
   };
   const together = read(names);
-  await within(connection.runtime, STRAGGLER_MS, together.catch(ignoreNoQuorum), undefined);
+  if (!expectsStraggler) await within(connection.runtime, STRAGGLER_MS, together.catch(ignoreNoQuorum), undefined);
   if (found.size === names.length) return found;
   const separate = names.map((name) => read([name]));
   // The time limit begins with the first answer, because the whole database may be slow.

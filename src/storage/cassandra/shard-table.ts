@@ -78,6 +78,7 @@ export class ShardTable {
   readonly #given = new Map<number, number>();
   /** The last read of the whole table. */
   #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
+  #hadUnreadableJournal = false;
 
   constructor(keyspace: Keyspace, journal: Journal, writer: TableWriter, commit: () => Promise<void>) {
     this.#keyspace = keyspace;
@@ -106,7 +107,11 @@ export class ShardTable {
 
   /** Reads all servers and all shards. */
   async view(): Promise<View> {
-    const [servers, shards] = await Promise.all([serversOf(this.#keyspace), this.#readIfChanged()]);
+    const [servers, shards] = await Promise.all([
+      serversOf(this.#keyspace, this.#hadUnreadableJournal),
+      this.#readIfChanged(),
+    ]);
+    this.#hadUnreadableJournal = servers.unreadable.size > 0;
     return { ...servers, shards };
   }
 
@@ -254,11 +259,14 @@ export class ShardTable {
   }
 }
 
-/** Reads all servers, with the state of their journals. */
-export async function serversOf(keyspace: Keyspace): Promise<Pick<View, 'servers' | 'unreadable'>> {
+/** Reads all servers, with the state of their journals. See `readAvailableRevisions`. */
+export async function serversOf(
+  keyspace: Keyspace,
+  expectsStraggler = false,
+): Promise<Pick<View, 'servers' | 'unreadable'>> {
   const rows = await keyspace.database.read({ table: SERVER, key: { part: PART } });
   const names = rows.map(({ server }) => server as string);
-  const revisions = await readAvailableRevisions(keyspace, names);
+  const revisions = await readAvailableRevisions(keyspace, names, expectsStraggler);
   const servers = rows.flatMap(({ server: name, address, secret }) => {
     const revision = revisions.get(name as string);
     return revision === undefined ? [] : [{ name, address, secret, revision } as Server];
