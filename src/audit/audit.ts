@@ -34,6 +34,7 @@ import {
   LOST_CONTENT,
   type MessageRow,
   type Rows,
+  type TaskRow,
 } from '../storage/tables.ts';
 import { type Gap, GapFinder } from './gaps.ts';
 import { wrongSums } from './prefix-sums.ts';
@@ -47,7 +48,7 @@ export const RULES = {
   'missing-content': ['lost', 'the payload or the result of a task is missing'],
   'lost-chunks': ['lost', 'a part of a large value is missing, so servers cannot read its task'],
   'damaged-task': ['lost', 'a task has content that is not JSON'],
-  'incomplete-lease': ['lost', 'a leased task lacks a part of its lease, so its topic is quarantined'],
+  'incomplete-lease': ['lost', 'a leased or retried task lacks a part of its lease, so its topic is quarantined'],
   'unfound-task': ['lost', 'a task cannot be found by its id, or its message id is free'],
   'taken-id': ['lost', 'a message id is taken by a task that has ended or is gone'],
   'late-timer': ['lost', 'a task is due, or expires, before the timer of its checkpoint'],
@@ -287,7 +288,8 @@ class StoreAudit {
     for (let id = 0; ; ) {
       const limit = pageRowsAt(log, id);
       const rows = await this.#readTasks('task', { topic, tier, id }, limit);
-      for (const row of rows) {
+      for (const stored of rows) {
+        const row = await this.#checkLease(log, stored);
         gaps.add(row);
         if (isSettled(row)) continue;
         unsettled ??= row.id;
@@ -360,7 +362,7 @@ class StoreAudit {
   }
 
   /**
-   * Checks the leases, content and `message` rows of tasks. A `message` row must point to each unsettled task that has
+   * Checks the content and `message` rows of tasks. A `message` row must point to each unsettled task that has
    * a message id or a `taskId` (its id from before a move).
    */
   async #checkTasks(tasks: readonly AnyTask[]): Promise<void> {
@@ -371,10 +373,7 @@ class StoreAudit {
       topic,
       key: messageId === null ? uidKey(uid) : messageIdKey(messageId),
     }));
-    for (const task of tasks) {
-      await this.#checkLease(task);
-      await this.#checkContent(task);
-    }
+    for (const task of tasks) await this.#checkContent(task);
     const rows = await this.#store.read('message', keys);
     for (const [index, task] of named.entries()) {
       const row = rows[index]!;
@@ -413,17 +412,21 @@ class StoreAudit {
     return row?.place === placeOf(task);
   }
 
-  /** An incomplete lease quarantines its topic. The repair fills it in, so that the lease runs out and the task returns. */
-  async #checkLease(task: AnyTask): Promise<void> {
-    if (isDelayed(task) || task.status !== 'leased' || hasWholeLease(task)) return;
+  /**
+   * An incomplete lease quarantines its topic. The repair fills it in, so that the lease runs out and the task returns.
+   * @returns the task as the repair leaves it
+   */
+  async #checkLease(log: CheckpointRow, task: TaskRow): Promise<TaskRow> {
     const { topic, tier, id, uid, version, changedAt, leaseId, leasedAt, leaseUntil } = task;
+    const isLeased = task.status === 'leased';
+    // A retry in its own row has a history, and was changed by a lease and by the end of that lease.
+    const wasLeased = id < log.scanCursor && tier !== DEAD_TIER && task.history !== null && version > 2;
+    if (isLeased ? hasWholeLease(task) : !(wasLeased && isUntouched(task))) return task;
     this.#report('incomplete-lease', { topic, tier, id, uid }, 'its id, its start or its end is missing', null);
-    const lease = {
-      leaseId: leaseId ?? 'unknown',
-      leasedAt: leasedAt ?? changedAt,
-      leaseUntil: leaseUntil ?? changedAt,
-    };
-    await this.#repair({ table: 'task', before: task, after: { ...task, ...lease, version: version + 1 } });
+    const lease = isLeased && { leaseId: leaseId ?? 'unknown', leaseUntil: leaseUntil ?? changedAt };
+    const after = { ...task, ...lease, leasedAt: leasedAt ?? changedAt, version: version + 1 };
+    await this.#repair({ table: 'task', before: task, after });
+    return after;
   }
 
   async #checkContent(task: AnyTask): Promise<void> {

@@ -60,6 +60,12 @@ test.each([
   ['unreadable trim marks', "UPDATE checkpoint SET trim_marks = '{' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['a trim mark', "UPDATE checkpoint SET trim_marks = '[1,99,2]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['a lease', 'UPDATE task SET leased_at = NULL WHERE id = 2', { 'incomplete-lease': [1, 1] }, {}],
+  [
+    'the lease of a retry',
+    `UPDATE task SET status = 'ready', leased_at = NULL, lease_until = NULL, history = '[]', version = 3 WHERE id = 2`,
+    { 'incomplete-lease': [1, 1], 'wrong-count': [3, 3], 'wrong-sum': [1, 1] },
+    {},
+  ],
   ['a payload', "UPDATE task SET payload = '{' WHERE id = 3", { 'damaged-task': [1, 0] }, { 'damaged-task': [1, 0] }],
   ['a cursor of delayed tasks', 'UPDATE checkpoint SET trimmed = 1 WHERE tier = 11', { 'cursor-order': [1, 1] }, {}],
   ['a negative cursor', 'UPDATE checkpoint SET trimmed = -1 WHERE tier = 5', { 'cursor-order': [1, 1] }, {}],
