@@ -16,6 +16,14 @@ class TopicsDamagedError extends StoreDamagedError {
   }
 }
 
+/** The error for a damaged row whose topic is known. */
+export const damageIn = (topic: string, fault: string): StoreDamagedError =>
+  new TopicsDamagedError(new Map([[topic, fault]]), new StoreDamagedError(fault));
+
+/** The fault of each topic that an error names as damaged. Empty for all other errors. */
+export const faultsOf = (error: unknown): ReadonlyMap<string, string> =>
+  error instanceof TopicsDamagedError ? error.faults : new Map();
+
 /** Runs a read. If a row is damaged, rereads each topic separately, and throws an error that names the damaged ones. */
 export async function locateDamage<K extends { readonly topic: string }, R>(
   keys: readonly K[],
@@ -35,14 +43,14 @@ export async function locateDamage<K extends { readonly topic: string }, R>(
 
 /** Quarantines the topics that `locateDamage` has found. @returns whether the error names a topic in quarantine */
 export function quarantineDamaged(state: State, error: unknown): boolean {
-  if (!(error instanceof TopicsDamagedError)) return false;
-  const topics = [...error.faults.keys()].flatMap((name) => state.topics.get(name) ?? []);
-  for (const topic of topics) if (topic.isServed) state.quarantine(topic, error.faults.get(topic.name)!);
+  const faults = faultsOf(error);
+  const topics = [...faults.keys()].flatMap((name) => state.topics.get(name) ?? []);
+  for (const topic of topics) if (topic.isServed) state.quarantine(topic, faults.get(topic.name)!);
   return topics.some(({ damage }) => damage !== null);
 }
 
 /** Rethrows an error. Located damage becomes `topic-damaged`, which tells the caller the topic and the remedy. */
 export function rethrowWithTopic(error: unknown): never {
-  const [fault] = error instanceof TopicsDamagedError ? error.faults : [];
+  const [fault] = faultsOf(error);
   throw fault === undefined ? error : damageError({ name: fault[0], damage: fault[1] });
 }

@@ -304,12 +304,14 @@ export class Engine {
    * Like `execute`, for a list of items. If they need more than `KNOBS.stepBytes` of large rows, it splits them into
    * steps, each with its own decision and commit.
    * @param decide returns one result for each item of a step. `earlier` has the results of all items before the step
+   * @param shouldRetry is asked after a step has failed. It must return true only a bounded number of times
    * @throws the errors of `execute` for the first step. If a later step fails, QueueError `outcome-unknown`, because
    * the earlier steps are durable
    */
   async executeInSteps<I, R>(
     items: readonly I[],
     decide: (step: readonly I[], earlier: readonly R[]) => readonly R[],
+    shouldRetry?: (error: unknown) => boolean,
   ): Promise<R[]> {
     const results: R[] = [];
     let size = items.length;
@@ -326,7 +328,7 @@ export class Engine {
         );
       } catch (error) {
         if (error instanceof DecisionTooLargeError && step.length > 1) size = Math.ceil(step.length / 4);
-        else throw offset === 0 ? error : partlyDone(error);
+        else if (!shouldRetry?.(error)) throw offset === 0 ? error : partlyDone(error);
       }
     } while (results.length < items.length);
     return results;

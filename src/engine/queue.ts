@@ -193,7 +193,7 @@ export class EngineQueue extends QueueBase implements Queue {
       this.#run<EnqueueResult | readonly EnqueueResult[]>(() => {
         if (Array.isArray(input)) return enqueue(this.#engine, topic, input as readonly TaskInput[], options);
         return enqueue(this.#engine, topic, [input as TaskInput], options).then(accepted);
-      }, this.#engine.measures.enqueue),
+      }, this.#engine.measures.enqueue).catch(rethrowWithTopic),
     );
   }
 

@@ -1,5 +1,5 @@
 /** A large payload that has lost a chunk never reaches a worker, and an audit makes its topic work again. */
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
@@ -22,7 +22,8 @@ const STATES: Readonly<Record<string, (queue: Queue, id: string) => unknown>> = 
   dead: (queue) => fail(queue, { dead: true }),
 };
 
-test.each(Object.entries(STATES))('a task that is %s', async (state, prepare) => {
+/** A keyspace without a server. The first task of its topic `t` has lost a chunk. */
+async function damaged(prepare: (queue: Queue, id: string) => unknown) {
   const data = new MemoryDatabase(Date.now);
   const connection = { database: connectTo(data), runtime: systemRuntime, log: silentLogger };
   const open = async () =>
@@ -36,7 +37,7 @@ test.each(Object.entries(STATES))('a task that is %s', async (state, prepare) =>
     const store = await open();
     return (await auditStore(store, { repair }).finally(() => store.close())).rules.map(({ rule }) => rule);
   };
-  let queue = await start();
+  const queue = await start();
   const { id } = await queue.enqueue('t', { payload: new Uint8Array(200_000), messageId: 'm' });
   await prepare(queue, id!);
   await queue.enqueue('t', { payload: 'healthy' });
@@ -45,8 +46,12 @@ test.each(Object.entries(STATES))('a task that is %s', async (state, prepare) =>
     for (const key of data.rowsOf(table).filter(({ part }) => String(part).endsWith('/0001')))
       data.write([{ kind: 'delete', table, key, time: (Date.now() + 1_000) * 1_000 }]);
   }
+  return { start, audit, id };
+}
 
-  queue = await start();
+test.each(Object.entries(STATES))('a task that is %s', async (state, prepare) => {
+  const { start, audit, id } = await damaged(prepare);
+  let queue = await start();
   await expect(queue.task('t', id!)).rejects.toThrow(/payload .* is missing/);
   await queue.stop();
   expect(await audit(false)).toContain('lost-chunks');
@@ -57,4 +62,34 @@ test.each(Object.entries(STATES))('a task that is %s', async (state, prepare) =>
   expect(await queue.lease({ max: 10 })).toMatchObject([{ payload: 'healthy' }]);
   const counts = { ready: 0, delayed: 0, leased: 1, dead: state === 'dead' ? 1 : 0 };
   await vi.waitFor(async () => expect(await queue.topic('t')).toMatchObject({ counts }), 20_000);
+});
+
+const leased = (queue: Queue) => queue.lease({ topics: ['t'], worker: 'w' });
+
+/** Calls that read the damaged topic `t` and the healthy topic `u`, whose task `id` is leased. */
+const CALLS: Readonly<Record<string, (queue: Queue, id: string) => Promise<void>>> = {
+  async scanTasks(queue) {
+    const { damagedTopic, after } = await queue.scanTasks();
+    expect(damagedTopic).toBe('t');
+    expect((await queue.scanTasks({ after: after! })).tasks).toMatchObject([{ topic: 'u' }]);
+  },
+  search: async (queue, id) => expect((await queue.search({ text: id })).tasks).toMatchObject([{ id }]),
+  workers: async (queue, id) => expect((await queue.workers()).leases).toMatchObject([{ id }]),
+  async endLeases(queue, id) {
+    await queue.endLeases('w');
+    expect((await queue.task('u', id)).leaseUntil ?? 0).toBeLessThan(Date.now() + 5_000);
+  },
+  async enqueueMany(queue) {
+    const tasks = ['t', 'u'].map((topic) => ({ topic, payload: 1, messageId: 'm', onDuplicate: 'debounce' as const }));
+    expect(await queue.enqueueMany(tasks)).toMatchObject([{ code: 'topic-damaged' }, { id: expect.any(String) }]);
+  },
+};
+
+describe.each(Object.entries({ ...STATES, leased }))('beside a task that is %s', (_state, prepare) => {
+  test.each(Object.entries(CALLS))('%s works for another topic', async (_name, call) => {
+    const queue = await (await damaged(prepare)).start();
+    const { id } = await queue.enqueue('u', { payload: 1 });
+    await queue.lease({ topics: ['u'], worker: 'w' });
+    await call(queue, id!);
+  });
 });

@@ -170,3 +170,29 @@ test('a schedule reports the quarantine of its topic, and can move to another on
   await server.pass(60_000);
   expect((await queue.topic('b')).counts.ready).toBe(1);
 });
+
+test.each(['payload', 'metadata', 'progress'])('a task whose %s is not JSON can be cancelled', async (column) => {
+  const server = await started();
+  const { id } = await server.queue.enqueue('a', { payload: 1, metadata: { a: 'b' } });
+  const [before] = await server.store.read('task', [{ topic: 'a', tier: 5, id: 0 }]);
+  // Keeps the size, which the checkpoint counts.
+  const text = '{'.repeat(String(Reflect.get(before!, column)).length);
+  await server.store.commit(
+    [{ table: 'task', before: before!, after: { ...before!, [column]: text, version: 2 } }],
+    [],
+  );
+  const queue = await server.start();
+  await expect(queue.task('a', id!)).rejects.toMatchObject(damaged);
+  expect(await queue.cancel('a', id!)).toMatchObject({ state: 'cancelled', payload: null });
+});
+
+test('a redriven dead letter can be found by its id, although its pointer was gone', async () => {
+  const server = await started();
+  const { id } = await server.queue.enqueue('a', { payload: 1, maxAttempts: 1 });
+  await server.queue.settle({ nack: (await server.queue.lease()).map(({ leaseId }) => ({ leaseId })) });
+  const [before] = await server.store.scan('message', null, 1);
+  await server.store.commit([{ table: 'message', before: before!, after: null }], []);
+  const queue = await server.start();
+  await queue.redrive('a');
+  expect(await queue.task('a', id!)).toMatchObject({ state: 'ready' });
+});

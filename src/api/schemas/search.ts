@@ -55,5 +55,6 @@ export const ScanTasksRequest = Strict({
 export const ScannedTasks = Strict({
   tasks: List(TaskInfo, 'Previews of the tasks.'),
   searchedTasks: Count('The number of tasks that the servers have read for this page.'),
+  damagedTopic: Optional(Text('A topic with an unreadable task. The scan leaves out the rest of this topic.')),
   after: NextPage,
 });

@@ -22,6 +22,8 @@ interface Scan {
   /** When the scan started. Its results are never refreshed. */
   readonly at?: number;
   readonly after?: string | undefined;
+  /** The last topic that the scan could not read. */
+  readonly damagedTopic?: string | undefined;
   readonly error?: CallError | undefined;
 }
 const IDLE: Scan = { stage: 'idle', tasks: [], searchedTasks: 0 };
@@ -51,7 +53,7 @@ function useScan(query: string) {
       setScan(next);
       const cursor = next.after === undefined ? '' : `&after=${encodeURIComponent(next.after)}`;
       try {
-        const { tasks, searchedTasks, after } = await call<ScannedTasks>(
+        const { tasks, searchedTasks, after, damagedTopic } = await call<ScannedTasks>(
           'GET',
           `${path('admin', 'tasks', 'scan')}?${query}${cursor}`,
           undefined,
@@ -65,6 +67,7 @@ function useScan(query: string) {
           tasks: [...next.tasks, ...tasks],
           searchedTasks: next.searchedTasks + searchedTasks,
           after,
+          damagedTopic: damagedTopic ?? next.damagedTopic,
         };
       } catch (error) {
         next = { ...next, stage: 'paused', error: error as CallError };
@@ -141,6 +144,8 @@ function coverage(
   { searchedTasks, searchedTopics, matchingTopics, isSampled, isComplete }: FoundTasks,
   scan: Scan,
 ): string {
+  if (!isComplete && scan.damagedTopic !== undefined)
+    return `There may be more: ${scan.damagedTopic} has an unreadable task.`;
   const rest = isComplete || scan.stage === 'done' ? 'There are no others.' : 'There may be more.';
   if (!isComplete && scan.stage !== 'idle')
     return `Read ${counted(scan.searchedTasks, 'task')}, topic by topic. ${rest}`;

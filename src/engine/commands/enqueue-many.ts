@@ -9,6 +9,7 @@ import { QueueError } from '../../core/errors.ts';
 import type { Payload } from '../../core/json.ts';
 import { messageIdKey, shardOf } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
+import { faultsOf } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { damageError } from '../state/state.ts';
@@ -53,19 +54,27 @@ export async function enqueueMany(
   const now = env.now();
   const uids: string[] = [];
   let isStoreFull: boolean | undefined;
+  /** The topics in which this call has met an unreadable row. It refuses their tasks, and enqueues the others. */
+  const faults = new Map<string, string>();
+  const addFaults = (error: unknown): boolean => {
+    const known = faults.size;
+    for (const [topic, fault] of faultsOf(error)) faults.set(topic, fault);
+    return faults.size > known;
+  };
   const decideOn = ({ topic: topicName, position }: Item, task: Checked, isTopicFull: boolean): EnqueueResult => {
     const topic = state.topic(topicName);
     if (task instanceof QueueError) return refusal(task);
-    if (topic.damage !== null) return refusal(damageError(topic));
+    const damage = faults.get(topicName) ?? topic.damage;
+    if (damage !== null) return refusal(damageError({ name: topicName, damage }));
     isStoreFull ??= store.isFull();
     const call = { topic, now, uids, isStoreFull, isTopicFull, isRetry: isRetry && producer === undefined };
     return enqueueOne(engine, call, task, position);
   };
-  const answers = await engine.executeInSteps<Item, Answer>(items, (step, earlier) => {
+  const decideStep = (step: readonly Item[], earlier: readonly Answer[]): readonly Answer[] => {
     // The items of this step and of all earlier ones. Each step replaces the receipts, so it must record the earlier
     // results again.
     const covered = items.slice(0, earlier.length + step.length);
-    const receipts = load(engine, covered, name, now);
+    const receipts = load(engine, covered, faults, name, now);
     const fullTopics = new Set<string>();
     const answerOf = (item: Item, at: number): Answer => {
       const { topic, input, position } = item;
@@ -85,7 +94,8 @@ export async function enqueueMany(
     });
     for (const receipt of receipts.values()) receipt.save(isStoreFull ?? false);
     return answers.slice(earlier.length);
-  });
+  };
+  const answers = await engine.executeInSteps(items, decideStep, addFaults);
   for (const [at, { index }] of items.entries()) results[index] = answers[at]!.result;
   countResults(
     engine.counters,
@@ -110,10 +120,16 @@ function itemOf(task: TopicTask, index: number, position: number, shards: number
  * @returns the receipts by shard. Empty: the call has no producer
  * @throws CacheMiss
  */
-function load({ state }: Engine, items: readonly Item[], name: string | null, now: number): Map<number, Receipt> {
+function load(
+  { state }: Engine,
+  items: readonly Item[],
+  faults: ReadonlyMap<string, string>,
+  name: string | null,
+  now: number,
+): Map<number, Receipt> {
   const receipts = new Map<number, Receipt>();
   const messages = items.flatMap(({ topic, input: { messageId } }) =>
-    typeof messageId === 'string' && messageId.length <= MESSAGE_ID_BYTES
+    typeof messageId === 'string' && messageId.length <= MESSAGE_ID_BYTES && !faults.has(topic)
       ? [{ topic, key: messageIdKey(messageId) }]
       : [],
   );

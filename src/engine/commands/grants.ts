@@ -2,11 +2,11 @@
 import type { LeasedTask } from '../../api/queue.ts';
 import { type ReleaseContext, releaseUndelivered } from '../../api/release-undelivered.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
-import { StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
+import { StoreUnavailableError } from '../../storage/store.ts';
 import { type Content, isContentRef, LOST_CONTENT } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { withDecoding } from '../state/read-budget.ts';
-import { decode, decodedBytes, type Grant, metadataOf, missingContent, sized } from '../state/task-content.ts';
+import { decodeContent, decodedBytes, type Grant, missingContent, sized } from '../state/task-content.ts';
 import { toQueueError } from '../store-errors.ts';
 import { settle } from './settle.ts';
 
@@ -69,13 +69,9 @@ async function decodeReadable(engine: Engine, grants: readonly Grant[]): Promise
   return tasks;
 }
 
-function withParsed({ row, task }: Grant, payload: Content | null): LeasedTask {
-  try {
-    return Object.assign(task, { payload: decode(payload), metadata: metadataOf(row), progress: decode(row.progress) });
-  } catch {
-    // The parser's error would quote the content, which may be confidential.
-    throw new StoreDamagedError(`the content of a task in ${row.topic} is not JSON`);
-  }
+function withParsed({ row, task }: Grant, stored: Content): LeasedTask {
+  const { payload, metadata, progress } = decodeContent(stored === row.payload ? row : { ...row, payload: stored });
+  return Object.assign(task, { payload, metadata, progress });
 }
 
 /**

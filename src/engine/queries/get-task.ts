@@ -8,9 +8,10 @@ import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import type { Engine } from '../engine.ts';
+import { ignoreDamage } from '../parking/with-topics.ts';
 import { withDecoding } from '../state/read-budget.ts';
 import type { State } from '../state/state.ts';
-import { decode, decodedBytes, metadataOf, valueIn } from '../state/task-content.ts';
+import { decodeContent, decodedBytes, valueIn } from '../state/task-content.ts';
 import { type AnyTask, taskIdOf } from '../state/task-id.ts';
 import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
@@ -38,7 +39,7 @@ export async function describeTask(
   engine: Engine,
   name: string,
   locate: (topic: Topic, now: number) => AnyTask,
-  change: (task: AnyTask, topic: Topic, now: number) => AnyTask = (task) => task,
+  change?: (task: AnyTask, topic: Topic, now: number) => AnyTask,
 ): Promise<TaskInfo> {
   const { state, env } = engine;
   /** @returns the size of the task's content if that exceeds `maxBytes` */
@@ -46,7 +47,8 @@ export async function describeTask(
     const [topic, now] = [state.topic(checkTopic(name)), env.now()];
     const task = locate(topic, now);
     const bytes = decodedBytes(task);
-    return bytes > maxBytes ? bytes : describe(state, change(task, topic, now), now);
+    if (bytes > maxBytes) return bytes;
+    return change === undefined ? describe(state, task, now) : describeChanged(state, change(task, topic, now), now);
   };
   const isInfo = (answer: TaskInfo | number): answer is TaskInfo => typeof answer !== 'number';
   const first = await engine.execute(() => decide(KNOBS.smallContentBytes), isInfo);
@@ -65,6 +67,16 @@ export const withContent = (state: State, task: AnyTask): AnyTask => ({
 const describe = (state: State, task: AnyTask, now: number): TaskInfo =>
   infoOf(state.topic(task.topic), withContent(state, task), now);
 
+/** Like `describe`, but leaves the content out if it is damaged. So an operator can cancel such a task. */
+function describeChanged(state: State, task: AnyTask, now: number): TaskInfo {
+  try {
+    return describe(state, task, now);
+  } catch (error) {
+    ignoreDamage(error);
+    return outlineOf(state.topic(task.topic), { ...task, metadata: null }, now);
+  }
+}
+
 /** Describes a task without its payload, progress and result, and without the errors of its attempts. */
 export function outlineOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   const info = infoOf(topic, { ...task, payload: 'null', progress: null, result: null }, now);
@@ -75,20 +87,21 @@ export function outlineOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
 export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   const state = stateOf(topic, task, now);
   const isSettled = state !== 'ready' && state !== 'delayed' && state !== 'leased';
+  const { payload, metadata, progress, result } = decodeContent(task);
   return {
     topic: topic.name,
     id: taskIdOf(task),
     messageId: task.messageId,
     state,
     priority: task.priority,
-    payload: decode(task.payload),
-    metadata: metadataOf(task),
+    payload,
+    metadata,
     attempt: task.attempt,
     maxAttempts: task.maxAttempts ?? topic.settings.maxAttempts,
     maxRunMs: maxRunMsOf(task, topic.settings),
     attempts: attemptsOf(task),
-    progress: decode(task.progress),
-    result: decode(task.result),
+    progress,
+    result,
     enqueuedAt: task.enqueuedAt,
     dueAt: state === 'delayed' && !isHeld(task) ? task.dueAt : null,
     expiresAt: task.expiresAt,

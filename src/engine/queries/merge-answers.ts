@@ -145,11 +145,13 @@ export function splitScanCursor(cursor: string): { readonly position: string | u
 export function mergeScans(answers: readonly ScannedTasks[]): ScannedTasks {
   const topicOf = (cursor: string): string => splitScanCursor(cursor).topic;
   const [after] = answers.flatMap(({ after }) => after ?? []).sort((a, b) => compareNames(topicOf(a), topicOf(b)));
+  const damagedTopic = answers.find((answer) => answer.after === after)?.damagedTopic;
   return {
     tasks: answers
       .flatMap(({ tasks }) => tasks)
       .filter(({ topic }) => after === undefined || compareNames(topic, topicOf(after)) <= 0),
     ...sums(answers, ['searchedTasks']),
+    ...(damagedTopic !== undefined && { damagedTopic }),
     ...(after !== undefined && { after }),
   };
 }

@@ -9,6 +9,7 @@ import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey, uidKey } from '../../core/message-keys.ts';
 import type { Engine } from '../engine.ts';
+import { ignoreDamage } from '../parking/with-topics.ts';
 import { type AnyTask, parseTaskId } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isPastRetention, resolvePointer } from '../state/transitions.ts';
@@ -113,7 +114,7 @@ export async function search(
       String(text),
     );
     for (const name of hits.slice(0, SEARCH_RESULTS - tasks.length))
-      tasks.push(...(await previewTask(engine, name, String(text))));
+      tasks.push(...((await previewTask(engine, name, String(text)).catch(ignoreDamage)) ?? []));
     searchedTopics += batch.length;
     await engine.topicScan.pause(only?.[0] ?? prefix);
   }
@@ -146,7 +147,8 @@ async function locateId({ store, loader }: Engine, topics: readonly Topic[], tex
     if (log === undefined || place.id < log.trimmed || place.id >= log.nextId) return [];
     return topicNamesOf((await loader.readTasks(log.toRow(), place.id, 1)).rows);
   };
-  return [...new Set([...pointedTo, ...(await Promise.all(topics.map(atPlace))).flat()])];
+  const placed = await Promise.all(topics.map((topic) => atPlace(topic).catch(ignoreDamage)));
+  return [...new Set([...pointedTo, ...placed.flatMap((names) => names ?? [])])];
 }
 
 /** A preview of the topic's task with this task id or message id. Empty: the task has gone meanwhile. */

@@ -170,12 +170,10 @@ async function scan(engine: Engine, request: ScanTasksRequest, only: KeyPrefixes
   });
   for (const topic of await engine.execute(() => forAll(names, (name) => engine.state.topic(name)))) {
     const from = topic.name === start.topic ? start.position : undefined;
-    const page = await collector.read(
-      topic,
-      { limit: collector.limit - collector.tasks.size },
-      KNOBS.searchRows - collector.readRows,
-      from,
-    );
+    const page = await collector
+      .read(topic, { limit: collector.limit - collector.tasks.size }, KNOBS.searchRows - collector.readRows, from)
+      .catch(ignoreDamage);
+    if (page === undefined) return { ...answer(`~${topic.name}`), damagedTopic: topic.name };
     if (page.after !== undefined || collector.isOverBudget || collector.tasks.size === collector.limit)
       return answer(`${page.after ?? ''}~${topic.name}`);
   }

@@ -5,6 +5,7 @@ import { mayUse } from '../../core/api-key.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { keyOfLease } from '../../core/lease-token.ts';
 import type { TaskRow } from '../../storage/tables.ts';
+import { quarantineDamaged } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import { TOPICS_OF_WORKER } from '../history/activity.ts';
 import { first, type Lease } from '../scheduling/lease-index.ts';
@@ -30,17 +31,23 @@ async function eachLease({ leases, topicScan }: Engine, visit: (lease: Lease) =>
   }
 }
 
-/** The task rows of leases. It skips quarantined topics, and those whose shard has moved. @throws CacheMiss */
-const rowsOf = ({ state }: Engine, leases: readonly Lease[]): readonly TaskRow[] =>
-  state
-    .all(
-      'task',
-      leases.filter(({ topic }) => state.topics.get(topic)?.damage === null),
-    )
-    .filter(({ status }) => status === 'leased');
-
-const stepsOver = ({ state }: Engine, leases: readonly Lease[]) =>
-  inSteps(leases, (lease) => largeBytesOf(state.topics, lease));
+/**
+ * Decides on the task rows of leases, in steps. It skips quarantined topics, and those whose shard has moved. It
+ * quarantines a topic with an unreadable row, as the lease reaper would.
+ */
+async function mapLeasedRows<A>(engine: Engine, leases: readonly Lease[], decide: (row: TaskRow) => A): Promise<A[]> {
+  const { state } = engine;
+  const isHealthy = ({ topic }: Lease): boolean => state.topics.get(topic)?.damage === null;
+  const rowsOf = (step: readonly Lease[]) =>
+    state.all('task', step.filter(isHealthy)).filter(({ status }) => status === 'leased');
+  const run = (step: readonly Lease[]): Promise<A[]> =>
+    engine
+      .execute(() => rowsOf(step).map(decide))
+      .catch((error: unknown) => (quarantineDamaged(state, error) ? run(step) : Promise.reject(error)));
+  const answers: A[] = [];
+  for (const step of inSteps(leases, (lease) => largeBytesOf(state.topics, lease))) answers.push(...(await run(step)));
+  return answers;
+}
 
 function infoOf(row: TaskRow): LeaseInfo {
   const { topic, messageId, attempt, worker, leasedAt, leaseUntil } = row;
@@ -63,9 +70,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
       worker.topics.add(lease.topic);
       best.add(lease, -lease.leasedAt);
     });
-    const oldest: LeaseInfo[] = [];
-    for (const step of stepsOver(engine, best.take()))
-      oldest.push(...(await engine.execute(() => rowsOf(engine, step).map(infoOf))));
+    const oldest = await mapLeasedRows(engine, best.take(), infoOf);
     // A peer waits for its own workers, and lists them itself.
     const polls = [...scheduler.waiters].filter(({ isPeer }) => !isPeer);
     const idle = { leases: 0, topics: 0, waiting: 0, completed: 0, failed: 0 };
@@ -113,12 +118,8 @@ async function expireLeases(
   isTheirs: (row: TaskRow) => boolean,
 ): Promise<void> {
   const { state, env } = engine;
-  for (const step of stepsOver(engine, leased)) {
-    await engine.execute(() => {
-      for (const row of rowsOf(engine, step)) {
-        if (isTheirs(row) && row.leaseUntil! > env.now() && state.topic(row.topic).damage === null)
-          state.put('task', row, changed<TaskRow>(row, { leaseUntil: env.now() }));
-      }
-    });
-  }
+  await mapLeasedRows(engine, leased, (row) => {
+    if (isTheirs(row) && row.leaseUntil! > env.now())
+      state.put('task', row, changed<TaskRow>(row, { leaseUntil: env.now() }));
+  });
 }

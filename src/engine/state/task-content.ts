@@ -7,7 +7,7 @@
 import type { LeasedTask, TaskPayload } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
 import { parsingBytes } from '../../core/json.ts';
-import { type Store, StoreDamagedError } from '../../storage/store.ts';
+import type { Store } from '../../storage/store.ts';
 import {
   type Content,
   type ContentRow,
@@ -18,6 +18,7 @@ import {
   LOST_CONTENT,
   type Task,
 } from '../../storage/tables.ts';
+import { damageIn } from '../damaged-topics.ts';
 import type { SizedContentKey } from './cache-miss.ts';
 import type { State } from './state.ts';
 import { isSettled } from './task-row.ts';
@@ -77,7 +78,7 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
 }
 
 export const missingContent = (name: string, topic: string): Error =>
-  new StoreDamagedError(`the ${name} of a task in ${topic} is missing`);
+  damageIn(topic, `the ${name} of a task in ${topic} is missing`);
 
 /** Parses JSON text, or copies bytes. The copy protects the cached row, because a handler may edit its payload. */
 export const decode = (content: Content | null): TaskPayload =>
@@ -85,6 +86,17 @@ export const decode = (content: Content | null): TaskPayload =>
 
 export const metadataOf = ({ metadata }: Pick<Task, 'metadata'>): Record<string, string> =>
   metadata === null ? {} : JSON.parse(metadata);
+
+/** Parses the payload, metadata, progress and result of a task. @throws StoreDamagedError */
+export function decodeContent(task: Task) {
+  try {
+    const { payload, progress, result } = task;
+    return { payload: decode(payload), metadata: metadataOf(task), progress: decode(progress), result: decode(result) };
+  } catch {
+    // The parser's error would quote the content, which may be confidential.
+    throw damageIn(task.topic, `the content of a task in ${task.topic} is not JSON`);
+  }
+}
 
 /** Parsed JSON can be this many times larger than its text. */
 const MAX_GROWTH = 20;

@@ -403,6 +403,8 @@ class ScannedTasks(Model):
     """Previews of the tasks."""
     searched_tasks: int
     """The number of tasks that the servers have read for this page."""
+    damaged_topic: str | None = None
+    """A topic with an unreadable task. The scan leaves out the rest of this topic."""
     after: str | None = None
     """Send this as `after` to get the next page. Absent on the last page."""
 
