@@ -8,6 +8,7 @@ import { ReadyTopics } from '../../../src/engine/scheduling/ready-topics.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { openQueue } from '../../../src/index.ts';
 import type { Store } from '../../../src/storage/store.ts';
+import { setKnobs } from '../../simulation/world/knobs.ts';
 
 const PATIENT = { timeout: 120_000, interval: 100 };
 const WAIT_MS = 60_000;
@@ -51,10 +52,14 @@ export async function recoversTimersAndWakeUps(queue: Queue, copies: number): Pr
     skipFor('sleeper/', LeaseWaiters.prototype, 'offer'),
     skipFor('unready/', ReadyTopics.prototype, 'add'),
   ];
+  // A peer's next long poll would find the task too. It must not come before the scanner.
+  setKnobs({ peerPollMs: WAIT_MS });
+  onTestFinished(() => setKnobs());
+  const addWaiter = vi.spyOn(LeaseWaiters.prototype, 'add');
+  onTestFinished(() => addWaiter.mockRestore());
   const sleepers = leaseEach('sleeper');
-  await vi.waitFor(() => expect(queue.status().waiting).toBe(copies), PATIENT);
-  // A barrier: this call reaches the same owner after the long poll. So the long poll is waiting before its task arrives.
-  for (const topic of topicsOf('sleeper')) await queue.configure(topic, { maxAttempts: 3 });
+  const awaited = () => new Set(addWaiter.mock.calls.flatMap(([{ request }]) => request.names ?? []));
+  await vi.waitFor(() => expect(awaited().size).toBe(copies), PATIENT);
   const enqueueEach = (prefix: string, task: object = {}) =>
     Promise.all(topicsOf(prefix).map((topic) => queue.enqueue(topic, { payload: 1, ...task })));
   await Promise.all([
