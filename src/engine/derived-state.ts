@@ -121,7 +121,8 @@ export class DerivedState implements StateObserver {
       state.quarantine(topic, (error as Error).message);
     }
     // A loaded topic starts parked. Otherwise any load would let it overtake the topics that wait for the feeder.
-    topic.isParked = topic.hasReady(null);
+    // The feeder skips loaded shards. A topic with ready tasks gets here in such a shard only if the index has lost it.
+    topic.isParked = topic.hasReady(null) && !this.#engine.shards.loaded.has(topic.shard);
     state.residents.update(topic);
     leases.recharge(topic);
     scheduler.restore(topic);

@@ -196,6 +196,8 @@ export class Feeder {
   /** Whether a feed has completed its round and missed a log's ready tasks. If they are leasable, a wake-up is lost. */
   hasPassedOver(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>, shard: number): boolean {
     if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
+    // No feed searches a loaded shard.
+    if (this.#engine.shards.loaded.has(shard)) return true;
     return [...this.#feeds.of(topic)].some(
       (feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic),
     );

@@ -46,6 +46,10 @@ export function laneOf(log: Counts, isOrdered: boolean): number | null {
   return isOrdered && log.tier < TIERS ? ORDERED_TIER : log.tier;
 }
 
+/** Whether readers of the active index skip a lane, because the shard's root prefix does not list it. */
+export const skipsLane = ({ lanes }: { readonly lanes: number }, lane: number | null): boolean =>
+  lane !== null && (lanes & (1 << lane)) === 0;
+
 /** Checks that the lane and the timer of a checkpoint would lead a server to its tasks. @returns the fault, or null */
 export function entryFault(log: CheckpointRow): string | null {
   const { lane, timerAt } = log;
@@ -82,12 +86,14 @@ export class IndexEntries {
   }
 
   /**
-   * Whether a log is in the wrong lane of the active index, and must move at once. One move can wait: that of a listed
-   * log to `OTHER_LANE`, when its last ready task has gone.
+   * Whether readers of the active index would miss a log, so that its entry must change at once. One move can wait:
+   * that of a listed log to `OTHER_LANE`, when its last ready task has gone.
    */
   isMisplaced(log: Log): boolean {
     const lane = laneOf(log, log.topic.settings.ordered);
-    return lane !== log.lane && (lane !== OTHER_LANE || log.lane === null);
+    return (
+      (lane !== log.lane && (lane !== OTHER_LANE || log.lane === null)) || skipsLane(log.topic.prefix.root, log.lane)
+    );
   }
 
   /** See `EvictionEvents.mayEvict`. */
@@ -155,7 +161,7 @@ export class IndexEntries {
     if (!(isExact || this.isMisplaced(log))) return;
     if (lane !== log.lane) Object.assign(state.edit(log), { lane, listedAt: lane === null ? null : now });
     const { root } = log.topic.prefix;
-    if (lane !== null && (root.lanes & (1 << lane)) === 0) state.editRoot(root).lanes |= 1 << lane;
+    if (skipsLane(root, lane)) state.editRoot(root).lanes |= 1 << lane!;
   }
 
   #updateTimer(log: Log, now: number, isExact: boolean): void {

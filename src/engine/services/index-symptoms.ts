@@ -6,7 +6,7 @@ import { hasLimits } from '../../core/allowance.ts';
 import { parseSettings, type TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
-import { entryFault, laneOf, waitingDueAt } from '../parking/index-entries.ts';
+import { entryFault, laneOf, skipsLane, waitingDueAt } from '../parking/index-entries.ts';
 import { withTopics } from '../parking/with-topics.ts';
 import { isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
@@ -76,9 +76,8 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
     isOverdue(log.timerAt, env.now()) &&
     (timerReader.hasPassed(shard, log.timerAt!) || !(readsTimers(shard) || timerReader.hasSkipped(shard)));
   const isTimerLate = isOverdue(waitingDueAt(log), env.now()) && isOverdue(env.now(), log.timerAt ?? 0);
-  // Readers of the active index skip the lanes that the shard's root prefix does not list.
   const root = state.prefixes.rootOf(shard);
-  const isLaneSkipped = root !== undefined && log.lane !== null && (root.lanes & (1 << log.lane)) === 0;
+  const isLaneSkipped = root !== undefined && skipsLane(root, log.lane);
   return shards.loaded.has(shard) || isTimerMissed || isTimerLate || isLaneSkipped || entryFault(log) !== null;
 }
 

@@ -1,0 +1,53 @@
+/** Whatever an index has lost, all tasks arrive. It does not matter whether the scanner or a call meets the topic first. */
+import { describe, expect, test } from 'vitest';
+import type { LeaseRequest } from '../../../src/api/queue.ts';
+import { TYPICAL_TOPIC_BYTES } from '../../../src/engine/state/topic.ts';
+import { MemoryStore } from '../../../src/storage/memory.ts';
+import type { Change } from '../../../src/storage/store.ts';
+import { NO_ROOM } from '../support/parking.ts';
+import { started } from '../support/server.ts';
+
+const FAR = 2 ** 45;
+const LOSSES = [
+  ['checkpoint', { lane: null, listedAt: null }],
+  ['checkpoint', { lane: 3 }],
+  ['checkpoint', { timerAt: null }],
+  ['checkpoint', { timerAt: FAR }],
+  ['checkpoint', { lane: null, listedAt: null, timerAt: null }],
+  ['prefixCount', { lanes: 0 }],
+  ['prefixCount', { timersFrom: FAR }],
+  ['prefixCount', { lanes: 0, timersFrom: null, topics: 0, ready: 0, delayed: 0, leased: 0 }],
+] as const;
+const MEMORIES = { ample: {}, 'too little for a warm-up': { topicBytes: 3 * TYPICAL_TOPIC_BYTES - 1 }, none: NO_ROOM };
+const REQUESTS: readonly LeaseRequest[] = [
+  { topics: ['p/*'] },
+  { order: 'priority' },
+  { topics: ['p/ready', 'p/leased', 'p/delayed'] },
+];
+
+describe.each(Object.entries(MEMORIES))('memory: %s', (_name, memory) => {
+  test.each(LOSSES)('each %s has %j', async (table, patch) => {
+    for (const [request, isRead] of REQUESTS.flatMap((one) => [[one, false] as const, [one, true] as const])) {
+      const server = await started();
+      await server.queue.enqueue('p/leased', [{ payload: 1 }, { payload: 2 }]);
+      await server.queue.lease();
+      await server.queue.enqueue('p/ready', { payload: 3, priority: 9 });
+      await server.queue.enqueue('p/delayed', { payload: 4, delayMs: 20_000 });
+      await server.queue.stop();
+      const store = new MemoryStore(server.tables, () => 0);
+      for (const before of await store.scan(table, null, 100))
+        await store.commit(
+          [{ table, before, after: { ...before, ...patch, version: before.version + 1 } } as Change],
+          [],
+        );
+
+      const queue = await server.start({ ...memory, scanner: { intervalMs: 30_000 } });
+      if (isRead) for (const name of ['ready', 'leased', 'delayed']) await queue.cursors(`p/${name}`);
+      const payloads: unknown[] = [];
+      for (let round = 0; round < 10 && payloads.length < 4; round++, await server.pass(25_000))
+        payloads.push(...(await queue.lease({ ...request, max: 10, leaseMs: 600_000 })).map(({ payload }) => payload));
+      expect.soft(payloads.sort(), JSON.stringify({ request, isRead })).toEqual([1, 2, 3, 4]);
+      await queue.stop();
+    }
+  });
+});
