@@ -45,8 +45,8 @@ function skipFor<T extends object>(prefix: string, prototype: T, method: keyof T
  */
 export async function recoversTimersAndWakeUps(queue: Queue, copies: number): Promise<void> {
   const topicsOf = (prefix: string): string[] => Array.from({ length: copies }, (_, index) => `${prefix}/${index}`);
-  const leaseEach = (prefix: string) =>
-    Promise.all(topicsOf(prefix).map((topic) => queue.lease({ topics: [topic], waitMs: WAIT_MS, leaseMs: 600_000 })));
+  const leaseEach = (prefix: string, leaseMs = 600_000) =>
+    Promise.all(topicsOf(prefix).map((topic) => queue.lease({ topics: [topic], waitMs: WAIT_MS, leaseMs })));
   const restores = [
     skipFor('timer/', TimerQueue.prototype, 'set'),
     skipFor('sleeper/', LeaseWaiters.prototype, 'offer'),
@@ -63,7 +63,7 @@ export async function recoversTimersAndWakeUps(queue: Queue, copies: number): Pr
   const enqueueEach = (prefix: string, task: object = {}) =>
     Promise.all(topicsOf(prefix).map((topic) => queue.enqueue(topic, { payload: 1, ...task })));
   await Promise.all([
-    enqueueEach('timer/lease').then(() => queue.lease({ topics: topicsOf('timer/lease'), max: copies, leaseMs: 500 })),
+    enqueueEach('timer/lease').then(() => leaseEach('timer/lease', 500)),
     enqueueEach('timer/delay', { delayMs: 500 }),
     enqueueEach('timer/expiry', { ttlMs: 500 }),
     enqueueEach('sleeper'),
