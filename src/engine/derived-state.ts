@@ -33,6 +33,7 @@ import { assertCheckpoint, invariant } from './state/invariants.ts';
 import type { RowChange, StateObserver } from './state/state.ts';
 import { isFailure, isPurged, isSettled } from './state/task-row.ts';
 import { configOf, type Log, type Topic } from './state/topic.ts';
+import { areMarksValid } from './state/trim-marks.ts';
 
 /** The parts of the engine that hold derived state. */
 interface Parts extends Statistics, Pick<ParkingContext, 'env' | 'state' | 'scheduler'> {
@@ -152,6 +153,7 @@ export class DerivedState implements StateObserver {
     for (const row of loaded?.leased ?? []) leases.add(log, row);
     assertCheckpoint(log.toRow(), log, open?.size ?? 0);
     invariant(!loaded?.hasSkippedTask, log.toRow(), 'the scan cursor has passed a task that was never leased');
+    invariant(areMarksValid(log.trimMarks, log.nextId), log.toRow(), 'the trim marks of a checkpoint are unreadable');
     open?.noteLoad(log.toRow());
     // Assigns these read-only fields without the undo log. No decision has seen the log yet, so there is nothing to
     // roll back.

@@ -48,12 +48,12 @@ export function areMarksAhead(text: string | null, now: number): boolean {
   }
 }
 
-/** Whether stored marks have the format of `formatMarks`, and none lies beyond the completion cursor. */
-export function areMarksValid(text: string | null, completionCursor: number): boolean {
+/** Whether stored marks have the format of `formatMarks`, and none lies beyond `maxId`. */
+export function areMarksValid(text: string | null, maxId: number): boolean {
   if (text === null) return true;
   try {
     const numbers = JSON.parse(text) as readonly number[];
-    const isId = (value: number): boolean => Number.isInteger(value) && value <= completionCursor;
+    const isId = (value: number): boolean => Number.isInteger(value) && value <= maxId;
     return (
       numbers.length % 2 === 1 && numbers.every((value, at) => (at % 2 === 0 ? Number.isFinite(value) : isId(value)))
     );
