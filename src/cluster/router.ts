@@ -137,10 +137,10 @@ export class Router {
   async share(method: Method, args: readonly unknown[]): Promise<Share<unknown>> {
     // Refuses while topics are loading. The counts would be too low, so a busy prefix could look drained.
     if (this.#self.joined.members.isLoading) throw new QueueError('not-owner');
-    const before = this.#self.ownedShards().join();
+    const ownership = (): string => this.#self.joined.store.shardTable.ownership;
+    const before = ownership();
     const answer = await this.here(method, args);
-    const owned = this.#self.ownedShards();
-    return { shards: owned.join() === before ? owned : [], answer };
+    return { shards: ownership() === before ? this.#self.ownedShards() : [], answer };
   }
 
   /**

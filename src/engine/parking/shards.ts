@@ -31,11 +31,12 @@ export class Shards {
   readonly served = new Set<number>();
   readonly loaded = new Set<number>();
   /**
-   * The shards that are warming up. Evicting an active topic removes its shard from this set, which ends the warm-up.
+   * The shards that are warming up, each with the list of shards that it entered with. That list identifies the run: a
+   * shard may leave and return while its old warm-up still reads. Evicting an active topic ends the shard's warm-up.
    */
-  readonly #warming = new Set<number>();
-  /** The served shards for which `enter` has not returned yet. */
-  readonly #entering = new Set<number>();
+  readonly #warming = new Map<number, readonly number[]>();
+  /** The served shards whose first timers are not read yet. The values identify the run, as in `#warming`. */
+  readonly #entering = new Map<number, readonly number[]>();
   readonly #engine: Context;
 
   constructor(engine: Context) {
@@ -63,7 +64,7 @@ export class Shards {
     const entered = roots.map(({ key }) => key.shard);
     for (const { key, timersFrom } of roots) {
       this.served.add(key.shard);
-      this.#entering.add(key.shard);
+      this.#entering.set(key.shard, entered);
       timerReader.enter(key.shard, timersFrom);
     }
     const { topics } = state.prefixes.sums;
@@ -79,7 +80,7 @@ export class Shards {
     // and logs its errors.
     const readFirstTimers = async (shard: number): Promise<void> => {
       const isBehind = await timerReader.step(shard).catch(() => true);
-      this.#entering.delete(shard);
+      if (this.#entering.get(shard) === entered) this.#entering.delete(shard);
       if (isBehind) onBehind(shard);
     };
     await waitBriefly(Promise.all(entered.map(readFirstTimers)));
@@ -102,19 +103,23 @@ export class Shards {
   async #warmUp(shards: readonly number[], pageTopics: number): Promise<void> {
     const engine = this.#engine;
     const { scheduler } = engine;
-    for (const shard of shards) this.#warming.add(shard);
+    for (const shard of shards) this.#warming.set(shard, shards);
+    const isWarming = (shard: number): boolean => this.#warming.get(shard) === shards;
     const ready: Topic[] = [];
     const admit = (topics: readonly Topic[]): readonly Topic[] => {
       engine.state.undo.afterDecision(() => topics.forEach(scheduler.admit, scheduler));
       return topics;
     };
     for await (const names of splitPages(activeNames(engine, { begin: '', shards }), pageTopics)) {
-      if (scheduler.waiters.isStopped || !shards.some((shard) => this.#warming.has(shard))) return;
+      if (scheduler.waiters.isStopped || !shards.some(isWarming)) return;
       const topics = await withAvailableTopics(engine, names, admit, () => {});
       if (topics.length < names.length) return;
       ready.push(...topics.filter(({ readyTrees }) => readyTrees !== 0));
     }
-    for (const shard of shards) if (this.#warming.delete(shard)) this.loaded.add(shard);
+    for (const shard of shards.filter(isWarming)) {
+      this.#warming.delete(shard);
+      this.loaded.add(shard);
+    }
     await this.#sortByLastLease(ready);
   }
 

@@ -92,6 +92,11 @@ export class ShardTable {
     return this.#journal.name;
   }
 
+  /** A text that changes whenever this server gains or loses a shard, even if the shard returns afterwards. */
+  get ownership(): string {
+    return [...this.#owned].join();
+  }
+
   owns(shard: number): boolean {
     return this.#owned.has(shard);
   }

@@ -144,6 +144,17 @@ test('a slow warm-up after a takeover causes no repair', async () => {
   expect(await repairs).toEqual(NO_REPAIRS);
 });
 
+test('the scanner recovers a topic that the warm-up has left parked', async () => {
+  const server = await serverWith(1);
+  const admit = vi.spyOn(Scheduler.prototype, 'admit').mockReturnValue();
+  await server.queue.stop();
+  const queue = await server.start({ scanner: SCANNER });
+  admit.mockRestore();
+  await server.pass(20_000);
+  expect(await queue.lease()).toHaveLength(1);
+  expect(queue.status().repairs).toBe(1);
+});
+
 test('a cancelled delayed task causes no repair after a restart', async () => {
   const server = await serverWith(1);
   await server.queue.cancel('t/0', (await server.queue.enqueue('t/0', { payload: 1, delayMs: 1_000 })).id!);

@@ -1,0 +1,74 @@
+/** A shard goes to another server and returns, while a walk over the active index is under way. The walk misses no topic. */
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { CassandraStore } from '../../src/storage/cassandra/store.ts';
+import { fill, namesOf } from '../engine/support/parking.ts';
+import { inCalmCluster } from './world/calm-cluster.ts';
+import { setKnobs } from './world/knobs.ts';
+import type { Servers } from './world/servers.ts';
+
+const CLUSTER = {
+  ...{ servers: 1, shards: 2, timeScale: 1_000, topicBytes: 2 ** 30 },
+  budgets: { cacheBytes: 2 ** 26, spareTopics: 1_000, scanner: false as const },
+};
+const TOPICS = namesOf('t/', 20);
+const { readActive } = CassandraStore.prototype;
+
+/** Holds back the answer to the next read of the active index. @returns a function that delivers it */
+function holdNextRead(): () => void {
+  const { promise, resolve } = deferred<void>();
+  const spy = vi.spyOn(CassandraStore.prototype, 'readActive').mockImplementationOnce(function (
+    this: CassandraStore,
+    ...args
+  ) {
+    return readActive.apply(this, args).finally(() => promise);
+  });
+  onTestFinished(() => spy.mockRestore());
+  return resolve;
+}
+
+/** Lets a second server own a shard while `meanwhile` runs. */
+async function lendShard(servers: Servers, meanwhile: () => Promise<void>): Promise<void> {
+  servers.add();
+  await servers.untilHealthy();
+  await meanwhile();
+  await servers.stop(servers.running[1]!, { isReplaced: false });
+  await servers.untilHealthy();
+}
+
+test('a warm-up', () =>
+  inCalmCluster(CLUSTER, async (loop, servers) => {
+    await servers.stopAll();
+    const answers = [holdNextRead()];
+    await servers.start(1);
+    const { queue } = servers.running[0]!;
+    await lendShard(servers, async () => {
+      await fill(queue, TOPICS);
+      answers.push(holdNextRead());
+    });
+    for (const answer of answers) {
+      answer();
+      await loop.sleep(1_000);
+    }
+    expect(await queue.lease({ max: 100 })).toHaveLength(TOPICS.length);
+  }));
+
+test('a purge of a prefix', () => {
+  setKnobs({ indexPageTopics: 8 });
+  onTestFinished(() => setKnobs());
+  return inCalmCluster(CLUSTER, async (loop, servers) => {
+    const { queue } = servers.running[0]!;
+    await fill(queue, TOPICS);
+    const answers = [holdNextRead()];
+    const purging = queue.purge('t/*');
+    await loop.sleep(100);
+    await lendShard(servers, async () => {
+      answers.push(holdNextRead());
+      answers[0]!();
+      await loop.sleep(1_000);
+    });
+    answers[1]!();
+    await purging;
+    expect((await queue.topic('t/*')).counts.ready).toBe(0);
+  });
+});
