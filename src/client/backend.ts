@@ -5,7 +5,10 @@ import type { HttpQueue, QueueCalls } from './http-queue.ts';
  * An aborted `lease` call must still return the tasks that it has already leased.
  */
 export type Backend = Pick<QueueCalls, 'enqueue' | 'enqueueMany' | 'lease' | 'settle' | 'watchLeases' | 'task'> &
-  Partial<Pick<HttpQueue, 'presence'>>;
+  Partial<Pick<HttpQueue, 'presence'>> & {
+    /** Only a `TestQueue` has this method. */
+    readonly whenReady?: (signal: AbortSignal) => Promise<boolean>;
+  };
 
 /** The backend of each `Client`. Pipelines and the outbox use it. It is not part of the client's public interface. */
 export const clientBackends = new WeakMap<object, Backend>();

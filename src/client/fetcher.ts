@@ -281,7 +281,10 @@ export class Fetcher {
   async #send(demand: Demand, signal: AbortSignal): Promise<readonly LeasedTask[]> {
     const { backend } = this.#context;
     const request = { ...this.#settings.request, ...demand, ...(runsSuspect() && { runsSuspect: true }), signal };
-    const tasks = await backend.lease(request);
+    let tasks = await backend.lease(request);
+    // A virtual clock would run far ahead during a pause between two polls.
+    while (tasks.length === 0 && request.waitMs > 0 && (await backend.whenReady?.(signal)))
+      tasks = await backend.lease(request);
     if (!this.#host.closing.aborted || tasks.length === 0) return tasks;
     // The subscriber closed during the call. If this release fails, the tasks return when their leases expire.
     await backend.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});

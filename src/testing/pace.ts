@@ -1,4 +1,6 @@
 import * as timers from 'node:timers';
+import type { QueueStatus } from '../api/queue.ts';
+import { deferred } from '../engine/util/deferred.ts';
 import type { VirtualClock } from './virtual-clock.ts';
 
 // Captured at load, so that a test's fake timers do not affect this file.
@@ -9,18 +11,21 @@ const QUIET_TURNS = 10;
 /** How often a wait checks for changes outside the queue, in milliseconds of real time. */
 const POLL_MS = 5;
 
+type Counts = Pick<QueueStatus, 'ready' | 'leased'>;
+
 /** Decides when the virtual clock of a queue may move. Before each step, it lets pending promises and writes finish. */
 export class Pace {
   readonly clock: VirtualClock;
-  readonly #isLeased: () => boolean;
+  readonly #counts: () => Counts;
+  /** The workers that poll again as soon as a task is ready. */
+  readonly #sleepers = new Set<() => void>();
   #changes = 0;
   readonly #waiting = new Set<() => void>();
   #moving: Promise<void> = Promise.resolve();
 
-  /** @param isLeased returns whether any task is leased */
-  constructor(clock: VirtualClock, isLeased: () => boolean) {
+  constructor(clock: VirtualClock, counts: () => Counts) {
     this.clock = clock;
-    this.#isLeased = isLeased;
+    this.#counts = counts;
   }
 
   /** The number of writes to the queue so far. */
@@ -31,6 +36,19 @@ export class Pace {
   changed(): void {
     this.#changes++;
     for (const wake of [...this.#waiting]) wake();
+    for (const wake of [...this.#sleepers]) wake();
+  }
+
+  /** Resolves when a task is ready, after the next write, or when the signal aborts. */
+  async sleep(signal: AbortSignal): Promise<void> {
+    if (signal.aborted || this.#counts().ready > 0) return;
+    const { promise, resolve: wake } = deferred<void>();
+    const onAbort = (): void => wake();
+    this.#sleepers.add(wake);
+    signal.addEventListener('abort', onAbort);
+    await promise;
+    this.#sleepers.delete(wake);
+    signal.removeEventListener('abort', onAbort);
   }
 
   /** Moves the clock. Parallel calls run one after another. */
@@ -55,8 +73,9 @@ export class Pace {
     do {
       const seen = this.#changes;
       await this.clock.turn();
+      if (this.#sleepers.size > 0 && this.#counts().ready > 0) this.changed();
       quiet = this.#changes === seen ? quiet + 1 : 0;
-    } while (quiet < (this.#isLeased() ? QUIET_TURNS : 1));
+    } while (quiet < (this.#counts().leased > 0 ? QUIET_TURNS : 1));
   }
 
   /** Waits up to `POLL_MS` of real time for a write to the queue. @returns whether one came */

@@ -60,7 +60,7 @@ export class TestQueue extends QueueBase implements Queue {
     const seed = optionalInteger(options.seed, '/seed', 0, 2 ** 32 - 1) ?? 1;
     const clock = new VirtualClock(checkTime(now, '/now', 0), seed);
     const queue = await start(clock);
-    const pace = new Pace(clock, () => queue.status().leased > 0);
+    const pace = new Pace(clock, () => queue.status());
     const testQueue = new TestQueue(queue, pace);
     for (const [topic, patch] of Object.entries(settings)) await testQueue.configure(topic, patch);
     return testQueue;
@@ -158,7 +158,10 @@ export class TestQueue extends QueueBase implements Queue {
   servers: Queue['servers'] = () => this.#queue.servers();
   busiest: Queue['busiest'] = () => this.#queue.busiest();
   readiness: Queue['readiness'] = () => this.#queue.readiness();
-  stop: Queue['stop'] = () => this.#queue.stop();
+  stop: Queue['stop'] = () => this.#change(this.#queue.stop());
+
+  /** For `Client`: waits until another long poll may find a task. @returns false if the signal has aborted */
+  whenReady = (signal: AbortSignal): Promise<boolean> => this.#pace.sleep(signal).then(() => !signal.aborted);
 
   /** Wakes `waitFor` and `drain` after a write. */
   async #change<T>(call: Promise<T>): Promise<T> {

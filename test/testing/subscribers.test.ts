@@ -1,0 +1,21 @@
+/** The clock of a test queue does not run away from the subscribers of a client. */
+import { expect, onTestFinished, test } from 'vitest';
+import { Client } from '../../src/client/index.ts';
+import type { TestQueue } from '../../src/testing/index.ts';
+import { started } from './support/testing.ts';
+
+const DELAY_MS = 86_400_000;
+
+test.each<[string, (queue: TestQueue) => Promise<unknown>]>([
+  ['waitFor', (queue) => queue.waitFor({ topic: 'a', state: ['done', 'expired'] }, { withinMs: 2 * DELAY_MS })],
+  ['drain', (queue) => queue.drain()],
+])('%s lets a subscriber run a delayed task when it is due', async (_, wait) => {
+  const queue = await started();
+  const client = new Client(queue);
+  onTestFinished(() => client.close());
+  for (const topic of ['a', 'b']) void client.subscriber(topic).run(() => {});
+  const dueAt = queue.now + DELAY_MS;
+  const { id } = await queue.enqueue('a', { payload: 1, delayMs: DELAY_MS, ttlMs: DELAY_MS + 1_000 });
+  await wait(queue);
+  expect(await queue.task('a', id!)).toMatchObject({ state: 'done', settledAt: dueAt });
+});
