@@ -88,7 +88,10 @@ const DEFINITIONS = {
       listedAt: ['integer?', 'When the log entered its lane.'],
       timerAt: ['integer?', 'The entry in the timer index: the owner loads the topic at this time. Null: never.'],
       openRanges: ['text?', 'Id ranges that cover all unsettled tasks: [from, to, …, from]. Null: any id.'],
-      trimMarks: ['text?', 'When the completion cursor passed which id, for retention: [time, id, …, time].'],
+      trimMarks: [
+        'text?',
+        'When the completion cursor passed which id, for retention: [time, span, id, …, time, span].',
+      ],
     },
   },
   message: {

@@ -58,7 +58,7 @@ test.each([
   ],
   ['open ranges', "UPDATE checkpoint SET open_ranges = '[0,1]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['unreadable trim marks', "UPDATE checkpoint SET trim_marks = '{' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
-  ['a trim mark', "UPDATE checkpoint SET trim_marks = '[1,99,2]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
+  ['a trim mark', "UPDATE checkpoint SET trim_marks = '[1,0,99,2,0]' WHERE tier = 5", { 'wrong-ranges': [1, 1] }, {}],
   ['a lease', 'UPDATE task SET leased_at = NULL WHERE id = 2', { 'incomplete-lease': [1, 1] }, {}],
   [
     'the lease of a retry',

@@ -16,7 +16,7 @@ test.each<[string, Partial<CheckpointRow>]>([
   ['a count that misses a task', { ready: 0 }],
   ['a lease without a task', { leased: 2 }],
   ['trim marks that are invalid JSON', { trimMarks: '[' }],
-  ['a trim mark that is no number', { trimMarks: '["x"]' }],
+  ['a trim mark that is no number', { trimMarks: '["x",0]' }],
   ['a size that the next lease makes negative', { bytes: 1 }],
 ])('a checkpoint with %s stops only its own topic', async (_damage, patch) => {
   const server = await started();

@@ -1,7 +1,8 @@
 /** Settled tasks stay in the store for their whole retention, whatever happens to the timers and the commits. */
 import { expect, test } from 'vitest';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
-import { Server } from './support/server.ts';
+import { NO_ROOM } from './support/parking.ts';
+import { Server, started } from './support/server.ts';
 
 const RETENTION_MS = 320_000;
 const WINDOW_MS = RETENTION_MS / 16;
@@ -52,11 +53,36 @@ test('a hundred million settled tasks behind one open task are deleted in bounde
   const [task] = await server.queue.lease({ leaseMs: 43_200_000 });
   await server.queue.stop();
   const before = server.tables.find('checkpoint', { topic: 'a', tier: 5 }) as CheckpointRow;
-  const columns = { nextId: 1e8, scanCursor: 1e8, openRanges: '[0,1,100000000]', trimMarks: `[${server.clock.now}]` };
+  const columns = { nextId: 1e8, scanCursor: 1e8, openRanges: '[0,1,100000000]', trimMarks: `[${server.clock.now},0]` };
   server.tables.apply([{ table: 'checkpoint', before, after: { ...before, ...columns } }]);
   const queue = await server.start();
   await server.pass(2 * 3_600_000);
   expect((await queue.cursors('a')).priorities).toMatchObject([{ completionCursor: 0, segments: 1 }]);
   await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
   expect((await queue.cursors('a')).priorities).toMatchObject([{ completionCursor: 1e8 }]);
+});
+
+test.each([false, true])('a shortened retention counts from each settlement (restart: %s)', async (restarts) => {
+  const server = await started();
+  await server.queue.configure('a', { retentionMs: 1_000 * RETENTION_MS });
+  for (const pauseMs of [10 * RETENTION_MS, 0]) {
+    await server.queue.enqueue('a', { payload: 1 });
+    await server.queue.settle({ ack: (await server.queue.lease()).map(({ leaseId }) => ({ leaseId })) });
+    await server.pass(pauseMs);
+  }
+  await server.queue.configure('a', { retentionMs: RETENTION_MS });
+  if (restarts) await server.queue.stop().then(() => server.start());
+  await server.pass(RETENTION_MS - 1);
+  expect((await server.store.scan('task', null, 10)).map(({ id }) => id)).toContain(1);
+  await server.pass(WINDOW_MS + 1);
+  expect(await server.store.scan('task', null, 10)).toEqual([]);
+});
+
+test.each([{}, NO_ROOM])('tasks that end out of order are deleted, although no worker leases (%j)', async (memory) => {
+  const server = await started(memory);
+  await server.queue.configure('a', { retentionMs: RETENTION_MS });
+  const early = Array(700).fill({ payload: 1, ttlMs: 10_000 });
+  await server.queue.enqueue('a', [{ payload: 1, ttlMs: 120_000 }, ...early, { payload: 'stays' }]);
+  await server.pass(3 * RETENTION_MS);
+  expect(await server.store.scan('task', null, 2)).toMatchObject([{ payload: '"stays"' }]);
 });

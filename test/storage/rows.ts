@@ -66,7 +66,7 @@ export const log = (topic: string, tier: number): CheckpointRow => ({
     listedAt: 1_700_000_000_005,
     timerAt: 1_700_000_000_025,
     openRanges: '[0,1,500]',
-    trimMarks: '[1700000000000]',
+    trimMarks: '[1700000000000,0]',
     readySince: 1_700_000_000_004,
     leasedAt: 1_700_000_000_001,
     settledAt: 1_700_000_000_002,

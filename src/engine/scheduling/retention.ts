@@ -18,12 +18,18 @@ import { formatMarks, NO_MARKS, NO_SEGMENTS, parseMarks, type TrimMark } from '.
  * deleted together, so a task may outlive its retention by this long.
  */
 const windowMs = ({ topic }: Log): number => topic.settings.retentionMs / 16;
-const trimTime = (log: Log, { at }: TrimMark): number => at + windowMs(log) + log.topic.settings.retentionMs;
+const trimTime = (log: Log, { at, spanMs }: TrimMark): number =>
+  at + Math.max(spanMs, windowMs(log)) + log.topic.settings.retentionMs;
+
+/** A mark's span grows in steps of this length, so that most settlements need not change the mark. */
+const SPAN_STEP_MS = 10_000;
+const spanUntil = (log: Log, at: number, now: number): number =>
+  Math.floor(Math.min(windowMs(log), now - at + SPAN_STEP_MS));
 
 /** Whether the log's last trim mark already covers a task that was settled at this time. */
 export function hasOpenMark(log: Log, settledAt: number): boolean {
   const last = log.marks.at(-1);
-  return last?.segments === null && settledAt <= last.at + windowMs(log);
+  return last?.segments === null && settledAt <= last.at + last.spanMs;
 }
 
 export class Retention {
@@ -40,17 +46,20 @@ export class Retention {
     if (hasOpenMark(log, now)) return;
     const last = log.marks.at(-1);
     if (last?.segments === null) {
-      // The last mark's window is over, but its timer has not closed it yet, so it will cover this settlement too.
-      // Shifts the window to end now. Otherwise the task would be deleted before its retention is over.
-      this.#setMarks(log, log.marks.with(-1, { ...last, at: Math.ceil(now - windowMs(log)) }));
+      // The window may be over, although its timer has not closed the mark yet. It is then shifted to end now.
+      const at = Math.max(last.at, Math.ceil(now - windowMs(log)));
+      this.#setMarks(log, log.marks.with(-1, { ...last, at, spanMs: spanUntil(log, at, now) }));
     } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log)) {
-      this.#setMarks(log, log.marks.concat({ at: now, to: log.completionCursor, segments: null }));
+      this.#setMarks(
+        log,
+        log.marks.concat({ at: now, spanMs: spanUntil(log, now, now), to: log.completionCursor, segments: null }),
+      );
     }
   }
 
   /** Returns the trim marks of a log that was just loaded. */
   storedMarks(log: Log, now: number): readonly TrimMark[] {
-    const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now}]` : null);
+    const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now},0]` : null);
     // Closes the last mark if its window is over. Otherwise `mark` would shift that window at the next settlement, and
     // its tasks would be kept too long.
     return text === null ? NO_MARKS : this.#closed(log, parseMarks(text, log.completionCursor, now), now);
@@ -124,7 +133,7 @@ export class Retention {
   #closed(log: Log, marks: readonly TrimMark[], now: number): readonly TrimMark[] {
     const last = marks.at(-1);
     if (last?.segments !== null || last.at + windowMs(log) > now) return marks;
-    return marks.with(-1, { at: last.at, to: log.completionCursor, segments: this.#settledSegments(log) });
+    return marks.with(-1, { ...last, to: log.completionCursor, segments: this.#settledSegments(log) });
   }
 
   /** Returns the segments between the cursors that have no open task. */

@@ -1,13 +1,38 @@
 /** The log trimmer deletes settled tasks when their retention is over. `scheduling/retention.ts` decides which. */
 import type { Engine } from '../engine.ts';
+import { CacheMiss } from '../state/cache-miss.ts';
+import { stepSize } from '../state/steps.ts';
+import { type Log, taskIn } from '../state/topic.ts';
 
-/** Deletes at most `Store.trimRows` rows of each log of a topic. If more are due, the topic's timer fires again. */
-export async function trimLogs(engine: Engine, name: string): Promise<void> {
+/**
+ * Deletes at most `Store.trimRows` rows of each log of a topic. If more are due, the topic's timer fires again.
+ * @returns whether a scan cursor has moved, and may move further
+ */
+export async function trimLogs(engine: Engine, name: string): Promise<boolean> {
   const { state, env, scheduler } = engine;
-  await engine.step(name, () => {
-    const topic = state.topics.get(name);
-    if (topic === undefined) return;
+  const tiers = await engine.step(name, () => {
+    const topic = state.topic(name);
     for (const log of topic.logs) scheduler.retention.trim(log, env.now());
     state.undo.afterDecision(() => scheduler.setTimers(topic));
+    return topic.logs.filter(hasSettledAfterCursor).map(({ tier }) => tier);
   });
+  let skipped = 0;
+  for (const tier of tiers)
+    skipped += await engine.resumableStep(name, () => skipSettled(engine, state.topic(name).log(tier)));
+  return skipped > 0;
+}
+
+/** Whether a task after the scan cursor has expired, or was cancelled or moved. */
+const hasSettledAfterCursor = (log: Log): boolean => log.nextId - log.scanCursor > log.ready - log.readyRetries;
+
+/**
+ * Moves the cursors past settled tasks that are not cached. Lease calls do that too, but no worker leases dead letters or a
+ * paused topic. Their settled tasks would never be deleted.
+ * @returns how far the scan cursor moved
+ */
+function skipSettled({ derived, steps }: Engine, log: Log): number {
+  const from = log.scanCursor;
+  if (taskIn(log, from) === undefined)
+    throw new CacheMiss([{ log, from, limit: Math.min(steps.rows, stepSize(log, from)) }]);
+  return derived.skipSettled(log);
 }

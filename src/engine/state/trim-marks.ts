@@ -7,6 +7,8 @@
 export interface TrimMark {
   /** The start of the mark's window. Tasks that are settled in the same time window share one mark. */
   readonly at: number;
+  /** All of the mark's tasks were settled at most this long after `at`. It still holds if the retention changes. */
+  readonly spanMs: number;
   /** The completion cursor at the end of the window. */
   readonly to: number;
   /**
@@ -22,17 +24,25 @@ export interface TrimMark {
 export const NO_MARKS: readonly TrimMark[] = [];
 export const NO_SEGMENTS: readonly number[] = [];
 
+/** The stored numbers of one mark. */
+const FIELDS = 3;
+
 /** Returns the value of `CheckpointRow.trimMarks`. It omits the last `to`, which equals the completion cursor. */
 export const formatMarks = (marks: readonly TrimMark[]): string | null =>
-  marks.length === 0 ? null : JSON.stringify(marks.flatMap(({ at, to }) => [at, to]).slice(0, -1));
+  marks.length === 0 ? null : JSON.stringify(marks.flatMap(({ at, spanMs, to }) => [at, spanMs, to]).slice(0, -1));
 
 /** Parses `CheckpointRow.trimMarks`, as written by `formatMarks`. The last mark's window counts as still open. */
 export function parseMarks(text: string, completionCursor: number, now: number): readonly TrimMark[] {
   const numbers = JSON.parse(text) as readonly number[];
-  return Array.from({ length: Math.ceil(numbers.length / 2) }, (_, index) => {
-    const [at = now, to] = numbers.slice(2 * index);
+  return Array.from({ length: Math.ceil(numbers.length / FIELDS) }, (_, index) => {
+    const [at = now, spanMs = 0, to] = numbers.slice(FIELDS * index);
     // Caps the time at now. It lies in the future if the clock was ahead when it was stored.
-    return { at: Math.min(at, now), to: to ?? completionCursor, segments: to === undefined ? null : NO_SEGMENTS };
+    return {
+      at: Math.min(at, now),
+      spanMs,
+      to: to ?? completionCursor,
+      segments: to === undefined ? null : NO_SEGMENTS,
+    };
   });
 }
 
@@ -42,7 +52,9 @@ export function parseMarks(text: string, completionCursor: number, now: number):
  */
 export function areMarksAhead(text: string | null, now: number): boolean {
   try {
-    return text !== null && (JSON.parse(text) as readonly number[]).some((value, at) => at % 2 === 0 && value > now);
+    return (
+      text !== null && (JSON.parse(text) as readonly number[]).some((value, at) => at % FIELDS === 0 && value > now)
+    );
   } catch {
     return true;
   }
@@ -55,7 +67,8 @@ export function areMarksValid(text: string | null, maxId: number): boolean {
     const numbers = JSON.parse(text) as readonly number[];
     const isId = (value: number): boolean => Number.isInteger(value) && value <= maxId;
     return (
-      numbers.length % 2 === 1 && numbers.every((value, at) => (at % 2 === 0 ? Number.isFinite(value) : isId(value)))
+      numbers.length % FIELDS === 2 &&
+      numbers.every((value, at) => (at % FIELDS < 2 ? Number.isFinite(value) : isId(value)))
     );
   } catch {
     return false;

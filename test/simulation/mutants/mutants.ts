@@ -247,7 +247,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'trimmed-too-early',
     'settled tasks are deleted before their retention has passed',
-    'at + windowMs(log) + log.topic.settings.retentionMs;',
+    'at + Math.max(spanMs, windowMs(log)) + log.topic.settings.retentionMs;',
     'at + windowMs(log);',
   ),
   one(
