@@ -253,6 +253,11 @@ export class Scheduler {
     this.runs.delete(topic.name);
   }
 
+  /** Replaces the system timers. */
+  rearm(): void {
+    for (const timers of [...Object.values(this.timers), this.#backoffs]) timers.rearm();
+  }
+
   stop(): void {
     this.waiters.stop();
     this.#backoffs.stop();

@@ -60,6 +60,8 @@ export class Rescuer {
     for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects)) {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
       if ((await Promise.resolve(repair()).catch(this.#skipUnavailable)) === false) continue;
+      // The cause may be a lost system timer, on which the timers of all topics depend.
+      engine.scheduler.rearm();
       repairs[kind]++;
       engine.counters.repairs++;
       warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
@@ -131,7 +133,6 @@ export class Rescuer {
       if (at === null || !isOverdue(Math.min(at, timer?.at ?? at), env.now()) || job.has(topic.name)) return [];
       const repair = (): void => {
         queue.clear(topic.name);
-        queue.rearm();
         job.add([topic.name]);
       };
       // The evidence is the timer object. A long deletion keeps its due time, but sets a new timer after each step.
