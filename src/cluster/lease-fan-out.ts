@@ -150,12 +150,11 @@ export class LeaseFanOut {
     const readyNow: Source['readyNow'] = (request) => ready(request).catch(() => []);
     const here: Source = { name: HERE, lease: (request) => this.#here.lease(request), readyNow, ready };
     const sources = isHere ? [here, ...others] : others;
-    if (request.order === 'priority' && sources.length > 1) return this.#takeByTier(round, sources, request);
     const first = this.#rotations.get(key) ?? this.#newRotations++;
     this.#rotations.set(key, first + 1);
-    for (let index = 0; index < sources.length; index++) {
-      if (await this.#takeFrom(round, sources[(first + index) % sources.length]!, request)) return;
-    }
+    const rotated = sources.map((_, index) => sources[(first + index) % sources.length]!);
+    if (request.order === 'priority' && sources.length > 1) return this.#takeByTier(round, rotated, request);
+    for (const source of rotated) if (await this.#takeFrom(round, source, request)) return;
   }
 
   /** Leases tier by tier across all servers, highest tier first. */

@@ -56,11 +56,13 @@ interface Call {
   expected: number;
   /** Whether the call has skipped lower tiers, because the feeder may still find parked topics in a higher tier. */
   awaitsFeeder: boolean;
+  /** Whether a topic was listed as ready, although its limits allow no lease. */
+  hasMetBlocked: boolean;
 }
 
 /**
  * Decides which tasks a call gets.
- * @returns null if the call has only cleaned up purged, expired or settled tasks, or waits for the feeder. The caller
+ * @returns null if the call has only cleaned up ended tasks or blocked topics, or waits for the feeder. The caller
  * must then decide again
  */
 export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | null {
@@ -84,10 +86,11 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
     misses: [],
     expected: 0,
     awaitsFeeder: false,
+    hasMetBlocked: false,
   };
   for (let width = request.max; ; width *= 4) {
     const mayHaveMore = (request.order === 'priority' ? takeByTier : takeInRounds)(engine, call, width);
-    if (!mayHaveMore || call.tasks.length > 0 || !isPrefetching(call) || isFull(call)) break;
+    if (!mayHaveMore || call.tasks.length > 0 || !(isPrefetching(call) || call.hasMetBlocked) || isFull(call)) break;
     if (width > KNOBS.skippedTopics) break;
   }
   const { worker } = request;
@@ -101,7 +104,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
   if (call.ended.length >= KNOBS.stepRows) feeder.countTurns(request, call.ended.at(-1)!, 1);
   state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
-  if (call.ended.length + call.skipped > 0 || call.awaitsFeeder) return null;
+  if (call.ended.length + call.skipped > 0 || call.awaitsFeeder || call.hasMetBlocked) return null;
   checkAnyUsable(engine, request);
   return [];
 }
@@ -225,15 +228,25 @@ function takeInRounds(engine: Engine, call: Call, width: number): boolean {
   return topics.length === width;
 }
 
-function shareOf({ env }: Engine, call: Call, topic: Topic): Share {
-  const known = call.shares.get(topic);
-  if (known !== undefined) return known;
-  const { maxPerTopic } = call.request;
+/** How many tasks one call may take from a topic now. */
+export function allowedIn({ env }: Engine, topic: Topic, { maxPerTopic }: CheckedLease): number {
   // A worker may run the tasks of one lease call in parallel. So the call takes only one task of an ordered topic,
   // unless it sets `maxPerTopic`.
   const inOrder = maxPerTopic === Number.POSITIVE_INFINITY ? 1 : Math.min(maxPerTopic, ORDERED_LEASE_TASKS);
   const limit = topic.settings.ordered ? inOrder : maxPerTopic;
-  const allowed = Math.min(limit, topic.allowance(env).allowed);
+  return Math.min(limit, topic.allowance(env).allowed);
+}
+
+function shareOf(engine: Engine, call: Call, topic: Topic): Share {
+  const known = call.shares.get(topic);
+  if (known !== undefined) return known;
+  const allowed = allowedIn(engine, topic, call.request);
+  if (allowed < 1) {
+    // The topic's prefix has just got a limit, or the clock was set back. The topic must leave the ready topics, or it
+    // would hide those behind it (Q8).
+    call.hasMetBlocked = true;
+    engine.state.undo.afterDecision(() => engine.scheduler.offer(topic));
+  }
   const share = { topic, logs: logsInOrder(topic, call.request.tiers), allowed, count: 0 };
   call.shares.set(topic, share);
   return share;

@@ -12,10 +12,11 @@ import type { Engine } from '../engine.ts';
 import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { CacheMiss } from '../state/cache-miss.ts';
 import type { Grant } from '../state/task-content.ts';
+import type { Topic } from '../state/topic.ts';
 import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { deferred } from '../util/deferred.ts';
 import { releaseGrants } from './grants.ts';
-import { lease } from './lease.ts';
+import { allowedIn, lease } from './lease.ts';
 
 /**
  * How long a call may go on ending purged and expired tasks, skipping unavailable topics, or waiting for the feeder.
@@ -286,19 +287,30 @@ function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: re
 }
 
 /** Counts the ready tasks of a request by tier. An empty list: there are none. @throws CacheMiss */
-function readyByTier({ state, scheduler, feeder }: Engine, request: CheckedLease): readonly number[] {
+function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
+  const { state, scheduler, feeder } = engine;
   state.undo.afterDecision(() => void feeder.fill(request));
   const counts = new Array<number>(TIERS).fill(0);
   const isByTier = request.order === 'priority';
   const parked = isByTier ? [] : [...feeder.parked(request, KNOBS.reportedTopics)];
   let left = request.max;
+  const allowances = new Map<Topic, number>();
+  /** By priority, counts only what the call can take. Further tasks would hide this server's lower tiers (Q7). */
+  const countIn = (topic: Topic, tier: number): number => {
+    const ready = topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
+    if (!isByTier) return ready;
+    // A blocked topic counts as one task, so that a lease call comes and removes it from the ready topics.
+    const allowed = allowances.get(topic) ?? Math.max(1, allowedIn(engine, topic, request));
+    allowances.set(topic, Math.max(0, allowed - ready));
+    return Math.min(ready, allowed);
+  };
   for (let tier = TIERS - 1; tier >= 0 && left > 0; tier--) {
     if (request.tiers !== null && !request.tiers.has(tier)) continue;
     const selection = { ...request, tiers: new Set([tier]) };
     if (isByTier) parked.push(...feeder.parked(selection, KNOBS.reportedTopics));
     let ready = 0;
-    for (const topic of new Set([...scheduler.readyTopics.first(selection, left), ...parked]))
-      if (topic.hasReady(selection.tiers)) ready += topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
+    for (const topic of new Set([...scheduler.readyTopics.first(selection, left + allowances.size), ...parked]))
+      if (topic.hasReady(selection.tiers)) ready += countIn(topic, tier);
     // If the tier has more parked topics than were counted, reports enough tasks to fill the request. Otherwise the
     // peer would move on to a lower tier.
     if (isByTier && ready > 0 && feeder.hasMore(selection, KNOBS.reportedTopics)) ready = left;
