@@ -1,4 +1,5 @@
 /** API keys: their fields, their text form, and what they allow. */
+import { compareNames } from './names.ts';
 
 /**
  * What a key allows: `produce` publishes tasks, `consume` works on them, `observe` reads everything, `admin` manages
@@ -49,7 +50,8 @@ export const mayUse = (prefixes: readonly string[], topic: string): boolean =>
 /** Sorts prefixes, and removes the redundant ones: `a/` covers `a/b`. */
 export function minimalPrefixes(prefixes: readonly string[]): readonly string[] {
   const kept: string[] = [];
-  for (const one of [...prefixes].sort()) if (kept.length === 0 || !one.startsWith(kept.at(-1)!)) kept.push(one);
+  for (const one of prefixes.toSorted(compareNames))
+    if (kept.length === 0 || !one.startsWith(kept.at(-1)!)) kept.push(one);
   return kept;
 }
 

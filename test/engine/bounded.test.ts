@@ -296,3 +296,27 @@ test('concurrent purges of a prefix read the tasks of each topic once', async ()
   expect(pages).toBe(20);
   expect(await store.scan('delayed', null, 1)).toEqual([]);
 });
+
+test('Q10: parallel calls of a key exceed its quota of prefixes by only a few', async () => {
+  const { queue } = await started({ topicBytes: 4 * 1024 * 1024 });
+  const accepted = async (tenant: string, calls: number, rounds: number): Promise<number> => {
+    const scoped = new ScopedQueue(queue, [tenant]);
+    const outcomes = [];
+    for (let round = 0; round < rounds; round++)
+      outcomes.push(
+        ...(await Promise.allSettled(
+          Array.from({ length: calls }, (_, call) => scoped.pause(`${tenant}${round}.${call}/*`)),
+        )),
+      );
+    return outcomes.filter(({ status }) => status === 'fulfilled').length;
+  };
+  const quota = await accepted('a/', 1, 300);
+  expect(quota).toBeLessThan(200);
+  expect(await accepted('b/', 300, 1)).toBeLessThan(quota + 16);
+});
+
+test('a key cannot wait for the drain of a prefix that is wider than its own', async () => {
+  const scoped = new ScopedQueue((await started()).queue, ['mail/eu/']);
+  for (const prefix of ['mail/*', '*'])
+    await expect(scoped.drained(prefix)).rejects.toMatchObject({ code: 'forbidden' });
+});

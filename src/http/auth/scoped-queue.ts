@@ -35,6 +35,7 @@ import { mayUse, narrowPrefix } from '../../core/api-key.ts';
 import { ERROR_CODES, QueueError } from '../../core/errors.ts';
 import { parseLeaseToken } from '../../core/lease-token.ts';
 import { checkSelector, checkTopics, isPrefix } from '../../core/names.ts';
+import { Semaphore } from '../../core/semaphore.ts';
 import { outsidePrefixes, scopedSchedules } from './scoped-schedules.ts';
 
 /** The part of a queue that a request's handler can use. */
@@ -45,6 +46,9 @@ const NOWHERE = `nowhere-${randomUUID()}`;
 /** A lease id that is never valid. A settlement for a topic outside the key's prefixes uses this id instead. */
 const NO_LEASE = '';
 
+/** Parallel changes of prefixes all pass the same check of the quota. So they can exceed it by less than this number. */
+const PARALLEL_PREFIX_CHANGES = 16;
+
 /** Whether the call stores settings if its target is a prefix. Every server keeps such settings in memory (Q10). */
 const storesSettings = (name: QueueOperation, [, options]: readonly unknown[]): boolean =>
   ['configure', 'pause', 'resume'].includes(name) ||
@@ -53,6 +57,7 @@ const storesSettings = (name: QueueOperation, [, options]: readonly unknown[]): 
 export class ScopedQueue extends QueueBase implements TopicQueue {
   readonly #queue: TopicQueue;
   readonly #prefixes: readonly string[];
+  readonly #prefixChanges = new Semaphore(PARALLEL_PREFIX_CHANGES);
   readonly #custom: Implementations<QueueOperation & NamesWith<{ scope: 'custom' }>>;
 
   /** Limits `queue` to the topics with these prefixes. @param prefixes sorted, and without overlaps */
@@ -83,8 +88,14 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
       case 'topic': {
         const topic = args[0] as string;
         if (operation.writes) this.#checkWritable(topic);
-        if (isPrefix(topic) && storesSettings(name, args)) await this.checkPrefixQuota(topic);
+        if (isPrefix(topic) && storesSettings(name, args))
+          return this.#prefixChanges.run(() =>
+            this.checkPrefixQuota(topic).then(() => invoke(this.#queue, name, args)),
+          );
         if (mayUse(this.#prefixes, checkTopics(topic))) return invoke(this.#queue, name, args);
+        // «Drained» would be wrong for a wider prefix, which includes the key's own topics.
+        if (name === 'drained' && isPrefix(topic) && narrowPrefix(this.#prefixes, topic.slice(0, -1)).length > 0)
+          throw outsidePrefixes('topics', this.#prefixes);
         const answer = await invoke(this.#queue, name, args.with(0, NOWHERE));
         return (answer as { topic?: string } | undefined)?.topic === NOWHERE
           ? { ...(answer as object), topic }
