@@ -87,7 +87,7 @@ export const TOPIC_SETTINGS = {
   stopAtDead: { type: 'boolean', default: false, example: true,
     about: 'Whether a dead letter stops an `ordered` topic until you redrive or cancel it.' },
   weight: { type: 'count', min: 1, max: 1_000, default: 1, example: 3,
-    about: 'The share of the topic when workers serve several topics: 2 gets twice as many tasks as 1.' },
+    about: 'The share of the topic when workers serve several topics: 2 gets twice as many tasks as 1. It counts among the topics of one server.' },
   tierShare: { type: 'count', min: 1, max: 50, default: null, example: 10,
     about: 'The percentage of leases for the priority that has waited longest, so that low priorities do not starve. Null: the highest priority always comes first.' },
   maxWaiting: { type: 'count', min: 1, max: 1_000_000_000, default: null, example: 100_000,

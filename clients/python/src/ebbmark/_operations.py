@@ -323,7 +323,8 @@ class Operations(ABC):
         ordered: Whether a task is leased only when all tasks before it are settled. Ignores priorities. A failed task
             keeps its place, and the topic waits for its next attempt.
         stop_at_dead: Whether a dead letter stops an `ordered` topic until you redrive or cancel it.
-        weight: The share of the topic when workers serve several topics: 2 gets twice as many tasks as 1.
+        weight: The share of the topic when workers serve several topics: 2 gets twice as many tasks as 1. It counts
+            among the topics of one server.
         tier_share: The percentage of leases for the priority that has waited longest, so that low priorities do not
             starve. None: the highest priority always comes first.
         max_waiting: How many ready and delayed tasks the topic can hold. It refuses further tasks with `topic-full`,

@@ -180,7 +180,9 @@ class TopicSettings(Model):
     stop_at_dead: bool
     """Whether a dead letter stops an `ordered` topic until you redrive or cancel it."""
     weight: int
-    """The share of the topic when workers serve several topics: 2 gets twice as many tasks as 1."""
+    """The share of the topic when workers serve several topics: 2 gets twice as many tasks as 1. It counts among the
+    topics of one server.
+    """
     tier_share: int | None
     """The percentage of leases for the priority that has waited longest, so that low priorities do not starve. None:
     the highest priority always comes first.
