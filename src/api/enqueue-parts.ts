@@ -2,6 +2,7 @@
  * Splits an `enqueueMany` call into parts: by the owner of each topic, or by whether the caller's API key may use the
  * topic.
  */
+import { allFinished } from '../core/all-finished.ts';
 import { ENQUEUE_TASKS } from '../core/bounds.ts';
 import type { QueueError } from '../core/errors.ts';
 import type { EnqueueManyOptions, EnqueueResult, TopicTask } from './queue.ts';
@@ -40,7 +41,7 @@ export async function enqueueInParts<G>(
     else indexes.push(index);
   }
   const results = new Array<EnqueueResult>(tasks.length);
-  await Promise.all(
+  await allFinished(
     [...groups].map(async ([group, indexes]) => {
       const positions = indexes.map((index) => options.positions?.[index] ?? index);
       const part = indexes.map((index) => tasks[index]!);

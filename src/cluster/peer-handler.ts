@@ -9,7 +9,7 @@ import type { Membership } from './membership.ts';
 import { PEER_TIMEOUT_MS, type Peer } from './peer-client.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
 import { isPeerMethod, isWrite, PEER_METHODS, swapSignal, targetOf } from './peer-methods.ts';
-import type { Router } from './router.ts';
+import type { Only, Router } from './router.ts';
 import type { Stamp } from './write-fence.ts';
 
 export class PeerHandler implements PeerAnswers {
@@ -72,11 +72,11 @@ export class PeerHandler implements PeerAnswers {
       return null;
     }
     const isShare = method === 'share';
-    const [called, ...rest] = (isShare ? args : [method, ...args]) as readonly [string, ...unknown[]];
+    const [called, only, ...rest] = (isShare ? args : [method, null, ...args]) as readonly [string, Only, ...unknown[]];
     if (!isPeerMethod(called)) throw new QueueError('not-found');
     // A call that waits, and a bulk call, must end when the calling peer disconnects.
     const run = (args: readonly unknown[]) =>
-      this.#router[isShare ? 'share' : 'here'](called, swapSignal(called, args, signal)[0]);
+      this.#router[isShare ? 'share' : 'here'](called, swapSignal(called, args, signal)[0], only);
     if (!PEER_METHODS[called].bulk) return run(rest);
     const callId = rest[0] as string;
     this.#bulkCalls.add(callId);

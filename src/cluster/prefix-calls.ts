@@ -8,6 +8,7 @@ import { QueueError } from '../core/errors.ts';
 import { sumOf } from '../engine/queries/merge-answers.ts';
 import { failAfterChange } from '../engine/store-errors.ts';
 import type { Membership } from './membership.ts';
+import type { ArgsOf } from './peer-methods.ts';
 import type { Router } from './router.ts';
 import { untilWritten } from './until-written.ts';
 
@@ -50,7 +51,7 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
 
     async purge(prefix, options) {
       try {
-        await router.each('purge', [prefix, { ...options, forget: false }]);
+        await router.eachShard('purge', (): ArgsOf<'purge'> => [prefix, { ...options, forget: false }], 'parallel');
         if (!options.forget) return;
         await router.of(null, 'purge', [prefix, options]);
         await broadcast(prefix);
@@ -62,7 +63,7 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
     async redrive(prefix, request) {
       const { limit } = request;
       // Asks one server after the other, so that their total stays within the limit.
-      const results = await router.inTurn('redrive', (results, isPartial): [string, RedriveRequest] | null => {
+      const results = await router.eachShard('redrive', (results, isPartial): [string, RedriveRequest] | null => {
         if (limit === undefined) return [prefix, request];
         if (isPartial) return null;
         // The first owner gets the request as it is, and validates it.

@@ -64,10 +64,8 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     if (route === 'meta') return this.#router.of(null, name, args as never);
     if (route === 'leases') return watchOnOwners(this.#router, this.#self.joined, args[0] as never);
     if (route === 'all') {
-      // Bulk changes use `inTurn`, which keeps earlier answers if shards move. `each` would drop them, and so
-      // undercount the changes.
       const answers = await (PEER_METHODS[name].bulk
-        ? this.#router.inTurn(name, () => args as never)
+        ? this.#router.eachShard(name, () => args as never)
         : this.#router.each(name, args as never));
       return invoke(MERGES, name as keyof typeof MERGES, [answers, ...args]);
     }

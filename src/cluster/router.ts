@@ -3,12 +3,14 @@
  * the router waits for the next owner and repeats the call. `peer-handler.ts` is the receiving side.
  */
 
-import { pause, within } from '../api/environment.ts';
+import { pause, whenOver, within } from '../api/environment.ts';
 import { measured } from '../api/measures.ts';
-import { invoke } from '../api/operations/index.ts';
+import { invoke, SHARDS } from '../api/operations/index.ts';
 import type { KeyShare, LeasedTask, LeaseRequest } from '../api/queue.ts';
+import { allFinished } from '../core/all-finished.ts';
 import { BULK_MS, WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
+import { groupBy } from '../core/group-by.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { shardOf } from '../core/message-keys.ts';
 import { isDamageError } from '../engine/state/state.ts';
@@ -35,12 +37,15 @@ const ANSWER_MS = 30_000;
 /** The maximum number of attempts to tell a peer that a lease call was abandoned. */
 const ABANDON_ATTEMPTS = 8;
 
-/** One server's answer to a call that goes to all owners. It covers all topics that the server owns. */
+/** One server's answer to a call that goes to all owners. */
 interface Share<A> {
-  /** The shards that the answer covers. Empty: the server's shards changed during the call. */
-  readonly shards: readonly number[];
+  /** The shards that the answer covers. Null: shards moved during the call. */
+  readonly shards: readonly number[] | null;
   readonly answer: A;
 }
+
+/** The shards to which a bulk call is limited. Null: the call is for all shards of the server. */
+export type Only = readonly number[] | null;
 
 export class Router {
   readonly #self: Membership;
@@ -73,45 +78,67 @@ export class Router {
     return isOther ? (this.#callPeer(owner, method, args) as Promise<AnswerOf<M>>) : null;
   }
 
-  /** Calls all owners in parallel. */
+  /** Calls all owners in parallel. If shards move meanwhile, calls all owners again. */
   async each<M extends Method>(method: M, args: ArgsOf<M>): Promise<readonly AnswerOf<M>[]> {
-    return this.untilOwned(method, args, async ({ members }) => {
-      const calls = members.owners.map((owner) => this.#shareOf(owner, method, args));
-      // Waits for all owners before retrying a write. Otherwise a slow first attempt could apply after the retry.
-      if (isWrite(method)) await Promise.allSettled(calls);
-      const all = await Promise.all(calls);
-      this.#checkComplete(all);
+    const { env } = this.#self;
+    const startedAt = env.monotonic();
+    return this.untilOwned(method, args, async ({ members, keyspace }) => {
+      const ending = new AbortController();
+      const [left, signal] = swapSignal(method, afterWaiting(method, args, env.monotonic() - startedAt), ending.signal);
+      const removeListener = whenOver(env, null, signal, () => ending.abort());
+      const calls = members.owners.map((owner) => this.#shareOf(owner, method, left as ArgsOf<M>, null));
+      // If one owner fails, no call to another may outlive this one. A long poll would count for no budget (Q10), and a
+      // write could apply after its retry.
+      const all = await Promise.all(calls).finally(() => {
+        removeListener();
+        ending.abort();
+        return Promise.allSettled(calls);
+      });
+      const covered = all.flatMap(({ shards }) => shards ?? []);
+      if (covered.length !== keyspace.shards || new Set(covered).size !== keyspace.shards)
+        throw new QueueError('not-owner');
       return all.map(({ answer }) => answer);
     });
   }
 
   /**
-   * Calls all owners, one after the other. If shards move meanwhile, calls all owners again, and keeps the earlier answers.
-   * @param next returns the arguments of the next call, or null to stop. `isPartial`: an owner failed on a quarantined
+   * Runs a bulk call once for each shard. If an owner fails, only its shards are retried. Otherwise each retry would redrive,
+   * discard or purge at the healthy owners again.
+   * @param next returns the arguments for the next owner, or null to stop. `isPartial`: an owner failed on a quarantined
    * topic, so `answers` omits that owner's changes
+   * @param order `parallel` suits only a repeatable call whose arguments do not depend on earlier answers
    * @throws QueueError `topic-damaged`, after the other owners have had their turn. `outcome-unknown` if the call fails
    * after an owner has made changes
    */
-  async inTurn<M extends Method>(
+  async eachShard<M extends Method>(
     method: M,
     next: (answers: readonly AnswerOf<M>[], isPartial: boolean) => ArgsOf<M> | null,
+    order: 'serial' | 'parallel' = 'serial',
   ): Promise<readonly AnswerOf<M>[]> {
     const answers: AnswerOf<M>[] = [];
+    const left = new Set(Array(this.#self.joined.keyspace.shards).keys());
     let damage: unknown = null;
-    await this.untilOwned(method, next(answers, false) ?? [], async ({ members }) => {
-      const shares: Share<AnswerOf<M>>[] = [];
-      for (const owner of members.owners) {
-        const args = next(answers, damage !== null);
-        if (args === null) return;
-        try {
-          shares.push(await this.#shareOf(owner, method, args));
-          answers.push(shares.at(-1)!.answer);
-        } catch (error) {
-          if (!isDamageError(error)) throw error;
-          damage ??= error;
-        }
+    const ask = async ([owner, shards]: readonly [Peer | null, readonly number[]]): Promise<void> => {
+      const args = next(answers, damage !== null);
+      if (args === null) return left.clear();
+      if (owner === null) return;
+      let done: Only = shards;
+      try {
+        const share = await this.#shareOf(owner, method, args, shards);
+        answers.push(share.answer);
+        done = share.shards;
+      } catch (error) {
+        if (!isDamageError(error)) throw error;
+        damage ??= error;
       }
-      if (damage === null) this.#checkComplete(shares);
+      if (done === null && !isRepeatable(method, args)) throw new QueueError('outcome-unknown');
+      for (const shard of done ?? []) left.delete(shard);
+    };
+    await this.untilOwned(method, next(answers, false) ?? [], async ({ members }) => {
+      const parts = [...groupBy(left, (shard) => members.ownerOf(shard))];
+      if (order === 'parallel') await allFinished(parts.map(ask));
+      else for (const part of parts) await ask(part);
+      if (left.size > 0) throw new QueueError('not-owner');
     }).catch((error: unknown) => {
       throw answers.length === 0 && damage === null ? error : partlyDone(error);
     });
@@ -119,28 +146,28 @@ export class Router {
     return answers;
   }
 
-  #shareOf<M extends Method>(owner: Peer, method: M, args: ArgsOf<M>): Promise<Share<AnswerOf<M>>> {
+  #shareOf<M extends Method>(owner: Peer, method: M, args: ArgsOf<M>, only: Only) {
     const isHere = owner.name === this.#self.joined.members.name;
-    return (isHere ? this.share(method, args) : this.#callPeer(owner, method, args, true)) as Promise<
-      Share<AnswerOf<M>>
-    >;
-  }
-
-  /** Checks that the answers cover each shard exactly once. @throws QueueError `not-owner` */
-  #checkComplete(shares: readonly Share<unknown>[]): void {
-    const shards = shares.flatMap((share) => share.shards);
-    const all = this.#self.joined.keyspace.shards;
-    if (shards.length !== all || new Set(shards).size !== all) throw new QueueError('not-owner');
+    const share = isHere ? this.share(method, args, only) : this.#callPeer(owner, method, args, only);
+    return share as Promise<Share<AnswerOf<M>>>;
   }
 
   /** Calls the engine of this server, and reports which shards the answer covers. */
-  async share(method: Method, args: readonly unknown[]): Promise<Share<unknown>> {
+  async share(method: Method, args: readonly unknown[], only: Only): Promise<Share<unknown>> {
+    const { members, store } = this.#self.joined;
     // Refuses while topics are loading. The counts would be too low, so a busy prefix could look drained.
-    if (this.#self.joined.members.isLoading) throw new QueueError('not-owner');
-    const ownership = (): string => this.#self.joined.store.shardTable.ownership;
-    const before = ownership();
-    const answer = await this.here(method, args);
-    return { shards: ownership() === before ? this.#self.ownedShards() : [], answer };
+    if (members.isLoading || only?.some((shard) => !store.owns(shard))) throw new QueueError('not-owner');
+    const covered = (): readonly number[] => only ?? this.#self.ownedShards();
+    const versions = (): string =>
+      covered()
+        .map((shard) => this.#self.joined.store.shardTable.ownedSince(shard))
+        .join();
+    const [before, at] = [versions(), PEER_METHODS[method].signalAt!];
+    const answer = await this.here(
+      method,
+      only === null ? args : args.with(at, { ...(args[at] as object), [SHARDS]: only }),
+    );
+    return { shards: versions() === before ? covered() : null, answer };
   }
 
   /**
@@ -190,14 +217,21 @@ export class Router {
     return invoke((method in KEY_STORE_METHODS ? queue.keyStore : queue) as never, method, args);
   }
 
-  /** Calls a method on a peer. @param isShare wraps the answer in a `Share`, which lists the shards that it covers */
-  async #callPeer(peer: Peer, method: Method, given: readonly unknown[], isShare = false): Promise<unknown> {
+  /** Calls a method on a peer. @param only if given, the peer answers by `share` with these shards */
+  async #callPeer(peer: Peer, method: Method, given: readonly unknown[], only?: Only): Promise<unknown> {
     const [args, signal] = swapSignal(method, given);
     const { bulk, waits } = PEER_METHODS[method];
     const waitMs = waits === undefined ? 0 : Number((args.at(-1) as Record<string, unknown> | undefined)?.[waits]) || 0;
     const timeoutMs = bulk ? BULK_MS : ANSWER_MS + Math.max(0, Math.min(waitMs, WAIT_MS));
     const send = (args: readonly unknown[], signal?: AbortSignal) =>
-      this.#send(peer, isShare ? 'share' : method, isShare ? [method, ...args] : args, timeoutMs, signal, method);
+      this.#send(
+        peer,
+        only === undefined ? method : 'share',
+        only === undefined ? args : [method, only, ...args],
+        timeoutMs,
+        signal,
+        method,
+      );
     if (bulk) {
       stopIfAborted(signal);
       const { env } = this.#self;

@@ -41,7 +41,7 @@ describe.each<[string, (queue: Queue) => Promise<number>]>([
   ['redrive', async (queue) => (await queue.redrive('t/*')).redriven],
 ])('a %s', (_, change) => {
   test('counts all dead letters, also if shards move during the call', async () => {
-    const queue = await twoDeadLetters(({ answer }) => ({ answer, shards: [] }));
+    const queue = await twoDeadLetters(({ answer }) => ({ answer, shards: null }));
     expect(await change(queue)).toBe(2);
   });
 
@@ -69,12 +69,12 @@ test.each([
   const { key } = await front.queue.keys.createKey({ name: 'operator', roles: ['admin'] });
   const client = new AbortController();
   const outcome = deferred<unknown>();
-  const spy = vi.spyOn(Router.prototype, 'share').mockImplementation(async function (this: Router, name, args) {
+  const spy = vi.spyOn(Router.prototype, 'share').mockImplementation(async function (this: Router, name, args, only) {
     const isAtOwner = (await this.here('topic', ['t/*']).then((info) => (info as TopicInfo).counts.dead)) === 1;
-    if (!isAtOwner) return share.call(this, name, args);
+    if (!isAtOwner) return share.call(this, name, args, only);
     client.abort();
     await once(swapSignal(name, args)[1]!, 'abort');
-    const answer = share.call(this, name, args);
+    const answer = share.call(this, name, args, only);
     outcome.resolve(answer);
     return answer;
   });

@@ -56,6 +56,10 @@ export type FullArgs<N extends OperationName> = [...Params<Table[N]>, ...Options
 // biome-ignore lint/suspicious/noConfusingVoidType: this is the type of a promise without a value
 export type Output<N extends OperationName> = Table[N] extends { output: infer O } ? Infer<O> : void;
 
+/** The hidden option by which the router limits a bulk call to some shards. Absent: all shards of the server. */
+export const SHARDS = Symbol('shards');
+export const shardsOf = (options: object) => (options as { readonly [SHARDS]?: readonly number[] })[SHARDS];
+
 /** An object with one function for each operation in `Names`. A missing function is a compile error. */
 export type Implementations<Names extends OperationName> = {
   readonly [N in Names]: (...args: FullArgs<N>) => Promise<Output<N>>;

@@ -57,7 +57,8 @@ type Effect =
       readonly repeatable: boolean | ((...args: never[]) => boolean);
       /**
        * Whether the call may process millions of tasks. If so, it has a long time-out, and the method takes a `signal`.
-       * The call stops at its next step when the signal aborts, or when its HTTP client disconnects.
+       * The call stops at its next step when the signal aborts, or when its HTTP client disconnects. A command that
+       * walks many topics must keep to `shardsOf` its options.
        */
       readonly bulk?: true;
     };

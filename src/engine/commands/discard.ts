@@ -1,6 +1,6 @@
 /** Discards the dead letters that have one failure reason. */
 
-import type { FullArgs } from '../../api/operations/index.ts';
+import { type FullArgs, shardsOf } from '../../api/operations/index.ts';
 import type { DeadLetterGroup } from '../../api/queue.ts';
 import { PAGE_TASKS } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
@@ -26,7 +26,8 @@ export async function discardDeadLetters(
   const latest = optionalInteger(until, '/until', 0, Number.MAX_SAFE_INTEGER) ?? Number.POSITIVE_INFINITY;
   const left = topics === undefined ? null : limitsOf(topics);
   async function* names(): AsyncGenerator<string> {
-    for await (const name of topicsWithDeadLetters(engine, prefix, only)) if (left?.has(name) ?? true) yield name;
+    for await (const name of topicsWithDeadLetters(engine, prefix, only, shardsOf(request)))
+      if (left?.has(name) ?? true) yield name;
   }
   const { state, env } = engine;
   const discarded = await walkDeadLetters(engine, names(), { reason, signal }, (all) => {

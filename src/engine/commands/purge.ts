@@ -9,6 +9,7 @@
  * generation counts as free. So raising the generation frees all ids with one write.
  */
 
+import { type FullArgs, shardsOf } from '../../api/operations/index.ts';
 import { QueueError } from '../../core/errors.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { DELAYED_TIER, type KeyOf } from '../../storage/tables.ts';
@@ -36,9 +37,10 @@ import { changePrefix, withAllPrefixes } from './prefix-settings.ts';
 export async function purgeTopics(
   engine: Engine,
   name: string,
-  { forget = false, signal }: { readonly forget?: boolean; readonly signal?: AbortSignal },
+  options: FullArgs<'purge'>[1],
   finishLater: (topics: readonly string[]) => void,
 ): Promise<void> {
+  const { forget = false, signal } = options;
   const purgeTopic = async (topic: string, forget: boolean): Promise<void> => {
     await purge(engine, topic, forget).catch((error: unknown) => {
       if (error instanceof QueueError && error.code === 'outcome-unknown') finishLater([topic]);
@@ -57,7 +59,7 @@ export async function purgeTopics(
     return topics.map((topic) => topic.name);
   };
   const purgeAll = async (deferDamage: (error: unknown) => void): Promise<void> => {
-    for await (const names of activeNames(engine, { begin: name.slice(0, -1) }))
+    for await (const names of activeNames(engine, { begin: name.slice(0, -1), shards: shardsOf(options) }))
       await engine.purges.inBatches(names, selectActive, (topic) => purgeTopic(topic, false).catch(deferDamage));
   };
   // After `not-owner`, the cluster repeats the purge at the new owners.

@@ -1,6 +1,6 @@
 /** A redrive moves dead letters back into their topic. It works in steps, so that other calls go on in between. */
 
-import type { FullArgs } from '../../api/operations/index.ts';
+import { type FullArgs, shardsOf } from '../../api/operations/index.ts';
 import type { RedriveResult } from '../../api/queue.ts';
 import { checkCount } from '../../api/validate.ts';
 import { ENQUEUE_TASKS, REDRIVE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
@@ -31,11 +31,13 @@ export async function redrive(engine: Engine, name: string, request: FullArgs<'r
   const { ids, reason, signal } = request;
   const isOfPrefix = isPrefix(checkTopics(name));
   if (isOfPrefix && ids !== undefined) throw invalid('/ids', ids, 'given for one topic only', '{}');
+  if (ids !== undefined && reason !== undefined)
+    throw invalid('/reason', reason, 'given only without `ids`', '{"reason": "timeout"}');
   const limit = optionalInteger(request.limit, '/limit', 1, REDRIVE_TASKS) ?? REDRIVE_TASKS;
   stopIfAborted(signal);
   if (ids !== undefined) return redriveIds(engine, name, ids, limit);
   const tally: Tally = { redriven: 0, refused: [] };
-  const topics = isOfPrefix ? topicsWithDeadLetters(engine, name.slice(0, -1)) : [name];
+  const topics = isOfPrefix ? topicsWithDeadLetters(engine, name.slice(0, -1), null, shardsOf(request)) : [name];
   await walkDeadLetters(engine, topics, { reason, limit, signal }, (some) => redriveSome(engine, tally, limit, some));
   return tally;
 }

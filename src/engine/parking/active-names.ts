@@ -16,7 +16,7 @@ export interface NameRange {
   /** The lanes of the index to read (`storage/indexes.ts`), as a bit set. Default: all. */
   readonly lanes?: number;
   /** The shards to read. Default: all that this server serves. */
-  readonly shards?: readonly number[];
+  readonly shards?: readonly number[] | undefined;
 }
 
 /**
@@ -56,9 +56,10 @@ export async function* topicsWithDeadLetters(
   engine: ParkingContext,
   prefix: string,
   only: readonly string[] | null = null,
+  shards?: NameRange['shards'],
 ): AsyncGenerator<string> {
   for (const begin of rangesOf(prefix, only)) {
-    for await (const names of activeNames(engine, { begin, lanes: 1 << DEAD_TIER })) yield* names;
+    for await (const names of activeNames(engine, { begin, lanes: 1 << DEAD_TIER, shards })) yield* names;
   }
 }
 

@@ -92,9 +92,9 @@ export class ShardTable {
     return this.#journal.name;
   }
 
-  /** A text that changes whenever this server gains or loses a shard, even if the shard returns afterwards. */
-  get ownership(): string {
-    return [...this.#owned].join();
+  /** The version since which this server owns a shard. It differs after the shard has left and returned. */
+  ownedSince(shard: number): number | undefined {
+    return this.#owned.get(shard);
   }
 
   owns(shard: number): boolean {

@@ -388,7 +388,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'shard-not-counted',
     'the counts of a prefix omit the shards that have no owner',
-    'shards.length !== all || new Set(shards).size !== all',
+    'covered.length !== keyspace.shards || new Set(covered).size !== keyspace.shards',
     'false',
     BY_CONTAINMENT,
   ),
