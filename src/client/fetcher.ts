@@ -25,6 +25,11 @@ import { admitSuspect, runsSuspect } from './suspects.ts';
 const MIN_POLL_MS = 100;
 /** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
 const STALE_MS = 500;
+/**
+ * How long the fetcher refills its buffer before it lets the buffer run empty. Only a waiting taker gets a task that cannot be
+ * prefetched, so a buffer that is always full would starve topics with limits (Q8).
+ */
+const REFILL_MS = 250;
 
 /**
  * The fraction of its time-out that a task may spend waiting for a full batch. The time-out starts with the lease.
@@ -71,6 +76,8 @@ export class Fetcher {
   #isLeasing = false;
   /** Whether the last lease call returned a full batch, so that more tasks may be ready. */
   #hasMore = false;
+  /** When the last lease call for a taker returned. */
+  #servedTakersAt = 0;
   /** Null: the user has not set `prefetch`, so the estimator decides. */
   readonly #window: PrefetchWindow | null;
   #staleTimer: NodeJS.Timeout | null = null;
@@ -244,6 +251,7 @@ export class Fetcher {
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
     if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
+    if (performance.now() - this.#servedTakersAt > REFILL_MS) return null;
     // A prefetch-only call must not long-poll. It cannot lease from topics with limits, and would delay the next
     // regular call, which can.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
@@ -264,6 +272,7 @@ export class Fetcher {
         backoffSignal,
       });
       this.#hasMore = tasks.length === demand.max;
+      if (demand.ahead !== demand.max) this.#servedTakersAt = performance.now();
       for (const delivery of this.#deliver(tasks, askedAt)) this.#dispatch(delivery);
       this.#armStaleTimer();
       const isEarly = performance.now() - askedAt < Math.max(this.#settings.request.waitMs / 2, MIN_POLL_MS);
