@@ -31,6 +31,7 @@ import { bytesConverter } from '../api/schemas/bytes.ts';
 import { traitsOf } from '../api/schemas/schema.ts';
 import { BULK_MS } from '../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, invalid, QueueError } from '../core/errors.ts';
+import { jsonText } from '../core/json.ts';
 import { isWellFormed } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { TlsSource } from '../core/tls.ts';
@@ -268,7 +269,7 @@ function routeOf(name: HttpOperation) {
       return {
         method,
         path: search.size === 0 ? path : `${path}?${search}`,
-        ...(body && { body: JSON.stringify(encodeBytes(inBody)) }),
+        ...(body && { body: jsonText(encodeBytes(inBody), '') }),
       };
     },
     proxyRefusals: template.startsWith('/v1/leases') ? WORKER_REFUSALS : PROXY_REFUSALS,

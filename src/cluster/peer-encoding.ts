@@ -5,6 +5,7 @@
  * An extra is a value that JSON cannot hold: bytes, or invalid input such as NaN or a Map. Extras travel in a separate
  * list. The owner thus sees invalid input as the caller gave it, and refuses it with the same error as in a local call.
  */
+import { faultOfTag } from '../core/json.ts';
 
 /** A value that JSON cannot hold, sent beside the JSON: its path in the message, its type name, and its content as text. */
 type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
@@ -21,11 +22,6 @@ const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   Symbol,
   Date: (text) => new Date(Number(text)),
   Function: () => () => {},
-  Map: () => new Map(),
-  Set: () => new Set(),
-  Promise: () => Promise.resolve(),
-  ArrayBuffer: () => new ArrayBuffer(0),
-  SharedArrayBuffer: () => new SharedArrayBuffer(0),
   DataView: () => new DataView(new ArrayBuffer(0)),
   Cycle: () => {
     const cycle: unknown[] = [];
@@ -43,7 +39,7 @@ export function toWire(value: unknown): Uint8Array {
     if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
       return value;
     const kind = ancestors.has(value) ? 'Cycle' : kindOf(value);
-    if (Object.hasOwn(KINDS, kind)) {
+    if (kind !== 'Object' && kind !== 'Array' && (Object.hasOwn(KINDS, kind) || faultOfTag(`[object ${kind}]`))) {
       extras.push([[...path], kind, textOf(value, kind)]);
       return null;
     }
@@ -73,10 +69,13 @@ export function fromWire(bytes: Uint8Array): unknown {
   for (const [path, kind, text] of extras) {
     let parent = root as unknown as Record<string | number, unknown>;
     for (const key of path.slice(0, -1)) parent = parent[key] as typeof parent;
-    parent[path.at(-1)!] = KINDS[kind]!(text);
+    parent[path.at(-1)!] = Object.hasOwn(KINDS, kind) ? KINDS[kind]!(text) : emptyWithTag(kind);
   }
   return root[0];
 }
+
+/** Stands for a Map, a Blob, or any other object that the owner refuses by its tag. */
+const emptyWithTag = (tag: string): object => Object.create({ [Symbol.toStringTag]: tag });
 
 function kindOf(value: unknown): string {
   if (typeof value === 'function') return 'Function';

@@ -56,6 +56,10 @@ const LOST: Readonly<Record<string, Fault>> = {
   '[object SharedArrayBuffer]': fault('a SharedArrayBuffer', 'Buffer.from(bytes).toString("base64")'),
 };
 
+/** Why JSON cannot hold the objects with a tag, such as `[object Map]`. Undefined: it can. */
+export const faultOfTag = (tag: string): Fault | undefined =>
+  /Iterator|Generator/.test(tag) ? fault('an iterator', '[...iterator]') : LOST[tag];
+
 /** Finds the first value that JSON cannot hold. The search takes about a fifth of the time of JSON.stringify. */
 function faultOf(value: unknown): Fault | null {
   switch (typeof value) {
@@ -87,8 +91,7 @@ function faultOfObject(value: object): Fault | null {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype !== Object.prototype && prototype !== null) {
     if (ArrayBuffer.isView(value)) return fault('binary data', 'Buffer.from(bytes).toString("base64")');
-    const tag = Object.prototype.toString.call(value);
-    const lost = /Iterator|Generator/.test(tag) ? fault('an iterator', '[...iterator]') : LOST[tag];
+    const lost = faultOfTag(Object.prototype.toString.call(value));
     if (lost !== undefined) return lost;
   }
   if ('toJSON' in value && typeof value.toJSON === 'function') {

@@ -28,6 +28,8 @@ const INVALID = {
   NaN: Number.NaN,
   BigInt: 1n,
   Map: new Map(),
+  Headers: new Headers(),
+  iterator: [1].values(),
   Date: new Date(Number.NaN),
   function: () => 1,
   bytes: new Uint8Array(1),
