@@ -203,3 +203,12 @@ test('a suspect comes without the tasks that follow it, because its worker may g
   await server.queue.settle({ ack: leasesOf(suspects) });
   expect(payloads(await lease(server, SEVERAL))).toEqual([2, 3]);
 });
+
+test('a crash of the worker uses up the last attempt of only the first task of a lease', async () => {
+  const server = await started();
+  await server.queue.configure('t', { ordered: true, maxAttempts: 1 });
+  await server.queue.enqueue('t', Array(5).fill({ payload: 1 }));
+  await server.queue.lease({ max: 5, maxPerTopic: 5, leaseMs: 1_000 });
+  await server.pass(5_000);
+  expect((await server.queue.topic('t')).counts).toMatchObject({ dead: 1, ready: 4 });
+});

@@ -84,7 +84,9 @@ export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failur
   if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
     const history = historyWith(row, outcome === 'nack' ? { ...failure, outcome: 'dead' } : failure, now);
     deadLetter(state, row, { history, reason, ...change }, now, byWorker);
-    if (topic.settings.ordered && topic.settings.stopAtDead) releaseFollowers(engine, topic, row, byWorker, now);
+    // After a lapse, the later tasks may not have started, so their attempts must not count.
+    if (topic.settings.ordered && (topic.settings.stopAtDead || !byWorker))
+      releaseFollowers(engine, topic, row, byWorker, now);
     return;
   }
   const dueAt = dueAfter(row, waitMs, now);
