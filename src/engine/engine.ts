@@ -172,7 +172,10 @@ export class Engine {
     const derived = new DerivedState(this, on);
     const residents = new Residents(
       { shards: store.shards, cacheBytes, topicBytes, spareTopics },
-      { mayEvict: (topic) => this.indexEntries.mayEvict(topic), onEvicted: (topic) => derived.onEvicted(topic) },
+      {
+        mayEvict: (topic, mayWrite) => this.indexEntries.mayEvict(topic, mayWrite),
+        onEvicted: (topic) => derived.onEvicted(topic),
+      },
     );
     const state = new State(residents, derived, this.owns);
     this.derived = derived;
@@ -458,6 +461,8 @@ export class Engine {
 
   #onRolledBack(error: unknown, wasLate: boolean): void {
     if (error instanceof FencedError) this.stop();
+    // While the store refuses all commits, the topics that failing calls load would otherwise fill the heap (Q10).
+    else if (this.commits.inFlight === 0) this.state.residents.evict(0, false);
     if (this.commits.isRemote) this.extendLeaseGrace();
     if (wasLate) this.scheduler.waiters.wakeAll();
     // Schedules a new commit for the woken calls, because the rollback has cancelled the one that would have served

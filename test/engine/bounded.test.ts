@@ -320,3 +320,12 @@ test('a key cannot wait for the drain of a prefix that is wider than its own', a
   for (const prefix of ['mail/*', '*'])
     await expect(scoped.drained(prefix)).rejects.toMatchObject({ code: 'forbidden' });
 });
+
+test('Q10: topics are evicted while the store refuses all commits', async () => {
+  const { queue, store } = await started({ spareTopics: 10 });
+  for (let call = 0; call < 100; call++) {
+    store.failCommit(1);
+    await expect(queue.enqueue(`t/${call}`, { payload: 1 })).rejects.toMatchObject({ code: 'store-unavailable' });
+  }
+  expect(queue.status().residentTopics).toBeLessThan(15);
+});

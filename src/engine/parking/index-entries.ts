@@ -97,7 +97,7 @@ export class IndexEntries {
   }
 
   /** See `EvictionEvents.mayEvict`. */
-  mayEvict(topic: Topic): 'yes' | 'soon' | 'no' {
+  mayEvict(topic: Topic, mayWrite: boolean): 'yes' | 'soon' | 'no' {
     if (topic.damage !== null) return topic.isIdle ? 'yes' : 'no';
     const { env, timerReader } = this.#engine;
     const now = env.now();
@@ -111,6 +111,7 @@ export class IndexEntries {
       isExact &&= isTimerGood && lane === laneOf(log, topic.settings.ordered);
     }
     if (isExact && !timerReader.hasFired(topic)) return 'yes';
+    if (!mayWrite) return 'no';
     this.correct(topic);
     return 'soon';
   }

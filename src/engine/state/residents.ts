@@ -28,9 +28,10 @@ export interface ResidentLimits {
 export interface EvictionEvents {
   /**
    * Whether a topic can be evicted. Its index entries must be correct first, so that the server finds its work again.
-   * @returns `soon`: after the next commit, which corrects the entries. `no`: the topic has work that is due now
+   * @returns `soon`: after the next commit, which corrects the entries. `no`: the topic has work that is due now,
+   * or needs a commit that `mayWrite` forbids
    */
-  mayEvict(topic: Topic): 'yes' | 'soon' | 'no';
+  mayEvict(topic: Topic, mayWrite: boolean): 'yes' | 'soon' | 'no';
   onEvicted(topic: Topic): void;
 }
 
@@ -100,15 +101,16 @@ export class Residents {
    * Evicts topics and rows until both are within their limits.
    * @param commitsInFlight the number of commits that are not durable yet. The topics that they change stay resident,
    * because a rollback would need them
+   * @param mayWrite false after a refused commit. A commit for the eviction would be refused too, in an endless loop
    */
-  evict(commitsInFlight: number): void {
+  evict(commitsInFlight: number, mayWrite = true): void {
     const { spare, used, leaving } = this.#groups;
     this.cache.breakLargePins();
     const durable = this.cache.commits - commitsInFlight;
     const upTo = Math.min(durable, this.cache.oldestPin?.commits ?? durable);
-    this.#evictFrom(leaving, upTo, () => true);
-    this.#evictFrom(spare, upTo, () => this.isOverBudget);
-    this.#evictFrom(used, upTo, () => this.bytes > this.limits.topicBytes);
+    this.#evictFrom(leaving, upTo, mayWrite, () => true);
+    this.#evictFrom(spare, upTo, mayWrite, () => this.isOverBudget);
+    this.#evictFrom(used, upTo, mayWrite, () => this.bytes > this.limits.topicBytes);
     this.cache.evict();
   }
 
@@ -116,9 +118,9 @@ export class Residents {
    * Evicts the oldest topics of a group.
    * @param upTo the number of a commit. A topic that a later commit changes is not evicted
    */
-  #evictFrom({ order }: Group, upTo: number, isNeeded: () => boolean): void {
+  #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: () => boolean): void {
     for (let topic = order.oldest; topic !== null && topic.lastCommit <= upTo && isNeeded(); topic = order.oldest) {
-      const answer = topic.isHandedOver ? 'yes' : this.#on.mayEvict(topic);
+      const answer = topic.isHandedOver ? 'yes' : this.#on.mayEvict(topic, mayWrite);
       if (answer === 'yes') this.#evict(topic);
       else {
         topic.lastCommit = this.cache.commits + 1;
