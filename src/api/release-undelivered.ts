@@ -5,7 +5,7 @@ import type { Runtime } from '../core/runtime.ts';
 import type { Queue } from './queue.ts';
 
 const RETRY_MS = 500;
-const OUTAGE_CODES: ReadonlySet<string> = new Set(['store-unavailable', 'not-owner', 'outcome-unknown']);
+const OUTAGE_CODES: ReadonlySet<string> = new Set(['store-unavailable', 'not-owner', 'outcome-unknown', 'busy']);
 
 export const RELEASE_FAILED = 'failed to release undelivered tasks; they return when their leases end';
 
