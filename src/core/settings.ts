@@ -77,7 +77,7 @@ export const TOPIC_SETTINGS = {
   deadRetentionMs: { type: 'duration', ...RETENTION_MS, default: 14 * DAY_MS,
     about: 'How long the queue keeps a dead letter. A change applies only to later dead letters.' },
   dedupWindowMs: { type: 'duration', min: 0, max: LONGEST_MS, default: DAY_MS, nullable: true,
-    about: 'How long a message id stays taken after its task is settled. Null: for ever.' },
+    about: 'How long a message id stays taken after its task is settled. Null: for ever. A longer time may not apply to tasks that are settled already.' },
   bands: { type: 'bands', default: null, example: [1, 101, 1001],
     about: 'Allows priorities outside 0–9. Each number is the lowest priority of a band, in ascending order. Tasks of one band are equally urgent. Null: priorities 0–9.' },
   buckets: { type: 'count', min: 1, max: TIERS, default: null, example: 4,

@@ -316,7 +316,8 @@ class Operations(ABC):
         retention: How long the queue keeps a settled task and its result; at least five minutes. A shorter value also
             applies to tasks that are settled already, and a longer one does not.
         dead_retention: How long the queue keeps a dead letter. A change applies only to later dead letters.
-        dedup_window: How long a message id stays taken after its task is settled. None: for ever.
+        dedup_window: How long a message id stays taken after its task is settled. None: for ever. A longer time may not
+            apply to tasks that are settled already.
         bands: Allows priorities outside 0–9. Each number is the lowest priority of a band, in ascending order. Tasks of
             one band are equally urgent. None: priorities 0–9.
         buckets: Ignores priorities, and spreads the tasks over this many logs, which are leased round robin. None: off.

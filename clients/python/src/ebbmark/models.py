@@ -166,7 +166,9 @@ class TopicSettings(Model):
     dead_retention: timedelta
     """How long the queue keeps a dead letter. A change applies only to later dead letters."""
     dedup_window: timedelta | None
-    """How long a message id stays taken after its task is settled. None: for ever."""
+    """How long a message id stays taken after its task is settled. None: for ever. A longer time may not apply to tasks
+    that are settled already.
+    """
     bands: list[int] | None
     """Allows priorities outside 0–9. Each number is the lowest priority of a band, in ascending order. Tasks of one
     band are equally urgent. None: priorities 0–9.
