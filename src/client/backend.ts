@@ -1,3 +1,4 @@
+import type { LeaseRequest } from '../api/queue.ts';
 import type { HttpQueue, QueueCalls } from './http-queue.ts';
 
 /**
@@ -7,7 +8,7 @@ import type { HttpQueue, QueueCalls } from './http-queue.ts';
 export type Backend = Pick<QueueCalls, 'enqueue' | 'enqueueMany' | 'lease' | 'settle' | 'watchLeases' | 'task'> &
   Partial<Pick<HttpQueue, 'presence'>> & {
     /** Only a `TestQueue` has this method. */
-    readonly whenReady?: (signal: AbortSignal) => Promise<boolean>;
+    readonly whenReady?: (request: LeaseRequest) => Promise<boolean>;
   };
 
 /** The backend of each `Client`. Pipelines and the outbox use it. It is not part of the client's public interface. */

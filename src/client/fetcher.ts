@@ -292,7 +292,7 @@ export class Fetcher {
     const request = { ...this.#settings.request, ...demand, ...(runsSuspect() && { runsSuspect: true }), signal };
     let tasks = await backend.lease(request);
     // A virtual clock would run far ahead during a pause between two polls.
-    while (tasks.length === 0 && request.waitMs > 0 && (await backend.whenReady?.(signal)))
+    while (tasks.length === 0 && request.waitMs > 0 && (await backend.whenReady?.(request)))
       tasks = await backend.lease(request);
     if (!this.#host.closing.aborted || tasks.length === 0) return tasks;
     // The subscriber closed during the call. If this release fails, the tasks return when their leases expire.

@@ -91,9 +91,8 @@ export class Drain {
       if (this.#pace.changes !== changes) continue;
       const { ready, delayed, leased } = await this.#counts();
       if (this.#pace.changes !== changes) continue;
-      // Leases of other topics stop the clock too, or they would run out.
-      const isLeased = this.#running > 0 || this.#queue.status().leased > 0;
-      if (this.#running + leased + ready + delayed === 0) return this.#report(before, began);
+      const isLeased = this.#running > 0 || leased > 0;
+      if (!isLeased && ready === 0 && delayed === 0) return this.#report(before, began);
       const hasNoWorker = this.#handler === null && ready > 0 && this.#queue.status().waiting === 0;
       if (!isLeased && !hasNoWorker && this.#pace.clock.now < latest) {
         await this.#pace.step(latest);

@@ -1,5 +1,5 @@
 import * as timers from 'node:timers';
-import type { QueueStatus } from '../api/queue.ts';
+import { whenOver } from '../api/environment.ts';
 import { deferred } from '../engine/util/deferred.ts';
 import type { VirtualClock } from './virtual-clock.ts';
 
@@ -11,21 +11,20 @@ const QUIET_TURNS = 10;
 /** How often a wait checks for changes outside the queue, in milliseconds of real time. */
 const POLL_MS = 5;
 
-type Counts = Pick<QueueStatus, 'ready' | 'leased'>;
-
 /** Decides when the virtual clock of a queue may move. Before each step, it lets pending promises and writes finish. */
 export class Pace {
   readonly clock: VirtualClock;
-  readonly #counts: () => Counts;
-  /** The workers that poll again as soon as a task is ready. */
-  readonly #sleepers = new Set<() => void>();
+  readonly #isLeased: () => boolean;
+  /** The workers that poll again as soon as a task is ready: the function that wakes each, and its check. */
+  readonly #sleepers = new Map<() => void, () => Promise<boolean>>();
   #changes = 0;
   readonly #waiting = new Set<() => void>();
   #moving: Promise<void> = Promise.resolve();
 
-  constructor(clock: VirtualClock, counts: () => Counts) {
+  /** @param isLeased returns whether any task is leased */
+  constructor(clock: VirtualClock, isLeased: () => boolean) {
     this.clock = clock;
-    this.#counts = counts;
+    this.#isLeased = isLeased;
   }
 
   /** The number of writes to the queue so far. */
@@ -36,19 +35,17 @@ export class Pace {
   changed(): void {
     this.#changes++;
     for (const wake of [...this.#waiting]) wake();
-    for (const wake of [...this.#sleepers]) wake();
+    for (const wake of this.#sleepers.keys()) wake();
   }
 
-  /** Resolves when a task is ready, after the next write, or when the signal aborts. */
-  async sleep(signal: AbortSignal): Promise<void> {
-    if (signal.aborted || this.#counts().ready > 0) return;
+  /** Resolves when `hasTask` holds after a move of the clock, after the next write, or when the signal aborts. */
+  async sleep(hasTask: () => Promise<boolean>, signal: AbortSignal | undefined): Promise<void> {
     const { promise, resolve: wake } = deferred<void>();
-    const onAbort = (): void => wake();
-    this.#sleepers.add(wake);
-    signal.addEventListener('abort', onAbort);
-    await promise;
+    this.#sleepers.set(wake, hasTask);
+    const removeListener = whenOver(this.clock.environment, null, signal, () => wake());
+    if (!(await hasTask())) await promise;
     this.#sleepers.delete(wake);
-    signal.removeEventListener('abort', onAbort);
+    removeListener();
   }
 
   /** Moves the clock. Parallel calls run one after another. */
@@ -73,9 +70,9 @@ export class Pace {
     do {
       const seen = this.#changes;
       await this.clock.turn();
-      if (this.#sleepers.size > 0 && this.#counts().ready > 0) this.changed();
+      for (const hasTask of [...this.#sleepers.values()]) if (await hasTask()) this.changed();
       quiet = this.#changes === seen ? quiet + 1 : 0;
-    } while (quiet < (this.#counts().leased > 0 ? QUIET_TURNS : 1));
+    } while (quiet < (this.#isLeased() ? QUIET_TURNS : 1));
   }
 
   /** Waits up to `POLL_MS` of real time for a write to the queue. @returns whether one came */

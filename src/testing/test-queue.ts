@@ -3,6 +3,7 @@ import { silentLogger } from '../api/logger.ts';
 import { invoke, OPERATIONS } from '../api/operations/index.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type { EnqueueOptions, EnqueueResult, Queue, SettingsPatch, TaskInfo, TaskInput } from '../api/queue.ts';
+import type { Backend } from '../client/backend.ts';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
@@ -41,10 +42,10 @@ const LAST_TIME = Date.UTC(9999, 0, 1);
  * The queue never keeps a process alive. `stop` ends calls that still wait.
  */
 export class TestQueue extends QueueBase implements Queue {
-  readonly #queue: Queue;
+  readonly #queue: EngineQueue;
   readonly #pace: Pace;
 
-  private constructor(queue: Queue, pace: Pace) {
+  private constructor(queue: EngineQueue, pace: Pace) {
     super((name, args) => {
       const call = invoke(queue, name, args);
       return OPERATIONS[name].writes ? this.#change(call) : call;
@@ -60,7 +61,7 @@ export class TestQueue extends QueueBase implements Queue {
     const seed = optionalInteger(options.seed, '/seed', 0, 2 ** 32 - 1) ?? 1;
     const clock = new VirtualClock(checkTime(now, '/now', 0), seed);
     const queue = await start(clock);
-    const pace = new Pace(clock, () => queue.status());
+    const pace = new Pace(clock, () => queue.status().leased > 0);
     const testQueue = new TestQueue(queue, pace);
     for (const [topic, patch] of Object.entries(settings)) await testQueue.configure(topic, patch);
     return testQueue;
@@ -161,7 +162,16 @@ export class TestQueue extends QueueBase implements Queue {
   stop: Queue['stop'] = () => this.#change(this.#queue.stop());
 
   /** For `Client`: waits until another long poll may find a task. @returns false if the signal has aborted */
-  whenReady = (signal: AbortSignal): Promise<boolean> => this.#pace.sleep(signal).then(() => !signal.aborted);
+  whenReady: NonNullable<Backend['whenReady']> = async ({ signal, ...request }) => {
+    // After an error, the next long poll reports it.
+    const hasTask = () =>
+      this.#queue.ready({ ...request, waitMs: 0 }).then(
+        ({ length }) => length > 0,
+        () => true,
+      );
+    await this.#pace.sleep(hasTask, signal);
+    return !signal?.aborted;
+  };
 
   /** Wakes `waitFor` and `drain` after a write. */
   async #change<T>(call: Promise<T>): Promise<T> {
@@ -171,7 +181,7 @@ export class TestQueue extends QueueBase implements Queue {
   }
 }
 
-function start({ environment }: VirtualClock): Promise<Queue> {
+function start({ environment }: VirtualClock): Promise<EngineQueue> {
   const store = new MemoryStore(new MemoryTables(), environment.now);
   const soon = (call: () => void): void => void environment.timer(0, call);
   return EngineQueue.start(store, { ...environment, soon, scanner: false }, silentLogger);

@@ -1,5 +1,5 @@
 /** The clock of a test queue does not run away from the subscribers of a client. */
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { Client } from '../../src/client/index.ts';
 import type { TestQueue } from '../../src/testing/index.ts';
 import { started } from './support/testing.ts';
@@ -18,4 +18,16 @@ test.each<[string, (queue: TestQueue) => Promise<unknown>]>([
   const { id } = await queue.enqueue('a', { payload: 1, delayMs: DELAY_MS, ttlMs: DELAY_MS + 1_000 });
   await wait(queue);
   expect(await queue.task('a', id!)).toMatchObject({ state: 'done', settledAt: dueAt });
+});
+
+test('an idle subscriber does not poll through a whole week, even if another topic has a task', async () => {
+  const queue = await started();
+  const lease = vi.spyOn(queue, 'lease');
+  const client = new Client(queue);
+  onTestFinished(() => client.close());
+  await queue.enqueue('other', { payload: 1 });
+  void client.subscriber('a').run(() => {});
+  await vi.waitFor(() => expect(lease).toHaveBeenCalled());
+  await queue.advance(7 * DELAY_MS);
+  expect(lease).toHaveBeenCalledOnce();
 });

@@ -154,7 +154,7 @@ describe('while a task is in hand', () => {
   });
 
   test('each change of the queue gives it more time', async () => {
-    const pace = new Pace(new VirtualClock(0, 1), () => ({ ready: 0, leased: 1 }));
+    const pace = new Pace(new VirtualClock(0, 1), () => true);
     const patience = new Patience(pace, 10);
     await patience.wait();
     const wait = patience.wait();
