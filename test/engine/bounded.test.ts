@@ -323,8 +323,8 @@ test('a key cannot wait for the drain of a prefix that is wider than its own', a
 
 test('Q10: topics are evicted while the store refuses all commits', async () => {
   const { queue, store } = await started({ spareTopics: 10 });
+  store.commit = () => Promise.reject(new StoreUnavailableError('the disk is full'));
   for (let call = 0; call < 100; call++) {
-    store.failCommit(1);
     await expect(queue.enqueue(`t/${call}`, { payload: 1 })).rejects.toMatchObject({ code: 'store-unavailable' });
   }
   expect(queue.status().residentTopics).toBeLessThan(15);
