@@ -6,7 +6,7 @@ import type { Implementations, NamesWith } from '../api/operations/index.ts';
 import type { RedriveRequest, RedriveResult, SettingsPatch, TopicInfo } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { sumOf } from '../engine/queries/merge-answers.ts';
-import { failAfterChange } from '../engine/store-errors.ts';
+import { failAfterChange, stopIfAborted } from '../engine/store-errors.ts';
 import type { Membership } from './membership.ts';
 import type { ArgsOf } from './peer-methods.ts';
 import type { Router } from './router.ts';
@@ -53,7 +53,8 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
       try {
         await router.eachShard('purge', (): ArgsOf<'purge'> => [prefix, { ...options, forget: false }], 'parallel');
         if (!options.forget) return;
-        await router.of(null, 'purge', [prefix, options]);
+        stopIfAborted(options.signal);
+        await router.of(null, 'forgetBelow', [prefix]);
         await broadcast(prefix);
       } catch (error) {
         failAfterChange(error);

@@ -160,14 +160,14 @@ export class Router {
     const covered = (): readonly number[] => only ?? this.#self.ownedShards();
     const versions = (): string =>
       covered()
-        .map((shard) => this.#self.joined.store.shardTable.ownedSince(shard))
+        .map((shard) => `${shard}:${store.shardTable.releasesOf(shard)}`)
         .join();
     const [before, at] = [versions(), PEER_METHODS[method].signalAt!];
     const answer = await this.here(
       method,
       only === null ? args : args.with(at, { ...(args[at] as object), [SHARDS]: only }),
     );
-    return { shards: versions() === before ? covered() : null, answer };
+    return { shards: store === this.#self.joined.store && versions() === before ? covered() : null, answer };
   }
 
   /**

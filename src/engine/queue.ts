@@ -33,6 +33,7 @@ import { enqueueMany } from './commands/enqueue-many.ts';
 import { decodeGrants, releaseGrants } from './commands/grants.ts';
 import { leaseOrWait, untilReady } from './commands/long-poll.ts';
 import { applyPrefix, refreshPrefixes, withAllPrefixes } from './commands/prefix-settings.ts';
+import { forgetBelow } from './commands/purge.ts';
 import { settle } from './commands/settle.ts';
 import { rethrowWithTopic } from './damaged-topics.ts';
 import { Engine, type EngineOptions } from './engine.ts';
@@ -153,6 +154,11 @@ export class EngineQueue extends QueueBase implements Queue {
       // Only a commit proves that no other server has taken the shards without these settings.
       await this.#engine.execute(() => null);
     });
+  }
+
+  /** Frees the message ids below a prefix, after all owners have purged it. Only the owner of shard 0 can do that. */
+  async forgetBelow(prefix: string): Promise<void> {
+    await this.#run(() => forgetBelow(this.#engine, prefix));
   }
 
   /** Reads the settings of prefixes that have changed in the store. Call it before this server takes a shard. */

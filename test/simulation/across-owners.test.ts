@@ -53,7 +53,7 @@ describe.each([1, 2])('while server %d fails over', (victim) => {
 
   test('a purge visits each healthy topic once', () =>
     afterKill(async (queue, topics, sleep) => {
-      await Promise.all([queue.purge('p/*'), sleep(300).then(() => fill(queue, topics))]);
+      await Promise.all([queue.purge('p/*', { forget: true }), sleep(300).then(() => fill(queue, topics))]);
       const { ready, dead } = (await queue.topic('p/*')).counts;
       expect({ hasSpared: ready >= 2, dead }).toEqual({ hasSpared: true, dead: 0 });
     }));

@@ -76,6 +76,7 @@ export class ShardTable {
    * still names this server as the owner.
    */
   readonly #given = new Map<number, number>();
+  readonly #releases = new Map<number, number>();
   /** The last read of the whole table. */
   #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
   #hadUnreadableJournal = false;
@@ -92,9 +93,9 @@ export class ShardTable {
     return this.#journal.name;
   }
 
-  /** The version since which this server owns a shard. It differs after the shard has left and returned. */
-  ownedSince(shard: number): number | undefined {
-    return this.#owned.get(shard);
+  /** How often this server has released a shard. It reveals a shard that has left and returned. */
+  releasesOf(shard: number): number {
+    return this.#releases.get(shard) ?? 0;
   }
 
   owns(shard: number): boolean {
@@ -183,6 +184,7 @@ export class ShardTable {
       const since = this.#owned.get(shard);
       if (since === undefined) return [];
       this.#owned.delete(shard);
+      this.#releases.set(shard, this.releasesOf(shard) + 1);
       // `accept` must ignore the row until its `since` changes.
       this.#given.set(shard, since);
       return [{ shard, owner: this.#journal.name, since }];
