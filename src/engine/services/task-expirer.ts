@@ -37,7 +37,9 @@ async function expireBlock(engine: Engine, log: Log): Promise<boolean> {
   const isCurrent = (): boolean => state.topics.get(name) === log.topic && log.expiries === expiries;
   const [block, nextBlock] = expiries.due(env.now()).toSorted((a, b) => expiries.timeOf(a) - expiries.timeOf(b));
   let progress: Progress | null =
-    block === undefined ? null : { from: block * KNOBS.stepRows, earliest: Number.POSITIVE_INFINITY };
+    block === undefined
+      ? null
+      : { from: block * KNOBS.stepRows, earliest: Number.POSITIVE_INFINITY, dueAt: expiries.timeOf(block) };
   while (progress !== null) {
     const start: Progress = progress;
     progress = await engine.shrinkingStep(name, KNOBS.stepRows, (count) =>
@@ -68,6 +70,8 @@ interface Progress {
   readonly from: number;
   /** The earliest expiry time among the remaining tasks that the expirer has read. */
   readonly earliest: number;
+  /** The block's time when the expirer began. If it has changed since, `earliest` may be too late. */
+  readonly dueAt: number;
 }
 
 /** Expires the due tasks in the next part of a block. @returns where to continue. Null: the block is finished */
@@ -94,7 +98,8 @@ function expireStep(
     else earliest = Math.min(earliest, at);
   }
   forAll(due, (row) => handleDeadline(engine, log, row, now));
-  if (to < blockEnd) return { from: to, earliest };
+  if (to < blockEnd) return { ...start, from: to, earliest };
+  if (expiries.timeOf(block) !== start.dueAt) return null;
   if (earliest === Number.POSITIVE_INFINITY) expiries.delete(block, engine.state.undo);
   else expiries.set(block, earliest, engine.state.undo);
   return null;

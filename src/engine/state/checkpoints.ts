@@ -23,7 +23,7 @@ export function applyTaskChange(state: State, log: Log, before: TaskRow | null, 
   trackSize(draft, after, after.id);
   trackTimes(draft, before, after);
   trackOpen(state, log, before, after);
-  if (isUntouched(after)) trackExpiry(state, log, after);
+  if (isUntouched(after)) trackExpiry(state, log, before, after);
   if (after.status === 'done') state.editPrefixes(log.topic).countCompleted();
   advanceCursors(state, log, draft);
 }
@@ -120,10 +120,14 @@ function trackOpen({ undo }: State, log: Log, before: TaskRow | null, after: Tas
   if (log.open === null || open.size === 0) undo.set(log, 'open', open.size === 0 ? null : open);
 }
 
-function trackExpiry(state: State, log: Log, row: TaskRow): void {
+function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRow): void {
   const at = dueTime(row);
   if (at === null) return;
   if (log.wakeAt === null || at < log.wakeAt) state.edit(log).wakeAt = at;
+  if (log.expiries === null) return;
   const block = blockOf(row.id);
-  if (log.expiries !== null && at < log.expiries.timeOf(block)) log.expiries.set(block, at, state.undo);
+  const known = log.expiries.timeOf(block);
+  // The expirer may have just passed this row. A changed time makes it read the block again.
+  const isShortened = before !== null && at < (dueTime(before) ?? Number.POSITIVE_INFINITY);
+  if (at < known || isShortened) log.expiries.set(block, Math.min(at, known - 1), state.undo);
 }
