@@ -145,11 +145,13 @@ export class LeaseFanOut {
     for (const wake of [...this.#waiting]) wake();
   }
 
-  async #take(round: Round, { isHere, others }: Sources, request: LeaseRequest, key: string): Promise<void> {
+  async #take(round: Round, { isHere, others }: Sources, request: LeaseRequest, selection: string): Promise<void> {
     const { ready } = this.#here;
     const readyNow: Source['readyNow'] = (request) => ready(request).catch(() => []);
     const here: Source = { name: HERE, lease: (request) => this.#here.lease(request), readyNow, ready };
     const sources = isHere ? [here, ...others] : others;
+    // A call that only prefetches cannot take all tasks, so it must not use up an owner's turn for the other calls.
+    const key = request.ahead === (request.max ?? 1) ? `${selection} ahead` : selection;
     const first = this.#rotations.get(key) ?? this.#newRotations++;
     this.#rotations.set(key, first + 1);
     const rotated = sources.map((_, index) => sources[(first + index) % sources.length]!);

@@ -22,12 +22,6 @@ import { RankSearch, RankTree } from '../util/rank-tree.ts';
 export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max' | 'ahead' | 'key'>;
 
 /**
- * The number of negative ranks. A topic that has turns left in this round gets a negative rank, which keeps it at the
- * front.
- */
-const NEGATIVE_RANKS = 2 ** 30;
-
-/**
  * Whether a worker may prefetch tasks of a topic (`ahead`). A prefetched task is leased, but waits in the worker's
  * buffer. Meanwhile it would count against the topic's limits (Q9), and its `maxRunMs` would run down.
  */
@@ -48,12 +42,9 @@ export class ReadyTopics {
     this.#topics = topics;
   }
 
-  /** Adds a topic at the back. A topic that is ready already keeps its position, and only its tiers are updated. */
+  /** Adds a topic at the back, or updates its tiers. A topic keeps its position while it is ready or has turns left. */
   add(topic: Topic): void {
-    if (topic.readyTrees === 0) {
-      this.#additions++;
-      topic.rank = topic.turnsTaken === 0 ? this.#additions : (this.#additions % NEGATIVE_RANKS) - NEGATIVE_RANKS;
-    }
+    if (topic.readyTrees === 0 && topic.turnsTaken === 0) topic.rank = ++this.#additions;
     this.#setTrees(topic, treesOf(topic));
   }
 
