@@ -54,7 +54,10 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     if (name === 'drained') return this.#waitForDrain(args[0] as string, args[1] as object);
     if (name === 'endLeases') {
       const [worker, prefixes = null] = args as readonly [string, PresentWorker['prefixes']?];
+      // The call may wait for a failover. Meanwhile the worker may return, and lease new tasks.
+      const leasedUntil = this.#self.env.now();
       if (await this.#isConnectedElsewhere({ worker, prefixes })) return;
+      return this.#route(name, [worker, prefixes, leasedUntil]);
     }
     return this.#route(name, args);
   }
@@ -92,7 +95,8 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   #isConnectedElsewhere(present: PresentWorker): Promise<boolean> {
     return this.#router.untilOwned('endLeases', [present.worker], async ({ members }) => {
-      const others = members.servers.filter(({ name }) => name !== members.name);
+      // A server without an address can never answer. It is not ready, so no worker reconnects to it.
+      const others = members.servers.filter(({ name, address }) => name !== members.name && address !== null);
       const answers = await Promise.all(
         others.map((server) => this.#router.tryCall<boolean>(server, 'isPresent', [present])),
       );
@@ -112,7 +116,8 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const tasks = await traceLease(() => this.#leasing.lease(request, () => this.#self.isStopped));
-    if (tasks.length > 0 && request.signal?.aborted) {
+    // A stopping server aborts the long polls of workers that are still there, and could no longer release their tasks.
+    if (tasks.length > 0 && request.signal?.aborted && !this.#self.isStopped) {
       await this.releaseUndelivered(tasks.map(({ leaseId }) => leaseId));
       return [];
     }

@@ -58,6 +58,16 @@ describe.each([1, 2])('while server %d fails over', (victim) => {
       expect({ hasSpared: ready >= 2, dead }).toEqual({ hasSpared: true, dead: 0 });
     }));
 
+  test('`endLeases` spares the leases that begin while it waits', () =>
+    afterKill(async (queue, topics, sleep) => {
+      const ending = queue.endLeases('w');
+      const filling = fill(queue, topics);
+      await sleep(300);
+      const { length } = await queue.lease({ worker: 'w', leaseMs: 600_000 });
+      await Promise.all([ending, filling, sleep(2 * FAILOVER_MS)]);
+      expect([length, (await queue.topic('p/*')).counts.leased]).toEqual([1, 1]);
+    }));
+
   test('a wait for a drain ends in time, and leaves no long poll behind', () =>
     inCalmCluster(CLUSTER, async (loop, { running }) => {
       const { queue } = running[0]!;
@@ -97,4 +107,29 @@ test('a limited urgent topic does not hide the lower priorities of its owner', (
     ] as const)
       await queue.enqueue(topic, Array(5).fill({ payload: 1, priority }));
     expect((await queue.lease({ order: 'priority', max: 3 })).map(({ priority }) => priority)).toEqual([9, 4, 4]);
+  }));
+
+test.each([1, 2])('Q8: calls that only prefetch take no turn from a limited topic, on %d servers', (servers) =>
+  inCalmCluster({ ...CLUSTER, servers }, async (_, { running }) => {
+    const { queue } = running[0]!;
+    const limited = await topicsOf(queue, 'limited/');
+    await queue.configure('limited/*', { maxInFlight: 100 });
+    await queue.configure('p/*', { weight: 2 });
+    await fill(queue, [...(await topicsOf(queue)), ...limited], 30);
+    const served: string[] = [];
+    for (let call = 0; call < 24; call++) served.push((await queue.lease({ ahead: 1 - (call % 2) }))[0]!.topic);
+    expect(served).toEqual(expect.arrayContaining([...limited]));
+  }),
+);
+
+test('a stopping server passes on the tasks of a long poll that it has aborted', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra: { faults } }) => {
+    const [{ queue }, stopping] = [servers.running[0]!, new AbortController()];
+    await fill(queue, ['t']);
+    faults.delay = () => 100;
+    const leasing = queue.lease({ waitMs: 1_000, signal: stopping.signal });
+    await loop.sleep(10);
+    stopping.abort();
+    await servers.stopAll();
+    expect(await leasing).toHaveLength(1);
   }));

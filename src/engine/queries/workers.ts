@@ -91,13 +91,18 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
     return mergeWorkers([{ workers: entries, leases: oldest }]);
   });
 
-/** Expires all leases of a worker now. */
-export async function endLeases(engine: Engine, worker: string, only: readonly string[] | null): Promise<void> {
+/** Expires all leases of a worker now. @param leasedUntil spares the leases that began after this time */
+export async function endLeases(
+  engine: Engine,
+  worker: string,
+  only: readonly string[] | null,
+  leasedUntil = Number.POSITIVE_INFINITY,
+): Promise<void> {
   const leased: Lease[] = [];
   await eachLease(engine, (lease) => {
     if (lease.worker === worker && (only === null || mayUse(only, lease.topic))) leased.push(lease);
   });
-  await expireLeases(engine, leased, (row) => row.worker === worker);
+  await expireLeases(engine, leased, (row) => row.worker === worker && row.leasedAt! <= leasedUntil);
 }
 
 /** Expires all leases of these API keys now. */
