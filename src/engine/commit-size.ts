@@ -17,7 +17,7 @@ export const MAX_WRITTEN_BYTES = 10 * 1024 * 1024;
 const ROW_BYTES = 300;
 /** The estimated size of a checkpoint, or of the sums of a prefix. */
 const COUNTS_BYTES = 150;
-const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'worker'] as const;
+const TEXTS = ['metadata', 'history', 'reason', 'messageId', 'worker', 'settings', 'value'] as const;
 /** The key columns. A commit includes them for each row, even if they have not changed. */
 const KEYS = ['topic', 'key'] as const;
 const CONTENTS = ['payload', 'result', 'progress'] as const;
@@ -48,10 +48,12 @@ function inlineBytesOf(changes: readonly Change[]): number {
       const text = after[column];
       if (typeof text === 'string' && text !== before?.[column]) bytes += jsonBytes(text);
     }
+    // The payload of a schedule is never written ahead.
+    const cap = change.table === 'schedule' ? Number.POSITIVE_INFINITY : KNOBS.largeInLargeRecordBytes;
     for (const column of CONTENTS) {
       const content = after[column];
       if (!content || content === before?.[column]) continue;
-      if (content.length >= KNOBS.largeInLargeRecordBytes) bytes += KNOBS.largeInLargeRecordBytes;
+      if (content.length >= cap) bytes += cap;
       else bytes += typeof content === 'string' ? jsonBytes(content) : content.length;
     }
   }

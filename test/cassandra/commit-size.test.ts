@@ -80,3 +80,9 @@ test('the steps of long work count texts with their size in a commit', async () 
   }
   expect(await queue.redrive('t')).toEqual({ redriven: 200, refused: [] });
 });
+
+test('sixty large schedules can be set at once', async () => {
+  const queue = await start();
+  const schedule = { topic: 't', pattern: '0 0 1 1 *', payload: 'x'.repeat(250_000) };
+  await Promise.all(many(60, schedule).map((one, index) => queue.setSchedule(`s${index}`, one)));
+});
