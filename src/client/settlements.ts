@@ -103,11 +103,7 @@ export class Settlements {
 
   /** Repeats entries in one call, which keeps their order, until the store can serve them all. */
   #retry(entries: readonly Entry[]): Promise<readonly SettleItem[]> {
-    const send = async (): Promise<readonly SettleItem[]> => {
-      const answers = await this.#settle(entries);
-      if (answers.some(isUnavailable)) throw new QueueError('store-unavailable');
-      return answers;
-    };
+    const send = async () => allAvailable(await this.#settle(entries));
     return this.#connection.call(send, { forMs: this.#retryMs, signal: this.#closing });
   }
 
@@ -120,6 +116,12 @@ export class Settlements {
 }
 
 const isUnavailable = (item: SettleItem): boolean => !item.ok && item.code === 'store-unavailable';
+
+/** Returns the answers to reports. @throws QueueError `store-unavailable` if one of the reports must be sent again */
+export function allAvailable(answers: readonly SettleItem[]): readonly SettleItem[] {
+  if (answers.some(isUnavailable)) throw new QueueError('store-unavailable');
+  return answers;
+}
 
 const isOfStore = (error: unknown): boolean =>
   isTransient(error) && ['store-unavailable', 'outcome-unknown'].includes((error as QueueError).code);

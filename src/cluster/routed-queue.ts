@@ -27,7 +27,7 @@ import { isPrefix } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
 import { MERGES } from '../engine/bindings.ts';
-import { checkShape } from '../engine/commands/settle.ts';
+import { checkShape, refused } from '../engine/commands/settle.ts';
 import { enqueueAtOwner, enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
@@ -35,6 +35,14 @@ import { PEER_METHODS } from './peer-methods.ts';
 import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
 import type { Router } from './router.ts';
 import { watchOnOwners } from './watch-on-owners.ts';
+
+/** Stands for the owner of a shard that has none. */
+const NOBODY = 'nobody';
+/**
+ * If shards have had no owner for this long, reports for them are refused at once. A worker sends the reports of all its
+ * topics together, so waiting would cost it the leases of healthy topics too.
+ */
+const SETTLE_WAIT_MS = 5_000;
 
 export class RoutedQueue extends QueueBase implements TaskFlow {
   readonly #self: Membership;
@@ -142,6 +150,8 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
       const parts = this.#partsOf(request);
       if (parts.size > 1) return this.#settleEach(request, parts);
       const [owner = members.name] = parts.keys();
+      if (owner === NOBODY && members.ownerlessMs > SETTLE_WAIT_MS)
+        throw new QueueError('store-unavailable', 'No server has taken over this topic yet. Send the report again.');
       return this.#router.named(owner, 'settle', [request]);
     });
   }
@@ -153,7 +163,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
       const token = typeof leaseId === 'string' ? parseLeaseToken(leaseId) : null;
       return token === null
         ? members.name
-        : (members.ownerOf(shardOf(token.place.topic, store.shards))?.name ?? 'nobody');
+        : (members.ownerOf(shardOf(token.place.topic, store.shards))?.name ?? NOBODY);
     };
     const parts = new Map<string, Record<string, unknown[]>>();
     for (const [kind, items] of Object.entries(request)) {
@@ -170,15 +180,18 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async #settleEach(request: SettleRequest, parts: ReadonlyMap<string, SettleRequest>): Promise<SettleResult> {
     const outcomes = await Promise.allSettled([...parts.values()].map((part) => this.settle(part)));
-    const answers = outcomes.map((outcome) => {
+    const answers = outcomes.flatMap((outcome) => {
       if (outcome.status === 'fulfilled') return outcome.value;
+      if (outcome.reason instanceof QueueError && outcome.reason.code === 'store-unavailable') return [];
       const detail = 'A server has not confirmed its part of the settlements. It is safe to repeat the call.';
       throw new QueueError('outcome-unknown', detail, [], outcome.reason);
     });
     const inOrder = (kind: keyof SettleResult): readonly SettleItem[] => {
       const items = answers.flatMap((answer) => answer[kind]);
       const found = groupBy(items, ({ leaseId }) => leaseId);
-      return (request[kind] ?? []).map(({ leaseId }) => found.get(String(leaseId))!.shift()!);
+      return (request[kind] ?? []).map(
+        ({ leaseId }) => found.get(String(leaseId))?.shift() ?? refused(String(leaseId), 'store-unavailable'),
+      );
     };
     return {
       ...{ ack: inOrder('ack'), nack: inOrder('nack'), extend: inOrder('extend') },

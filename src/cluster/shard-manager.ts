@@ -70,6 +70,8 @@ export class ShardManager {
   #wasComplete = false;
   /** When all shards last had a live owner, and this server had loaded its own. */
   #allOwnedAt: number;
+  /** Null: all shards have a live owner. Unlike `#allOwnedAt`, it includes the shards of unreadable journals. */
+  #ownerlessSince: number | null = null;
   #cancelPoll = (): void => {};
   /** The poll that `refresh` has scheduled, until it begins. */
   #refreshing: Promise<void> | null = null;
@@ -146,6 +148,11 @@ export class ShardManager {
   /** The live servers that own shards. */
   get owners(): readonly Server[] {
     return this.servers.filter(({ name }) => this.#ownerNames.has(name));
+  }
+
+  /** How long some shard has been without a live owner. */
+  get ownerlessMs(): number {
+    return this.#ownerlessSince === null ? 0 : this.#context.env.monotonic() - this.#ownerlessSince;
   }
 
   get isLoading(): boolean {
@@ -274,6 +281,8 @@ export class ShardManager {
     this.#ownerNames = new Set(view.shards.map(({ owner }) => owner));
     this.links.watch(this.#announcedPeers);
     if (this.#isAllOwned && !this.isLoading) this.#allOwnedAt = env.monotonic();
+    const isAnyOwnerless = view.shards.some(({ shard }) => this.ownerOf(shard) === null);
+    this.#ownerlessSince = isAnyOwnerless ? (this.#ownerlessSince ?? env.monotonic()) : null;
     if (this.#awaitsShards) this.#jobs.accept.trigger();
     if (hasRecovered || this.#liveOwners !== owners) onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();

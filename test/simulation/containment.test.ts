@@ -123,6 +123,25 @@ test.each([0, 600, 1_200, 1_800])(
     }),
 );
 
+test('a settle call does not wait for a topic that has long had no owner', () =>
+  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, servers, { cassandra: { data } }) => {
+    const { queue } = servers.running[0]!;
+    const other = (await queue.servers()).find(({ status }) => status?.startedAt !== queue.status().startedAt)!;
+    await fill(
+      queue,
+      ALL_SHARDS.map((shard) => topicIn(shard, 't')),
+    );
+    const tasks = await queue.lease({ max: SHARDS, leaseMs: 600_000 });
+    data.hasQuorum = (token) => token !== tokenOfRow(JOURNAL, { server: other.name });
+    await loop.sleep(FAILOVER_MS);
+    const startedAt = loop.now;
+    const { ack } = await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    expect(loop.now - startedAt).toBeLessThan(1_000);
+    expect(ack.map((item) => item.ok || item.code)).toEqual(
+      tasks.map(({ topic }) => !other.shards.includes(shardOf(topic, SHARDS)) || 'store-unavailable'),
+    );
+  }));
+
 test('a server refuses new tasks when the rows that it cannot write fill its buffer', () => {
   setKnobs({ unwrittenBytes: 100_000 });
   onTestFinished(() => setKnobs());

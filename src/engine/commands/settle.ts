@@ -309,7 +309,7 @@ function applyChange(engine: Engine, topic: Topic, row: TaskRow, item: Item<'nac
   return { ...change, payload: replaceContent(engine, key, row.payload, value) };
 }
 
-const refused = (leaseId: string, code: ErrorCode, detail: string = ERROR_CODES[code]): SettleItem => ({
+export const refused = (leaseId: string, code: ErrorCode, detail: string = ERROR_CODES[code]): SettleItem => ({
   leaseId,
   ok: false,
   code,

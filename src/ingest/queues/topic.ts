@@ -1,9 +1,10 @@
 import { hostname } from 'node:os';
-import type { SettleItem, SettleRequest } from '../../api/queue.ts';
+import type { SettleRequest } from '../../api/queue.ts';
 import { AdaptiveLimit } from '../../client/adaptive-limit.ts';
 import type { Backend } from '../../client/backend.ts';
 import { Connection } from '../../client/connection.ts';
 import { type BackendOptions, openBackend, type QueueSource } from '../../client/open-backend.ts';
+import { allAvailable } from '../../client/settlements.ts';
 import { LEASE_MS, LEASE_TASKS, SETTLE_ITEMS, WORKER_BYTES } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
 import type { Message, QueuePort } from '../ports.ts';
@@ -95,11 +96,9 @@ class TopicQueue implements QueuePort {
     const refused: string[] = [];
     for (let from = 0; from < receipts.length; from += SETTLE_ITEMS) {
       const items = receipts.slice(from, from + SETTLE_ITEMS).map(itemOf);
-      const answer = await this.#connection.call(() => this.#backend.settle({ [kind]: items }), {
-        forMs: RETRY_MS,
-        signal: this.#closing.signal,
-      });
-      for (const item of answer[kind] as readonly SettleItem[]) if (!item.ok) refused.push(item.leaseId);
+      const send = async () => allAvailable((await this.#backend.settle({ [kind]: items }))[kind]);
+      const answers = await this.#connection.call(send, { forMs: RETRY_MS, signal: this.#closing.signal });
+      for (const item of answers) if (!item.ok) refused.push(item.leaseId);
     }
     return refused;
   }
