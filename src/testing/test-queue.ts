@@ -2,8 +2,15 @@ import type { Environment } from '../api/environment.ts';
 import { silentLogger } from '../api/logger.ts';
 import { invoke, OPERATIONS } from '../api/operations/index.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
-import type { EnqueueOptions, EnqueueResult, Queue, SettingsPatch, TaskInfo, TaskInput } from '../api/queue.ts';
-import type { Backend } from '../client/backend.ts';
+import type {
+  EnqueueOptions,
+  EnqueueResult,
+  LeaseRequest,
+  Queue,
+  SettingsPatch,
+  TaskInfo,
+  TaskInput,
+} from '../api/queue.ts';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
@@ -162,7 +169,7 @@ export class TestQueue extends QueueBase implements Queue {
   stop: Queue['stop'] = () => this.#change(this.#queue.stop());
 
   /** For `Client`: waits until another long poll may find a task. @returns false if the signal has aborted */
-  whenReady: NonNullable<Backend['whenReady']> = async ({ signal, ...request }) => {
+  whenReady = async ({ signal, ...request }: LeaseRequest): Promise<boolean> => {
     // After an error, the next long poll reports it.
     const hasTask = () =>
       this.#queue.ready({ ...request, waitMs: 0 }).then(
