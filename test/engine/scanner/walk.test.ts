@@ -21,6 +21,16 @@ async function serverWith(topics: number): Promise<Server> {
   return server;
 }
 
+/** Makes the first system timer of a timer queue never fire. */
+function loseFirstTimer(server: Server, timers: Scheduler['timers'], name: keyof Scheduler['timers']): void {
+  const { now, timer } = server.clock.environment;
+  const original = timers[name];
+  const lossy = new TimerQueue<string>({ now, timer: vi.fn(timer).mockReturnValueOnce(() => {}) }, (topics) => {
+    for (const topic of topics) original.set(topic, now());
+  });
+  Object.assign(timers, { [name]: lossy });
+}
+
 test('a pass stays within its budget of rows, and the next pass waits for the interval', async () => {
   const server = await serverWith(1_000);
   const { queue } = server;
@@ -153,6 +163,20 @@ test('the scanner recovers a topic that the warm-up has left parked', async () =
   await server.pass(20_000);
   expect(await queue.lease()).toHaveLength(1);
   expect(queue.status().repairs).toBe(1);
+});
+
+test('after one repair, a lost system timer delays no further lease', async () => {
+  const server = await serverWith(1);
+  const setTimers = vi.spyOn(Scheduler.prototype, 'setTimers');
+  await server.queue.resume('t/0');
+  const { timers } = setTimers.mock.contexts[0] as Scheduler;
+  setTimers.mockRestore();
+  loseFirstTimer(server, timers, 'tasks');
+  for (const ms of [30_000, 2_000]) {
+    await server.queue.lease({ leaseMs: 1_000 });
+    await server.pass(ms);
+    expect(server.queue.status()).toMatchObject({ leased: 0, repairs: 1 });
+  }
 });
 
 test('a cancelled delayed task causes no repair after a restart', async () => {
@@ -322,14 +346,7 @@ test.each(['expiry', 'retention'])('the scanner replaces the lost %s timer of a 
   await queue.configure('t', { retentionMs: 300_000 });
   const { timers } = update.mock.contexts[0] as Scheduler;
   update.mockRestore();
-  // The first system timer of this timer queue never fires.
-  const { now, timer } = server.clock.environment;
-  const name = kind === 'expiry' ? 'waiting' : 'trims';
-  const original = timers[name];
-  const lossy = new TimerQueue<string>({ now, timer: vi.fn(timer).mockReturnValueOnce(() => {}) }, (topics) => {
-    for (const topic of topics) original.set(topic, now());
-  });
-  Object.assign(timers, { [name]: lossy });
+  loseFirstTimer(server, timers, kind === 'expiry' ? 'waiting' : 'trims');
   for (let round = 0; round < 200; round++) {
     await queue.enqueue('t', { payload: round, ttlMs: 1_000 });
     if (kind === 'retention') await queue.settle({ ack: (await queue.lease()).map(({ leaseId }) => ({ leaseId })) });
