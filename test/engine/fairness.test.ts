@@ -1,6 +1,7 @@
 /** No call of an embedded queue starves timers, other calls or other topics. */
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue, type Queue } from '../../src/index.ts';
+import { fill, work } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
 async function opened(): Promise<Queue> {
@@ -76,4 +77,19 @@ test.each([
   await queue.enqueue('plain', [{ payload: 2 }, { payload: 3 }]);
   expect(await queue.lease({ max: 1, ahead: 1 })).toMatchObject([{ payload: 2 }]);
   expect(await queue.lease({ max: 1, ahead: 1, order: 'priority' })).toMatchObject([{ payload: 3 }]);
+});
+
+test.each([1, 2])('Q8: a worker for urgent tasks takes no turn from the other tasks, at weight %d', async (weight) => {
+  const [queue, topics] = [await new Server().start(), ['a', 'b', 'c']];
+  await queue.configure('*', { weight });
+  await fill(queue, topics, 20);
+  const served: string[] = [];
+  while (served.length < 12) {
+    await queue.enqueue('a', { payload: 1, priority: 9 });
+    await work(queue, 1, { priorities: [9] });
+    served.push(...(await work(queue, 1)));
+  }
+  expect(served.sort().join('')).toBe('aaaabbbbcccc');
+  await fill(queue, topics, 20, { priority: 9 });
+  expect([...(await work(queue, 6, { priorities: [9] }))].sort().join('')).toBe('aabbcc');
 });

@@ -86,3 +86,11 @@ test.each([{}, NO_ROOM])('tasks that end out of order are deleted, although no w
   await server.pass(3 * RETENTION_MS);
   expect(await server.store.scan('task', null, 2)).toMatchObject([{ payload: '"stays"' }]);
 });
+
+test('the cache does not serve a deleted task', async () => {
+  const { server } = await start();
+  const { id } = (await server.queue.tasks('a', { state: 'done' })).tasks[0]!;
+  await server.queue.task('a', id);
+  await server.pass(2 * RETENTION_MS);
+  await expect(server.queue.task('a', id)).rejects.toMatchObject({ code: 'task-not-found' });
+});

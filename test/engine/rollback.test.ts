@@ -33,7 +33,7 @@ const KEY = { id: '0123456789ab', limit: 1_000, share: 0.5 };
 function fieldsOf(topic: Topic) {
   const logs = topic.logs
     .filter((log) => log.isKnown)
-    .map(({ topic: _topic, cached: _cached, open, expiries, ...columns }) => ({
+    .map(({ topic: _topic, cached: _cached, rank: _rank, open, expiries, ...columns }) => ({
       ...columns,
       open: open && [...open].sort((a, b) => a - b).map((id) => [id, open.timeOf(id)]),
       retries: open?.nextRetries(100),

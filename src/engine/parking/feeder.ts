@@ -155,7 +155,7 @@ export class Feeder {
         feed.servedAt = ++this.#turns;
       }
     }
-    if (!topic.isParked) scheduler.readyTopics.countTurns(topic, turns, state.undo);
+    if (!topic.isParked) scheduler.readyTopics.countTurns(topic, selection.tiers, turns, state.undo);
     else if (selection.names?.includes(topic.name)) state.undo.afterDecision(() => scheduler.admit(topic));
   }
 

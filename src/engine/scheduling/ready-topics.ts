@@ -3,7 +3,8 @@
  * them (Q8).
  *
  * The order is a weighted round robin: a topic gets `weight` turns in a row, and then goes to the back. `Topic.rank` is
- * its position.
+ * its position. A call that excludes some of the topic's ready tiers sends only its own tiers to the back (`Log.rank`).
+ * Otherwise a worker for urgent tasks would starve the other tasks of that topic.
  *
  * The topics of each tier are kept in search trees sorted by name, so the topics of a prefix form one range. A lease
  * call thus finds each topic in logarithmic time, whichever names or prefixes it asks for.
@@ -14,7 +15,7 @@ import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { TopicSettings } from '../../core/settings.ts';
-import type { Topic } from '../state/topic.ts';
+import type { Log, Topic } from '../state/topic.ts';
 import type { UndoLog } from '../state/undo-log.ts';
 import { RankSearch, RankTree } from '../util/rank-tree.ts';
 
@@ -28,6 +29,15 @@ export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max
 export const allowsPrefetch = (settings: TopicSettings): boolean => !hasLimits(settings) && settings.maxRunMs === null;
 
 const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(topic.settings) ? 0 : TIERS);
+
+const rankIn = (topic: Topic, tree: number): number => Math.max(topic.rank, topic.find(tree % TIERS)?.rank ?? 0);
+
+/** The logs of a topic in these tiers. Null: the topic has no ready tasks in other tiers. */
+function logsWithin({ logs, settings }: Topic, tiers: Selection['tiers']): readonly Log[] | null {
+  if (tiers === null || settings.ordered) return null;
+  const excludesAny = logs.some(({ tier, ready }) => tier < TIERS && ready > 0 && !tiers.has(tier));
+  return excludesAny ? logs.filter(({ tier }) => tiers.has(tier)) : null;
+}
 
 export class ReadyTopics {
   /**
@@ -57,11 +67,21 @@ export class ReadyTopics {
     this.#setTrees(topic, 0);
   }
 
-  /** Records that a topic has used some turns. After `weight` turns, the topic goes to the back. */
-  countTurns(topic: Topic, turns: number, undo: UndoLog): void {
-    const taken = topic.turnsTaken + turns;
-    undo.set(topic, 'turnsTaken', taken >= topic.settings.weight ? 0 : taken);
-    undo.afterDecision(() => this.moveToBack(topic));
+  /** Records that a topic has used some turns of a call for these tiers. After `weight` turns, it goes to the back. */
+  countTurns(topic: Topic, tiers: Selection['tiers'], turns: number, undo: UndoLog): void {
+    const logs = logsWithin(topic, tiers);
+    for (const served of logs ?? [topic]) {
+      const taken = served.turnsTaken + turns;
+      undo.set(served, 'turnsTaken', taken >= topic.settings.weight ? 0 : taken);
+    }
+    undo.afterDecision(() => (logs === null ? this.moveToBack(topic) : this.#moveLogsToBack(topic, logs)));
+  }
+
+  #moveLogsToBack(topic: Topic, logs: readonly Log[]): void {
+    const trees = topic.readyTrees;
+    this.delete(topic);
+    for (const log of logs) if (log.turnsTaken === 0) log.rank = ++this.#additions;
+    this.#setTrees(topic, trees);
   }
 
   /** Moves a topic to the back, unless it has turns left in this round. */
@@ -93,7 +113,9 @@ export class ReadyTopics {
     }
     for (const name of names ?? []) {
       const topic = this.#topics.get(name);
-      if (topic !== undefined && topic.readyTrees & selected) search.add(topic);
+      if (topic === undefined) continue;
+      for (let index = 0, trees = topic.readyTrees & selected; trees !== 0; index++, trees >>= 1)
+        if (trees & 1) search.add(topic, rankIn(topic, index));
     }
     return search.lowest(count);
   }
@@ -102,7 +124,7 @@ export class ReadyTopics {
   #setTrees(topic: Topic, trees: number): void {
     for (let index = 0, changed = topic.readyTrees ^ trees; changed !== 0; index++, changed >>= 1) {
       if ((changed & 1) === 0) continue;
-      if (trees & (1 << index)) this.#trees[index]!.add(topic);
+      if (trees & (1 << index)) this.#trees[index]!.add(topic, rankIn(topic, index));
       else this.#trees[index]!.delete(topic);
     }
     topic.readyTrees = trees;

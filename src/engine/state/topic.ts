@@ -71,6 +71,9 @@ export class Log {
    * `trimmed`.
    */
   readonly holes: ReadonlySet<number> | null = null;
+  /** Like `Topic.turnsTaken` and `Topic.rank`, for lease calls that exclude other ready tiers of the topic. */
+  readonly turnsTaken: number = 0;
+  rank = 0;
   /** The cached tasks by id. `RowCache` owns this map. */
   cached: Map<string | number, CacheEntry> | null = null;
   /** Whether the running decision has changed the checkpoint. `State` owns this field. */
@@ -150,9 +153,10 @@ export class Log {
 
 /** Returns a task of a log. Null: the row does not exist. Undefined: a cache miss. */
 export function taskIn(log: Log, id: number): TaskRow | null | undefined {
+  if (id < log.trimmed) return null;
   const cached = log.cached?.get(id);
   if (cached !== undefined) return cached.row as TaskRow | null;
-  return id >= log.nextId || id < log.trimmed ? null : undefined;
+  return id >= log.nextId ? null : undefined;
 }
 
 /** A topic's row, with its settings parsed. */

@@ -7,14 +7,14 @@
  */
 import TinyQueue from 'tinyqueue';
 
-export interface Ranked {
+export interface Named {
   readonly name: string;
-  /** The sort key of a search. It must be unique, and must not change while the item is in a tree. */
-  readonly rank: number;
 }
 
 interface Node<T> {
   readonly item: T;
+  /** The sort key of a search. */
+  readonly rank: number;
   /** A pseudo-random number that is at least as high as those of the node's children. This keeps the tree balanced. */
   readonly priority: number;
   lowestRank: number;
@@ -22,17 +22,17 @@ interface Node<T> {
   right: Node<T> | null;
 }
 
-export class RankTree<T extends Ranked> {
+export class RankTree<T extends Named> {
   root: Node<T> | null = null;
   /** The state of a xorshift generator (Marsaglia, 2003). */
   #random = 1;
 
   /** Adds an item. The tree must not contain an item of the same name. */
-  add(item: T): void {
+  add(item: T, rank: number): void {
     this.#random ^= this.#random << 13;
     this.#random ^= this.#random >>> 17;
     this.#random ^= this.#random << 5;
-    const node = { item, priority: this.#random >> 2, lowestRank: item.rank, left: null, right: null };
+    const node = { item, rank, priority: this.#random >> 2, lowestRank: rank, left: null, right: null };
     this.root = insert(this.root, node);
   }
 
@@ -52,11 +52,11 @@ interface Candidate<T> {
 const byRank = (a: Candidate<unknown>, b: Candidate<unknown>): number => a.rank - b.rank;
 
 /** One search: add ranges of trees and single items, and then call `lowest`. */
-export class RankSearch<T extends Ranked> {
+export class RankSearch<T extends Named> {
   readonly #candidates = new TinyQueue<Candidate<T>>([], byRank);
 
-  add(item: T): void {
-    this.#candidates.push({ rank: item.rank, item, subtree: null });
+  add(item: T, rank: number): void {
+    this.#candidates.push({ rank, item, subtree: null });
   }
 
   /** Adds all items of a tree whose names begin with a prefix. */
@@ -68,26 +68,26 @@ export class RankSearch<T extends Ranked> {
     let top = root;
     while (top !== null && !top.item.name.startsWith(prefix)) top = top.item.name < prefix ? top.right : top.left;
     if (top === null) return;
-    this.add(top.item);
+    this.add(top.item, top.rank);
     this.#addEdge(top.left, prefix, 'left', 'right');
     this.#addEdge(top.right, prefix, 'right', 'left');
   }
 
   /** Returns at most `count` distinct items, the lowest rank first. */
   lowest(count: number): T[] {
-    const found: T[] = [];
-    while (found.length < count) {
+    const found = new Set<T>();
+    while (found.size < count) {
       const next = this.#candidates.pop();
       if (next === undefined) break;
       if (next.subtree === null) {
-        if (found.at(-1) !== next.item) found.push(next.item);
+        found.add(next.item);
         continue;
       }
-      this.add(next.item);
+      this.add(next.item, next.subtree.rank);
       this.#addSubtree(next.subtree.left);
       this.#addSubtree(next.subtree.right);
     }
-    return found;
+    return [...found];
   }
 
   /**
@@ -98,7 +98,7 @@ export class RankSearch<T extends Ranked> {
     for (let node = from; node !== null; ) {
       const isInside = node.item.name.startsWith(prefix);
       if (isInside) {
-        this.add(node.item);
+        this.add(node.item, node.rank);
         this.#addSubtree(node[inner]);
       }
       node = node[isInside ? outer : inner];
@@ -111,7 +111,7 @@ export class RankSearch<T extends Ranked> {
 }
 
 /** Inserts a node into a subtree, and returns the subtree's new root. */
-function insert<T extends Ranked>(root: Node<T> | null, node: Node<T>): Node<T> {
+function insert<T extends Named>(root: Node<T> | null, node: Node<T>): Node<T> {
   if (root === null) return node;
   if (node.item.name < root.item.name) {
     const child = insert(root.left, node);
@@ -124,22 +124,22 @@ function insert<T extends Ranked>(root: Node<T> | null, node: Node<T>): Node<T> 
 }
 
 /** Removes an item from a subtree, and returns the subtree's new root. */
-function remove<T extends Ranked>(root: Node<T>, item: T): Node<T> | null {
+function remove<T extends Named>(root: Node<T>, item: T): Node<T> | null {
   if (root.item === item) return merge(root.left, root.right);
   if (item.name < root.item.name) return link(root, remove(root.left!, item), root.right);
   return link(root, root.left, remove(root.right!, item));
 }
 
 /** Joins two subtrees. All names of `left` come before those of `right`. */
-function merge<T extends Ranked>(left: Node<T> | null, right: Node<T> | null): Node<T> | null {
+function merge<T extends Named>(left: Node<T> | null, right: Node<T> | null): Node<T> | null {
   if (left === null || right === null) return left ?? right;
   if (left.priority > right.priority) return link(left, left.left, merge(left.right, right));
   return link(right, merge(left, right.left), right.right);
 }
 
 /** Sets the children of a node, and recomputes its lowest rank. */
-function link<T extends Ranked>(node: Node<T>, left: Node<T> | null, right: Node<T> | null): Node<T> {
-  let lowest = node.item.rank;
+function link<T extends Named>(node: Node<T>, left: Node<T> | null, right: Node<T> | null): Node<T> {
+  let lowest = node.rank;
   if (left !== null && left.lowestRank < lowest) lowest = left.lowestRank;
   if (right !== null && right.lowestRank < lowest) lowest = right.lowestRank;
   node.left = left;
