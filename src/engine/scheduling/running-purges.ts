@@ -6,6 +6,10 @@ export class RunningPurges {
   readonly #last = new Map<string, Promise<void>>();
   #topics = 0;
 
+  has(topic: string): boolean {
+    return this.#last.has(topic);
+  }
+
   /** Runs `cancel` after all earlier cancellations of the same topic have ended. */
   async inTurn(topic: string, cancel: () => Promise<void>): Promise<void> {
     const cancelling = this.#last.get(topic)?.then(cancel, cancel) ?? cancel();

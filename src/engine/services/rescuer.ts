@@ -36,7 +36,7 @@ const CONFIRM_MS = 3_000;
 /** The services to which the rescuer hands overdue work. */
 type Jobs = Readonly<
   Record<
-    'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'timerReader',
+    'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'purgeFinisher' | 'timerReader',
     Pick<KeyedJob, 'add' | 'has'>
   >
 >;
@@ -104,6 +104,7 @@ export class Rescuer {
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
       if (log === undefined || !log.topic.isServed) continue;
       symptoms.push(...this.#timerSymptoms(log.topic), ...this.#wakeUpSymptoms(log), ...this.#retrySymptoms(log));
+      symptoms.push(...this.#purgeSymptoms(log.topic));
       if (suspect.isCursorStuck) symptoms.push(...(await this.#cursorSymptoms(log).catch(noneIfDamaged)));
       if (suspect.stalledIds.length > 0)
         symptoms.push(...(await this.#taskSymptoms(log, suspect.stalledIds).catch(noneIfDamaged)));
@@ -165,6 +166,20 @@ export class Rescuer {
       if (ahead < max && topic.hasReady(tiers)) return [symptom(waiter)];
     }
     return [];
+  }
+
+  /** Finds an unfinished purge on which nothing works. */
+  #purgeSymptoms(topic: Topic): readonly Symptom[] {
+    const [{ engine }, { purgeFinisher }, { name }] = [this.#context, this.#jobs, topic];
+    const isStalled = () => topic.row?.purging === 1 && !purgeFinisher.has(name) && !engine.purges.has(name);
+    const repair = async (): Promise<boolean> => {
+      // The purge may only be waiting for its first commit.
+      await engine.step(name, () => null);
+      if (!isStalled()) return false;
+      purgeFinisher.add([name]);
+      return true;
+    };
+    return isStalled() ? [{ kind: 'wakeUps', topic: name, what: 'a purge', evidence: [topic.row], repair }] : [];
   }
 
   /** Finds ready retries that the log's retry queue has lost. */

@@ -5,6 +5,7 @@ import { EngineQueue } from '../../../src/engine/queue.ts';
 import { NO_REPAIRS } from '../../../src/engine/scanner-messages.ts';
 import { Scheduler } from '../../../src/engine/scheduling/scheduler.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
+import { IsolatingJob } from '../../../src/engine/services/isolating-job.ts';
 import { OpenTasks } from '../../../src/engine/state/open-tasks.ts';
 import { Residents } from '../../../src/engine/state/residents.ts';
 import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../../src/storage/store.ts';
@@ -382,4 +383,15 @@ test('a pass goes on while the index is unavailable', async () => {
     lastPass: { startedAt: expect.any(Number) },
     repairs: NO_REPAIRS,
   });
+});
+
+test('the scanner finishes a purge that the purge finisher has missed', async () => {
+  const server = await serverWith(1);
+  const add = vi.spyOn(IsolatingJob.prototype, 'add').mockReturnValue();
+  server.store.failCommit(2);
+  await server.queue.purge('t/0');
+  add.mockRestore();
+  await server.pass(120_000);
+  const { scanner, priorities } = await server.queue.cursors('t/0');
+  expect([scanner.repairs, priorities]).toMatchObject([{ wakeUps: 1 }, [{ completionCursor: 1 }]]);
 });
