@@ -95,6 +95,8 @@ export class DerivedState implements StateObserver {
 
   onQuarantined(topic: Topic): void {
     this.#engine.scheduler.remove(topic);
+    // Nothing can end these leases any more, so they must not use up their key's share.
+    this.#engine.leases.deleteTopic(topic);
     this.#engine.timerReader.track(topic);
     this.#on.damaged(topic);
   }
@@ -190,8 +192,8 @@ export class DerivedState implements StateObserver {
   }
 
   readonly #restoreTotals = ({ topic, before, after }: TaskChange): void => {
-    // If the topic's shard has gone to another server, the lease index has already dropped all its leases.
-    if (!topic.isHandedOver) this.#replaceLease(topic.log(after.tier), after, before);
+    // The lease index has already dropped all leases of a topic that was handed over or quarantined.
+    if (!topic.isHandedOver && topic.damage === null) this.#replaceLease(topic.log(after.tier), after, before);
     countTransition(this.#engine, before, after, -1);
     this.#engine.activity.count(topic, before, after, -1);
   };

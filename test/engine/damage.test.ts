@@ -197,3 +197,13 @@ test('a redriven dead letter can be found by its id, although its pointer was go
   await queue.redrive('a');
   expect(await queue.task('a', id!)).toMatchObject({ state: 'ready' });
 });
+
+test("the leases of a quarantined topic leave their key's share", async () => {
+  const [server, key] = [await started(), { id: '0123456789ab', share: 0.5, limit: 10 }];
+  for (const topic of ['a', 'b']) await server.queue.enqueue(topic, Array(6).fill({ payload: 1 }));
+  expect(await server.queue.lease({ topics: ['a'], max: 6, key })).toHaveLength(5);
+  await server.store.commit([], [{ topic: 'a', tier: 5, from: 5, to: 6 }]);
+  const queue = await server.start();
+  await expect(queue.lease({ topics: ['a'] })).rejects.toMatchObject(damaged);
+  expect(await queue.lease({ key })).toMatchObject([{ topic: 'b' }]);
+});

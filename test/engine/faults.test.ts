@@ -404,3 +404,17 @@ test('a discard refuses an unknown option, instead of acting on all topics', asy
   const request = { topic: 'mail', reason: 'broken' };
   await expect(queue.discardDeadLetters(request)).rejects.toMatchObject({ code: 'invalid-input' });
 });
+
+test('a lease outlasts a full disk that refuses its extensions', async () => {
+  const server = await started();
+  const { queue, store } = server;
+  await queue.enqueue('a', { payload: 1 });
+  const extend = (await queue.lease({ leaseMs: 10_000 })).map(({ leaseId }) => ({ leaseId, leaseMs: 10_000 }));
+  for (let round = 0; round < 4; round++) {
+    await server.pass(5_000);
+    store.failCommit(1);
+    await expect(queue.settle({ extend })).rejects.toEqual(unavailable);
+  }
+  await server.pass(5_000);
+  expect((await queue.settle({ extend })).extend).toMatchObject([{ ok: true }]);
+});

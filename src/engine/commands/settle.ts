@@ -18,7 +18,7 @@ import { isTopic } from '../../core/names.ts';
 import { integer, optionalInteger } from '../../core/numbers.ts';
 import { priorityFault } from '../../core/priority.ts';
 import { refusalOf } from '../../core/quota.ts';
-import { StoreDamagedError } from '../../storage/store.ts';
+import { StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
 import { contentBytes, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { whyEnded } from '../queries/watch-leases.ts';
@@ -95,7 +95,12 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
     });
   }
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>
-    settleInSteps(engine, items, results).catch((error: unknown) => settleApart(engine, items, results, error)),
+    settleInSteps(engine, items, results).catch((error: unknown) => {
+      // A full disk must not cost live workers their leases. For a remote store, each refused commit has this effect.
+      const isDiskFault = !engine.commits.isRemote && error instanceof StoreUnavailableError && !isUnreadable(error);
+      if (isDiskFault && request.extend?.length) engine.extendLeaseGrace();
+      return settleApart(engine, items, results, error);
+    }),
   );
   return results;
 }
