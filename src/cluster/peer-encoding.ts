@@ -5,7 +5,7 @@
  * An extra is a value that JSON cannot hold: bytes, or invalid input such as NaN or a Map. Extras travel in a separate
  * list. The owner thus sees invalid input as the caller gave it, and refuses it with the same error as in a local call.
  */
-import { faultOfTag } from '../core/json.ts';
+import { faultOfTag, hasToJson } from '../core/json.ts';
 
 /** A value that JSON cannot hold, sent beside the JSON: its path in the message, its type name, and its content as text. */
 type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
@@ -20,7 +20,11 @@ const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   Number,
   BigInt,
   Symbol,
-  Date: (text) => new Date(Number(text)),
+  // A subclass of Date may have its own JSON, such as a local time with its offset.
+  Date: (text) => {
+    const [ms, json] = JSON.parse(text) as readonly [number | null, unknown];
+    return Object.defineProperty(new Date(ms ?? Number.NaN), 'toJSON', { value: () => json });
+  },
   Function: () => () => {},
   DataView: () => new DataView(new ArrayBuffer(0)),
   Cycle: () => {
@@ -39,12 +43,12 @@ export function toWire(value: unknown): Uint8Array {
     if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
       return value;
     const kind = ancestors.has(value) ? 'Cycle' : kindOf(value);
-    if (kind !== 'Object' && kind !== 'Array' && (Object.hasOwn(KINDS, kind) || faultOfTag(`[object ${kind}]`))) {
+    if (kind !== 'Object' && kind !== 'Array' && (Object.hasOwn(KINDS, kind) || isRefused(value as object, kind))) {
       extras.push([[...path], kind, textOf(value, kind)]);
       return null;
     }
     const parent = value as Record<string | number, unknown>;
-    if (typeof parent.toJSON === 'function') return value;
+    if (hasToJson(parent)) return value;
     const isArray = Array.isArray(value);
     let copy: typeof parent | null = null;
     ancestors.add(value);
@@ -74,6 +78,9 @@ export function fromWire(bytes: Uint8Array): unknown {
   return root[0];
 }
 
+const isRefused = (value: object, kind: string): boolean =>
+  faultOfTag(`[object ${kind}]`) !== undefined && !hasToJson(value);
+
 /** Stands for a Map, a Blob, or any other object that the owner refuses by its tag. */
 const emptyWithTag = (tag: string): object => Object.create({ [Symbol.toStringTag]: tag });
 
@@ -85,7 +92,7 @@ function kindOf(value: unknown): string {
 
 function textOf(value: unknown, kind: string): string {
   if (kind === 'Uint8Array') return bufferOf(value as Uint8Array).toString('base64');
-  if (kind === 'Date') return String(Number(value));
+  if (kind === 'Date') return JSON.stringify([Number(value), value]);
   return kind === 'Number' || kind === 'BigInt' ? String(value) : '';
 }
 
