@@ -12,6 +12,7 @@ import { type Environment, whenOver, within } from '../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
 import { ANSWER_BYTES, TIERS } from '../core/bounds.ts';
+import { type Payload, parsingBytes } from '../core/json.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
 import { type Selection, Selections, type Watch, type WatchedPeer } from './peer-watch.ts';
@@ -58,6 +59,8 @@ interface Round {
   answerBy: number | null;
   /** The total size of `tasks`, in bytes. */
   bytes: number;
+  /** The memory of `tasks`, whose content is parsed. */
+  heapBytes: number;
 }
 
 export class LeaseFanOut {
@@ -79,6 +82,8 @@ export class LeaseFanOut {
   #newRotations = 0;
   /** Counts the calls of `changed`, so that a lease call can detect a change of owners during its round. */
   #changes = 0;
+  /** The `heapBytes` of all rounds that wait for a server. No other budget counts them (Q10). */
+  #heldBytes = 0;
 
   /** @param sourcesOf returns the owners of a request's topics */
   constructor(env: Env, here: LeaseHere, sourcesOf: (request: LeaseRequest) => Sources) {
@@ -117,7 +122,7 @@ export class LeaseFanOut {
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.flatMap((source) => unlessQuiet(source, selection.watchAt(source)));
-      const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0 };
+      const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0, heapBytes: 0 };
       if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate, selection.key);
       const { tasks: found, errors } = round;
       if (found.length > 0 || isOver()) return found;
@@ -183,14 +188,18 @@ export class LeaseFanOut {
     // Estimates from the average task size so far how many more tasks fit into the answer. This avoids leasing tasks
     // that would have to be released again.
     const room = had === 0 ? max : Math.min(max - had, Math.floor(((ANSWER_BYTES - round.bytes) * had) / round.bytes));
-    if (room <= 0) return true;
+    const { heapBytes } = round;
+    const isTooLarge = heapBytes > KNOBS.smallContentBytes && this.#heldBytes > KNOBS.decodingBytes;
+    if (room <= 0 || isTooLarge) return true;
     const leasing = source.lease({ ...request, max: room }).catch((error: unknown) => {
       round.errors.set(source.name, error);
       return [];
     });
+    this.#heldBytes += heapBytes;
     const tasks = await (round.answerBy === null
       ? leasing
       : within(env, round.answerBy - env.monotonic(), leasing, null));
+    this.#heldBytes -= heapBytes;
     if (tasks === null) {
       void leasing.then((late) => this.#here.release(late.map(({ leaseId }) => leaseId)));
       return true;
@@ -202,7 +211,10 @@ export class LeaseFanOut {
       return true;
     }
     for (const [index, task] of tasks.entries()) {
-      round.bytes += bytesOf(task);
+      for (const part of partsOf(task)) {
+        round.bytes += Buffer.byteLength(part);
+        round.heapBytes += part.length + parsingBytes(part);
+      }
       if (had > 0 && round.bytes > ANSWER_BYTES) {
         this.#here.release(tasks.slice(index).map(({ leaseId }) => leaseId));
         return true;
@@ -258,9 +270,6 @@ function unlessQuiet(source: Source, watch: Watch): readonly Source[] {
   return [{ ...source, lease, readyNow }];
 }
 
-/** The size of a task in an answer. Binary values count with their raw length, as in the engine, not as base64. */
-function bytesOf({ payload, progress, ...rest }: LeasedTask): number {
-  const sizeOf = (value: unknown): number =>
-    value instanceof Uint8Array ? value.length : Buffer.byteLength(JSON.stringify(value));
-  return sizeOf(payload) + sizeOf(progress) + sizeOf(rest);
-}
+/** Serializes a task, to measure it. Binary values stay raw, because the engine does not count them as base64 either. */
+const partsOf = ({ payload, progress, ...rest }: LeasedTask): readonly Payload[] =>
+  [payload, progress, rest].map((value) => (value instanceof Uint8Array ? value : JSON.stringify(value)));

@@ -194,3 +194,13 @@ test('a watch whose connection was dropped in silence is replaced, so that it wa
   expect(signal.aborted).toBe(true);
   expect(await leasing).toMatchObject([{ payload: 1 }]);
 });
+
+test('Q10: calls that wait for a slow peer hold a bounded amount of parsed payloads', async () => {
+  const { here, lease, calls } = await twoServers(new Promise(() => {}));
+  await here.enqueue('t', Array(3).fill({ payload: Array(200_000).fill({}) }));
+  void lease({ max: 2, maxPerTopic: 1 });
+  await expect.poll(() => calls.leases).toBe(1);
+  // This call begins at the peer, and the next one here.
+  void lease({ max: 2, maxPerTopic: 1 });
+  expect(await lease({ max: 2, maxPerTopic: 1 })).toHaveLength(1);
+});

@@ -97,3 +97,10 @@ test.each(['ready', 'watchLeases'])('a forwarded %s counts each name that it wai
   await occupy(1, method, [{ topics: Array(1_000).fill('t') }]);
   expect(server.budgets.usage().memory.input.now).toBeGreaterThan(300_000);
 });
+
+test('a forwarded enqueue counts with its parsed size, and as uncommitted', async () => {
+  const { server, occupy } = await start({});
+  await occupy(1, 'enqueue', ['t', { payload: Array(10_000).fill({}) }]);
+  expect(server.budgets.usage().memory.input.now).toBeGreaterThan(500_000);
+  expect(server.budgets.accounts.peers.uncommittedBytes.normal).toBeGreaterThan(30_000);
+});

@@ -1,5 +1,6 @@
+import type { FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
-import { countOf } from '../../core/json.ts';
+import { countOf, parsingBytes } from '../../core/json.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
 import type { App, RouteContext } from '../app.ts';
 import { isFromPeer } from '../auth/access.ts';
@@ -26,9 +27,7 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
       async (request, reply) => {
         if (isStopping()) throw new QueueError('shutting-down');
         const { method } = request.params as { readonly method: string };
-        // Each topic or lease in such a call follows a comma.
-        if (method === 'ready' || method === 'watchLeases')
-          request.admission.watches(countOf(String(request.body), ','));
+        reserveFor(method, request);
         const { body, unsent } = await waits.during(reply, (signal) =>
           peers.answer(method, request.body as Uint8Array, signal),
         );
@@ -37,4 +36,18 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
       },
     );
   });
+}
+
+/**
+ * Makes the reservations of a forwarded call that go beyond its bytes. It estimates them from the text, before the
+ * body is parsed.
+ * @throws QueueError `busy`
+ */
+function reserveFor(method: string, { admission, body }: FastifyRequest): void {
+  const text = String(body);
+  admission.parses(parsingBytes(text));
+  // Each topic or lease in such a call follows a comma.
+  if (method === 'ready' || method === 'watchLeases') admission.watches(countOf(text, ','));
+  if (method === 'enqueue' || method === 'enqueueMany') admission.writes(countOf(text, '"payload":'));
+  if (method === 'settle') admission.writes(countOf(text, '"leaseId":'));
 }
