@@ -49,6 +49,8 @@ export class Membership {
   /** Null: the server has not reached the database yet. */
   session: Session | null = null;
   isStopped = false;
+  /** How often this server has seen the owners of shards change. */
+  ownerChanges = 0;
   readonly #log: QueueLogger;
   readonly #cluster: () => ClusterCalls;
   readonly #onOwnersChanged: () => void;
@@ -64,7 +66,10 @@ export class Membership {
     this.warn = throttledWarnings(log, env.monotonic);
     this.#log = log;
     this.#cluster = cluster;
-    this.#onOwnersChanged = onOwnersChanged;
+    this.#onOwnersChanged = () => {
+      this.ownerChanges++;
+      onOwnersChanged();
+    };
   }
 
   /**

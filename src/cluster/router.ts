@@ -183,7 +183,9 @@ export class Router {
     const { env } = this.#self;
     let mayHaveWritten = false;
     const fail = (error: unknown) => (mayHaveWritten ? failAfterChange(error) : Promise.reject(error));
-    for (let deadline: number | null = null; ; ) {
+    const isLong = PEER_METHODS[method].bulk || PEER_METHODS[method].waits !== undefined;
+    for (let outage: { readonly since: number; readonly ownerChanges: number } | null = null; ; ) {
+      const [startedAt, { ownerChanges }] = [env.monotonic(), this.#self];
       try {
         const answer = attempt(this.#self.joined, mayHaveWritten);
         if (answer !== null) return await answer;
@@ -196,9 +198,13 @@ export class Router {
       }
       if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
       // The deadline counts from the first failure, because a long poll may have waited before it failed.
-      deadline ??= env.monotonic() + KNOBS.ownerWaitMs;
+      // It begins anew if a new owner has served such a call for a while.
+      const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
+      if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
+        outage = { since: env.monotonic(), ownerChanges };
       const { members } = this.#self.joined;
-      if (env.monotonic() >= deadline) return fail(new QueueError('not-owner', members.unreadyReason ?? undefined));
+      if (env.monotonic() >= outage.since + KNOBS.ownerWaitMs)
+        return fail(new QueueError('not-owner', members.unreadyReason ?? undefined));
       await within(env, PEER_TIMEOUT_MS, members.refresh(), undefined);
     }
   }

@@ -133,3 +133,14 @@ test('a stopping server passes on the tasks of a long poll that it has aborted',
     await servers.stopAll();
     expect(await leasing).toHaveLength(1);
   }));
+
+test('a long poll survives two failovers that lie more than `ownerWaitMs` apart', () =>
+  inCalmCluster(CLUSTER, async (loop, { running: [first, ...others] }) => {
+    await fill(first!.queue, await topicsOf(first!.queue));
+    const waiting = first!.queue.drained('p/*', { timeoutMs: 60_000 }).catch((error: unknown) => error);
+    for (const [index, { process }] of others.entries()) {
+      await loop.sleep(1_000 + index * 40_000);
+      process.exit('kill');
+    }
+    expect(await waiting).toBe(false);
+  }));
