@@ -207,7 +207,7 @@ export class Keyring implements KeyCalls {
       const decision = decide(await this.#store.readKeys(true));
       const isDone = !('put' in decision);
       if (!isDone && !(await this.#store.changeKeys(decision))) continue;
-      await this.#read();
+      await this.reload();
       return isDone ? decision : decision.put;
     }
     throw new QueueError('busy', 'Other calls are changing keys at the same time. Try again.');
@@ -250,11 +250,12 @@ export class Keyring implements KeyCalls {
     const asOf = this.#env.monotonic();
     const known = this.#cache;
     if (known === null || known.isProvisional || (await this.#store.readKeysVersion()) !== known.version)
-      await this.#read();
+      await this.reload();
     else this.#updateCache({ ...known, asOf });
   }
 
-  async #read(): Promise<void> {
+  /** Reads all keys into the cache. @throws QueueError `store-unavailable` */
+  async reload(): Promise<void> {
     const asOf = this.#env.monotonic();
     const { keys, ...read } = await this.#store.readKeys();
     this.#updateCache({ ...read, byId: new Map(keys.map((row) => [row.id, row])), asOf });

@@ -1,5 +1,6 @@
 /** Answers the calls of peers, the other servers on the same keyspace. `router.ts` is the calling side. */
 import { createHash, timingSafeEqual } from 'node:crypto';
+import type { Keyring } from '../api/keys.ts';
 import type { LeaseRequest, Queue } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
 import { isPresent, type PresentWorker } from '../core/present-workers.ts';
@@ -12,25 +13,22 @@ import { isPeerMethod, isWrite, PEER_METHODS, swapSignal, targetOf } from './pee
 import type { Only, Router } from './router.ts';
 import type { Stamp } from './write-fence.ts';
 
+type LocalQueue = Pick<Queue, 'status'> & { readonly keys: Keyring };
+
 export class PeerHandler implements PeerAnswers {
   readonly present: PresentWorker[] = [];
   readonly #self: Membership;
   readonly #router: Router;
-  readonly #status: Queue['status'];
+  readonly #queue: LocalQueue;
   readonly #handouts: Handouts;
   /** The ids of the bulk calls that are running (`bulk-calls.ts`). */
   readonly #bulkCalls = new Set<string>();
 
   /** @param release releases leases at their owners, in the background */
-  constructor(
-    self: Membership,
-    router: Router,
-    status: Queue['status'],
-    release: (leaseIds: readonly string[]) => void,
-  ) {
+  constructor(self: Membership, router: Router, queue: LocalQueue, release: (leaseIds: readonly string[]) => void) {
     this.#self = self;
     this.#router = router;
-    this.#status = status;
+    this.#queue = queue;
     this.#handouts = new Handouts(release);
   }
 
@@ -63,7 +61,8 @@ export class PeerHandler implements PeerAnswers {
       return true;
     }
     if (method === 'isRunning') return this.#bulkCalls.has(args[0] as string);
-    if (method === 'status') return this.#status();
+    if (method === 'status') return this.#queue.status();
+    if (method === 'reloadKeys') return this.#queue.keys.reload();
     if (method === 'isPresent') return isPresent(this.present, args[0] as PresentWorker);
     if (method === 'greet') {
       await this.#self.peers.call(args[0] as Peer, 'ping', [], PEER_TIMEOUT_MS, signal).catch((error: unknown) => {

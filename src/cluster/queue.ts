@@ -11,6 +11,7 @@ import { shardOf } from '../core/message-keys.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Counters } from '../engine/counters.ts';
 import type { Suspect } from '../engine/scanner-messages.ts';
+import { PeriodicJob } from '../engine/services/periodic-job.ts';
 import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { LeaseFanOut, type LeaseHere } from './lease-fan-out.ts';
 import { Membership, type ServerContext } from './membership.ts';
@@ -28,6 +29,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   readonly #leasing: LeaseFanOut;
   readonly #startedAt: number;
   #closeListener = (): void => {};
+  #revocations: PeriodicJob | null = null;
   #stopped: Promise<void> | null = null;
 
   private constructor(context: ServerContext) {
@@ -50,7 +52,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     this.#router = router;
     this.#leasing = leasing;
     this.#startedAt = context.env.now();
-    this.peers = new PeerHandler(self, router, () => this.status(), here.release);
+    this.peers = new PeerHandler(self, router, this, here.release);
     this.keys = new Keyring(sharedKeys(self, router), self.env);
   }
 
@@ -131,11 +133,15 @@ export class ClusterQueue extends RoutedQueue implements Queue {
 
   busiest: Queue['busiest'] = () => this.#self.joined.queue.busiest();
 
-  /** Listens for other servers, for a program that has no HTTP server of its own. */
+  /** Does an HTTP server's part in the cluster, for a program without one: answers peers, and ends revoked keys' leases. */
   async listen(host: string, port: number): Promise<void> {
     const { listenForPeers } = await import('./peer-listener.ts');
     const { url, close } = await listenForPeers(this.peers, host, port);
     this.#closeListener = close;
+    const step = async () => this.leasedCount > 0 && this.endLeasesOfKeys(await this.keys.ended());
+    const job = { action: 'release the leases of revoked keys', pauseMs: 1_000, step };
+    this.#revocations = new PeriodicJob(job, this.#self.env, this.#self.warn);
+    this.#revocations.start();
     await this.reachableAt(url);
   }
 
@@ -143,8 +149,9 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   readiness = () => this.#self.readiness();
 
   stop(): Promise<void> {
-    this.#closeListener();
-    this.#stopped ??= this.#self.stop();
+    this.#revocations?.stop();
+    // The listener closes last, so that peers get the tasks that they have leased.
+    this.#stopped ??= this.#self.stop().finally(this.#closeListener);
     return this.#stopped;
   }
 }

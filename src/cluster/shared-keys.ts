@@ -42,7 +42,11 @@ export function sharedKeys(self: Membership, router: Router): KeyStore {
       isLatest ? router.of(null, 'readKeys', []) : read(router.once(0, 'readKeys', []), storedKeys),
     changeKeys: async (change) => {
       const isChanged = await router.of(null, 'changeKeys', [change]);
-      if (!isChanged || change.put.revokedAt === null) return isChanged;
+      if (!isChanged) return false;
+      // The caller may use a new key at once, at any server. A peer that misses this call finds it at its next refresh.
+      const { servers, name } = self.joined.members;
+      await Promise.all(servers.map((peer) => peer.name === name || router.tryCall(peer, 'reloadKeys', [])));
+      if (change.put.revokedAt === null) return true;
       await Promise.all([
         untilWritten(self, 'apiKey', KEYS_VERSION, change.expect + 1),
         untilWritten(self, 'apiKey', { id: change.put.id }, REVOKED_VERSION),

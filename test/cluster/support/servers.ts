@@ -71,7 +71,6 @@ export async function startServers(count: number, options: ServerOptions = {}) {
     /** Creates an API key with one prefix. @returns a function that calls a server with that key */
     async tenant(prefix: string) {
       const { key } = await servers[0]!.queue.keys.createKey({ name: prefix, roles: ROLES, prefixes: [prefix] });
-      for (const { queue } of servers) await queue.keys.listKeys();
       const headers = { authorization: `Bearer ${key}`, 'content-type': 'application/json' };
       return async ({ url }: Server, method: string, path: string, body?: unknown) => {
         const request = { origin: url, path, method, headers, body: body === undefined ? null : JSON.stringify(body) };
@@ -114,12 +113,16 @@ class LateTransport extends HttpTransport {
   }
 }
 
-async function startServer(database: WideColumnDatabase, options: ServerOptions) {
+export function startQueue(database: WideColumnDatabase, transport = new HttpTransport({}, silentLogger)) {
   const connection = { database, runtime: systemRuntime, log: silentLogger };
   const open = () => startKeyspace(connection, { shards: SHARDS, consistency: 'global', isNew: true });
   const env = { ...systemEnvironment(), soon: setImmediate };
+  return ClusterQueue.start(open, { env, log: silentLogger, transport });
+}
+
+async function startServer(database: WideColumnDatabase, options: ServerOptions) {
   const transport = new LateTransport({}, silentLogger);
-  const queue = await ClusterQueue.start(open, { env, log: silentLogger, transport });
+  const queue = await startQueue(database, transport);
   const http = await createServer(queue, { ...options, keys: queue.keys, peers: queue.peers });
   onTestFinished(() => http.stop(0).then(() => queue.stop()));
   const url = await http.listen('127.0.0.1', 0);
