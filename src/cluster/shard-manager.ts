@@ -170,6 +170,9 @@ export class ShardManager {
     if (this.detector.isSelfOverdue) return 'the store does not confirm the commits of this server';
     if (cut.length > 0) return `this server cannot reach other servers: ${cut.join(', ')}`;
     if (this.#address !== null && !this.#isAnnounced) return 'this server has not joined the other servers yet';
+    const [owner, other] = this.owners;
+    if (owner?.address === null && owner.name !== this.name && other === undefined)
+      return 'a process that takes no calls, such as ebbmark audit, owns the topics';
     if (this.#mover.hasFailedLoads) return 'this server failed to load some of its topics';
     this.#wasComplete ||= this.isComplete;
     const orphanedMs = this.#context.env.monotonic() - this.#allOwnedAt;

@@ -297,3 +297,17 @@ test.each([3, 4])('if %d servers are cut in pairs, two of them serve all topics'
     expect(await Promise.all((await readyServers(servers)).map(failingShards))).toEqual([[], []]);
   }),
 );
+
+test('a failover does not wait for a shard with many silent partitions', () =>
+  inCalmCluster({ ...CLUSTER, ...ROOMY, servers: 1 }, async (loop, servers, { cassandra }) => {
+    const { queue, process } = servers.running[0]!;
+    const silent = namesOf('p/', 200 * SHARDS).filter((name) => shardOf(name, SHARDS) === SHARD);
+    await fill(queue, silent);
+    const tokens = new Set(silent.map((topic) => tokenOfRow(wideTableOf('task'), { topic, segment: 0 })));
+    Object.assign(cassandra, { noQuorum: 'silent' });
+    cassandra.data.hasQuorum = (token) => !tokens.has(token);
+    await fill(queue, silent);
+    process.exit('kill');
+    await loop.sleep(12_000);
+    expect(servers.running[0]?.queue.status().shards.owned).toBe(SHARDS - 1);
+  }));

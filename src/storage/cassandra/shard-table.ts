@@ -15,6 +15,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { groupBy } from '../../core/group-by.ts';
+import { within } from '../../core/runtime.ts';
 import { writeIf } from './conditional.ts';
 import { closeJournal, type Journal, readAvailableRevisions, readJournal, readLastRevision } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
@@ -62,6 +63,8 @@ const COLUMNS = ['shard', 'owner', 'since'];
  * commit.
  */
 const KEEP_JOURNAL_MS = 86_400_000;
+/** How long replayed shards wait for the replay of the others. The next attempt takes those. */
+const STRAGGLER_MS = 2_000;
 
 export class ShardTable {
   readonly #keyspace: Keyspace;
@@ -77,6 +80,8 @@ export class ShardTable {
    */
   readonly #given = new Map<number, number>();
   readonly #releases = new Map<number, number>();
+  /** The running replays, by shard and `since`. */
+  readonly #replays = new Map<string, Promise<void>>();
   /** The last read of the whole table. */
   #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
   #hadUnreadableJournal = false;
@@ -150,19 +155,22 @@ export class ShardTable {
   /**
    * Replays a journal's writes for the given shards only. The journal's other shards may have moved long ago, and
    * replaying their old writes could restore deleted rows.
-   * @returns the shards whose writes have all succeeded
+   * @returns the shards whose writes have all succeeded in time
    * @throws the error of a write, if the replay fails for every shard
    */
   async #replay(shards: readonly Shard[], all: readonly Write[]): Promise<readonly Shard[]> {
     const byShard = groupBy(all, (write) => shardOfWrite(write, this.#keyspace.shards));
-    const replays = shards.map(async ({ shard }) => {
-      const writes = byShard.get(shard) ?? [];
-      await this.#writer.writeAll(writes);
+    const replayed = new Set<number>();
+    const replays = shards.map(async ({ shard, since }) => {
+      const name = `${shard}/${since}`;
+      const start = () => this.#writer.writeAll(byShard.get(shard) ?? []).finally(() => this.#replays.delete(name));
+      if (!this.#replays.has(name)) this.#replays.set(name, start());
+      await this.#replays.get(name);
+      replayed.add(shard);
     });
-    const outcomes = await Promise.allSettled(replays);
-    const replayed = shards.filter((_, index) => outcomes[index]!.status === 'fulfilled');
-    if (replayed.length === 0) throw (outcomes[0] as PromiseRejectedResult).reason;
-    return replayed;
+    await Promise.any(replays).catch(({ errors }: AggregateError) => Promise.reject(errors[0]));
+    await within(this.#keyspace.runtime, STRAGGLER_MS, Promise.allSettled(replays), null);
+    return shards.filter(({ shard }) => replayed.has(shard));
   }
 
   /** Accepts and returns the shards that peers have given to this server since the last call. */

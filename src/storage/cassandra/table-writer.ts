@@ -9,9 +9,9 @@
  */
 
 import pMap from 'p-map';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { Semaphore } from '../../core/semaphore.ts';
 import { piecesOf } from '../pieces.ts';
 import { StoreUnavailableError, type TrimmedRange } from '../store.ts';
 import { expires, type Table } from '../tables.ts';
@@ -20,7 +20,7 @@ import type { IndexTables } from './index-tables.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { hasParts, partitionName, placeOf, primaryKeyOf } from './layout.ts';
-import { type IndexWrite, isIndexWrite, type Write } from './record.ts';
+import { type IndexWrite, isIndexWrite, shardOfWrite, type Write } from './record.ts';
 import type { Cells, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { GRACE_S, wideTableOf } from './wide-tables.ts';
 
@@ -41,14 +41,18 @@ export class TableWriter {
   readonly #send: WideColumnDatabase['write'];
   readonly #indexes: IndexTables;
   readonly #now: () => number;
-  readonly #slots = new Semaphore(KNOBS.concurrentBatches);
+  readonly #shards: number;
+  readonly #slots = new FairSemaphore(KNOBS.concurrentBatches);
+  /** Retries have their own slots. A silent partition holds its slot for seconds, and would delay the healthy ones. */
+  readonly #retrySlots = new FairSemaphore(KNOBS.concurrentBatches);
   /** Writes in a request shared with other partitions. False: the shared request failed, so retry these rows alone. */
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<boolean>;
 
   /** @param journal once closed, it fences all row writes. Index writes need no fence: a stale entry costs one read */
-  constructor({ database, runtime, indexes, clock }: Keyspace, journal: Journal) {
+  constructor({ database, runtime, indexes, clock, shards }: Keyspace, journal: Journal) {
     this.#send = (mutations) => journal.whileOpen(() => database.write(mutations));
     this.#indexes = indexes;
+    this.#shards = shards;
     this.#now = () => clock.now();
     this.#writeShared = batched(runtime, SHARED.bytes, (partitions) =>
       this.#writeBatch(partitions.flat()).then(
@@ -62,22 +66,26 @@ export class TableWriter {
    * Writes rows of one partition, and the index entries of its checkpoints. It removes each finished write from
    * `unwritten`, so a retry repeats only the rest. Otherwise rare time-outs would fail each attempt at a large partition.
    */
-  async write(unwritten: Set<Write>): Promise<void> {
+  async write(unwritten: Set<Write>, isRetry: boolean): Promise<void> {
     const writes = [...unwritten];
     const finish = (some: readonly Write[]): void => {
       for (const write of some) unwritten.delete(write);
     };
     const rows = writes.filter((write): write is RowWrite => !isIndexWrite(write));
     const entries = writes.filter(isIndexWrite).map((write) => this.#indexes.write(write).then(() => finish([write])));
-    await Promise.all([this.#writeRows(rows, finish), ...entries]);
+    await Promise.all([this.#writeRows(rows, isRetry, finish), ...entries]);
   }
 
-  async #writeRows(writes: readonly RowWrite[], onWritten: (rows: readonly RowWrite[]) => void): Promise<void> {
+  async #writeRows(
+    writes: readonly RowWrite[],
+    isRetry: boolean,
+    onWritten: (rows: readonly RowWrite[]) => void,
+  ): Promise<void> {
     const batches = batchesOf(writes);
-    if (batches.length !== 1) {
+    if (batches.length !== 1 || isRetry) {
       // A large partition uses up to half of the slots. Sequential batches would take seconds, and delay a failover.
       const concurrency = Math.ceil(KNOBS.concurrentBatches / 2);
-      await pMap(batches, ({ rows }) => this.#writeBatch(rows).then(() => onWritten(rows)), { concurrency });
+      await pMap(batches, ({ rows }) => this.#writeBatch(rows, isRetry).then(() => onWritten(rows)), { concurrency });
       return;
     }
     // Small batches of several partitions share a request. A batch above `SHARED.bytes` goes alone.
@@ -87,8 +95,16 @@ export class TableWriter {
     onWritten(writes);
   }
 
-  #writeBatch(writes: readonly RowWrite[]): Promise<void> {
-    return this.#slots.run(() => this.#send(writes.flatMap((write) => this.#mutationsOf(write))));
+  /** Sends one batch in a slot. Shards take turns, so that a shard with many rows does not delay the move of another. */
+  async #writeBatch(writes: readonly RowWrite[], isRetry = false): Promise<void> {
+    const slots = isRetry ? this.#retrySlots : this.#slots;
+    const turn = slots.reserve(String(shardOfWrite(writes[0]!, this.#shards)), 1);
+    if (turn !== null) await turn;
+    try {
+      await this.#send(writes.flatMap((write) => this.#mutationsOf(write)));
+    } finally {
+      slots.release(1);
+    }
   }
 
   /**
@@ -121,9 +137,9 @@ export class TableWriter {
   }
 
   async #writeWhileProgressing(unwritten: Set<Write>): Promise<void> {
-    for (let fruitless = 0; unwritten.size > 0; ) {
+    for (let [fruitless, isRetry] = [0, false]; unwritten.size > 0; isRetry = true) {
       const { size } = unwritten;
-      await this.write(unwritten).catch((error: unknown) => {
+      await this.write(unwritten, isRetry).catch((error: unknown) => {
         fruitless = unwritten.size < size ? 0 : fruitless + 1;
         if (!(error instanceof StoreUnavailableError) || fruitless === FRUITLESS_ATTEMPTS) throw error;
       });

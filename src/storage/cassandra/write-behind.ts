@@ -125,7 +125,7 @@ export class WriteBehind {
       const healthy = Number(attempt === 1);
       this.#healthyWrites += healthy;
       try {
-        await this.#writer.write(unwritten).finally(() => (this.#healthyWrites -= healthy));
+        await this.#writer.write(unwritten, attempt > 1).finally(() => (this.#healthyWrites -= healthy));
         this.#stalled.delete(partition);
         return;
       } catch (error) {

@@ -14,8 +14,8 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'journal-not-read',
     'a new owner reads the tables but not the journal',
-    'await this.#writer.writeAll(writes);',
-    '',
+    'this.#writer.writeAll(byShard.get(shard) ?? [])',
+    'this.#writer.writeAll([])',
   ),
   onKeyspace(
     'owner-not-fenced',
