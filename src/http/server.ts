@@ -180,7 +180,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   backupRoute(app, context, queue);
   serviceRoutes(app, context);
   dashboardRoutes(app, basePath);
-  if (options.statusPage ?? true) statusRoute(app, statusCache(queue, budgets, options.logLinesDropped));
+  if (options.statusPage ?? true) statusRoute(app, waits, statusCache(queue, budgets, options.logLinesDropped));
   if (options.peers !== undefined) clusterRoute(app, context, options.peers);
   const revocations = keys === null ? null : new Revocations(context, queue, keys);
 
@@ -215,7 +215,9 @@ export function createStatusServer(
   app.setValidatorCompiler(validatorCompiler([]));
   handleErrors(app, log);
   guardRequests(app, { isStopping: () => false }, options);
-  statusRoute(app, statusCache(queue, budgets, logLinesDropped));
+  const waits = new LongPolls();
+  limitPipelining(app.server, budgets, waits);
+  statusRoute(app, waits, statusCache(queue, budgets, logLinesDropped));
   let stopping: Promise<void> | null = null;
   return {
     app,

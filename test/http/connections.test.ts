@@ -1,4 +1,5 @@
 /** Connection reuse, pipelining, disconnects, and bytes that are not HTTP. */
+import { readdirSync } from 'node:fs';
 import { afterEach, describe, expect, it } from 'vitest';
 import { connectRaw, eventually, serverForFile, tasksPath } from './support/server.ts';
 
@@ -38,6 +39,18 @@ describe('a connection', () => {
       '400',
     ]);
     raw.socket.destroy();
+  });
+
+  it('leaves no file open and no slot taken, if it closes with pipelined answers', async () => {
+    const openFiles = () => readdirSync('/dev/fd').length;
+    const [before, raw] = [openFiles(), await connectRaw(server.port)];
+    const poll = request('POST', '/v1/leases', '{"topics":["none"],"waitMs":20000}');
+    const files = request('GET', '/docs/static/swagger-ui-bundle.js').repeat(6);
+    raw.socket.write(poll + request('GET', '/status').repeat(8) + files);
+    await expect.poll(openFiles, { timeout: 10_000 }).toBeGreaterThanOrEqual(before + 6);
+    raw.socket.destroy();
+    await expect.poll(openFiles, { timeout: 10_000 }).toBeLessThanOrEqual(before);
+    expect((await fetch(`http://127.0.0.1:${server.port}/status`)).status).toBe(200);
   });
 
   it('may close at any byte of a request', async () => {

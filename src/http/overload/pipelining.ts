@@ -15,14 +15,14 @@ const CROWDED = { total: 1_024, unanswered: 2 };
 const STOP_PARSING = 2;
 
 /** Closes connections with too many pipelined requests. Uses Node's events, because Fastify's hooks miss malformed URLs. */
-export function limitPipelining(server: Server, budgets: Budgets, waits: LongPolls): void {
+export function limitPipelining(server: Server, budgets: Budgets | null, waits: LongPolls): void {
   const unanswered = new WeakMap<Socket, number>();
   let pipelined = 0;
 
   const count = ({ socket }: IncomingMessage, response: ServerResponse): void => {
     const pending = (unanswered.get(socket) ?? 0) + 1;
     if (pending > (pipelined < CROWDED.total ? MAX_UNANSWERED : CROWDED.unanswered)) {
-      if (!socket.destroyed) budgets.countRefusal('pipelining');
+      if (!socket.destroyed) budgets?.countRefusal('pipelining');
       // An error answer would have to wait behind the earlier answers, and use memory until then.
       socket.destroy();
     }

@@ -1,5 +1,6 @@
 /** The Fastify hooks of admission control. They refuse a request over a budget before the server reads its body. */
 import type { IncomingMessage } from 'node:http';
+import { Readable } from 'node:stream';
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { OPERATIONS } from '../../api/operations/index.ts';
 import { QueueError } from '../../core/errors.ts';
@@ -101,6 +102,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const bytes = isWhole ? Buffer.byteLength(payload) : 0;
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
+    // Node never closes a pipelined response that still waits behind another. Its file would stay open.
+    if (payload instanceof Readable) waits.whenOver(reply.raw, () => payload.destroy());
     // A request that failed early has no admission.
     const isRepeatable = isRefusable(request, reply);
     const mayRefuse = isRepeatable || (isWrite(request, reply) && admission?.isOutOfProportion(bytes));

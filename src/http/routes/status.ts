@@ -3,9 +3,10 @@ import { Empty } from '../../api/schemas/common.ts';
 import { StatusAnswer } from '../../api/schemas/server-status.ts';
 import type { App } from '../app.ts';
 import { type StatusCache, statusText } from '../observability/status-page.ts';
+import type { LongPolls } from '../overload/long-polls.ts';
 
 /** The status page: plain text for people, JSON for programs. */
-export function statusRoute(app: App, cache: StatusCache): void {
+export function statusRoute(app: App, waits: LongPolls, cache: StatusCache): void {
   app.get(
     '/status',
     {
@@ -24,7 +25,7 @@ export function statusRoute(app: App, cache: StatusCache): void {
       config: { access: { roles: OBSERVERS, allTopics: true }, docs: { codes: ['busy'] }, budget: 'service' },
       // The request keeps its slot until the answer is sent, so that slow readers count against the limit.
       onRequest: (_request, reply, done) => {
-        reply.raw.once('close', cache.enter());
+        waits.whenOver(reply.raw, cache.enter());
         done();
       },
     },
