@@ -28,6 +28,15 @@ import { Snapshots } from './snapshot.ts';
 import { Space, type Writes } from './space.ts';
 import { type RowChange, TableRows } from './table-rows.ts';
 
+/**
+ * A failed commit of the replay rolls it back, and the next read must repeat it. So after a slow replay, the store refuses
+ * writes for a multiple of its duration. Otherwise a server that starts on a full disk would do nothing but replay.
+ */
+const SLOW_REPLAY = { ms: 50, pauseFactor: 20 };
+
+/** Refuses a write during the pause of `SLOW_REPLAY`. The replay's transaction stays open. */
+class ReplayPausedError extends StoreUnavailableError {}
+
 export interface SqliteOptions {
   /** The clock, in milliseconds since 1970. Default: the clock of this machine. */
   readonly now?: () => number;
@@ -83,6 +92,8 @@ export class SqliteStore implements AuditableStore, Writes {
   #journalSeen = 0;
   /** Whether the replay of the previous run's journal is committed. Until then, reads see it in an open transaction. */
   #isReplayed = false;
+  /** The duration of a replay, and the end of the pause after a failure to commit it. Both use `performance.now`. */
+  readonly #replay = { tookMs: 0, retryAt: 0 };
   /** Whether the disk has failed since the last commit. */
   #isDiskSuspect = false;
   /** The highest clock value at any deletion of expired rows. They stay deleted, even if the clock goes back. */
@@ -145,12 +156,18 @@ export class SqliteStore implements AuditableStore, Writes {
     if (this.#isReplayed || this.#db.inTransaction) return;
     this.#db.pragma('cache_spill = OFF');
     this.#db.exec('BEGIN');
+    const startedAt = performance.now();
     this.#journal.replay();
+    this.#replay.tookMs = performance.now() - startedAt;
   }
 
   #commitReplay(): void {
     if (this.#isReplayed) return;
+    if (performance.now() < this.#replay.retryAt)
+      throw new ReplayPausedError(`${this.#path}: the disk is full, or has failed; nothing was written`);
     this.#beginReplay();
+    const { tookMs } = this.#replay;
+    if (tookMs > SLOW_REPLAY.ms) this.#replay.retryAt = performance.now() + SLOW_REPLAY.pauseFactor * tookMs;
     this.#db.exec('COMMIT');
     this.#db.pragma('cache_spill = ON');
     this.#isReplayed = true;
@@ -335,6 +352,7 @@ export class SqliteStore implements AuditableStore, Writes {
       return work();
     } catch (error) {
       onFailure?.();
+      if (error instanceof ReplayPausedError) throw error;
       // After some errors, such as a full disk, SQLite has already rolled back.
       this.#rollBack();
       this.#isDiskSuspect ||= isDiskError(error);
