@@ -123,7 +123,7 @@ export async function openLocalQueue(options: OpenOptions): Promise<EngineQueue 
     throw invalid('options', options, 'an object with the address of the store', example);
   }
   checkFields(options, 'options', 'the options of a queue', OPEN_FIELDS, example);
-  const { environment = systemEnvironment(), log = silentLogger, migrate } = options;
+  const { log = silentLogger, environment = systemEnvironment(log), migrate } = options;
   const maxBytes = optionalInteger(options.maxStoreBytes, 'maxStoreBytes', MAX_STORE_BYTES.min, MAX_STORE_BYTES.max);
   const [least, most] = [MAX_PAYLOAD_BYTES.min, MAX_PAYLOAD_BYTES.max];
   const maxPayloadBytes = optionalInteger(options.maxPayloadBytes, 'maxPayloadBytes', least, most);

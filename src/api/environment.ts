@@ -87,6 +87,8 @@ const LONGEST_TIMER_MS = 2 ** 31 - 1;
 const CHECK_CLOCK_MS = 1_000;
 /** `steadyClock` follows a jump of the wall clock when it has lasted this long. */
 const JUMP_LASTS_MS = 10_000;
+const CLOCK_SET_BACK =
+  "found the machine's clock set back; on SQLite, time runs at half speed until it is right, or until a restart";
 
 /** The timers of a real process. */
 export const systemTimers: Pick<Environment, 'timer'> = {
@@ -96,8 +98,8 @@ export const systemTimers: Pick<Environment, 'timer'> = {
   },
 };
 
-/** The environment of a real process. */
-export function systemEnvironment(): Environment {
+/** The environment of a real process. @param log gets a warning if the machine's clock is set back */
+export function systemEnvironment(log?: { warn(fields: object, message: string): void }): Environment {
   const pool = new Uint8Array(POOL_BYTES);
   let used = POOL_BYTES;
   const take = (bytes: number): number => {
@@ -115,6 +117,7 @@ export function systemEnvironment(): Environment {
       Date.now,
       () => performance.now(),
       () => uptime() * 1_000,
+      (aheadMs) => log?.warn({ aheadMs }, CLOCK_SET_BACK),
     ),
     monotonic: () => performance.now(),
     random: Math.random,
@@ -158,8 +161,14 @@ function risingUlids(random: () => number): (at: number) => string {
  * @param wall the machine's clock, in milliseconds since 1970
  * @param monotonic milliseconds since an arbitrary moment, without the time of suspensions
  * @param uptime the same, but with that time. It is slow, so the clock reads it only when a jump begins
+ * @param onSetBack runs when the half speed begins. It gets the lead of this clock over the wall clock
  */
-export function steadyClock(wall: () => number, monotonic: () => number, uptime: () => number): () => number {
+export function steadyClock(
+  wall: () => number,
+  monotonic: () => number,
+  uptime: () => number,
+  onSetBack?: (aheadMs: number) => void,
+): () => number {
   let offset = wall() - monotonic();
   let suspendedMs = uptime() - monotonic();
   let [last, lastElapsed] = [0, monotonic()];
@@ -178,6 +187,7 @@ export function steadyClock(wall: () => number, monotonic: () => number, uptime:
     } else if (elapsed - jumpSeenAt > JUMP_LASTS_MS) {
       offset += drift;
       jumpSeenAt = null;
+      if (drift < 0) onSetBack?.(Math.round(last - elapsed - offset));
     }
     last = Math.max(last + (elapsed - lastElapsed) / 2, elapsed + offset);
     lastElapsed = elapsed;

@@ -167,6 +167,18 @@ export const isAhead = ({ firedUpTo }: Pick<ScheduleState, 'firedUpTo'>, now: nu
   firedUpTo > now + CLOCKS_DIFFER_MS;
 
 /**
+ * The time after which the next firing of a schedule lies. Usually that is `firedUpTo`.
+ *
+ * If `firedUpTo` lies in the future, either the clock was fast then, or it is slow now. So the schedule goes by the
+ * clock, but keeps `firedUpTo` until it really fires. If the clock is corrected before that, no firing is repeated.
+ */
+export function firesAfter(row: Pick<ScheduleState, 'firedUpTo' | 'nextAt'>, now: number): number {
+  const { firedUpTo, nextAt } = row;
+  if (nextAt !== null && nextAt < firedUpTo && now < firedUpTo) return Math.min(now, nextAt - 1);
+  return isAhead(row, now) ? now : firedUpTo;
+}
+
+/**
  * Metadata that the queue adds to each task of a schedule: the schedule's name, and the time of the firing (ISO 8601).
  */
 export const firingMetadata = (name: string, at: number): Readonly<Record<string, string>> => ({

@@ -2,6 +2,7 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue } from '../../src/index.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
+import { tempStore } from '../support/temp.ts';
 
 test('a topic that is blocked until a time is served from then on', async () => {
   const queue = await openQueue({ store: 'sqlite::memory:' });
@@ -28,4 +29,19 @@ test('a message id and a producer work after a fast clock has expired their rows
   await enqueue('b', 0);
   env.correct(-2 * 86_400_000);
   expect(await enqueue('a', 1)).toMatchObject([{ deduplicated: false }]);
+});
+
+test('a start with a slow clock does not repeat the last firing of a schedule', async () => {
+  const [running, dayMs] = [await testQueue({ path: tempStore().slice('sqlite:'.length) }), 86_400_000];
+  const { env } = running;
+  const restartAfter = async (jumpMs: number) => {
+    env.correct(jumpMs);
+    const queue = await running.restart();
+    await env.advance(1_000);
+    return queue.schedule('s');
+  };
+  const { nextAt } = await running.queue.setSchedule('s', { topic: 't', pattern: '0 0 1 * *', payload: 1 });
+  const after = await restartAfter(nextAt! - env.now());
+  expect(await restartAfter(-10 * dayMs)).toMatchObject({ fired: 1, nextAt });
+  expect(await restartAfter(13 * dayMs)).toMatchObject({ fired: 1, nextAt: after.nextAt });
 });

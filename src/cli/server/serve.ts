@@ -83,7 +83,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   let isTenantActive = (): boolean => false;
   const queue = await openLocalQueue({
     ...options,
-    environment: { ...systemEnvironment(), isTenantActive: () => isTenantActive() },
+    environment: { ...systemEnvironment(log), isTenantActive: () => isTenantActive() },
     migrate: settings.migrate,
     reachMs: REACH_MS,
     scanner: { rowsPerSecond: settings.scannerRowsPerSecond },

@@ -26,6 +26,7 @@ import { checkTopic, compareNames } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import {
   dueFirings,
+  firesAfter,
   firingId,
   firingMetadata,
   formatRuns,
@@ -148,17 +149,15 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
     if (row === null || row.paused) return;
     const timetable = timetableOf(row.pattern, row.timeZone);
     const now = env.now();
-    if (isAhead(row, now)) {
+    const progress = { ...row, firedUpTo: firesAfter(row, now) };
+    const due = dueFirings(progress, timetable, now, Math.ceil(KNOBS.stepBytes / decodedBytes(row)));
+    if (due.times.length === 0) {
+      if (due.nextAt === row.nextAt) return setTimer(engine, row);
       await engine.execute(() => {
         const same = unchanged(engine, row);
-        if (same !== null) state.put('schedule', same, changed(same, { firedUpTo: now, nextAt: timetable.next(now) }));
+        if (same !== null) state.put('schedule', same, changed(same, { nextAt: due.nextAt }));
       });
       continue;
-    }
-    const due = dueFirings(row, timetable, now, Math.ceil(KNOBS.stepBytes / decodedBytes(row)));
-    if (due.times.length === 0) {
-      setTimer(engine, { ...row, nextAt: due.nextAt });
-      return;
     }
     const enqueuing = enqueueFirings(engine, row, due.times);
     const results = await enqueuing.catch((error: unknown): readonly EnqueueResult[] => {
@@ -274,7 +273,7 @@ function taskOf(row: ScheduleRow, at: number): TaskInput {
 function infoOf({ env }: Engine, row: ScheduleRow): ScheduleInfo {
   const timetable = timetableOf(row.pattern, row.timeZone);
   const next: number[] = [];
-  const first = row.paused ? null : timetable.next(Math.max(row.firedUpTo, env.now()));
+  const first = row.paused ? null : timetable.next(Math.max(firesAfter(row, env.now()), env.now()));
   for (let at = first; at !== null && next.length < NEXT; at = timetable.next(at)) next.push(at);
   return { ...summaryOf(row), payload: decode(row.payload), metadata: metadataOf(row), next };
 }
