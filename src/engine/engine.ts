@@ -349,7 +349,7 @@ export class Engine {
   }
 
   /**
-   * Like `step`, for work that the next owner resumes. So a stopping queue need not wait for the end of that work.
+   * Like `step`, for work that the next owner or the caller resumes. So a stopping queue need not wait for the end of that work.
    * @throws QueueError `shutting-down`
    */
   async resumableStep<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {

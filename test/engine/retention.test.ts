@@ -1,5 +1,6 @@
 /** Settled tasks stay in the store for their whole retention, whatever happens to the timers and the commits. */
 import { expect, test } from 'vitest';
+import { messageIdKey } from '../../src/core/message-keys.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
 import { NO_ROOM } from './support/parking.ts';
 import { Server, started } from './support/server.ts';
@@ -88,9 +89,23 @@ test.each([{}, NO_ROOM])('tasks that end out of order are deleted, although no w
 });
 
 test('the cache does not serve a deleted task', async () => {
-  const { server } = await start();
-  const { id } = (await server.queue.tasks('a', { state: 'done' })).tasks[0]!;
+  const server = await started();
+  const id = (await server.queue.enqueue('a', { payload: 1 })).id!;
+  await server.queue.cancel('a', id);
   await server.queue.task('a', id);
+  await server.queue.configure('a', { retentionMs: RETENTION_MS });
   await server.pass(2 * RETENTION_MS);
   await expect(server.queue.task('a', id)).rejects.toMatchObject({ code: 'task-not-found' });
+});
+
+test('the message id of a cancelled debounced task stays for as long as the earlier task runs', async () => {
+  const { queue, store } = await started();
+  const debounce = () => queue.enqueue('a', { payload: 1, messageId: 'm', onDuplicate: 'debounce' });
+  const keepUntil = async () => (await store.read('message', [{ topic: 'a', key: messageIdKey('m') }]))[0]!.keepUntil;
+  await debounce();
+  const ack = (await queue.lease()).map(({ leaseId }) => ({ leaseId }));
+  await queue.cancel('a', (await debounce()).id!);
+  expect(await keepUntil()).toBeNull();
+  await queue.settle({ ack });
+  expect(await keepUntil()).not.toBeNull();
 });

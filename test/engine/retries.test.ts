@@ -1,6 +1,8 @@
 import { setImmediate } from 'node:timers/promises';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
+import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
+import { setKnobs } from '../simulation/world/knobs.ts';
 import { Server } from './support/server.ts';
 
 test('a task that its worker keeps releasing does not starve other retries (Q5)', async () => {
@@ -44,4 +46,18 @@ test('a topic keeps a bounded number of retries in memory, and a load of them le
   await server.start({ yieldToEventLoop });
   expect(turns).toBeGreaterThanOrEqual(KNOBS.retriesInPlace / KNOBS.readAheadTasks - 1);
   await server.queue.stop();
+});
+
+test('rare retries do not make a load read the settled tasks between them', async () => {
+  setKnobs({ openRanges: 8, openRangeGap: 2, retriesInPlace: 50 });
+  onTestFinished(() => setKnobs());
+  const server = new Server();
+  const queue = await server.start();
+  for (let round = 0; round < 40; round++) {
+    await queue.enqueue('t', Array(30).fill({ payload: 1 }));
+    const [failed, ...ack] = (await queue.lease({ max: 30 })).map(({ leaseId }) => ({ leaseId }));
+    await queue.settle({ ack, nack: [{ ...failed!, delayMs: 60_000 }] });
+  }
+  const [log] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
+  expect(openRangesOf(log!).reduce((sum, { from, to }) => sum + to - from, 0)).toBeLessThan(100);
 });

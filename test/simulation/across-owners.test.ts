@@ -144,3 +144,15 @@ test('a long poll survives two failovers that lie more than `ownerWaitMs` apart'
     }
     expect(await waiting).toBe(false);
   }));
+
+test('a stop does not wait for the end of a redrive', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra: { faults } }) => {
+    const { queue } = servers.running[0]!;
+    await fill(queue, namesOf('p/', 30));
+    await failAll(queue);
+    faults.delay = () => 10;
+    const redriving = queue.redrive('p/*').catch((error: unknown) => error);
+    while (queue.status().dead > 28) await loop.sleep(10);
+    await servers.stopAll();
+    expect(await redriving).toMatchObject({ code: 'outcome-unknown' });
+  }));

@@ -38,7 +38,7 @@ export async function walkDeadLetters(
     for (const page of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)), engine.steps)) {
       const places = reason === undefined ? page : await withReason(engine, page, reason);
       stopIfAborted(signal);
-      changed += await engine.step(topic, () => change(state.all('task', places).filter(isLetter)));
+      changed += await engine.resumableStep(topic, () => change(state.all('task', places).filter(isLetter)));
       if (changed === limit) return;
     }
   };

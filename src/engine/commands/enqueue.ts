@@ -260,7 +260,7 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
   // If a purge has freed the message id, the new task will overwrite this row. So a task that the row holds back (see
   // `HELD`) must be released first, or it would wait for ever.
   if (row?.heldBy != null && row.generation < topic.generation) {
-    endHold(state, row, now);
+    endHold(state, messageId, row, now);
     row = state.get('message', key);
   }
   if (row?.settledAt !== null || onDuplicate === 'keep') return row;

@@ -110,8 +110,11 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight ? 1 : KNOBS.retriesInPlace);
+  // A load reads the settled tasks between retries too, unless each retry has a range of its own in `openRanges`.
+  const isScattered =
+    retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;
-  if (!keepsOrder && (priority !== row.priority || isCrowded || isLongBackoff)) {
+  if (!keepsOrder && (priority !== row.priority || isCrowded || isScattered || isLongBackoff)) {
     const to = dueAt === null ? { tier: priority === row.priority ? row.tier : tierIn(topic, priority) } : { dueAt };
     move(state, row, to, patch, now, byWorker);
     return;

@@ -234,7 +234,8 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
     // For a former dead letter, the dedup window has already begun, and does not restart.
     const settledAt = pointer.settledAt ?? now;
     const windowMs = task.messageId === null || isByUid(pointer) ? 0 : dedupWindowOf(task.messageId, settings);
-    const keepUntil = windowMs === null ? null : Math.max(settledAt + windowMs, foundUntil);
+    // The row also records that an earlier task still runs. So it must not expire before `endHold`.
+    const keepUntil = windowMs === null || pointer.heldBy !== null ? null : Math.max(settledAt + windowMs, foundUntil);
     state.put('message', pointer, changed(pointer, { settledAt, keepUntil }));
   }
   releaseHeld(state, task, now);
@@ -244,7 +245,7 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
 function releaseHeld(state: State, ended: AnyTask, now: number): void {
   if (ended.messageId === null) return;
   const message = state.get('message', { topic: ended.topic, key: messageIdKey(ended.messageId) });
-  if (message?.heldBy === ended.uid) endHold(state, message, now);
+  if (message?.heldBy === ended.uid) endHold(state, ended.messageId, message, now);
 }
 
 /** An upper bound for the size of the debounced task that the end of this task releases. 0: none, or a small one. */
@@ -254,10 +255,12 @@ export function heldBytes(state: State, { topic, uid, messageId }: AnyTask): num
 }
 
 /** Releases the held task of a message id: the task gets the due time that its enqueue asked for. */
-export function endHold(state: State, message: MessageRow, now: number): void {
+export function endHold(state: State, messageId: string, message: MessageRow, now: number): void {
   const topic = state.topic(message.topic);
   const held = message.settledAt === null ? resolvePointer(state, topic, message.key, message.uid) : null;
-  state.put('message', message, changed(message, { heldBy: null, heldDueAt: null }));
+  const windowMs = message.settledAt === null ? null : dedupWindowOf(messageId, topic.settings);
+  const keepUntil = windowMs === null ? null : now + Math.max(windowMs, topic.settings.retentionMs);
+  state.put('message', message, changed(message, { heldBy: null, heldDueAt: null, keepUntil }));
   // A purged task is not moved, because the purge looks for it among the delayed tasks to cancel it.
   if (held === null || !isHeld(held) || held.era < topic.era) return;
   const dueAt = message.heldDueAt ?? now;
