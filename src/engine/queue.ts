@@ -6,7 +6,7 @@
 import { Keyring, type KeyStore } from '../api/keys.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
 import type { Distribution, Measures } from '../api/measures.ts';
-import { type Implementations, invoke, type QueueOperation } from '../api/operations/index.ts';
+import { type Implementations, invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
   Backup,
@@ -24,7 +24,7 @@ import { traceEnqueue, traceEnqueueMany, traceLease, traceSettle } from '../api/
 import { checkLease } from '../api/validate.ts';
 import { type ErrorCode, QueueError } from '../core/errors.ts';
 import { formatLeaseToken } from '../core/lease-token.ts';
-import { FencedError, NO_FILE, type Store, StoreDamagedError } from '../storage/store.ts';
+import { FencedError, NO_FILE, type Store, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
 import type { PrefixRow } from '../storage/tables.ts';
 import { bindOperations } from './bindings.ts';
 import { apiKeys } from './commands/api-keys.ts';
@@ -50,6 +50,8 @@ import { reasonOf, toQueueError } from './store-errors.ts';
 import { copyAnswer } from './util/copy-answer.ts';
 import { deferred } from './util/deferred.ts';
 
+const READ_ATTEMPTS = 3;
+
 export class EngineQueue extends QueueBase implements Queue {
   readonly keys: Keyring;
   /** The stored API keys. Only the owner of shard 0 can use them. */
@@ -66,9 +68,7 @@ export class EngineQueue extends QueueBase implements Queue {
   #stopped: Promise<void> | null = null;
 
   private constructor(store: Store, env: EngineOptions, log: QueueLogger) {
-    super((name, args) =>
-      this.#run(async () => copyAnswer(await invoke(this.#operations, name, args))).catch(rethrowWithTopic),
-    );
+    super((name, args) => this.#run(async () => copyAnswer(await this.#invoke(name, args))).catch(rethrowWithTopic));
     this.#events = new EventWaits(env);
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {
@@ -309,6 +309,19 @@ export class EngineQueue extends QueueBase implements Queue {
     this.#engine.stop();
     if (this.#running > 0) await new Promise<void>((resolve) => (this.#idle = resolve));
     await this.#engine.store.close();
+  }
+
+  /** Runs an operation. On a full disk it repeats a read, which fails only if it shares its commit with a write. */
+  async #invoke(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await invoke(this.#operations, name, args);
+      } catch (error) {
+        const { writes, waits } = OPERATIONS[name];
+        const isLocalRead = !writes && !(waits && (args.at(-1) as never)[waits]) && !this.#engine.commits.isRemote;
+        if (!isLocalRead || !(error instanceof StoreUnavailableError) || attempt === READ_ATTEMPTS) throw error;
+      }
+    }
   }
 
   /**

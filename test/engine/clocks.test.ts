@@ -2,7 +2,7 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue } from '../../src/index.ts';
 import { ackAll, testQueue } from '../support/queue.ts';
-import { tempStore } from '../support/temp.ts';
+import { tempFile } from '../support/temp.ts';
 
 test('a topic that is blocked until a time is served from then on', async () => {
   const queue = await openQueue({ store: 'sqlite::memory:' });
@@ -32,7 +32,7 @@ test('a message id and a producer work after a fast clock has expired their rows
 });
 
 test('a start with a slow clock does not repeat the last firing of a schedule', async () => {
-  const [running, dayMs] = [await testQueue({ path: tempStore().slice('sqlite:'.length) }), 86_400_000];
+  const [running, dayMs] = [await testQueue({ path: tempFile() }), 86_400_000];
   const { env } = running;
   const restartAfter = async (jumpMs: number) => {
     env.correct(jumpMs);

@@ -1,13 +1,16 @@
 /** Regression tests from the simulator: the store refuses commits, answers late, or returns unexpected rows. */
-import { expect, test, vi } from 'vitest';
+import Database from 'better-sqlite3';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { KeyedJob } from '../../src/engine/services/keyed-job.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { openQueue } from '../../src/open.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { Journal } from '../../src/storage/sqlite/journal.ts';
+import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { tasksOf } from '../support/queue.ts';
+import { tempFile } from '../support/temp.ts';
 import { auditStore } from './support/audit.ts';
 import { Server, started } from './support/server.ts';
 
@@ -417,4 +420,38 @@ test('a lease outlasts a full disk that refuses its extensions', async () => {
   }
   await server.pass(5_000);
   expect((await queue.settle({ extend })).extend).toMatchObject([{ ok: true }]);
+});
+
+test('a read succeeds although the disk refuses the write that shares its commit', async () => {
+  const { queue, store } = await started();
+  await queue.enqueue('a', { payload: 1 });
+  store.failCommit(1);
+  const [written, read] = await Promise.allSettled([queue.enqueue('a', { payload: 2 }), queue.topic('a')]);
+  expect([written.status, read]).toMatchObject(['rejected', { value: { counts: { ready: 1 } } }]);
+});
+
+test('after a start on a full disk, refused writes do not repeat a slow replay', async () => {
+  const [{ exec }, { replay }] = [Database.prototype, Journal.prototype];
+  const path = tempFile();
+  await new SqliteStore(path).close();
+  let [now, isFull] = [0, true];
+  onTestFinished(() => void vi.restoreAllMocks());
+  vi.spyOn(performance, 'now').mockImplementation(() => now);
+  const replays = vi.spyOn(Journal.prototype, 'replay').mockImplementation(function (this: Journal) {
+    now += 1_000;
+    replay.call(this);
+  });
+  vi.spyOn(Database.prototype, 'exec').mockImplementation(function (this: Database.Database, sql) {
+    if (isFull && now > 0 && sql === 'COMMIT') throw new Database.SqliteError('full', 'SQLITE_FULL');
+    return exec.call(this, sql);
+  });
+  const store = new SqliteStore(path);
+  onTestFinished(() => store.close());
+  for (let round = 0; round < 5; round++) {
+    await expect(store.ping()).rejects.toBeInstanceOf(StoreUnavailableError);
+    await store.read('topic', [{ topic: 'a' }]);
+  }
+  expect(replays).toHaveBeenCalledTimes(2);
+  [now, isFull] = [60_000, false];
+  await store.ping();
 });
