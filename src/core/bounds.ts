@@ -116,6 +116,8 @@ export const KEY_TIME = {
 } as const;
 /** The quota of schedules for a key with prefixes. A second, lower quota applies to cron patterns with a seconds field. */
 export const KEY_SCHEDULES = { all: 100, bySecond: 5 } as const;
+/** The maximum number of ids in one `cancelTasks`. */
+export const CANCEL_TASKS = 100;
 /** The maximum number of dead letters that one redrive moves. */
 export const REDRIVE_TASKS = 1_000_000_000;
 /** The longest text that a search for tasks takes. */

@@ -82,6 +82,14 @@ export class QueueError extends Error {
   }
 }
 
+/** Makes a `catch` callback that returns null for an error with one of these codes, and rethrows any other. */
+export const nullIf =
+  (...codes: readonly ErrorCode[]) =>
+  (error: unknown): null => {
+    if (error instanceof QueueError && codes.includes(error.code)) return null;
+    throw error;
+  };
+
 /** Shortens a value to 80 characters for a message. Never throws, even if the value has getters that do. */
 export function show(value: unknown): string {
   const text = typeof value === 'bigint' ? `${value}n` : jsonOrText(value);

@@ -114,7 +114,9 @@ function faultOfObject(value: object): Fault | null {
 export type Payload = string | Uint8Array;
 
 /** The memory that JSON.parse takes for an array or object, and for each further item, beside the characters of the text. */
-const PARSED_BYTES = { container: 64, item: 24 };
+const PARSED_BYTES = { container: 64, item: 24, integerKey: 320 };
+/** V8 stores a field such as `"34"` in an array with that many empty slots. Digits may be escaped. */
+const INTEGER_KEY = /"(?:\d|\\u003\d){1,10}"\s*:/g;
 
 /**
  * Estimates how much more memory a value takes after parsing than as text. `[{},{},…]` grows 20 times, so a budget that counts
@@ -122,7 +124,10 @@ const PARSED_BYTES = { container: 64, item: 24 };
  */
 export function parsingBytes(value: Payload | null): number {
   if (typeof value !== 'string') return 0;
-  return PARSED_BYTES.container * (countOf(value, '{') + countOf(value, '[')) + PARSED_BYTES.item * countOf(value, ',');
+  const { container, item, integerKey } = PARSED_BYTES;
+  let bytes = container * (countOf(value, '{') + countOf(value, '[')) + item * countOf(value, ',');
+  while (INTEGER_KEY.test(value)) bytes += integerKey;
+  return bytes;
 }
 
 export function countOf(text: string, part: string): number {

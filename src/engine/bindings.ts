@@ -3,7 +3,7 @@
  */
 import type { QueueLogger } from '../api/logger.ts';
 import type { FullArgs, Implementations, NamesWith, Output, QueueOperation } from '../api/operations/index.ts';
-import { cancel } from './commands/cancel.ts';
+import { cancel, cancelTasks } from './commands/cancel.ts';
 import { configure } from './commands/configure.ts';
 import { deleteSchedule, schedule, schedules, setSchedule } from './commands/cron-schedules.ts';
 import { discardDeadLetters } from './commands/discard.ts';
@@ -12,6 +12,7 @@ import { purgeTopics } from './commands/purge.ts';
 import { redrive } from './commands/redrive.ts';
 import { reschedule } from './commands/reschedule-task.ts';
 import type { Engine } from './engine.ts';
+import { comparePayload } from './queries/compare-payload.ts';
 import { deadLetterSummary, mergeDeadLetterSummaries } from './queries/dead-letters.ts';
 import { taskByMessageId } from './queries/get-task.ts';
 import { backlogs, history } from './queries/history.ts';
@@ -48,7 +49,9 @@ export const bindOperations = (
   tasks: (name, request) => listTasks(engine, name, request),
   task: (name, id, options) => waitForTask(engine, events, name, id, options),
   taskByMessageId: (name, messageId) => taskByMessageId(engine, name, messageId),
+  comparePayload: (name, messageId, { payload }) => comparePayload(engine, name, messageId, payload),
   cancel: (name, id, options) => cancel(engine, name, id, options),
+  cancelTasks: (name, request) => cancelTasks(engine, name, request),
   endAttempt: (name, id, options) => endAttempt(engine, name, id, options),
   watchLeases: (request) => watchLeases(engine, events, request),
   reschedule: (name, id, change) => reschedule(engine, name, id, change),

@@ -102,8 +102,12 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
     // Deep links would be links inside buttons, which screen readers cannot reach.
     uiConfig: { deepLinking: false },
     uiHooks: {
-      // The page appends `/json` to its own address, so it would not find the document behind a query.
-      onRequest: ({ url }, reply, next) => (/^\/docs\/?\?/.test(url) ? reply.redirect(`${basePath}/docs`) : next()),
+      onRequest: ({ url, routeOptions }, reply, next) => {
+        // The page appends `/json` to its own address, so it would not find the document behind a query.
+        if (/^\/docs\/?\?/.test(url)) return reply.redirect(`${basePath}/docs`);
+        // JSON is valid YAML, and converting the document would block the server for a second.
+        return routeOptions.url === '/docs/yaml' ? reply.redirect(`${basePath}/docs/json`) : next();
+      },
     },
     logo: { type: 'image/svg+xml', content: Buffer.from(LOGO) },
     theme: {

@@ -9,6 +9,8 @@ export type Metadata = Readonly<Record<string, string>>;
 
 const TRACEPARENT = 'traceparent';
 const TRACESTATE = 'tracestate';
+/** A longer `tracestate` header is dropped, because each task of the call gets a copy. The standard asks for this length. */
+const MAX_STATE = 512;
 /** Version 00 has these four parts. Later versions may have more. */
 const FORM = /^(?!ff)([\da-f]{2})-([\da-f]{32})-([\da-f]{16})-([\da-f]{2})(-.*)?$/;
 
@@ -42,7 +44,7 @@ export function contextOfHeaders(headers: Readonly<Record<string, string | strin
   if (typeof traceparent !== 'string') return null;
   // A request may have this header several times (RFC 9110, section 5.3).
   const state = Array.isArray(tracestate) ? tracestate.join(',') : tracestate;
-  const carried = { traceparent, ...(state ? { tracestate: state } : {}) };
+  const carried = { traceparent, ...(state && state.length <= MAX_STATE ? { tracestate: state } : {}) };
   return creationContextOf(carried) === null ? null : carried;
 }
 

@@ -56,6 +56,12 @@ export const TASK_OPERATIONS = {
     params: [TOPIC, MESSAGE_ID], output: S.TaskInfo, errors: ['topic-invalid', 'task-not-found'],
     route: 'topic', scope: 'topic', writes: false,
   },
+  comparePayload: {
+    summary: 'Compare a payload with that of the task that has a message id',
+    http: null,
+    params: [TOPIC, MESSAGE_ID], body: S.ComparedPayload, output: S.PayloadComparison, errors: ['topic-invalid', 'task-not-found'],
+    route: 'topic', scope: 'topic', writes: false,
+  },
   cancel: {
     summary: 'Cancel a task; its worker loses the lease',
     http: 'DELETE /v1/topics/:topic/tasks/:id', tag: 'tasks', roles: ['produce', 'admin'],
@@ -68,7 +74,7 @@ export const TASK_OPERATIONS = {
     description: 'A failed call may have cancelled some of the tasks. The caller can safely repeat it.',
     http: 'POST /v1/admin/topics/:topic/cancel', tag: 'admin', roles: ['admin'],
     params: [TOPIC], query: S.CancelTasksQuery, body: S.CancelBody, output: S.CancelAnswer, errors: ['topic-invalid', 'outcome-unknown'],
-    route: 'server', scope: 'custom', writes: true, repeatable: true,
+    route: 'topic', scope: 'topic', writes: true, repeatable: true,
   },
   endAttempt: {
     summary: 'End the running attempt of a task; it counts as failed',

@@ -1,6 +1,7 @@
 /** The schemas of tasks: input, state and lists. */
 import { ATTEMPT_OUTCOMES } from '../../core/attempt-history.ts';
 import {
+  CANCEL_TASKS,
   DELAY_MS,
   ENQUEUE_TASKS,
   ERROR_STATUS,
@@ -332,8 +333,16 @@ export const EndAttemptBody = Strict({
   reason: Optional(Text('Why the attempt is ended, for people to read.', { maxLength: 1024, examples: ['it hangs'] })),
 });
 
+export const ComparedPayload = Strict({
+  payload: JsonOrBytes('The payload of a repeated enqueue.', 'The payload as base64.'),
+});
+
+export const PayloadComparison = Strict({
+  differs: Flag('Whether the task was enqueued with another payload. False if a worker may have replaced it.'),
+});
+
 export const CancelBody = Strict(
-  { ids: List(TaskId(), 'The ids of the tasks to cancel.', { minItems: 1, maxItems: 100 }) },
+  { ids: List(TaskId(), 'The ids of the tasks to cancel.', { minItems: 1, maxItems: CANCEL_TASKS }) },
   undefined,
   { examples: [{ ids: ['01MANZGSAAVEYXWTQ4DHEJ000N.5.1'] }] },
 );

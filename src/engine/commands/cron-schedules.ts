@@ -20,7 +20,7 @@ import type {
 } from '../../api/queue.ts';
 import { checkSchedule, checkScheduleName, checkSchedulesRequest, scheduleNotFound } from '../../api/validate.ts';
 import { PAYLOAD_BYTES, RUNS_KEPT } from '../../core/bounds.ts';
-import { QueueError } from '../../core/errors.ts';
+import { nullIf, QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopic, compareNames } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
@@ -91,10 +91,7 @@ export async function setSchedule(
 async function settingsOf(engine: Engine, topic: string): Promise<TopicSettings> {
   const { env, state } = engine;
   if (env.cluster === undefined) return engine.execute(() => state.topic(topic).settings);
-  const found = await env.cluster.topic(topic).catch((error: unknown) => {
-    if (error instanceof QueueError && error.code === 'topic-not-found') return null;
-    throw error;
-  });
+  const found = await env.cluster.topic(topic).catch(nullIf('topic-not-found'));
   return found?.settings ?? state.prefixes.settingsOf(`${topic}*`);
 }
 

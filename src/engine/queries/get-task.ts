@@ -24,11 +24,14 @@ export const getTask = (engine: Engine, name: string, id: string): Promise<TaskI
 /** The task that owns a message id. @throws QueueError `task-not-found` */
 export function taskByMessageId(engine: Engine, name: string, messageId: string): Promise<TaskInfo> {
   checkMessageId(messageId, '/messageId');
-  return describeTask(engine, name, (topic, now) => {
-    const found = resolvePointer(engine.state, topic, messageIdKey(messageId), null);
-    if (found === null || isPastRetention(found, now)) throw new QueueError('task-not-found');
-    return found;
-  });
+  return describeTask(engine, name, (topic, now) => findByMessageId(engine.state, topic, messageId, now));
+}
+
+/** @throws QueueError `task-not-found` */
+export function findByMessageId(state: State, topic: Topic, messageId: string, now: number): AnyTask {
+  const found = resolvePointer(state, topic, messageIdKey(messageId), null);
+  if (found === null || isPastRetention(found, now)) throw new QueueError('task-not-found');
+  return found;
 }
 
 /**

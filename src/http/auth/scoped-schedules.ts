@@ -9,9 +9,12 @@ import { mayUse } from '../../core/api-key.ts';
 import { KEY_SCHEDULES } from '../../core/bounds.ts';
 import { QueueError, show } from '../../core/errors.ts';
 import { checkTopics } from '../../core/names.ts';
+import { Semaphore } from '../../core/semaphore.ts';
 
 /** The page size for reads from the queue. The store reads schedules with their payloads. */
 const SCHEDULES_PER_READ = 100;
+/** The most `setSchedule` calls of a key that may wait. They go on after a disconnect or a revocation. */
+const MAX_WAITING = 16;
 
 export const outsidePrefixes = (what: 'topics' | 'schedules', prefixes: readonly string[]): QueueError =>
   new QueueError('forbidden', `This key is for ${what} whose names begin with ${prefixes.map(show).join(' or ')}`);
@@ -20,11 +23,17 @@ export function scopedSchedules(
   queue: QueueMethods,
   prefixes: readonly string[],
 ): Implementations<NamesWith<{ tag: 'schedules' }>> {
-  /** The latest `setSchedule` call. These calls run in sequence, so that they cannot exceed the key's quota together. */
-  let lastSet: Promise<unknown> = Promise.resolve();
+  /** Runs the key's `setSchedule` calls in sequence, so that they cannot exceed its quota together. */
+  const setting = new Semaphore(1);
 
   function checkName(name: string): void {
     if (!mayUse(prefixes, checkScheduleName(name))) throw outsidePrefixes('schedules', prefixes);
+  }
+
+  /** Unlike `schedule`, this parses no payload. */
+  async function summaryOf(name: string): Promise<ScheduleSummary | null> {
+    const [first] = (await queue.schedules({ prefix: name, limit: 1 })).schedules;
+    return first?.name === name ? first : null;
   }
 
   async function schedule(name: string): Promise<ScheduleInfo> {
@@ -60,7 +69,7 @@ export function scopedSchedules(
   }
 
   async function set(name: string, input: ScheduleInput): Promise<ScheduleInfo> {
-    const before = await queue.schedule(name).catch(nullIfMissing);
+    const before = await summaryOf(name);
     if (before !== null && !mayUse(prefixes, before.topic)) {
       throw new QueueError('forbidden', `${show(name)}: a schedule outside the topics of this key has this name`);
     }
@@ -74,13 +83,14 @@ export function scopedSchedules(
     async setSchedule(name, input) {
       checkName(name);
       if (!mayUse(prefixes, checkTopics(input?.topic))) throw outsidePrefixes('topics', prefixes);
-      const setting = lastSet.then(() => set(name, input));
-      lastSet = setting.catch(() => {});
-      return setting;
+      if (setting.waiting >= MAX_WAITING)
+        throw new QueueError('busy', `This key is setting ${MAX_WAITING} other schedules; try again in a moment`);
+      return setting.run(() => set(name, input));
     },
     async deleteSchedule(name) {
       checkName(name);
-      await schedule(name);
+      const found = await summaryOf(name);
+      if (found === null || !mayUse(prefixes, found.topic)) throw scheduleNotFound(name);
       return queue.deleteSchedule(name);
     },
   };
@@ -88,8 +98,3 @@ export function scopedSchedules(
 
 /** Whether the pattern has a field for seconds, so that the schedule may fire more than once a minute. */
 const hasSeconds = ({ pattern }: { readonly pattern: string }): boolean => pattern.trim().split(/\s+/).length > 5;
-
-function nullIfMissing(error: unknown): null {
-  if (error instanceof QueueError && error.code === 'schedule-not-found') return null;
-  throw error;
-}

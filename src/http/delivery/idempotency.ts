@@ -1,11 +1,10 @@
 import { setImmediate } from 'node:timers/promises';
-import { isDeepStrictEqual } from 'node:util';
-import type { TaskInfo, TaskInput, TaskPayload } from '../../api/queue.ts';
-import { QueueError, show } from '../../core/errors.ts';
+import type { TaskInput } from '../../api/queue.ts';
+import { nullIf, QueueError, show } from '../../core/errors.ts';
 import { messageIdFromKey } from '../../core/message-keys.ts';
 import type { TopicQueue } from '../auth/scoped-queue.ts';
 
-/** The number of concurrent look-ups. It is low, because each may parse 16 KiB that no budget counts. */
+/** The number of concurrent look-ups. */
 const CONCURRENT_READS = 8;
 
 /**
@@ -27,8 +26,8 @@ export async function checkRepetition(
   // Checks only tasks without a message id, because only those are deduplicated by the Idempotency-Key.
   const keyed = tasks.flatMap(({ messageId, payload }, index) => (messageId === undefined ? [{ index, payload }] : []));
   const differs = async ({ index, payload }: (typeof keyed)[number]): Promise<boolean | null> => {
-    const stored = await taskOf(queue, topic, messageIdFromKey(key, index));
-    return stored === undefined ? null : !mayBeReplaced(stored) && !isSame(stored.payload, payload);
+    const comparing = queue.comparePayload(topic, messageIdFromKey(key, index), { payload });
+    return (await comparing.catch(nullIf('task-not-found', 'topic-not-found')))?.differs ?? null;
   };
   const [first, ...others] = keyed;
   if (first === undefined) return false;
@@ -47,30 +46,8 @@ export async function checkRepetition(
   return true;
 }
 
-/** A nack or a release can bring a new payload. */
-const mayBeReplaced = ({ attempts }: TaskInfo): boolean =>
-  attempts.some(({ outcome }) => outcome === 'nack' || outcome === 'dead' || outcome === 'released');
-
 const reused = (key: string, index: number): QueueError =>
   new QueueError(
     'idempotency-key-reused',
     `The Idempotency-Key ${show(key)} belongs to an earlier call with other payloads (/tasks/${index} differs); for example: make a new UUID for each new call, and repeat it only to retry that call`,
   );
-
-/** Reads the task with this message id. Returns undefined if there is no such task. */
-async function taskOf(queue: TopicQueue, topic: string, messageId: string): Promise<TaskInfo | undefined> {
-  try {
-    return await queue.taskByMessageId(topic, messageId);
-  } catch (error) {
-    if (error instanceof QueueError && (error.code === 'task-not-found' || error.code === 'topic-not-found')) return;
-    throw error;
-  }
-}
-
-function isSame(stored: TaskPayload, sent: TaskPayload): boolean {
-  if (stored instanceof Uint8Array || sent instanceof Uint8Array) {
-    return stored instanceof Uint8Array && sent instanceof Uint8Array && Buffer.compare(stored, sent) === 0;
-  }
-  // Normalizes the payload as the store does (-0 becomes 0). A retry may order its fields differently.
-  return isDeepStrictEqual(stored, JSON.parse(JSON.stringify(sent)));
-}

@@ -22,10 +22,18 @@ export const PROBLEM_TYPE = 'application/problem+json';
 /** The relative URL of the page that explains an error code (RFC 9457, section 3.1.1). */
 export const typeOf = (code: ErrorCode): string => `/docs/errors#${code}`;
 
+/** The maximum length of a text in an error. A text may quote a field's name, whose length the caller chooses (Q10). */
+const MAX_TEXT = 2_000;
+
+/** Cuts the middle out of a long text, because the rule and the example come last. */
+const shortened = (text: string): string =>
+  text.length <= MAX_TEXT ? text : `${text.slice(0, MAX_TEXT / 2)}…${text.slice(-MAX_TEXT / 2)}`;
+
 export function problemOf(error: QueueError): ProblemDocument {
-  const { code, detail, issues } = error;
+  const [{ code, issues }, detail] = [error, shortened(error.detail)];
+  const errors = issues.map((issue) => ({ ...issue, path: shortened(issue.path), message: shortened(issue.message) }));
   const problem = { type: typeOf(code), title: ERROR_CODES[code], status: STATUS_OF[code], code, detail };
-  return issues.length === 0 ? problem : { ...problem, errors: issues };
+  return issues.length === 0 ? problem : { ...problem, errors };
 }
 
 /** The headers of an error answer. */

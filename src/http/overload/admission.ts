@@ -1,6 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { parsingBytes } from '../../core/json.ts';
 import type { Budgets, MemoryPool } from './budgets.ts';
 import type { Account } from './key-accounts.ts';
 import type { KeyScheduler } from './key-scheduler.ts';
@@ -27,6 +28,8 @@ interface AdmissionContext {
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
+/** Parsing adds at most this many bytes for each byte of usual JSON. */
+const USUAL_GROWTH = 2;
 /** The server never refuses the answer to a write if its size is at most `bytes + factor × request size`. */
 const FREE_ANSWER = { bytes: 128 * 1024, factor: 8 };
 /** The memory for each topic or lease that a long poll waits for. A call with at most `free` of them reserves none. */
@@ -260,6 +263,13 @@ export class Admission {
     this.#answerBytes += bytes;
     this.#releaseIfOver();
     return null;
+  }
+
+  /** Charges the key for an answer of many tiny objects. They take far more time than their bytes suggest. */
+  serialized(json: string): void {
+    const isCharged = this.#account.key?.prefixes && json.length > FREE_PARSING_BYTES;
+    if (isCharged)
+      this.#context.keyScheduler.chargeBytes(this.#account, parsingBytes(json) - USUAL_GROWTH * json.length);
   }
 
   /** Whether an answer is so much larger than its request that the request's reservation does not stand for it. */

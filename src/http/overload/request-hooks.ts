@@ -105,8 +105,10 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     // Node never closes a pipelined response that still waits behind another. Its file would stay open.
     if (payload instanceof Readable) waits.whenOver(reply.raw, () => payload.destroy());
     // A request that failed early has no admission.
-    const isRepeatable = isRefusable(request, reply);
-    const mayRefuse = isRepeatable || (isWrite(request, reply) && admission?.isOutOfProportion(bytes));
+    const isLarge = admission?.isOutOfProportion(bytes);
+    const isRepeatable = isRefusable(request, reply) || (isLarge && reply.statusCode >= 400);
+    const mayRefuse = isRepeatable || (isLarge && isWrite(request, reply));
+    if (typeof payload === 'string') admission?.serialized(payload);
     const error = admission?.answers(bytes, mayRefuse) ?? null;
     if (error === null) {
       done();

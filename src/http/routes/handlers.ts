@@ -7,7 +7,7 @@ import type { Keyring } from '../../api/keys.ts';
 import type { FullArgs, HttpOperation, NamesWith, Output } from '../../api/operations/index.ts';
 import type { EnqueueResult, Queue } from '../../api/queue.ts';
 import { ROLES } from '../../core/api-key.ts';
-import { type ErrorCode, QueueError } from '../../core/errors.ts';
+import { nullIf, QueueError } from '../../core/errors.ts';
 import { carrying, contextOfHeaders } from '../../telemetry/trace-context.ts';
 import type { App, RouteContext } from '../app.ts';
 import { mayLease } from '../auth/access.ts';
@@ -31,7 +31,7 @@ export const handlersOf = (app: App, context: RouteContext, queue: Queue, keys: 
   ...serverHandlers(app, queue),
 });
 
-const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks' | 'cancelTasks'> = {
+const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks'> = {
   async enqueue({ admission, headers, caller: { queue } }, _reply, topic, { tasks: inputs }) {
     admission.enqueues(inputs.length);
     const idempotencyKey = headers['idempotency-key'] as string | undefined;
@@ -62,17 +62,8 @@ const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks' | 'cancelTask
       const message = `messageId cannot be combined with ${Object.keys(others).join(', ')}; for example: ?messageId=order-17`;
       throw new QueueError('invalid-input', `query: ${message}`, [{ path: '/messageId', message }]);
     }
-    const task = await queue.taskByMessageId(topic, messageId).catch(expecting('task-not-found'));
-    return { tasks: task instanceof QueueError ? [] : [task] };
-  },
-
-  async cancelTasks({ caller: { queue } }, _reply, topic, { ids, ...options }) {
-    const cancel = async (id: string) => {
-      const outcome = await queue.cancel(topic, id, options).catch(expecting('task-not-found', 'task-settled'));
-      return outcome instanceof QueueError ? [{ id, code: outcome.code, detail: outcome.message }] : [];
-    };
-    const refused = (await Promise.all(ids.map(cancel))).flat();
-    return { cancelled: ids.length - refused.length, refused };
+    const task = await queue.taskByMessageId(topic, messageId).catch(nullIf('task-not-found'));
+    return { tasks: task === null ? [] : [task] };
   },
 };
 
@@ -154,14 +145,6 @@ function serverHandlers(app: App, queue: Queue): HandlersOf<'servers'> {
     servers: async () => ({ servers: await departed.servers(), gone: departed.gone }),
   };
 }
-
-/** Makes a `catch` callback that returns an error with one of these codes, and rethrows any other. */
-const expecting =
-  (...codes: ErrorCode[]) =>
-  (error: unknown): QueueError => {
-    if (error instanceof QueueError && codes.includes(error.code)) return error;
-    throw error;
-  };
 
 /** If all tasks of a call are refused with one of these codes, the call fails with that code. */
 const SHARED_CODES = ['payload-too-large', 'topic-full', 'store-full'] as const;

@@ -1,0 +1,34 @@
+/**
+ * Tells the retry of an enqueue from another enqueue with the same idempotency key. It compares the sizes of the payloads
+ * first, so a small call cannot make the server parse a large task (Q10).
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { encodePayload } from '../../api/validate.ts';
+import { parseHistory } from '../../core/attempt-history.ts';
+import { parsingBytes } from '../../core/json.ts';
+import { checkTopic } from '../../core/names.ts';
+import { contentBytes, type Task } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { decode, valueIn } from '../state/task-content.ts';
+import { findByMessageId } from './get-task.ts';
+
+/** @throws QueueError `task-not-found` */
+export function comparePayload(engine: Engine, name: string, messageId: string, payload: unknown) {
+  const { state, env } = engine;
+  const differs = (task: Task): boolean => {
+    if (mayBeReplaced(task)) return false;
+    const sent = encodePayload(payload, '/payload', Number.POSITIVE_INFINITY);
+    if (contentBytes(sent) !== contentBytes(task.payload)) return true;
+    const stored = valueIn(state, task, 'payload');
+    if (stored === sent) return false;
+    // A retry may order its fields differently.
+    return parsingBytes(stored) !== parsingBytes(sent) || !isDeepStrictEqual(decode(stored), decode(sent));
+  };
+  return engine.execute(() => ({
+    differs: differs(findByMessageId(state, state.topic(checkTopic(name)), messageId, env.now())),
+  }));
+}
+
+/** A nack or a release can bring a new payload. */
+const mayBeReplaced = ({ history }: Task): boolean =>
+  parseHistory(history).some(({ outcome }) => outcome === 'nack' || outcome === 'dead' || outcome === 'released');

@@ -1,0 +1,41 @@
+/** A small call must not cost the server much time or memory that no budget counts (Q10). */
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { parsingBytes } from '../../src/core/json.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
+import { times } from '../support/times.ts';
+import { serverForFile, tasksPath } from './support/server.ts';
+
+const server = await serverForFile();
+
+it('parses no stored payload for a repeated idempotency key, or to cancel by ids', async () => {
+  const enqueue = (payload: unknown) =>
+    server.post(tasksPath('t'), { tasks: [{ payload }] }, { 'idempotency-key': 'k' });
+  const [{ id }] = (await enqueue(Array(10_000).fill({}))).json.tasks;
+  const parse = vi.spyOn(JSON, 'parse');
+  onTestFinished(() => parse.mockRestore());
+  expect((await enqueue(1)).json.code).toBe('idempotency-key-reused');
+  expect((await server.post('/v1/admin/topics/t/cancel', { ids: [id] })).json.cancelled).toBe(1);
+  expect(parse.mock.calls.filter(([text]) => text.startsWith('[{},'))).toHaveLength(0);
+});
+
+it('cuts a long field name in an error', async () => {
+  const body = JSON.stringify({ ifOwn: { ['x'.repeat(100_000)]: 1 } });
+  const request = { method: 'PUT', headers: { 'content-type': 'application/json' }, body };
+  const text = await (await fetch(`http://127.0.0.1:${server.port}/v1/topics/t`, request)).text();
+  expect([text.includes('is not a setting'), text.length < 10_000]).toEqual([true, true]);
+});
+
+it("refuses a key's further schedules while many wait", async () => {
+  const [scoped, gate] = [new ScopedQueue(server.queue, ['a/']), deferred<{ schedules: [] }>()];
+  const list = vi.spyOn(server.queue, 'schedules').mockReturnValue(gate.promise);
+  onTestFinished(() => list.mockRestore());
+  const calls = times(20, (at) => scoped.setSchedule(`a/${at}`, { topic: 'a/t', pattern: '0 0 1 1 *', payload: 1 }));
+  await expect(Promise.race(calls)).rejects.toMatchObject({ code: 'busy' });
+  gate.resolve({ schedules: [] });
+  await Promise.allSettled(calls);
+});
+
+it.each(['{"34":0}', '{"\\u00334" :0}'])('counts the empty slots of %s', (text) => {
+  expect(parsingBytes(text)).toBeGreaterThan(34 * 8);
+});
