@@ -2,7 +2,7 @@
 import { access } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { RULES } from '../../src/audit/audit.ts';
+import { RULES } from '../../src/audit/rules.ts';
 import { CHART, peersChart } from './generated/chart.ts';
 import { withTables } from './generated-sections.ts';
 import { blocksOf, PAGES, ROOT, readPage } from './support/markdown.ts';

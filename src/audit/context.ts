@@ -1,0 +1,82 @@
+/** The state that all checks of one audit share: the store, the findings and the progress. */
+
+import { pMapIterable } from 'p-map';
+import type { AuditableStore } from '../storage/auditable-store.ts';
+import type { Change } from '../storage/store.ts';
+import { type Fault, Findings } from './report.ts';
+import { RULES, type Rule } from './rules.ts';
+
+export interface AuditOptions {
+  /** Whether to repair faults where possible. Default: only report them. */
+  readonly repair?: boolean;
+  /** The number of examples for each rule in the report. Default: 5. */
+  readonly limit?: number;
+  /** Called with the number of rows that were read so far. */
+  readonly progress?: (rows: number) => void;
+}
+
+/** The number of logs or message ids that the audit checks at once. Each check holds at most one page. */
+const CONCURRENCY = 16;
+/** A check that may read more bytes of large tasks than this runs alone. */
+const SHARED_BYTES = 1024 * 1024;
+
+export class Audit {
+  readonly store: AuditableStore;
+  readonly options: AuditOptions;
+  readonly findings: Findings;
+  entries = 0;
+  messages = 0;
+  /** The checkpoints that were read again, for the sums of prefixes. */
+  recounted = 0;
+  areCheckpointsRight = true;
+
+  constructor(store: AuditableStore, options: AuditOptions) {
+    this.store = store;
+    this.options = options;
+    this.findings = new Findings(RULES, options.limit);
+  }
+
+  /**
+   * Runs checks concurrently on a remote store, to hide latency. Runs them serially with `repair`, because two repairs
+   * may change one row, and on SQLite, where the size of large content is unknown.
+   */
+  async checkEach<T>(items: Iterable<T> | AsyncIterable<T>, check: (item: T) => Promise<void>): Promise<void> {
+    const concurrency = this.options.repair || this.store.file ? 1 : CONCURRENCY;
+    for await (const _ of pMapIterable(items, check, { concurrency }));
+  }
+
+  /** Like `checkEach`, but runs the checks that read many bytes one by one. */
+  async checkBySize<T>(
+    items: readonly T[],
+    bytesOf: (item: T) => number,
+    check: (item: T) => Promise<void>,
+  ): Promise<void> {
+    await this.checkEach(
+      items.filter((item) => bytesOf(item) <= SHARED_BYTES),
+      check,
+    );
+    for (const item of items) if (bytesOf(item) > SHARED_BYTES) await check(item);
+  }
+
+  showProgress(): void {
+    this.options.progress?.(this.entries + this.recounted + this.messages);
+  }
+
+  /**
+   * Records a finding.
+   * @param left the manual remedy, if the audit cannot repair the fault. Null: the audit rewrites the row
+   */
+  report(rule: Rule, at: Partial<Fault>, detail: string, left: string | null): void {
+    const { repair = false } = this.options;
+    this.findings.add({
+      ...{ topic: '', tier: null, id: null, uid: null, key: null, ...at, rule, detail },
+      did: repair && left === null ? 'rewritten' : null,
+      left: repair ? left : null,
+    });
+  }
+
+  async repair(change: Change): Promise<void> {
+    if (this.options.repair) await this.store.commit([change], []);
+    else if (change.table === 'checkpoint') this.areCheckpointsRight = false;
+  }
+}

@@ -1,0 +1,25 @@
+/** A rule names one kind of fault that an audit can find. */
+
+import type { Rules } from './report.ts';
+
+/** docs/audit.md explains these rules. */
+export const RULES = {
+  'missing-checkpoint': ['lost', 'a log has tasks but no checkpoint, so no server loads it'],
+  'unlisted-log': ['lost', 'an index lacks a log with tasks, so no server loads it in time'],
+  'missing-tasks': ['lost', 'ids were given out, but their tasks are missing'],
+  'missing-content': ['lost', 'the payload or the result of a task is missing'],
+  'lost-chunks': ['lost', 'a part of a large value is missing, so servers cannot read its task'],
+  'damaged-task': ['lost', 'a task has content that is not JSON'],
+  'incomplete-lease': ['lost', 'a leased or retried task lacks a part of its lease, so its topic is quarantined'],
+  'unfound-task': ['lost', 'a task cannot be found by its id, or its message id is free'],
+  'taken-id': ['lost', 'a message id is taken by a task that has ended or is gone'],
+  'late-timer': ['lost', 'a task is due, or expires, before the timer of its checkpoint'],
+  'unreadable-settings': ['disorder', 'the settings of a topic or prefix cannot be read'],
+  'unreadable-schedule': ['disorder', 'the pattern or the time zone of a schedule cannot be read, so it does not run'],
+  'cursor-order': ['disorder', 'the order trimmed ≤ completion ≤ scan ≤ next id is broken'],
+  'wrong-cursor': ['disorder', 'a cursor has passed a task that waits or is leased'],
+  'wrong-ranges': ['disorder', 'the open ranges or the trim marks of a checkpoint are wrong'],
+  'wrong-count': ['disorder', 'the counts of a checkpoint differ from its tasks'],
+  'wrong-sum': ['lost', 'the sums of a prefix differ from its checkpoints, so leases may skip its topics'],
+} as const satisfies Rules;
+export type Rule = keyof typeof RULES;

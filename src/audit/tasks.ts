@@ -1,0 +1,87 @@
+/** Checks the columns of single tasks: their content and their lease. */
+
+import { DEAD_TIER } from '../core/bounds.ts';
+import { hasWholeLease } from '../engine/state/invariants.ts';
+import { decode } from '../engine/state/task-content.ts';
+import type { AnyTask } from '../engine/state/task-id.ts';
+import { isPurged, isSettled, isUntouched } from '../engine/state/task-row.ts';
+import type { Change } from '../storage/store.ts';
+import {
+  type CheckpointRow,
+  isContentRef,
+  type KeyOf,
+  LOST_CONTENT,
+  type Rows,
+  type TaskRow,
+} from '../storage/tables.ts';
+import type { Audit } from './context.ts';
+
+/** Reads a page of tasks. A repair clears their lost values, and lets a task without a payload expire. */
+export async function readTasks<T extends 'task' | 'delayed'>(
+  audit: Audit,
+  table: T,
+  from: KeyOf<T>,
+  limit: number,
+): Promise<readonly Rows[T][]> {
+  const rows: AnyTask[] = [...(await audit.store.readRange(table, from, limit))];
+  for (const [index, before] of rows.entries()) {
+    const lost = (['payload', 'result', 'progress'] as const).filter((name) => before[name] === LOST_CONTENT);
+    if (lost.length === 0) continue;
+    const { topic, uid, messageId, changedAt, version } = before;
+    const patches = {
+      payload: { payload: 'null', expiresAt: changedAt },
+      result: { result: null },
+      progress: { progress: null },
+    };
+    audit.report('lost-chunks', { topic, uid, key: messageId }, `its ${lost.join(' and ')}`, null);
+    const after = Object.assign({ ...before, version: version + 1 }, ...lost.map((name) => patches[name]));
+    await audit.repair({ table, before, after } as Change);
+    if (audit.options.repair) rows[index] = after;
+  }
+  return rows as Rows[T][];
+}
+
+/** Returns the tasks that were purged, but are not cancelled yet. @param tasks must belong to the same topic */
+export async function purgedAmong(audit: Audit, tasks: readonly AnyTask[]): Promise<readonly AnyTask[]> {
+  const waiting = tasks.find(({ status }) => status === 'ready');
+  const [topic] = waiting === undefined ? [] : await audit.store.read('topic', [{ topic: waiting.topic }]);
+  return topic == null ? [] : tasks.filter((task) => isPurged(topic, task));
+}
+
+/**
+ * An incomplete lease quarantines its topic. The repair fills it in, so that the lease runs out and the task returns.
+ * @returns the task as the repair leaves it
+ */
+export async function checkLease(audit: Audit, log: CheckpointRow, task: TaskRow): Promise<TaskRow> {
+  const { topic, tier, id, uid, version, changedAt, leaseId, leasedAt, leaseUntil } = task;
+  const isLeased = task.status === 'leased';
+  // A retry in its own row has a history, and was changed by a lease and by the end of that lease.
+  const wasLeased = id < log.scanCursor && tier !== DEAD_TIER && task.history !== null && version > 2;
+  if (isLeased ? hasWholeLease(task) : !(wasLeased && isUntouched(task))) return task;
+  audit.report('incomplete-lease', { topic, tier, id, uid }, 'its id, its start or its end is missing', null);
+  const lease = isLeased && { leaseId: leaseId ?? 'unknown', leaseUntil: leaseUntil ?? changedAt };
+  const after = { ...task, ...lease, leasedAt: leasedAt ?? changedAt, version: version + 1 };
+  await audit.repair({ table: 'task', before: task, after });
+  return after;
+}
+
+export async function checkContent(audit: Audit, task: AnyTask): Promise<void> {
+  const { topic, uid } = task;
+  for (const name of ['payload', 'result', 'metadata', 'progress'] as const) {
+    const isLarge = (name === 'payload' || name === 'result') && isContentRef(task[name]);
+    const value = isLarge ? (await audit.store.read('content', [{ topic, uid, name }]))[0]?.value : task[name];
+    if (value === undefined || (isLarge && value === LOST_CONTENT))
+      audit.report('missing-content', { topic, uid }, `its ${name}`, 'restore a backup');
+    else if (!isSettled(task) && value !== LOST_CONTENT && faultOf(() => decode(value)) !== null)
+      audit.report('damaged-task', { topic, uid }, `its ${name} is not JSON`, 'restore a backup');
+  }
+}
+
+export function faultOf(read: () => unknown): string | null {
+  try {
+    read();
+    return null;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}
