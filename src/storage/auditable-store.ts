@@ -3,15 +3,20 @@ import { DELAYED_TIER, type KeyOf, type Rows, type Table } from './tables.ts';
 
 export type Scanned = Exclude<Table, 'task' | 'delayed' | 'content'>;
 
+/** A log that has tasks. A store with `readSegment` also names the segment of these tasks. */
+export type LogOfTasks = KeyOf<'checkpoint'> & { readonly segment?: number };
+
 /** A store whose tables can be read whole. The audit needs this. */
 export interface AuditableStore extends Store {
   /** The rows after a key in the store's order. Fewer than `limit` rows mean the end. */
   scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
   /**
-   * Yields each log that has tasks. A log may occur more than once. It reads the tasks themselves, and does not trust
+   * Yields each log that has tasks. A log occurs once for each `segment`. It reads the tasks themselves, and does not trust
    * the checkpoints.
    */
-  logsOfTasks(): AsyncIterable<KeyOf<'checkpoint'>>;
+  logsOfTasks(): AsyncIterable<LogOfTasks>;
+  /** Reads tasks of one segment. Absent: `readRange` finds all tasks of a log without its checkpoint. */
+  readSegment?(from: KeyOf<'task'>, limit: number): Promise<readonly Rows['task'][]>;
   /** Makes later reads of tasks return `LOST_CONTENT` instead of failing. Absent: lost content does not fail such reads. */
   tolerateLostContent?(): void;
 }

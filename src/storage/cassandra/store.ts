@@ -9,7 +9,7 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { compareNames } from '../../core/names.ts';
 import { withTimeout } from '../../core/runtime.ts';
-import type { AuditableStore, Scanned } from '../auditable-store.ts';
+import type { AuditableStore, LogOfTasks, Scanned } from '../auditable-store.ts';
 import {
   type ActivePage,
   activePage,
@@ -247,14 +247,20 @@ export class CassandraStore implements AuditableStore {
     return (await this.#keyspace.reader.scan(table, after, limit)) as unknown as readonly Rows[T][];
   }
 
-  async *logsOfTasks(): AsyncGenerator<KeyOf<'checkpoint'>> {
+  async readSegment(from: KeyOf<'task'>, limit: number): Promise<readonly Rows['task'][]> {
+    if (!this.#mayRead('task')) await this.#untilReadable('task');
+    return (await this.#range('task', '>=', from, limit)) as readonly Rows['task'][];
+  }
+
+  async *logsOfTasks(): AsyncGenerator<LogOfTasks> {
+    await this.#writeBehind.drain();
     const { reader } = this.#keyspace;
-    let last: KeyOf<'checkpoint'> | null = null;
+    let last: LogOfTasks | null = null;
     for (const places of [reader.placesOf('task'), reader.placesOf('delayed')]) {
       for await (const page of places) {
         for (const place of page) {
-          // The tasks of a log are mostly adjacent, so this check drops most duplicates.
-          if (place.topic !== last?.topic || place.tier !== last.tier) yield place;
+          // The tasks of a log's segment are adjacent, so this check drops all duplicates.
+          if (place.topic !== last?.topic || place.tier !== last.tier || place.segment !== last.segment) yield place;
           last = place;
         }
       }

@@ -4,6 +4,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { commonPrefixOf } from '../../core/names.ts';
+import type { LogOfTasks } from '../auditable-store.ts';
 import { PartitionUnavailableError, StoreDamagedError } from '../store.ts';
 import { type CheckpointRow, DELAYED_TIER, type KeyOf, LOST_CONTENT, type Table, type Task } from '../tables.ts';
 import { batched } from './combine-requests.ts';
@@ -139,8 +140,8 @@ export class TableReader {
     return rows.slice(0, limit);
   }
 
-  /** Yields the topic and tier of each task, page by page. */
-  async *placesOf(table: 'task' | 'delayed'): AsyncGenerator<readonly KeyOf<'checkpoint'>[]> {
+  /** Yields the topic, tier and segment of each task, page by page. */
+  async *placesOf(table: 'task' | 'delayed'): AsyncGenerator<readonly LogOfTasks[]> {
     const wide = wideTableOf(table);
     for await (const page of this.#pages(wide, null, KNOBS.scanRows, [
       ...wide.partition,
@@ -149,7 +150,7 @@ export class TableReader {
     ])) {
       yield page
         .filter((row) => !isPlaceholder(row) && row.version !== null)
-        .map(({ topic, tier = DELAYED_TIER }) => ({ topic, tier }) as KeyOf<'checkpoint'>);
+        .map(({ topic, tier = DELAYED_TIER, segment }) => ({ topic, tier, segment }) as LogOfTasks);
     }
   }
 
