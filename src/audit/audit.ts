@@ -1,7 +1,7 @@
 /**
  * An audit compares the tables of a store with each other. The task rows are the source of truth, and checkpoints and
  * message rows must agree with them. So a repair rewrites checkpoints and message rows. It changes a task only
- * if the task would keep its topic in quarantine.
+ * if the task would keep its topic in quarantine, run twice, or never run.
  *
  * No server may have the store open. An earlier crash does no harm, because each commit leaves the store consistent.
  */
@@ -18,6 +18,7 @@ import { checkCheckpointExists, checkDelayed, checkIndex, checkLog } from './log
 import { checkMessages } from './messages.ts';
 import { wrongSums } from './prefix-sums.ts';
 import type { AuditReport } from './report.ts';
+import { logPages } from './segments.ts';
 import { faultOf } from './tasks.ts';
 
 export async function auditStore(store: AuditableStore, options: AuditOptions = {}): Promise<AuditReport> {
@@ -25,15 +26,18 @@ export async function auditStore(store: AuditableStore, options: AuditOptions = 
   // An unfinished `ebbmark copy` can resume only if both of its stores are unchanged.
   if (options.repair) assertNotCopying(store.description, await readSeal(store));
   store.tolerateLostContent?.();
-  for await (const page of scanPages(store, 'checkpoint')) {
-    await checkIndex(audit, page);
+  await audit.checkEach(store.logsOfTasks(), ({ topic, tier }) => checkCheckpointExists(audit, topic, tier));
+  for await (const page of logPages(store)) {
+    await checkIndex(
+      audit,
+      page.map(({ log }) => log),
+    );
     await audit.checkBySize(
       page,
-      (log) => log.largeBytes * (log.tier === DELAYED_TIER ? log.delayed : log.nextId - log.trimmed),
-      (log) => (log.tier === DELAYED_TIER ? checkDelayed(audit, log) : checkLog(audit, log)),
+      ({ log }) => log.largeBytes * (log.tier === DELAYED_TIER ? log.delayed : log.nextId - log.trimmed),
+      (stored) => (stored.log.tier === DELAYED_TIER ? checkDelayed(audit, stored.log) : checkLog(audit, stored)),
     );
   }
-  await audit.checkEach(store.logsOfTasks(), ({ topic, tier }) => checkCheckpointExists(audit, topic, tier));
   await checkSums(audit);
   for await (const page of scanPages(store, 'message')) {
     await checkMessages(

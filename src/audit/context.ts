@@ -75,8 +75,8 @@ export class Audit {
     });
   }
 
-  async repair(change: Change): Promise<void> {
-    if (this.options.repair) await this.store.commit([change], []);
-    else if (change.table === 'checkpoint') this.areCheckpointsRight = false;
+  async repair(...changes: readonly Change[]): Promise<void> {
+    if (this.options.repair) await this.store.commit(changes, []);
+    else if (changes.some(({ table }) => table === 'checkpoint')) this.areCheckpointsRight = false;
   }
 }

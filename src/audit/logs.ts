@@ -4,29 +4,27 @@ import { entryFault, laneOf } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
 import { areCursorsInOrder } from '../engine/state/invariants.ts';
 import { openRangesOf } from '../engine/state/open-tasks.ts';
-import { rowsWithinBytes } from '../engine/state/steps.ts';
-import { dueTime, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
+import { changed, dueTime, isOpen, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
 import { areMarksValid } from '../engine/state/trim-marks.ts';
 import { delayedAfter } from '../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive } from '../storage/tables.ts';
 import type { Audit } from './context.ts';
 import { type Gap, GapFinder } from './gaps.ts';
-import { checkTasks } from './messages.ts';
 import type { Rule } from './rules.ts';
-import { checkLease, purgedAmong, readTasks } from './tasks.ts';
-
-const PAGE_ROWS = 1_000;
-
-/** How many tasks to fetch in a read that starts at `id`. Bytes limit it too, because Cassandra rows hold payloads. */
-const pageRowsAt = (log: CheckpointRow, id: number): number => Math.min(PAGE_ROWS, rowsWithinBytes(log, id));
+import { pageRowsAt, type StoredLog, taskPages } from './segments.ts';
+import { checkLease, checkTasks, purgedAmong } from './tasks.ts';
 
 /** The counts and cursors of a log, recomputed from its task rows. */
 type Tally = {
   readonly counts: Counts;
+  /** The id of the first row. Null: there is none. */
+  readonly first: number | null;
   /** The id after the last task. */
   readonly end: number;
   /** The id of the first task that was never leased. Null: there is none. */
   readonly untouched: number | null;
+  /** The id of the first such task after the last open task. Null: there is none. */
+  readonly front: number | null;
   /** The id of the first unsettled task. Null: there is none. */
   readonly unsettled: number | null;
   /** The id of the first open task that the checkpoint's `openRanges` omit. Null: there is none. */
@@ -43,12 +41,13 @@ export async function checkIndex(audit: Audit, logs: readonly CheckpointRow[]): 
   }
 }
 
-export async function checkLog(audit: Audit, log: CheckpointRow): Promise<void> {
-  const { topic, tier, nextId, scanCursor, completionCursor, trimmed } = log;
-  const tally = await count(audit, log);
+export async function checkLog(audit: Audit, stored: StoredLog): Promise<void> {
+  const { log } = stored;
+  const { topic, tier, nextId, scanCursor, completionCursor } = log;
+  const tally = await count(audit, stored);
   const faults = [...orderFaults(log)];
-  if (tally.end > nextId)
-    faults.push(['cursor-order', `there is a task ${tally.end - 1}, but the next id is ${nextId}`]);
+  const isOutdated = tally.end > nextId;
+  if (isOutdated) faults.push(['cursor-order', `there is a task ${tally.end - 1}, but the next id is ${nextId}`]);
   if (tally.untouched !== null && tally.untouched < scanCursor) {
     faults.push(['wrong-cursor', `task ${tally.untouched} was never leased, but the scan cursor is ${scanCursor}`]);
   }
@@ -59,21 +58,40 @@ export async function checkLog(audit: Audit, log: CheckpointRow): Promise<void> 
   if (faults.length === 0 && tally.uncovered !== null)
     faults.push(['wrong-ranges', `task ${tally.uncovered} is open, but outside the ranges ${log.openRanges}`]);
   faults.push(...markFaults(log), ...countFaults(log, tally.counts));
-  if (tally.gap !== null) {
-    const [from, to] = tally.gap;
+  const cursors = cursorsOf(log, tally);
+  // An outdated checkpoint does not know what the trimmer has deleted since.
+  if (isOutdated) cursors.trimmed = Math.max(cursors.trimmed, tally.first ?? 0);
+  const gap = isOutdated ? await findGap(audit, { ...stored, log: { ...log, ...cursors } }) : tally.gap;
+  if (gap !== null) {
+    const [from, to] = gap;
     audit.report('missing-tasks', { topic, tier, id: from }, `tasks ${from} to ${to - 1}`, 'restore a backup');
   }
   if (faults.length === 0) return write(audit, log, {}, []);
-  const end = Math.max(nextId, tally.end);
-  const untouched = Math.min(tally.untouched ?? end, end);
-  const unsettled = Math.min(tally.unsettled ?? untouched, untouched);
-  const cursors = {
-    nextId: end,
-    scanCursor: untouched,
-    completionCursor: unsettled,
-    trimmed: Math.max(0, Math.min(trimmed, unsettled)),
-  };
+  if (audit.options.repair && tally.untouched !== tally.front) await retrySkipped(audit, stored, cursors.scanCursor);
   await write(audit, log, { ...cursors, ...tally.counts }, faults);
+}
+
+function cursorsOf(log: CheckpointRow, tally: Tally) {
+  const nextId = Math.max(log.nextId, tally.end);
+  const completionCursor = tally.unsettled ?? nextId;
+  const trimmed = Math.max(0, Math.min(log.trimmed, completionCursor));
+  return { nextId, scanCursor: tally.front ?? nextId, completionCursor, trimmed };
+}
+
+async function findGap({ store }: Audit, stored: StoredLog): Promise<Gap | null> {
+  const gaps = new GapFinder(stored.log, store.segmentSize);
+  for await (const page of taskPages(store, stored)) for (const row of page) gaps.add(row);
+  return gaps.finish();
+}
+
+/** Turns the never leased tasks below the scan cursor into retries. The cursor cannot go back past an open task. */
+async function retrySkipped(audit: Audit, stored: StoredLog, scanCursor: number): Promise<void> {
+  for await (const page of taskPages(audit.store, stored)) {
+    for (const before of page.filter(isUntouched)) {
+      if (before.id >= scanCursor) return;
+      await audit.repair({ table: 'task', before, after: changed(before, { leasedAt: before.changedAt }) });
+    }
+  }
 }
 
 export async function checkDelayed(audit: Audit, log: CheckpointRow): Promise<void> {
@@ -81,20 +99,20 @@ export async function checkDelayed(audit: Audit, log: CheckpointRow): Promise<vo
   const tally: Counts = { ...NO_COUNTS };
   const limit = pageRowsAt(log, 0);
   for (let from = { topic, dueAt: 0, uid: '' }; ; ) {
-    const rows = await readTasks(audit, 'delayed', from, limit);
-    tally.wakeAt ??= rows[0]?.dueAt ?? null;
+    const page = await audit.store.readRange('delayed', from, limit);
+    const rows = await checkTasks(audit, page);
+    for (const { dueAt } of rows) tally.wakeAt = Math.min(tally.wakeAt ?? dueAt, dueAt);
     tally.delayed += rows.length;
     tally.purgedDelayed += (await purgedAmong(audit, rows)).length;
     tally.bytes += rows.reduce((sum, row) => sum + taskBytes(row), 0);
-    await checkTasks(audit, rows);
-    if (rows.length < limit) break;
-    from = delayedAfter(rows.at(-1)!);
+    if (page.length < limit) break;
+    from = delayedAfter(page.at(-1)!);
   }
   const faults = [...orderFaults(log), ...markFaults(log), ...countFaults(log, tally)];
   await write(audit, log, faults.length === 0 ? {} : { ...tally, ...NO_CURSORS }, faults);
 }
 
-/** Checks that a log with tasks has a checkpoint. */
+/** Checks that a log with tasks has a checkpoint. A repair writes an empty one, which the check of the log fills in. */
 export async function checkCheckpointExists(audit: Audit, topic: string, tier: number): Promise<void> {
   const [known] = await audit.store.read('checkpoint', [{ topic, tier }]);
   if (known !== null) return;
@@ -105,26 +123,28 @@ export async function checkCheckpointExists(audit: Audit, topic: string, tier: n
   };
   audit.report('missing-checkpoint', { topic, tier }, 'it has no row', null);
   await audit.repair({ table: 'checkpoint', before: null, after: row });
-  if (!audit.options.repair) return;
-  await (tier === DELAYED_TIER ? checkDelayed(audit, row) : checkLog(audit, row));
 }
 
-async function count(audit: Audit, log: CheckpointRow): Promise<Tally> {
-  const { topic, tier } = log;
+async function count(audit: Audit, stored: StoredLog): Promise<Tally> {
+  const { log } = stored;
   const tally: Counts = { ...NO_COUNTS };
+  let first: number | null = null;
+  let front: number | null = null;
   let untouched: number | null = null;
   let unsettled: number | null = null;
   let uncovered: number | null = null;
   const ranges = openRangesOf(log);
   const gaps = new GapFinder(log, audit.store.segmentSize);
-  for (let id = 0; ; ) {
-    const limit = pageRowsAt(log, id);
-    const rows = await readTasks(audit, 'task', { topic, tier, id }, limit);
-    for (const stored of rows) {
-      const row = await checkLease(audit, log, stored);
+  for await (const page of taskPages(audit.store, stored)) {
+    const rows = await checkTasks(audit, page);
+    for (const task of rows) {
+      const row = await checkLease(audit, log, task);
+      first ??= row.id;
       gaps.add(row);
       if (isSettled(row)) continue;
       unsettled ??= row.id;
+      if (isOpen(row)) front = null;
+      else front ??= row.id;
       if (isUntouched(row)) untouched ??= row.id;
       else if (!ranges.some(({ from, to }) => from <= row.id && row.id < to)) uncovered ??= row.id;
       if (row.status === 'leased') tally.leased++;
@@ -137,11 +157,8 @@ async function count(audit: Audit, log: CheckpointRow): Promise<Tally> {
       if (due !== null) tally.wakeAt = Math.min(tally.wakeAt ?? due, due);
     }
     for (const { dueAt } of await purgedAmong(audit, rows)) tally[dueAt === null ? 'purgedReady' : 'purgedDelayed']++;
-    await checkTasks(audit, rows);
-    if (rows.length < limit)
-      return { counts: tally, end: gaps.end, untouched, unsettled, uncovered, gap: gaps.finish() };
-    id = rows.at(-1)!.id + 1;
   }
+  return { counts: tally, first, end: gaps.end, untouched, front, unsettled, uncovered, gap: gaps.finish() };
 }
 
 async function write(

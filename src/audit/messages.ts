@@ -1,61 +1,145 @@
+/**
+ * Checks that tasks and their pointers agree. A pointer is a row of the table `message` (`pointersOf` in the engine).
+ *
+ * A pointer may be stale too. So a repair gives up a live row only after it has read another row of the same task.
+ */
 import { DEAD_TIER } from '../core/bounds.ts';
 import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
-import { isSettled } from '../engine/state/task-row.ts';
-import { isDelayed } from '../engine/state/transitions.ts';
-import { DELAYED_TIER, type KeyOf, type MessageRow } from '../storage/tables.ts';
+import { changed, isPurged, isSettled } from '../engine/state/task-row.ts';
+import { isDelayed, isHeld, isPastRetention } from '../engine/state/transitions.ts';
+import { DELAYED_TIER, type DelayedRow, type KeyOf, type MessageRow, type TaskRow } from '../storage/tables.ts';
 import type { Audit } from './context.ts';
-import { checkContent } from './tasks.ts';
 
-/**
- * Checks the content and `message` rows of tasks. A `message` row must point to each unsettled task that has
- * a message id or a `taskId` (its id from before a move).
- */
-export async function checkTasks(audit: Audit, tasks: readonly AnyTask[]): Promise<void> {
-  audit.entries += tasks.length;
-  audit.showProgress();
-  const named = tasks.filter((task) => !isSettled(task) && (task.messageId !== null || task.taskId !== null));
-  const keys = named.map(({ topic, uid, messageId }) => ({
-    topic,
-    key: messageId === null ? uidKey(uid) : messageIdKey(messageId),
-  }));
-  for (const task of tasks) await checkContent(audit, task);
-  const rows = await audit.store.read('message', keys);
-  for (const [index, task] of named.entries()) {
-    const row = rows[index]!;
-    const isDead = !isDelayed(task) && task.tier === DEAD_TIER;
-    // Not a fault: a new task may reuse the message id of a dead letter, or an id that a purge has freed.
-    if (row?.uid !== task.uid && (isDead || (row?.generation ?? 0) > 0)) continue;
-    if (row?.uid !== task.uid && task.messageId !== null && (await isFoundByUid(audit, task))) continue;
-    const place = placeOf(task);
-    if (row?.uid === task.uid && row.place === place && (row.settledAt !== null) === isDead) continue;
-    const detail = row === null ? 'it has no row' : `its row names task ${row.uid} at ${row.place}`;
-    const settled = isDead
-      ? { settledAt: task.changedAt, keepUntil: task.keepUntil }
-      : { settledAt: null, keepUntil: null };
-    const after: MessageRow = {
-      ...keys[index]!,
-      uid: task.uid,
-      place,
-      version: (row?.version ?? 0) + 1,
-      ...settled,
-      generation: row?.generation ?? 0,
-      heldBy: row?.heldBy ?? null,
-      heldDueAt: row?.heldDueAt ?? null,
-    };
-    const at = { topic: task.topic, tier: isDelayed(task) ? null : task.tier, uid: task.uid, key: after.key };
-    audit.report('unfound-task', at, detail, null);
-    await audit.repair({ table: 'message', before: row, after });
-  }
+/** The rows under a task's uid and under its message id. The latter may belong to another task. */
+interface Pointers {
+  readonly byUid: MessageRow | null;
+  readonly byId: MessageRow | null;
 }
 
-/**
- * Whether a `message` row keyed by the task's uid points to the task. A task gets such a row when, for example,
- * another task takes over its message id.
- */
-async function isFoundByUid(audit: Audit, task: AnyTask): Promise<boolean> {
-  const [row] = await audit.store.read('message', [{ topic: task.topic, key: uidKey(task.uid) }]);
-  return row?.place === placeOf(task);
+/** Whether a row has only the columns of an update, because Cassandra has lost its first write. */
+export const isFragment = (row: AnyTask): boolean => row.enqueuedAt === null;
+
+const isDead = (task: AnyTask): boolean => !isDelayed(task) && task.tier === DEAD_TIER;
+const isLive = (task: AnyTask | null): boolean => task !== null && !isSettled(task);
+const pointsTo = (row: MessageRow | null, task: AnyTask): boolean =>
+  row?.uid === task.uid && row.place === placeOf(task) && (row.settledAt !== null) === isDead(task);
+const faultAt = (task: AnyTask) => ({ topic: task.topic, tier: isDelayed(task) ? null : task.tier, uid: task.uid });
+
+/** Checks the pointers of one topic's tasks. @returns the rows as the repair leaves them */
+export async function checkPointers(audit: Audit, tasks: readonly AnyTask[]): Promise<readonly AnyTask[]> {
+  const pointersOf = await readPointers(audit, tasks.filter(isLive));
+  const checked: AnyTask[] = [];
+  for (const task of tasks) {
+    // The pointers of a dead letter expire after its retention, even while no server runs.
+    const isOver = isSettled(task) || (isDead(task) && isPastRetention(task, audit.store.now()));
+    const row = isOver || (isFound(task, pointersOf(task)) && !isHeld(task)) ? task : await checkSuspect(audit, task);
+    if (row !== null) checked.push(row);
+  }
+  return checked;
+}
+
+async function readPointers({ store }: Audit, tasks: readonly AnyTask[]): Promise<(task: AnyTask) => Pointers> {
+  const keys = tasks.flatMap(({ topic, uid, messageId }) => [
+    { topic, key: uidKey(uid) },
+    ...(messageId === null ? [] : [{ topic, key: messageIdKey(messageId) }]),
+  ]);
+  const rows = new Map((await store.read('message', keys)).map((row) => [row?.key, row]));
+  return ({ uid, messageId }) => ({
+    byUid: rows.get(uidKey(uid)) ?? null,
+    byId: messageId === null ? null : (rows.get(messageIdKey(messageId)) ?? null),
+  });
+}
+
+/** A task needs a pointer under its uid after a move that set its `taskId`, or after it has lost its message id. */
+const needsUid = (task: AnyTask, ownsId: boolean): boolean =>
+  task.taskId !== null || (task.messageId !== null && !ownsId);
+
+function isFound(task: AnyTask, { byUid, byId }: Pointers): boolean {
+  const ownsId = byId?.uid === task.uid;
+  if (ownsId && !pointsTo(byId, task)) return false;
+  return needsUid(task, ownsId) ? pointsTo(byUid, task) : byUid === null;
+}
+
+/** Checks a task that is held, or has a wrong pointer. @returns its row as the repair leaves it. Null: deleted */
+async function checkSuspect(audit: Audit, task: AnyTask): Promise<AnyTask | null> {
+  // Reads the pointers again, because the repair of an earlier task may have changed them.
+  const pointers = (await readPointers(audit, [task]))(task);
+  const { byUid, byId } = pointers;
+  if (!isFound(task, pointers)) {
+    // The `taskId` ends with an earlier place of the task.
+    for (const place of [byUid?.place, byId?.place, task.taskId?.slice(task.uid.length + 1)]) {
+      const other = place === undefined || place === placeOf(task) ? null : await taskAt(audit, { ...task, place });
+      if (other !== null && other.status !== 'moved') return dropDuplicate(audit, task, other);
+    }
+    const wrong = [byId, byUid].find((row) => row !== null && !pointsTo(row, task));
+    const detail = wrong ? `its row names task ${wrong.uid} at ${wrong.place}` : 'it has no row';
+    const key = wrong?.key ?? (task.messageId === null || byId ? uidKey(task.uid) : messageIdKey(task.messageId));
+    audit.report('unfound-task', { ...faultAt(task), key }, detail, null);
+  }
+  const row = isDelayed(task) && isHeld(task) ? await checkHold(audit, task, byId) : task;
+  if (!isFound(row, pointers)) await repoint(audit, row, pointers);
+  return row;
+}
+
+/** Ends a row as a move does. The task goes on in the row `other`. */
+async function dropDuplicate(audit: Audit, task: AnyTask, other: AnyTask): Promise<AnyTask | null> {
+  audit.report('duplicate-task', faultAt(task), `it is at ${placeOf(task)} and at ${placeOf(other)}`, null);
+  if (isLive(other)) await repoint(audit, other, (await readPointers(audit, [other]))(other));
+  if (isDelayed(task)) {
+    await audit.repair({ table: 'delayed', before: task, after: null });
+    return null;
+  }
+  const keepUntil = audit.store.now();
+  const after = changed<TaskRow>(task, { leaseId: null, payload: 'null', progress: null, keepUntil, status: 'moved' });
+  await audit.repair({ table: 'task', before: task, after });
+  return after;
+}
+
+/** Checks that the end of a live task will release a held task. A repair releases it at once. */
+async function checkHold(audit: Audit, task: DelayedRow, byId: MessageRow | null): Promise<DelayedRow> {
+  const [{ store }, { topic }] = [audit, task];
+  const own = byId?.uid === task.uid ? byId : null;
+  const [pointer] = own?.heldBy ? await store.read('message', [{ topic, key: uidKey(own.heldBy) }]) : [];
+  const holder = pointer ? await taskAt(audit, pointer) : null;
+  if (holder !== null && isLive(holder) && !isDead(holder)) return task;
+  // A purged task stays held until the purge cancels it.
+  const [topicRow] = await store.read('topic', [{ topic }]);
+  if (topicRow && isPurged(topicRow, task)) return task;
+  audit.report('endless-hold', faultAt(task), 'the earlier task is unknown, or has ended', null);
+  const after = { ...task, version: 1, dueAt: own?.heldDueAt ?? store.now() };
+  await audit.repair({ table: 'delayed', before: null, after }, { table: 'delayed', before: task, after: null });
+  return audit.options.repair ? after : task;
+}
+
+/** Gives a task the pointers that it needs. It gets its message id back, unless a later or a live task has that id. */
+async function repoint(audit: Audit, task: AnyTask, { byUid, byId }: Pointers): Promise<void> {
+  const { uid, messageId } = task;
+  const ownsId = byId === null || byId.uid === uid || (byId.uid < uid && !isLive(await taskAt(audit, byId)));
+  if (messageId !== null && ownsId) await point(audit, messageIdKey(messageId), byId, task);
+  if (needsUid(task, ownsId)) await point(audit, uidKey(uid), byUid, task);
+  else if (byUid !== null) await audit.repair({ table: 'message', before: byUid, after: null });
+}
+
+async function point(audit: Audit, key: string, before: MessageRow | null, task: AnyTask): Promise<void> {
+  if (pointsTo(before, task)) return;
+  const hold = isHeld(task) ? before : null;
+  const after = {
+    ...{ topic: task.topic, key, uid: task.uid, place: placeOf(task), version: (before?.version ?? 0) + 1 },
+    ...(isDead(task) ? { settledAt: task.changedAt, keepUntil: task.keepUntil } : { settledAt: null, keepUntil: null }),
+    ...{ generation: before?.generation ?? 0, heldBy: hold?.heldBy ?? null, heldDueAt: hold?.heldDueAt ?? null },
+  };
+  await audit.repair({ table: 'message', before, after });
+}
+
+/** Reads the row of a task at a place. Null: the place is empty, or has another task. */
+async function taskAt({ store }: Audit, at: Pick<MessageRow, 'topic' | 'uid' | 'place'>): Promise<AnyTask | null> {
+  const [{ topic, uid }, place] = [at, parsePlace(at.place)];
+  if (place === null) return null;
+  const [task] = await ('tier' in place
+    ? store.read('task', [{ topic, ...place }])
+    : store.read('delayed', [{ topic, uid, ...place }]));
+  return task?.uid === uid && !isFragment(task) ? task : null;
 }
 
 /**
@@ -81,11 +165,8 @@ export async function checkMessages(audit: Audit, rows: readonly MessageRow[]): 
 /** Checks that an unsettled `message` row points to a task that exists and has not ended. */
 async function checkMessage(audit: Audit, row: MessageRow): Promise<void> {
   const { topic, key, uid } = row;
-  const place = parsePlace(row.place);
-  let task: AnyTask | null = null;
-  if (place !== null && 'tier' in place) [task] = (await audit.store.read('task', [{ topic, ...place }])) as [AnyTask];
-  else if (place !== null) [task] = (await audit.store.read('delayed', [{ topic, uid, ...place }])) as [AnyTask];
-  if (task?.uid === uid && !isSettled(task)) return;
+  const task = await taskAt(audit, row);
+  if (isLive(task)) return;
   const detail = `its task at ${row.place} ${task === null ? 'is gone' : 'has ended'}`;
   audit.report('taken-id', { topic, uid, key }, detail, null);
   await audit.repair({ table: 'message', before: row, after: null });

@@ -3,27 +3,33 @@
 import { DEAD_TIER } from '../core/bounds.ts';
 import { hasWholeLease } from '../engine/state/invariants.ts';
 import { decode } from '../engine/state/task-content.ts';
-import type { AnyTask } from '../engine/state/task-id.ts';
+import { type AnyTask, placeOf } from '../engine/state/task-id.ts';
 import { isPurged, isSettled, isUntouched } from '../engine/state/task-row.ts';
+import { isDelayed } from '../engine/state/transitions.ts';
 import type { Change } from '../storage/store.ts';
-import {
-  type CheckpointRow,
-  isContentRef,
-  type KeyOf,
-  LOST_CONTENT,
-  type Rows,
-  type TaskRow,
-} from '../storage/tables.ts';
+import { type CheckpointRow, isContentRef, LOST_CONTENT, type TaskRow } from '../storage/tables.ts';
 import type { Audit } from './context.ts';
+import { checkPointers, isFragment } from './messages.ts';
 
-/** Reads a page of tasks. A repair clears their lost values, and lets a task without a payload expire. */
-export async function readTasks<T extends 'task' | 'delayed'>(
-  audit: Audit,
-  table: T,
-  from: KeyOf<T>,
-  limit: number,
-): Promise<readonly Rows[T][]> {
-  const rows: AnyTask[] = [...(await audit.store.readRange(table, from, limit))];
+const tableOf = (task: AnyTask) => (isDelayed(task) ? 'delayed' : 'task');
+
+/** Checks the content and the pointers of a page of tasks. @returns the rows as the repair leaves them */
+export async function checkTasks<T extends AnyTask>(audit: Audit, page: readonly T[]): Promise<readonly T[]> {
+  audit.entries += page.length;
+  audit.showProgress();
+  for (const before of page.filter(isFragment)) {
+    audit.report('partial-row', { topic: before.topic }, `the row at ${placeOf(before)}`, null);
+    await audit.repair({ table: tableOf(before), before, after: null } as Change);
+  }
+  const whole = page.filter((row) => !isFragment(row));
+  const tasks = await checkPointers(audit, await checkChunks(audit, whole));
+  for (const task of tasks) await checkContent(audit, task);
+  return tasks as readonly T[];
+}
+
+/** A repair clears the lost values of tasks, and lets a task without a payload expire. */
+async function checkChunks(audit: Audit, page: readonly AnyTask[]): Promise<readonly AnyTask[]> {
+  const rows = [...page];
   for (const [index, before] of rows.entries()) {
     const lost = (['payload', 'result', 'progress'] as const).filter((name) => before[name] === LOST_CONTENT);
     if (lost.length === 0) continue;
@@ -35,10 +41,10 @@ export async function readTasks<T extends 'task' | 'delayed'>(
     };
     audit.report('lost-chunks', { topic, uid, key: messageId }, `its ${lost.join(' and ')}`, null);
     const after = Object.assign({ ...before, version: version + 1 }, ...lost.map((name) => patches[name]));
-    await audit.repair({ table, before, after } as Change);
+    await audit.repair({ table: tableOf(before), before, after } as Change);
     if (audit.options.repair) rows[index] = after;
   }
-  return rows as Rows[T][];
+  return rows;
 }
 
 /** Returns the tasks that were purged, but are not cancelled yet. @param tasks must belong to the same topic */
@@ -57,7 +63,9 @@ export async function checkLease(audit: Audit, log: CheckpointRow, task: TaskRow
   const isLeased = task.status === 'leased';
   // A retry in its own row has a history, and was changed by a lease and by the end of that lease.
   const wasLeased = id < log.scanCursor && tier !== DEAD_TIER && task.history !== null && version > 2;
-  if (isLeased ? hasWholeLease(task) : !(wasLeased && isUntouched(task))) return task;
+  // In a log, only a retry has a due time.
+  const isRetry = wasLeased || task.dueAt !== null;
+  if (isLeased ? hasWholeLease(task) : !(isRetry && isUntouched(task))) return task;
   audit.report('incomplete-lease', { topic, tier, id, uid }, 'its id, its start or its end is missing', null);
   const lease = isLeased && { leaseId: leaseId ?? 'unknown', leaseUntil: leaseUntil ?? changedAt };
   const after = { ...task, ...lease, leasedAt: leasedAt ?? changedAt, version: version + 1 };
@@ -65,7 +73,7 @@ export async function checkLease(audit: Audit, log: CheckpointRow, task: TaskRow
   return after;
 }
 
-export async function checkContent(audit: Audit, task: AnyTask): Promise<void> {
+async function checkContent(audit: Audit, task: AnyTask): Promise<void> {
   const { topic, uid } = task;
   for (const name of ['payload', 'result', 'metadata', 'progress'] as const) {
     const isLarge = (name === 'payload' || name === 'result') && isContentRef(task[name]);

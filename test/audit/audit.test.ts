@@ -80,6 +80,12 @@ test.each([
     { 'wrong-sum': [1, 1] },
     {},
   ],
+  [
+    'the old row of a dead letter',
+    "UPDATE task SET status = 'leased' WHERE status = 'moved'",
+    { 'duplicate-task': [1, 1] },
+    {},
+  ],
   ['a message id', "DELETE FROM message WHERE key = 'mlater'", { 'unfound-task': [1, 1] }, {}],
   [
     'an id of a task that is gone',
