@@ -2,6 +2,7 @@
 
 import { entryFault, laneOf } from '../engine/parking/index-entries.ts';
 import { nextTick } from '../engine/scheduling/scheduler.ts';
+import { trackSize } from '../engine/state/checkpoints.ts';
 import { areCursorsInOrder } from '../engine/state/invariants.ts';
 import { openRangesOf } from '../engine/state/open-tasks.ts';
 import { changed, dueTime, isOpen, isSettled, isUntouched, taskBytes } from '../engine/state/task-row.ts';
@@ -102,6 +103,7 @@ export async function checkDelayed(audit: Audit, log: CheckpointRow): Promise<vo
     const page = await audit.store.readRange('delayed', from, limit);
     const rows = await checkTasks(audit, page);
     for (const { dueAt } of rows) tally.wakeAt = Math.min(tally.wakeAt ?? dueAt, dueAt);
+    for (const row of rows) trackSize(tally, row, 0);
     tally.delayed += rows.length;
     tally.purgedDelayed += (await purgedAmong(audit, rows)).length;
     tally.bytes += rows.reduce((sum, row) => sum + taskBytes(row), 0);
@@ -118,7 +120,7 @@ export async function checkCheckpointExists(audit: Audit, topic: string, tier: n
   if (known !== null) return;
   const row: CheckpointRow = {
     ...{ topic, tier, version: 1, ...NO_CURSORS, ...NO_COUNTS },
-    ...{ largeBytes: 0, largeUntil: 0, leasedAt: null, settledAt: null, openRanges: null, trimMarks: null },
+    ...{ leasedAt: null, settledAt: null, openRanges: null, trimMarks: null },
     ...{ lastLeaseCall: 0, lane: null, listedAt: null, timerAt: null },
   };
   audit.report('missing-checkpoint', { topic, tier }, 'it has no row', null);
@@ -140,6 +142,7 @@ async function count(audit: Audit, stored: StoredLog): Promise<Tally> {
     for (const task of rows) {
       const row = await checkLease(audit, log, task);
       first ??= row.id;
+      trackSize(tally, row, row.id);
       gaps.add(row);
       if (isSettled(row)) continue;
       unsettled ??= row.id;
@@ -185,10 +188,12 @@ async function write(
 }
 
 const COUNTS = ['ready', 'delayed', 'leased', 'purgedReady', 'purgedDelayed', 'bytes'] as const;
-type Counts = { -readonly [C in (typeof COUNTS)[number] | 'wakeAt' | 'readySince']: CheckpointRow[C] };
+type Counts = {
+  -readonly [C in (typeof COUNTS)[number] | 'wakeAt' | 'readySince' | 'largeBytes' | 'largeUntil']: CheckpointRow[C];
+};
 const NO_COUNTS: Readonly<Counts> = {
   ...{ ready: 0, delayed: 0, leased: 0, purgedReady: 0, purgedDelayed: 0 },
-  ...{ bytes: 0, wakeAt: null, readySince: null },
+  ...{ bytes: 0, wakeAt: null, readySince: null, largeBytes: 0, largeUntil: 0 },
 };
 
 const NO_CURSORS = { nextId: 0, scanCursor: 0, completionCursor: 0, trimmed: 0 };

@@ -8,7 +8,14 @@ import { messageIdKey, uidKey } from '../core/message-keys.ts';
 import { type AnyTask, parsePlace, placeOf } from '../engine/state/task-id.ts';
 import { changed, isPurged, isSettled } from '../engine/state/task-row.ts';
 import { isDelayed, isHeld, isPastRetention } from '../engine/state/transitions.ts';
-import { DELAYED_TIER, type DelayedRow, type KeyOf, type MessageRow, type TaskRow } from '../storage/tables.ts';
+import {
+  DELAYED_TIER,
+  type DelayedRow,
+  isFragment,
+  type KeyOf,
+  type MessageRow,
+  type TaskRow,
+} from '../storage/tables.ts';
 import type { Audit } from './context.ts';
 
 /** The rows under a task's uid and under its message id. The latter may belong to another task. */
@@ -16,9 +23,6 @@ interface Pointers {
   readonly byUid: MessageRow | null;
   readonly byId: MessageRow | null;
 }
-
-/** Whether a row has only the columns of an update, because Cassandra has lost its first write. */
-export const isFragment = (row: AnyTask): boolean => row.enqueuedAt === null;
 
 const isDead = (task: AnyTask): boolean => !isDelayed(task) && task.tier === DEAD_TIER;
 const isLive = (task: AnyTask | null): boolean => task !== null && !isSettled(task);

@@ -7,9 +7,9 @@ import { type AnyTask, placeOf } from '../engine/state/task-id.ts';
 import { isPurged, isSettled, isUntouched } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
 import type { Change } from '../storage/store.ts';
-import { type CheckpointRow, isContentRef, LOST_CONTENT, type TaskRow } from '../storage/tables.ts';
+import { type CheckpointRow, isContentRef, isFragment, LOST_CONTENT, type TaskRow } from '../storage/tables.ts';
 import type { Audit } from './context.ts';
-import { checkPointers, isFragment } from './messages.ts';
+import { checkPointers } from './messages.ts';
 
 const tableOf = (task: AnyTask) => (isDelayed(task) ? 'delayed' : 'task');
 

@@ -389,6 +389,9 @@ export const contentRef = (value: Content): string => `#${contentBytes(value)}`;
 export const isContentRef = (content: Content | null): boolean =>
   typeof content === 'string' && content.startsWith('#');
 
+/** Whether a task's row has only the columns of an update, because Cassandra has lost its first write. */
+export const isFragment = (row: Task): boolean => row.enqueuedAt === null;
+
 /** Stands for a large value that has lost a chunk. No JSON text equals it. */
 export const LOST_CONTENT = '@lost';
 

@@ -109,7 +109,8 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
   const page: ScheduleSummary[] = first === null ? [] : [summaryOf(first)];
   for (let isMore = isAtStart || after.startsWith(prefix); isMore && page.length < limit; ) {
     if (page.length > 0) await engine.topicScan.pause(prefix);
-    const count = Math.min(SCHEDULES_PER_READ, limit - page.length);
+    const perStep = Math.ceil((SCHEDULES_PER_READ * engine.steps.rows) / KNOBS.stepRows);
+    const count = Math.min(perStep, limit - page.length);
     const name = page.at(-1)?.name ?? (isAtStart ? prefix : after);
     const read = () => engine.store.readPage('schedule', name === '' ? null : { name }, count, isOutside);
     const rows = await withReserved(engine.loader.budget.rows, prefix || after, count * PAYLOAD_BYTES, read);

@@ -85,10 +85,15 @@ function count(draft: CheckpointDraft, topic: Topic, row: TaskRow, by: 1 | -1): 
   if (isPurged(topic, row)) draft[row.dueAt === null ? 'purgedReady' : 'purgedDelayed'] += by;
 }
 
-function trackSize(draft: CheckpointDraft, row: Task, id: number): void {
+/** Raises a log's bound for the size of its tasks. The bound limits the rows of one read. */
+export function trackSize(
+  draft: { largeBytes: number; largeUntil: number; readonly trimmed?: number },
+  row: Task,
+  id: number,
+): void {
   const bytes = stepBytes(row);
   if (bytes <= KNOBS.largeRowBytes) return;
-  const areEarlierDeleted = draft.largeUntil <= draft.trimmed;
+  const areEarlierDeleted = draft.largeUntil <= (draft.trimmed ?? 0);
   draft.largeBytes = areEarlierDeleted ? bytes : Math.max(draft.largeBytes, bytes);
   draft.largeUntil = Math.max(draft.largeUntil, id + 1);
 }

@@ -6,7 +6,15 @@ import { KNOBS } from '../../core/knobs.ts';
 import { commonPrefixOf } from '../../core/names.ts';
 import type { LogOfTasks } from '../auditable-store.ts';
 import { PartitionUnavailableError, StoreDamagedError } from '../store.ts';
-import { type CheckpointRow, DELAYED_TIER, type KeyOf, LOST_CONTENT, type Table, type Task } from '../tables.ts';
+import {
+  type CheckpointRow,
+  DELAYED_TIER,
+  isFragment,
+  type KeyOf,
+  LOST_CONTENT,
+  type Table,
+  type Task,
+} from '../tables.ts';
 import { batched } from './combine-requests.ts';
 import {
   CONTENTS,
@@ -65,6 +73,7 @@ export class TableReader {
    */
   checkContent(table: Table, row: Row): Row {
     if (!hasParts(table) || this.toleratesLostContent) return row;
+    if (isFragment(row as Task)) throw new StoreDamagedError('the first write of a task is missing');
     const lost = CONTENTS.find((column) => (row as Task)[column] === LOST_CONTENT);
     if (lost !== undefined) throw new StoreDamagedError(`the ${lost} of task ${(row as Task).uid} is missing`);
     return row;
