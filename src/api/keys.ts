@@ -123,9 +123,15 @@ export class Keyring implements KeyCalls {
   }
 
   /** Whether a key is still valid. @throws QueueError `store-unavailable` */
-  async isValid({ id }: ApiKey): Promise<boolean> {
-    const row = (await this.#current()).byId.get(id);
-    return row !== undefined && isUsable(row, this.#env.now());
+  async isValid(key: ApiKey): Promise<boolean> {
+    await this.#current();
+    return this.isValidInCache(key);
+  }
+
+  /** Like `isValid`, without a refresh. */
+  isValidInCache({ id }: ApiKey): boolean {
+    const row = this.cached(id);
+    return row !== null && isUsable(row, this.#env.now());
   }
 
   /** Finds a key in the cache, without a read. The key may be revoked or expired. Null: the cache does not have it. */

@@ -20,7 +20,7 @@ it('parses no stored payload for a repeated idempotency key, or to cancel by ids
 });
 
 it('cuts a long field name in an error', async () => {
-  const body = JSON.stringify({ ifOwn: { ['x'.repeat(100_000)]: 1 } });
+  const body = JSON.stringify({ ifOwn: { ['x'.repeat(16_000)]: 1 } });
   const request = { method: 'PUT', headers: { 'content-type': 'application/json' }, body };
   const text = await (await fetch(`http://127.0.0.1:${server.port}/v1/topics/t`, request)).text();
   expect([text.includes('is not a setting'), text.length < 10_000]).toEqual([true, true]);
@@ -38,4 +38,10 @@ it("refuses a key's further schedules while many wait", async () => {
 
 it.each(['{"34":0}', '{"\\u00334" :0}'])('counts the empty slots of %s', (text) => {
   expect(parsingBytes(text)).toBeGreaterThan(34 * 8);
+});
+
+it('refuses a name that V8 would not hash, but not such a value', async () => {
+  const long = 'x'.repeat(16_384);
+  const statusOf = async (payload: object) => (await server.post(tasksPath('names'), { tasks: [{ payload }] })).status;
+  expect([await statusOf({ [long]: 1 }), await statusOf({ a: long, b: 1 })]).toEqual([400, 201]);
 });

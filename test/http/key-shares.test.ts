@@ -164,3 +164,36 @@ it('one open request cannot hold a whole pool of memory, however large its body 
   await evil.stay('w', 60_000, `"worker":"${'['.repeat(100_000)}",`);
   expect((await good.call('/v1/leases', {})).status).toBe(200);
 });
+
+const rawRequest = (line: string, key: string, body: string, more = ''): string =>
+  `${line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${key}\r\nContent-Type: application/json\r\n${more}Content-Length: ${body.length}\r\n\r\n${body}`;
+
+it('a call fails if its key is revoked before its body is complete', async () => {
+  const { port, newKey, call } = await start({});
+  const [{ id, key }, raw] = [await newKey({}), await connectRaw(port)];
+  const body = '{"name":"new","roles":["admin"]}';
+  raw.socket.write(rawRequest('POST /v1/admin/keys', key, body, 'Expect: 100-continue\r\n').slice(0, -1));
+  await raw.until(/100 Continue/);
+  await call('DELETE', `/v1/admin/keys/${id}`, { headers: { authorization: `Bearer ${key}` } });
+  raw.socket.write('}');
+  expect(await raw.until(/HTTP\/1.1 [2-5]/)).toContain('HTTP/1.1 401');
+  raw.socket.destroy();
+});
+
+it("unread answers of medium size stay within their key's share", async () => {
+  const { server, port, queue, newKey } = await start({ budgets: { memoryBytes: 4_000_000 } });
+  const [{ key }, raw] = [await newKey({ prefixes: ['a/'] }), await connectRaw(port)];
+  const { id } = await queue.enqueue('a/t', { payload: 'x'.repeat(100_000) });
+  const [info, allBegun] = [await queue.task('a/t', id!), deferred<void>()];
+  let begun = 0;
+  const reschedule = async () => {
+    if (++begun === 12) allBegun.resolve();
+    return allBegun.promise.then(() => info);
+  };
+  Object.assign(queue, { reschedule });
+  raw.socket.write(rawRequest('POST /v1/leases', key, '{"topics":["a/none"],"waitMs":60000}'));
+  raw.socket.write(rawRequest(`PATCH /v1/topics/a%2Ft/tasks/${id}`, key, '{"priority":5}').repeat(12));
+  await eventually(() => server.budgets.usage().memory.rest.now > 200_000);
+  expect(server.budgets.usage().memory.rest.now).toBeLessThan(500_000);
+  raw.socket.destroy();
+});

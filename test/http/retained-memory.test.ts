@@ -2,7 +2,7 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect, it } from 'vitest';
-import { eventually, serverForTest } from './support/server.ts';
+import { connectRaw, eventually, serverForTest } from './support/server.ts';
 
 const MIB = 1024 * 1024;
 
@@ -52,4 +52,21 @@ it.each(['/v1/leases', '/v1/leases/watch'])('counts each name that a long poll o
   await server.enqueue('t/0', { payload: 1 });
   expect((await poll).status).toBe(200);
   await eventually(() => reserved() === 0);
+});
+
+it('keeps only the text of a lease answer that is not sent yet', async () => {
+  const { server, queue, port } = await serverForTest();
+  const lease = (body: string) =>
+    `POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
+  const raw = await connectRaw(port);
+  raw.socket.write(lease('{"topics":["none"],"waitMs":60000}'));
+  let sent = 0;
+  const growth = await growthBy(8, async () => {
+    await queue.enqueue('t', { payload: Array(10_000).fill({ 34: 0 }) });
+    raw.socket.write(lease('{}'));
+    sent++;
+    await eventually(() => server.budgets.usage().memory.rest.now > sent * 90_000);
+  });
+  raw.socket.destroy();
+  expect(growth).toBeLessThan(10 * MIB);
 });

@@ -125,6 +125,11 @@ export function controlAccess(
     if (waitMs > 0) reply.header('retry-after', Math.ceil(waitMs / 1000));
     request.denial = waitMs > 0 ? new QueueError('rate-limited', rateText(key)) : denialOf(key, access);
   });
+  // A caller can hold back the end of its body. So the key may have been revoked since the headers arrived.
+  app.addHook('preHandler', (request, _reply, done) => {
+    const { key } = request.caller;
+    done(key === null || accessOf(request) === 'servers' || keys.isValidInCache(key) ? undefined : unauthenticated());
+  });
   // Checks the key again before answering a slow read. Writes are exempt: the caller must learn that its change was made.
   app.addHook('preSerialization', async (request, reply, payload) => {
     const { key, account, since, recheck } = request.caller;

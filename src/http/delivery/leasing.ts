@@ -105,18 +105,20 @@ export class Leasing {
   }
 
   #deliver(reply: FastifyReply, queue: TopicQueue, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
-    if (tasks.length > 0) this.#waits.whenUnsent(reply.raw, () => this.#release(queue, tasks));
+    // The callback must not hold the tasks. The budgets count only the text of an unsent answer, not its parsed payloads.
+    const leases = tasks.map(({ leaseId }) => ({ leaseId }));
+    if (leases.length > 0) this.#waits.whenUnsent(reply.raw, () => this.#release(queue, leases));
     return tasks;
   }
 
   /** Releases leased tasks that no worker received. Otherwise they would stay leased until their leases expire. */
-  #release(queue: TopicQueue, tasks: readonly LeasedTask[], delayMs = 0): void {
+  #release(queue: TopicQueue, tasks: readonly Pick<LeasedTask, 'leaseId'>[], delayMs = 0): void {
     const leaseIds = tasks.map(({ leaseId }) => leaseId);
     const context: ReleaseContext = {
       ...systemTimers,
       settle: (request) => queue.settle(request),
       isOver: () => this.#waits.isStopping,
-      onError: (err) => this.#log?.warn({ err, tasks: tasks.length }, RELEASE_FAILED),
+      onError: (err) => this.#log?.warn({ err, tasks: leaseIds.length }, RELEASE_FAILED),
     };
     void this.#budgets.returning(tasks.length, () => releaseUndelivered(context, leaseIds, delayMs));
   }

@@ -30,8 +30,11 @@ const URGENT_BYTES = 64 * 1024;
 const FREE_PARSING_BYTES = 64 * 1024;
 /** Parsing adds at most this many bytes for each byte of usual JSON. */
 const USUAL_GROWTH = 2;
-/** The server never refuses the answer to a write if its size is at most `bytes + factor × request size`. */
-const FREE_ANSWER = { bytes: 128 * 1024, factor: 8 };
+/**
+ * The server never refuses the answer to a write if its size is at most `bytes + factor × request size`. For a key whose
+ * share of memory is full, that size is `bytesOverShare` plus the request's own reservation.
+ */
+const FREE_ANSWER = { bytes: 128 * 1024, factor: 8, bytesOverShare: 4 * 1024 };
 /** The memory for each topic or lease that a long poll waits for. A call with at most `free` of them reserves none. */
 const WATCHED = { bytes: 400, free: 50 };
 /**
@@ -274,7 +277,9 @@ export class Admission {
 
   /** Whether an answer is so much larger than its request that the request's reservation does not stand for it. */
   isOutOfProportion(answerBytes: number): boolean {
-    return answerBytes > FREE_ANSWER.bytes + FREE_ANSWER.factor * this.#bodyBytes;
+    const { bytes, factor, bytesOverShare } = FREE_ANSWER;
+    const fits = this.#budgets.fitsShare(this.#account, 'rest', answerBytes, this.#ownRest);
+    return answerBytes > (fits ? bytes + factor * this.#bodyBytes : bytesOverShare + this.#ownRest);
   }
 
   get #ownRest(): number {

@@ -8,7 +8,15 @@ import zlib from 'node:zlib';
 import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
 import { parsingBytes } from '../../core/json.ts';
-import { MAX_DEPTH, MAX_ITEMS, MAX_PARTS, numberFault, STEP_BYTES, structureFault } from './json-checks.ts';
+import {
+  MAX_DEPTH,
+  MAX_ITEMS,
+  MAX_NAME_BYTES,
+  MAX_PARTS,
+  numberFault,
+  STEP_BYTES,
+  structureFault,
+} from './json-checks.ts';
 
 /** A body may decompress to this size regardless of its compression ratio. */
 const FREE_BYTES = 1024 * 1024;
@@ -67,6 +75,8 @@ function refusalOfBytes(bytes: Buffer): QueueError | null {
   if (!isUtf8(bytes)) return invalidBody('it is not valid UTF-8');
   const fault = structureFault(bytes);
   if (fault === 'deep') return invalidBody(`it nests arrays and objects more than ${MAX_DEPTH} levels deep`);
+  if (fault === 'long')
+    return invalidBody(`a field's name has more than ${MAX_NAME_BYTES} bytes; for example: make that text a value`);
   return fault === 'many' ? new QueueError('body-too-large', TOO_MANY) : null;
 }
 

@@ -13,6 +13,8 @@ export const MAX_DEPTH = 128;
 export const MAX_PARTS = 150_000;
 /** The maximum number of items in all arrays and objects of a body. Any JSON of up to 1 MiB stays below this limit. */
 export const MAX_ITEMS = 600_000;
+/** The maximum size of a field's name. V8 hashes a longer name by its length alone, so many of them take quadratic time. */
+export const MAX_NAME_BYTES = 16_383;
 
 /** The bytes of a body that one step checks. */
 export const STEP_BYTES = 256 * 1024;
@@ -38,23 +40,32 @@ function endOfString(bytes: Uint8Array, from: number): number {
   }
 }
 
-/** Checks JSON text against the limits on nesting (`deep`) and on parts and items (`many`). Null: both hold. */
-export function structureFault(bytes: Uint8Array, maxDepth = MAX_DEPTH, maxParts = MAX_PARTS): 'deep' | 'many' | null {
+/** Checks JSON text against the limits on nesting (`deep`), parts and items (`many`) and names (`long`). Null: all hold. */
+export function structureFault(
+  bytes: Uint8Array,
+  maxDepth = MAX_DEPTH,
+  maxParts = MAX_PARTS,
+): 'deep' | 'many' | 'long' | null {
   // Each level and each part takes at least two bytes, so a short text cannot exceed a limit.
   if (bytes.length < 2 * Math.min(maxDepth, maxParts)) return null;
   let depth = 0;
   let parts = 0;
   let items = 0;
+  let stringBytes = 0;
   for (let i = 0; i < bytes.length; i++) {
     const byte = bytes[i];
     if (byte === 0x22) {
-      i = endOfString(bytes, i);
+      const end = endOfString(bytes, i);
+      stringBytes = end - i - 1;
+      i = end;
     } else if (byte === 0x5b || byte === 0x7b) {
       parts++;
       if (++depth > maxDepth) return 'deep';
     } else if (byte === 0x5d || byte === 0x7d) depth--;
-    else if (byte === 0x3a) parts++;
-    else if (byte === 0x2c) items++;
+    else if (byte === 0x3a) {
+      parts++;
+      if (stringBytes > MAX_NAME_BYTES) return 'long';
+    } else if (byte === 0x2c) items++;
   }
   return parts > maxParts || items > MAX_ITEMS ? 'many' : null;
 }
