@@ -49,12 +49,17 @@ export async function auditStore(store: AuditableStore, options: AuditOptions = 
   }
   for await (const row of scanRows(store, 'topic')) await checkSettings(audit, 'topic', row.topic, row);
   for await (const row of scanRows(store, 'prefix')) await checkSettings(audit, 'prefix', row.prefix, row);
-  for await (const page of pagesOf(store, 'schedule')) for (const row of page) checkSchedule(audit, row);
+  for await (const page of pagesOf(store, 'schedule')) for (const row of page) await checkSchedule(audit, row);
   const { description } = store;
   return { store: description, entries: audit.entries, messages: audit.messages, ...audit.findings.report() };
 }
 
-function checkSchedule(audit: Audit, { name, topic, pattern, timeZone }: Rows['schedule']): void {
+async function checkSchedule(audit: Audit, before: Rows['schedule']): Promise<void> {
+  const { name, topic, pattern, timeZone, createdAt } = before;
+  if (createdAt === null) {
+    audit.report('partial-row', { key: name }, 'a repair deletes the schedule; then set it again', null);
+    return audit.repair({ table: 'schedule', before, after: null });
+  }
   const fault = faultOf(() => timetableOf(pattern, timeZone).next(0));
   if (fault !== null) audit.report('unreadable-schedule', { topic, key: name }, fault, 'set the schedule again');
 }

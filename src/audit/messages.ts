@@ -173,5 +173,7 @@ async function checkMessage(audit: Audit, row: MessageRow): Promise<void> {
   if (isLive(task)) return;
   const detail = `its task at ${row.place} ${task === null ? 'is gone' : 'has ended'}`;
   audit.report('taken-id', { topic, uid, key }, detail, null);
-  await audit.repair({ table: 'message', before: row, after: null });
+  // The id of an ended task stays taken for its dedup window (Q6). The audit does not know that window, so the row stays.
+  const after = task === null || task.status === 'moved' ? null : changed(row, { settledAt: task.changedAt });
+  await audit.repair({ table: 'message', before: row, after });
 }

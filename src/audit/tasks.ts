@@ -4,7 +4,7 @@ import { DEAD_TIER } from '../core/bounds.ts';
 import { hasWholeLease } from '../engine/state/invariants.ts';
 import { decode } from '../engine/state/task-content.ts';
 import { type AnyTask, placeOf } from '../engine/state/task-id.ts';
-import { isPurged, isSettled, isUntouched } from '../engine/state/task-row.ts';
+import { changed, isPurged, isSettled, isUntouched } from '../engine/state/task-row.ts';
 import { isDelayed } from '../engine/state/transitions.ts';
 import type { Change } from '../storage/store.ts';
 import { type CheckpointRow, isContentRef, isFragment, LOST_CONTENT, type TaskRow } from '../storage/tables.ts';
@@ -22,9 +22,24 @@ export async function checkTasks<T extends AnyTask>(audit: Audit, page: readonly
     await audit.repair({ table: tableOf(before), before, after: null } as Change);
   }
   const whole = page.filter((row) => !isFragment(row));
-  const tasks = await checkPointers(audit, await checkChunks(audit, whole));
+  const tasks = await checkPointers(audit, await checkChunks(audit, await checkEras(audit, whole)));
   for (const task of tasks) await checkContent(audit, task);
   return tasks as readonly T[];
+}
+
+/** Checks that no task is from a later era than its topic. The next purge would count such a task, but not cancel it. */
+async function checkEras(audit: Audit, page: readonly AnyTask[]): Promise<readonly AnyTask[]> {
+  const afterPurge = page.find(({ era }) => era > 0);
+  if (afterPurge === undefined) return page;
+  const [{ topic }, rows] = [afterPurge, [...page]];
+  const era = (await audit.store.read('topic', [{ topic }]))[0]?.era ?? 0;
+  for (const [index, before] of page.entries()) {
+    if (before.era <= era || isSettled(before)) continue;
+    audit.report('lost-purge', { topic, uid: before.uid }, `its era is ${before.era}, and the topic's is ${era}`, null);
+    rows[index] = changed(before, { era });
+    await audit.repair({ table: tableOf(before), before, after: rows[index] } as Change);
+  }
+  return rows;
 }
 
 /** A repair clears the lost values of tasks, and lets a task without a payload expire. */

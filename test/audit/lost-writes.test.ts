@@ -110,3 +110,45 @@ test.each(['nothing', 'checkpoint'])('the audit skips trimmed segments, with %s 
     expect(await work()).toHaveLength(3);
   }),
 );
+
+test('a purge works after the record of an earlier one was lost', () =>
+  inRig(async ({ servers, loss, queue, audit, work }) => {
+    loss.table = 'checkpoint';
+    await queue().enqueue('t', { payload: 1 });
+    await queue().purge('t');
+    await queue().enqueue('t', { payload: 2 });
+    expect(await audit(true)).toContain('lost-purge');
+    await servers.start(1);
+    await queue().purge('t');
+    expect([await work(), await audit()]).toEqual([[], []]);
+  }));
+
+test('a repair keeps the message id of a completed task taken', () =>
+  inRig(async ({ loop, servers, loss, queue, audit, work }) => {
+    const enqueue = () => queue().enqueue('t', { payload: 1, messageId: 'm' });
+    await enqueue();
+    await loop.sleep(3_000);
+    loss.table = 'message';
+    await work();
+    expect(await audit(true)).toEqual(['taken-id']);
+    await servers.start(1);
+    expect(await enqueue()).toMatchObject({ deduplicated: true, settled: true });
+  }));
+
+test.each(['prefix', 'schedule'])('a %s can be set again after its first write was lost', (table) =>
+  inRig(async ({ loop, servers, loss, queue, audit }) => {
+    const set = async (value: number) => {
+      await queue().setSchedule('s', { topic: 't', pattern: '0 0 1 1 *', payload: value });
+      await queue().configure('a/*', { weight: value });
+    };
+    loss.table = table;
+    await set(1).catch(() => {});
+    await loop.sleep(3_000);
+    loss.table = '';
+    await set(2);
+    await audit(true);
+    await servers.start(1);
+    await set(3);
+    expect(await audit()).toEqual([]);
+  }),
+);

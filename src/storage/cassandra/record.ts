@@ -40,18 +40,18 @@ export const isIndexWrite = (write: Write): write is IndexWrite =>
 
 /**
  * A row's key and its changed columns. For an expiring row it returns all columns, because a TTL covers only the columns of
- * one write.
+ * one write. Settings are whole too, because a partial row after a lost write would stop each start.
  * @param before null: the row is new
  */
 export function difference(table: Table, before: Row | null, after: Row): Cells {
   const cells: Record<string, Value> = {};
-  const isWhole = expires(table);
+  const isWhole = expires(table) || table === 'prefix' || table === 'topic';
   const { key } = TABLES[table];
   const [old, now] = [before as unknown as Cells | null, after as unknown as Cells];
   for (const column of Object.keys(columnsOf(table))) {
     const value = now[column]!;
     const known = old === null ? null : old[column]!;
-    // Skips unchanged columns, except in the key or in an expiring row. Always skips an unchanged null, because writing
+    // Skips unchanged columns, except in the key or in a whole row. Always skips an unchanged null, because writing
     // a null creates a tombstone.
     if (value === known && (value === null || (!isWhole && !(key as readonly string[]).includes(column)))) continue;
     cells[column] = value !== null && isContent(table, column) ? contentText(value as string) : value;
