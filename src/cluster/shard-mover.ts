@@ -11,6 +11,9 @@ import { FencedError } from '../storage/store.ts';
 import type { Plan } from './shard-plan.ts';
 import { retryMs } from './triggered-job.ts';
 
+/** How long a move waits for the replay of a shard. A longer replay must not hold up other shards, so a later move takes it. */
+const REPLAY_WAIT_MS = 2_000;
+
 export interface ShardMoverContext {
   readonly store: CassandraStore;
   readonly env: Pick<Environment, 'timer' | 'random'>;
@@ -85,7 +88,7 @@ export class ShardMover {
     const { store, prepare, log } = this.#context;
     const from = shards[0]!.owner;
     if (from !== null) log.info({ from }, 'taking over topics of a server that has stopped or is presumed dead');
-    const taken = await store.shardTable.take(shards, prepare);
+    const taken = await store.shardTable.take(shards, prepare, REPLAY_WAIT_MS);
     if (taken.length > 0) await this.load(taken);
   }
 

@@ -63,8 +63,6 @@ const COLUMNS = ['shard', 'owner', 'since'];
  * commit.
  */
 const KEEP_JOURNAL_MS = 86_400_000;
-/** How long replayed shards wait for the replay of the others. The next attempt takes those. */
-const STRAGGLER_MS = 2_000;
 
 export class ShardTable {
   readonly #keyspace: Keyspace;
@@ -80,8 +78,8 @@ export class ShardTable {
    */
   readonly #given = new Map<number, number>();
   readonly #releases = new Map<number, number>();
-  /** The running replays, by shard and `since`. */
-  readonly #replays = new Map<string, Promise<void>>();
+  /** The replays that have outlasted their `take`, by shard. The next `take` goes on waiting for them. */
+  readonly #replays = new Map<number, { readonly since: number | null; readonly done: Promise<void> }>();
   /** The last read of the whole table. */
   #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
   #hadUnreadableJournal = false;
@@ -129,16 +127,18 @@ export class ShardTable {
   /**
    * Takes shards that all have the same former owner.
    * @param prepare runs when the former owner is fenced, and the tables have its rows
-   * @returns the taken shards, or none if another server was faster. It leaves out shards whose rows it cannot write
+   * @param waitMs how long to wait for the replay of a shard. Default: until it ends
+   * @returns the taken shards, or none if another server was faster. It leaves out shards whose rows are not written
    */
-  async take(wanted: readonly Shard[], prepare?: () => Promise<void>): Promise<readonly number[]> {
+  async take(wanted: readonly Shard[], prepare?: () => Promise<void>, waitMs?: number): Promise<readonly number[]> {
     let shards = wanted;
     const owner = shards[0]!.owner;
     await this.#commit();
     if (owner !== null) {
       await closeJournal(this.#keyspace, owner);
       const { revision, writes } = await readJournal(this.#keyspace, owner);
-      shards = await this.#replay(wanted, writes);
+      shards = await this.#replay(wanted, writes, waitMs);
+      if (shards.length === 0) return [];
       this.#journal.advancePast(revision);
     }
     await prepare?.();
@@ -156,21 +156,23 @@ export class ShardTable {
    * Replays a journal's writes for the given shards only. The journal's other shards may have moved long ago, and
    * replaying their old writes could restore deleted rows.
    * @returns the shards whose writes have all succeeded in time
-   * @throws the error of a write, if the replay fails for every shard
+   * @throws the error of a write, if no shard is replayed
    */
-  async #replay(shards: readonly Shard[], all: readonly Write[]): Promise<readonly Shard[]> {
+  async #replay(shards: readonly Shard[], all: readonly Write[], waitMs?: number): Promise<readonly Shard[]> {
     const byShard = groupBy(all, (write) => shardOfWrite(write, this.#keyspace.shards));
-    const replayed = new Set<number>();
     const replays = shards.map(async ({ shard, since }) => {
-      const name = `${shard}/${since}`;
-      const start = () => this.#writer.writeAll(byShard.get(shard) ?? []).finally(() => this.#replays.delete(name));
-      if (!this.#replays.has(name)) this.#replays.set(name, start());
-      await this.#replays.get(name);
-      replayed.add(shard);
+      if (this.#replays.get(shard)?.since !== since)
+        this.#replays.set(shard, { since, done: this.#writer.writeAll(byShard.get(shard) ?? []) });
+      const ending = Promise.allSettled([this.#replays.get(shard)!.done]).then(([outcome]) => outcome);
+      const outcome = await (waitMs === undefined ? ending : within(this.#keyspace.runtime, waitMs, ending, null));
+      if (outcome !== null) this.#replays.delete(shard);
+      return outcome;
     });
-    await Promise.any(replays).catch(({ errors }: AggregateError) => Promise.reject(errors[0]));
-    await within(this.#keyspace.runtime, STRAGGLER_MS, Promise.allSettled(replays), null);
-    return shards.filter(({ shard }) => replayed.has(shard));
+    const outcomes = await Promise.all(replays);
+    const replayed = shards.filter((_, index) => outcomes[index]?.status === 'fulfilled');
+    const failure = outcomes.find((outcome) => outcome?.status === 'rejected');
+    if (replayed.length === 0 && failure !== undefined) throw failure.reason;
+    return replayed;
   }
 
   /** Accepts and returns the shards that peers have given to this server since the last call. */
