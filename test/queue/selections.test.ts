@@ -8,40 +8,42 @@ const SELECTIONS = [['a/*'], ['a*'], ['b/*', 'c'], ['c', 'a/1', 'x*'], ['*'], nu
 
 type Selection = (typeof SELECTIONS)[number];
 
-/** The reference model: ready topics in round-robin order, with the priorities of their tasks. */
+/** The reference model: the ready tasks, and a round robin of their topics. */
 class List {
-  readonly #ready = new Map<string, number[]>();
+  readonly #ready: { readonly topic: string; readonly priority: number }[] = [];
+  /** When each topic, or one priority of a topic, last went to the back. */
+  readonly #turns = new Map<string, number>();
+  #clock = 0;
 
   put(topic: string, priority: number): void {
-    const tasks = this.#ready.get(topic);
-    if (tasks === undefined) this.#ready.set(topic, [priority]);
-    else tasks.push(priority);
+    if (!this.#ready.some((task) => task.topic === topic)) this.#turns.set(topic, ++this.#clock);
+    this.#ready.push({ topic, priority });
   }
 
-  #asked(selection: Selection, priorities: readonly number[] | undefined): readonly [topic: string, ready: number[]][] {
-    return [...this.#ready].flatMap(([topic, ready]) => {
-      const isAsked =
-        selection?.some((one) => (one.endsWith('*') ? topic.startsWith(one.slice(0, -1)) : topic === one)) ?? true;
-      const some = ready.filter((priority) => priorities?.includes(priority) ?? true);
-      return isAsked && some.length > 0 ? [[topic, some]] : [];
-    });
+  #asked(selection: Selection) {
+    const matches = (one: string, topic: string) =>
+      one.endsWith('*') ? topic.startsWith(one.slice(0, -1)) : topic === one;
+    return this.#ready.filter(({ topic }) => selection?.some((one) => matches(one, topic)) ?? true);
   }
 
-  /** Returns the topic that the next lease must serve. */
-  next(selection: Selection, priorities?: readonly number[]): string | null {
-    return this.#asked(selection, priorities)[0]?.[0] ?? null;
+  /** Returns the topic that the next lease must serve. @param only null: any priority */
+  next(selection: Selection, only: number | null): string | null {
+    const turnOf = ({ topic = '', priority = 0 }) =>
+      Math.max(this.#turns.get(topic)!, this.#turns.get(`${topic} ${priority}`) ?? 0);
+    const asked = this.#asked(selection).filter(({ priority }) => priority === (only ?? priority));
+    return asked.sort((a, b) => turnOf(a) - turnOf(b))[0]?.topic ?? null;
   }
 
-  highest(selection: Selection): number | null {
-    const all = this.#asked(selection, undefined).flatMap(([, ready]) => ready);
-    return all.length === 0 ? null : Math.max(...all);
+  highest(selection: Selection): number {
+    return Math.max(...this.#asked(selection).map(({ priority }) => priority));
   }
 
-  take(topic: string, priority: number): void {
-    const left = [...this.#ready.get(topic)!];
-    left.splice(left.indexOf(priority), 1);
-    this.#ready.delete(topic);
-    if (left.length > 0) this.#ready.set(topic, left);
+  /** A lease for one priority leaves the other priorities of the topic in their place. */
+  take(topic: string, priority: number, only: number | null): void {
+    const own = this.#ready.filter((task) => task.topic === topic);
+    this.#ready.splice(this.#ready.indexOf(own.find((task) => task.priority === priority)!), 1);
+    const hasExcluded = only !== null && own.some((task) => task.priority !== only);
+    this.#turns.set(hasExcluded ? `${topic} ${only}` : topic, ++this.#clock);
   }
 }
 
@@ -83,12 +85,11 @@ test('a lease serves the selected topic that has waited longest, or the highest 
         const order = one.kind === 'highest' ? { order: 'priority' as const } : {};
         const priorities = one.kind === 'tier' ? { priorities: [one.tier] } : {};
         const [task] = await queue.lease({ ...topics, ...order, ...priorities });
-        if (one.kind === 'highest') expect(task?.priority ?? null).toBe(list.highest(one.selection));
-        else if (one.kind === 'fair') expect(task?.topic ?? null).toBe(list.next(one.selection));
-        else expect(task === undefined).toBe(list.next(one.selection, [one.tier]) === null);
+        const only = one.kind === 'tier' ? one.tier : one.kind === 'highest' ? list.highest(one.selection) : null;
+        expect(task?.topic ?? null).toBe(list.next(one.selection, only));
         if (task === undefined) continue;
-        if (one.kind === 'tier') expect(task.priority).toBe(one.tier);
-        list.take(task.topic, task.priority);
+        if (only !== null) expect(task.priority).toBe(only);
+        list.take(task.topic, task.priority, only);
         await queue.settle({ ack: [{ leaseId: task.leaseId }] });
       }
       await queue.stop();
