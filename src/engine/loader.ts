@@ -5,10 +5,11 @@
  * Only the loader can read ranges of tasks. It bounds each read of tasks or content in rows and in bytes (Q10).
  */
 
-import type { Environment } from '../api/environment.ts';
+import { pMapIterable } from 'p-map';
+import { type Environment, pause } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
-import { type DelayedPage, delayedPage, type Store } from '../storage/store.ts';
+import { type DelayedPage, delayedPage, PartitionTimeoutError, type Store } from '../storage/store.ts';
 import {
   type CheckpointRow,
   DELAYED_TIER,
@@ -42,6 +43,8 @@ const LOADING_TOPIC_BYTES = 8 * 1024;
 
 /** A topic gets a slow load if the open tasks of one of its logs take more pages than this. */
 const QUICK_PAGES = 2;
+const PARALLEL_PAGES = 8;
+const PAGE_RETRY_MS = 500;
 
 /** The rows of a topic that one read returns. */
 interface StoredTopic {
@@ -420,39 +423,58 @@ export class Loader {
     return new Map(await Promise.all(logs));
   }
 
-  /**
-   * Reads the open tasks of a log page by page. It yields between pages, because a thousand logs may be loading at once
-   * (Q10).
-   */
   async #readOpenOf(checkpoint: CheckpointRow): Promise<LoadedOpenTasks> {
     const [open, leased] = [new OpenTasks(), [] as TaskRow[]];
     let hasSkippedTask = false;
-    const pause =
-      checkpoint.scanCursor - checkpoint.completionCursor > KNOBS.fewOpenTasks ? this.#context.yieldToEventLoop : null;
-    for (const range of openRangesOf(checkpoint)) {
-      for (let id = range.from; id < range.to; ) {
-        for (let turn = pause?.(); turn; turn = pause?.()) await turn;
-        const count = Math.min(KNOBS.readAheadTasks, range.to - id);
-        const { rows, to } = await this.#readHeads(checkpoint, id, count);
-        for (const row of rows) {
-          if (isOpen(row)) open.track(null, row, false, UNRECORDED);
-          hasSkippedTask ||= isUntouched(row);
-          if (row.status === 'leased') leased.push({ ...row, ...NO_CONTENT });
-        }
-        id = to;
-      }
-    }
+    const visit = (row: TaskRow): void => {
+      if (isOpen(row)) open.track(null, row, false, UNRECORDED);
+      hasSkippedTask ||= isUntouched(row);
+      if (row.status === 'leased') leased.push({ ...row, ...NO_CONTENT });
+    };
+    const hasHeads = this.#context.store.readTaskHeads !== undefined;
+    await (hasHeads ? this.#visitHeads(checkpoint, visit) : this.#visitRows(checkpoint, visit));
     return { open, leased, hasSkippedTask };
   }
 
-  /** Like `readTasks`, but reads only heads if the store can. The head of a task is its row without the long columns. */
-  async #readHeads(log: CheckpointRow, from: number, count: number): Promise<TaskRange> {
+  /** Visits the open ranges of a log. It yields between pages, because a thousand logs may be loading at once (Q10). */
+  async #visitRows(log: CheckpointRow, visit: (row: TaskRow) => void): Promise<void> {
+    const rest = log.scanCursor - log.completionCursor > KNOBS.fewOpenTasks ? this.#context.yieldToEventLoop : null;
+    for (const page of openPagesOf(log)) {
+      for (let id = page.from; id < page.to; ) {
+        // SQLite must read right after this. After an `await`, many loads would read in the same turn of the event loop.
+        for (let turn = rest?.(); turn; turn = rest?.()) await turn;
+        const { rows, to } = await this.readTasks(log, id, page.to - id, this.budget.topics);
+        rows.forEach(visit);
+        id = to;
+      }
+    }
+  }
+
+  /**
+   * Like `#visitRows`, for a remote store. The head of a task is its row without the long columns. Pages are read in
+   * parallel, and a failed page is repeated, so that one time-out does not restart a load of a thousand pages.
+   */
+  async #visitHeads(log: CheckpointRow, visit: (row: TaskRow) => void): Promise<void> {
     const [{ topic, tier }, { store }] = [log, this.#context];
-    this.#checkOwner('topic', { topic });
-    // SQLite must read synchronously here. After an `await`, many loads would read in the same turn of the event loop.
-    if (store.readTaskHeads === undefined) return this.readTasks(log, from, count, this.budget.topics);
-    const rows = await store.readTaskHeads({ topic, tier, id: from }, count);
-    return { rows: rows.filter(({ id }) => id < from + count), to: from + count };
+    const read = async ({ from, to }: { from: number; to: number }): Promise<readonly TaskRow[]> => {
+      this.#checkOwner('topic', { topic });
+      return (await store.readTaskHeads!({ topic, tier, id: from }, to - from)).filter(({ id }) => id < to);
+    };
+    const readOrRetry = (page: { from: number; to: number }, index: number) =>
+      read(page).catch((error: unknown) => {
+        if (index < PARALLEL_PAGES || !(error instanceof PartitionTimeoutError)) throw error;
+        return pause(this.#context, PAGE_RETRY_MS).then(() => read(page));
+      });
+    for await (const rows of pMapIterable(openPagesOf(log), readOrRetry, { concurrency: PARALLEL_PAGES }))
+      rows.forEach(visit);
+  }
+}
+
+/** Splits the open ranges of a log into pages. */
+function* openPagesOf(log: CheckpointRow): Generator<{ from: number; to: number }> {
+  for (const range of openRangesOf(log)) {
+    for (let { from } = range; from < range.to; from += KNOBS.readAheadTasks)
+      yield { from, to: Math.min(range.to, from + KNOBS.readAheadTasks) };
   }
 }
 

@@ -43,5 +43,6 @@ test('a start with a slow clock does not repeat the last firing of a schedule', 
   const { nextAt } = await running.queue.setSchedule('s', { topic: 't', pattern: '0 0 1 * *', payload: 1 });
   const after = await restartAfter(nextAt! - env.now());
   expect(await restartAfter(-10 * dayMs)).toMatchObject({ fired: 1, nextAt });
+  await running.queue.setSchedule('s', { topic: 't', pattern: '0 0 1 * *', payload: 2 });
   expect(await restartAfter(13 * dayMs)).toMatchObject({ fired: 1, nextAt: after.nextAt });
 });

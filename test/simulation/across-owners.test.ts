@@ -5,6 +5,7 @@ import { shardOf } from '../../src/core/message-keys.ts';
 import { EventWaits } from '../../src/engine/scheduling/event-waits.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
+import { setKnobs } from './world/knobs.ts';
 import { FAILOVER_MS } from './world/servers.ts';
 
 const SHARDS = 6;
@@ -145,14 +146,17 @@ test('a long poll survives two failovers that lie more than `ownerWaitMs` apart'
     expect(await waiting).toBe(false);
   }));
 
-test('a stop does not wait for the end of a redrive', () =>
+test.each(['redrive', 'purge'] as const)('a stop does not wait for the end of a %s', (call) =>
   inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra: { faults } }) => {
     const { queue } = servers.running[0]!;
     await fill(queue, namesOf('p/', 30));
     await failAll(queue);
     faults.delay = () => 10;
-    const redriving = queue.redrive('p/*').catch((error: unknown) => error);
+    setKnobs({ indexPageTopics: 4 });
+    onTestFinished(() => setKnobs());
+    const running = queue[call]('p/*').catch((error: unknown) => error);
     while (queue.status().dead > 28) await loop.sleep(10);
     await servers.stopAll();
-    expect(await redriving).toMatchObject({ code: 'outcome-unknown' });
-  }));
+    expect(await running).toMatchObject({ code: 'outcome-unknown' });
+  }),
+);

@@ -246,10 +246,9 @@ function stateAfterChange(
     };
   }
   const keepsTimes = row.pattern === pattern && row.timeZone === timeZone && !row.paused;
-  // `firedUpTo` of a paused schedule may lie in the future, if the clock was ahead when it was stored.
-  const last = isAhead(row, now) ? now : row.firedUpTo;
-  const firedUpTo = keepsTimes ? last : Math.max(last, now);
-  const nextAt = paused ? null : timetable.next(firedUpTo);
+  const after = keepsTimes ? firesAfter(row, now) : Math.max(firesAfter(row, now), now);
+  const firedUpTo = Math.max(row.firedUpTo, after);
+  const nextAt = paused ? null : timetable.next(after);
   // A task id is valid only in its topic.
   const lastTasks = row.topic === topic ? row.lastTasks : '';
   return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, lastTasks, refusal: null };

@@ -1,6 +1,7 @@
 /** Lists topics by name from the active index. Calls on a prefix use it to reach topics that are not resident. */
 import { minimalPrefixes, narrowPrefix } from '../../core/api-key.ts';
 import { DEAD_TIER } from '../../core/bounds.ts';
+import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { afterName, compareNames } from '../../core/names.ts';
 import { type ActiveEntry, type ActivePage, lanesIn, mergeActivePages } from '../../storage/indexes.ts';
@@ -22,6 +23,7 @@ export interface NameRange {
 /**
  * Yields the names of active topics from the active index, sorted, in pages. A listed topic may be idle by now, and a
  * page may be empty.
+ * @throws QueueError `shutting-down`
  */
 export async function* activeNames(engine: ParkingContext, range: NameRange): AsyncGenerator<readonly string[], void> {
   for await (const entries of activeEntries(engine, range)) yield entries.map(({ topic }) => topic);
@@ -44,7 +46,10 @@ export async function* activeEntries(
     const inRange: readonly ActiveEntry[] = entries.filter(({ topic }) => topic.startsWith(begin));
     yield inRange.slice(0, KNOBS.indexPageTopics);
     from = inRange[KNOBS.indexPageTopics]?.topic ?? next;
-    if (from?.startsWith(begin)) await topicScan.pause(begin);
+    if (!from?.startsWith(begin)) return;
+    await topicScan.pause(begin);
+    // A stopping server keeps its shards until its calls have ended, and a walk can take hours.
+    if (engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
   }
 }
 
