@@ -79,17 +79,20 @@ test.each([
   expect(await queue.lease({ max: 1, ahead: 1, order: 'priority' })).toMatchObject([{ payload: 3 }]);
 });
 
-test.each([1, 2])('Q8: a worker for urgent tasks takes no turn from the other tasks, at weight %d', async (weight) => {
-  const [queue, topics] = [await new Server().start(), ['a', 'b', 'c']];
-  await queue.configure('*', { weight });
-  await fill(queue, topics, 20);
-  const served: string[] = [];
-  while (served.length < 12) {
-    await queue.enqueue('a', { payload: 1, priority: 9 });
-    await work(queue, 1, { priorities: [9] });
-    served.push(...(await work(queue, 1)));
-  }
-  expect(served.sort().join('')).toBe('aaaabbbbcccc');
-  await fill(queue, topics, 20, { priority: 9 });
-  expect([...(await work(queue, 6, { priorities: [9] }))].sort().join('')).toBe('aabbcc');
-});
+test.each([{}, { weight: 2 }, { maxInFlight: 1 }])(
+  'Q8: an urgent worker takes no turn from others: %o',
+  async (own) => {
+    const [queue, topics] = [await new Server().start(), ['a', 'b', 'c']];
+    await queue.configure('*', own);
+    await fill(queue, topics, 20);
+    const served: string[] = [];
+    while (served.length < 12) {
+      await queue.enqueue('a', { payload: 1, priority: 9 });
+      await work(queue, 1, { priorities: [9] });
+      served.push(...(await work(queue, 1)));
+    }
+    expect(served.sort().join('')).toBe('aaaabbbbcccc');
+    await fill(queue, topics, 20, { priority: 9 });
+    expect([...(await work(queue, 6, { priorities: [9] }))].sort().join('')).toBe('aabbcc');
+  },
+);

@@ -8,7 +8,7 @@ import { openQueue } from '../../src/open.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { Journal } from '../../src/storage/sqlite/journal.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
-import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { PartitionUnavailableError, StoreUnavailableError } from '../../src/storage/store.ts';
 import { tasksOf } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
 import { auditStore } from './support/audit.ts';
@@ -454,4 +454,15 @@ test('after a start on a full disk, refused writes do not repeat a slow replay',
   expect(replays).toHaveBeenCalledTimes(2);
   [now, isFull] = [60_000, false];
   await store.ping();
+});
+
+test('`endLeases` ends the leases of healthy topics beside an unavailable one', async () => {
+  const server = await started({ cacheBytes: 0 });
+  for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: 1 });
+  await server.queue.lease({ max: 2, worker: 'w' });
+  const queue = await server.start();
+  server.store.failTasksOf('a', new PartitionUnavailableError('no quorum'));
+  await expect(queue.endLeases('w')).rejects.toEqual(unavailable);
+  await server.pass(1_000);
+  expect((await queue.topic('b')).counts.ready).toBe(1);
 });

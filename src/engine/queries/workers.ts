@@ -12,6 +12,7 @@ import { first, type Lease } from '../scheduling/lease-index.ts';
 import { inSteps, largeBytesOf } from '../state/steps.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { changed } from '../state/task-row.ts';
+import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { TopK } from '../util/top-k.ts';
 import { mergeWorkers } from './merge-answers.ts';
 
@@ -34,18 +35,31 @@ async function eachLease({ leases, topicScan }: Engine, visit: (lease: Lease) =>
 /**
  * Decides on the task rows of leases, in steps. It skips quarantined topics, and those whose shard has moved. It
  * quarantines a topic with an unreadable row, as the lease reaper would.
+ * @throws TopicsUnavailableError, after it has decided on the other topics
  */
 async function mapLeasedRows<A>(engine: Engine, leases: readonly Lease[], decide: (row: TaskRow) => A): Promise<A[]> {
   const { state } = engine;
-  const isHealthy = ({ topic }: Lease): boolean => state.topics.get(topic)?.damage === null;
+  let outage: TopicsUnavailableError | undefined;
+  const unavailable = new Set<string>();
+  const isHealthy = ({ topic }: Lease): boolean => state.topics.get(topic)?.damage === null && !unavailable.has(topic);
+  const skipUnavailable = (error: unknown): boolean => {
+    if (!(error instanceof TopicsUnavailableError)) return false;
+    const known = unavailable.size;
+    for (const topic of error.topics) unavailable.add(topic);
+    outage = error;
+    return unavailable.size > known;
+  };
   const rowsOf = (step: readonly Lease[]) =>
     state.all('task', step.filter(isHealthy)).filter(({ status }) => status === 'leased');
   const run = (step: readonly Lease[]): Promise<A[]> =>
     engine
       .execute(() => rowsOf(step).map(decide))
-      .catch((error: unknown) => (quarantineDamaged(state, error) ? run(step) : Promise.reject(error)));
+      .catch((error: unknown) =>
+        quarantineDamaged(state, error) || skipUnavailable(error) ? run(step) : Promise.reject(error),
+      );
   const answers: A[] = [];
   for (const step of inSteps(leases, (lease) => largeBytesOf(state.topics, lease))) answers.push(...(await run(step)));
+  if (outage !== undefined) throw outage;
   return answers;
 }
 

@@ -28,6 +28,8 @@ export type Selection = Pick<CheckedLease, 'names' | 'prefixes' | 'tiers' | 'max
  */
 export const allowsPrefetch = (settings: TopicSettings): boolean => !hasLimits(settings) && settings.maxRunMs === null;
 
+const NO_RANK = 0;
+
 const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(topic.settings) ? 0 : TIERS);
 
 const rankIn = (topic: Topic, tree: number): number => Math.max(topic.rank, topic.find(tree % TIERS)?.rank ?? 0);
@@ -52,9 +54,9 @@ export class ReadyTopics {
     this.#topics = topics;
   }
 
-  /** Adds a topic at the back, or updates its tiers. A topic keeps its position while it is ready or has turns left. */
+  /** Adds a topic at the back, or updates its tiers. A topic keeps its position until `delete`. */
   add(topic: Topic): void {
-    if (topic.readyTrees === 0 && topic.turnsTaken === 0) topic.rank = ++this.#additions;
+    if (topic.rank === NO_RANK) topic.rank = ++this.#additions;
     this.#setTrees(topic, treesOf(topic));
   }
 
@@ -63,7 +65,14 @@ export class ReadyTopics {
     return topic.readyTrees === treesOf(topic);
   }
 
+  /** Removes a topic. It loses its position, unless it has turns left. */
   delete(topic: Topic): void {
+    this.suspend(topic);
+    if (topic.turnsTaken === 0) topic.rank = NO_RANK;
+  }
+
+  /** Removes a topic that waits for its limits. It keeps its position, because the limit is no turn for its other tiers. */
+  suspend(topic: Topic): void {
     this.#setTrees(topic, 0);
   }
 
@@ -79,7 +88,7 @@ export class ReadyTopics {
 
   #moveLogsToBack(topic: Topic, logs: readonly Log[]): void {
     const trees = topic.readyTrees;
-    this.delete(topic);
+    this.suspend(topic);
     for (const log of logs) if (log.turnsTaken === 0) log.rank = ++this.#additions;
     this.#setTrees(topic, trees);
   }

@@ -184,7 +184,7 @@ export class Scheduler {
       if (this.waiters.size > 0) this.waiters.offer(topic, Math.min(allowed, topic.readyRows));
       return;
     }
-    this.readyTopics.delete(topic);
+    this.readyTopics.suspend(topic);
     if (nextAt !== null) this.timers.limits.set(topic.name, nextAt);
     const { blockedUntil } = topic.settings;
     if (blockedUntil !== null && blockedUntil > this.#env.now()) this.timers.blocks.set(topic.name, blockedUntil);
