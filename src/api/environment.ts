@@ -35,6 +35,12 @@ export interface Environment {
   readonly isExtensionLate?: (leaseId: string) => boolean;
   /** Whether an API key with prefixes has called lately. Long work then goes in smaller steps, and takes longer. */
   readonly isTenantActive?: () => boolean;
+  /**
+   * Charges the time from now to the next wait to the tenant that queries this topic or prefix (Q10). A query calls it
+   * before each step whose cost depends on stored content.
+   * @throws QueueError `busy` if the tenant has used up its time
+   */
+  readonly chargeQuery?: (name: string) => void;
 }
 
 /** The budget of the completion scanner. */

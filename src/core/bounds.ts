@@ -98,7 +98,7 @@ export const KEY_TIME = {
   freeMs: 4,
   /** The penalty factor. A key's penalty grows by this multiple of the time by which a call exceeds `freeMs`. */
   pauseFactor: 200,
-  /** The scheduler pauses a key only above this penalty. The margin tolerates one garbage collection during a call. */
+  /** The scheduler pauses a key only above this penalty. The margin tolerates a few large calls. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
   /** A paused key still makes urgent calls. After each call, it waits for this multiple of the call's duration. */

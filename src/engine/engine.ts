@@ -81,7 +81,7 @@ export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' |
 export interface EngineOptions
   extends Pick<
       Environment,
-      'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop' | 'isExtensionLate' | 'isTenantActive'
+      'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop' | 'isExtensionLate' | 'isTenantActive' | 'chargeQuery'
     >,
     CommitEnvironment,
     Partial<MemoryLimits> {

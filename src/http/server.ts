@@ -85,8 +85,9 @@ export interface HttpServer {
   readonly app: App;
   /** The usage of the server's budgets, and its refusals. */
   readonly budgets: Budgets;
-  /** Whether an API key with prefixes has called lately. Pass it to the queue's `Environment`. */
+  /** Pass these two to the queue's `Environment`, which explains them. */
   readonly isTenantActive: () => boolean;
+  readonly chargeQuery: (name: string) => void;
   /** Starts listening, and returns the server's URL. If `port` is 0, the system chooses a free port. */
   listen(host: string, port: number): Promise<string>;
   /**
@@ -188,6 +189,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     app,
     budgets,
     isTenantActive: () => context.keyScheduler.isTenantActive,
+    chargeQuery: (name) => context.keyScheduler.chargeQuery(name),
     listen: (host, port) => app.listen({ host, port }),
     renewTls: (renewed) => secure?.server.setSecureContext(contextOf(renewed)),
     stop: (graceMs = 3000) => {

@@ -30,7 +30,7 @@ function setUp() {
       });
     return { account, call, stall: () => scheduler.chargeBytes(account, HUGE_BYTES) };
   };
-  return { begun, keyFor, evil: keyFor('evil', ['evil/']), good: keyFor('good', ['good/']) };
+  return { scheduler, begun, keyFor, evil: keyFor('evil', ['evil/']), good: keyFor('good', ['good/']) };
 }
 
 it('alternates between keys, however many calls one of them has queued', async () => {
@@ -105,4 +105,20 @@ it.each([
   await Promise.all([key.call('first'), good.call('first')]);
   key.stall();
   expect(await key.call('next')).toBe('served');
+});
+
+it("charges a query's later steps, and then ends all queries of that key but the last", async () => {
+  const { scheduler, evil, good } = setUp();
+  await Promise.all([evil.call('evil'), good.call('good')]);
+  await setImmediate();
+  [evil.account.queries, good.account.queries] = [2, 2];
+  scheduler.chargeQuery('evil/t');
+  const costlyUs = (1_500 * KEY_TIME.creditMs) / KEY_TIME.pauseFactor;
+  for (const [cpu, until] = [process.cpuUsage(), performance.now() + costlyUs / 1_000]; ; )
+    if (process.cpuUsage(cpu).user > costlyUs && performance.now() > until) break;
+  await setImmediate();
+  expect(() => scheduler.chargeQuery('evil/t')).toThrow('busy');
+  expect(() => scheduler.chargeQuery('good/t')).not.toThrow();
+  evil.account.queries = 1;
+  expect(() => scheduler.chargeQuery('evil/t')).not.toThrow();
 });

@@ -1,7 +1,11 @@
 /** The server keeps no more of a request than its budgets count (Q10). */
+import type { ServerResponse } from 'node:http';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect, it } from 'vitest';
+import type { ApiKey } from '../../src/core/api-key.ts';
+import { Accounts } from '../../src/http/overload/key-accounts.ts';
+import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
 import { connectRaw, eventually, serverForTest } from './support/server.ts';
 
 const MIB = 1024 * 1024;
@@ -54,19 +58,35 @@ it.each(['/v1/leases', '/v1/leases/watch'])('counts each name that a long poll o
   await eventually(() => reserved() === 0);
 });
 
-it('keeps only the text of a lease answer that is not sent yet', async () => {
-  const { server, queue, port } = await serverForTest();
+it.each(['a lease', 'a refused body'])('keeps no parsed payload of %s while its answer is unsent', async (what) => {
+  const { server, queue, port, newKey } = await serverForTest({ needsKeys: true });
+  const [{ key }, payload] = [await newKey({}), Array(10_000).fill({ 34: 0 })];
   const lease = (body: string) =>
-    `POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
+    `POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${key}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
   const raw = await connectRaw(port);
   raw.socket.write(lease('{"topics":["none"],"waitMs":60000}'));
+  const responses: ServerResponse[] = [];
+  server.app.server.on('request', (_request, response) => responses.push(response));
   let sent = 0;
-  const growth = await growthBy(8, async () => {
-    await queue.enqueue('t', { payload: Array(10_000).fill({ 34: 0 }) });
-    raw.socket.write(lease('{}'));
+  const growth = await growthBy(6, async () => {
+    await queue.enqueue('t', { payload });
+    raw.socket.write(lease(JSON.stringify(what === 'a lease' ? {} : { payload })));
     sent++;
-    await eventually(() => server.budgets.usage().memory.rest.now > sent * 90_000);
+    await eventually(() => responses.filter(({ writableEnded }) => writableEnded).length === sent);
   });
   raw.socket.destroy();
   expect(growth).toBeLessThan(10 * MIB);
+});
+
+it('pauses no key for the garbage collections during its call', async () => {
+  const [accounts, scheduler] = [new Accounts(true), new KeyScheduler(true, () => {})];
+  const call = (id: string, gcMs = 0) =>
+    new Promise((resolve) => {
+      const begin = (refusal: unknown): void => {
+        for (const until = performance.now() + gcMs; performance.now() < until; ) collect();
+        resolve(refusal);
+      };
+      scheduler.queue(accounts.of({ id, prefixes: [id] } as unknown as ApiKey), { lane: 'normal', bytes: 0, begin });
+    });
+  expect([await call('a/'), await call('b/', 250), await call('b/')]).toEqual([null, null, null]);
 });

@@ -80,10 +80,14 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   }
   const newFile = newFileOf(settings.store);
   if (newFile !== null && asksForKeys) throw noKey(options.store);
-  let isTenantActive = (): boolean => false;
+  let tenants = { isTenantActive: (): boolean => false, chargeQuery: (_name: string): void => {} };
   const queue = await openLocalQueue({
     ...options,
-    environment: { ...systemEnvironment(log), isTenantActive: () => isTenantActive() },
+    environment: {
+      ...systemEnvironment(log),
+      isTenantActive: () => tenants.isTenantActive(),
+      chargeQuery: (name) => tenants.chargeQuery(name),
+    },
     migrate: settings.migrate,
     reachMs: REACH_MS,
     scanner: { rowsPerSecond: settings.scannerRowsPerSecond },
@@ -125,7 +129,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
       processMetrics: true,
       ...(certificates.own === null ? {} : { tls: certificates.own }),
     });
-    isTenantActive = server.isTenantActive;
+    tenants = server;
     open.push(server);
     url = await server.listen(host, port);
     if (statusAddress !== null) {

@@ -62,7 +62,10 @@ export async function setSchedule(
   checkScheduleName(name);
   const topic = checkTopic(input.topic);
   const settings = await settingsOf(engine, topic);
+  await engine.topicScan.chargedPause(topic);
   const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
+  // For a rare pattern this takes many milliseconds. So it runs in the charged step, and the answer finds it cached.
+  nextFirings(given, env.now());
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   // Enqueues due firings first, so that they still use the old definition.
   await fire(engine, name, log);
@@ -108,7 +111,7 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
   const first = await engine.execute(() => (isAtStart ? engine.state.get('schedule', { name: prefix }) : null));
   const page: ScheduleSummary[] = first === null ? [] : [summaryOf(first)];
   for (let isMore = isAtStart || after.startsWith(prefix); isMore && page.length < limit; ) {
-    if (page.length > 0) await engine.topicScan.pause(prefix);
+    await engine.topicScan.chargedPause(prefix);
     const perStep = Math.ceil((SCHEDULES_PER_READ * engine.steps.rows) / KNOBS.stepRows);
     const count = Math.min(perStep, limit - page.length);
     const name = page.at(-1)?.name ?? (isAtStart ? prefix : after);
@@ -268,11 +271,18 @@ function taskOf(row: ScheduleRow, at: number): TaskInput {
 }
 
 function infoOf({ env }: Engine, row: ScheduleRow): ScheduleInfo {
-  const timetable = timetableOf(row.pattern, row.timeZone);
-  const next: number[] = [];
-  const first = row.paused ? null : timetable.next(Math.max(firesAfter(row, env.now()), env.now()));
-  for (let at = first; at !== null && next.length < NEXT; at = timetable.next(at)) next.push(at);
+  const next = row.paused ? [] : nextFirings(row, Math.max(firesAfter(row, env.now()), env.now()));
   return { ...summaryOf(row), payload: decode(row.payload), metadata: metadataOf(row), next };
+}
+
+function nextFirings({ pattern, timeZone }: ScheduleDefinition, after: number): readonly number[] {
+  const [timetable, times] = [timetableOf(pattern, timeZone), [] as number[]];
+  while (times.length < NEXT) {
+    const at = timetable.next(times.at(-1) ?? after);
+    if (at === null) break;
+    times.push(at);
+  }
+  return times;
 }
 
 function summaryOf(row: ScheduleRow): ScheduleSummary {

@@ -56,7 +56,10 @@ export async function describeTask(
   const isInfo = (answer: TaskInfo | number): answer is TaskInfo => typeof answer !== 'number';
   const first = await engine.execute(() => decide(KNOBS.smallContentBytes), isInfo);
   if (isInfo(first)) return first;
-  return withDecoding(engine, name, first, () => engine.execute(() => decide(Number.POSITIVE_INFINITY) as TaskInfo));
+  return withDecoding(engine, name, first, () => {
+    env.chargeQuery?.(name);
+    return engine.execute(() => decide(Number.POSITIVE_INFINITY) as TaskInfo);
+  });
 }
 
 /** Returns the task with its large payload and result in place of their references. @throws CacheMiss */
@@ -86,10 +89,13 @@ export function outlineOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   return { ...info, attempts: info.attempts.map((attempt) => ({ ...attempt, error: null })) };
 }
 
+export const isSettledState = (state: TaskState): boolean =>
+  state !== 'ready' && state !== 'delayed' && state !== 'leased';
+
 /** Converts a task's row to its API form. @param task must hold its large values, not references (see `withContent`) */
 export function infoOf(topic: Topic, task: AnyTask, now: number): TaskInfo {
   const state = stateOf(topic, task, now);
-  const isSettled = state !== 'ready' && state !== 'delayed' && state !== 'leased';
+  const isSettled = isSettledState(state);
   const { payload, metadata, progress, result } = decodeContent(task);
   return {
     topic: topic.name,

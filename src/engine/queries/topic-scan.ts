@@ -27,7 +27,7 @@ export class TopicScan {
   readonly #state: State;
   readonly #scheduler: Scheduler;
   readonly #steps: StepScheduler;
-  readonly #env: Pick<Environment, 'monotonic'>;
+  readonly #env: Pick<Environment, 'monotonic' | 'chargeQuery'>;
   /** When the oldest ready task became ready, as of the last scan. Null: no task was ready. */
   #readySince: number | null = null;
   /** Lets one paused read at a time wait in the step scheduler. */
@@ -35,7 +35,12 @@ export class TopicScan {
   /** The running calls of `reschedule`. Each has the beginning of the names that it visits. */
   readonly #reschedules = new Set<{ readonly begin: string }>();
 
-  constructor(state: State, scheduler: Scheduler, steps: StepScheduler, env: Pick<Environment, 'monotonic'>) {
+  constructor(
+    state: State,
+    scheduler: Scheduler,
+    steps: StepScheduler,
+    env: Pick<Environment, 'monotonic' | 'chargeQuery'>,
+  ) {
     this.#steps = steps;
     this.#state = state;
     this.#scheduler = scheduler;
@@ -100,6 +105,12 @@ export class TopicScan {
     return this.#env.monotonic() - pausedAt;
   }
 
+  /** Like `pause`, before a step that the tenant can make costly. @throws QueueError `busy` */
+  async chargedPause(name: string): Promise<void> {
+    await this.pause(name);
+    this.#env.chargeQuery?.(name);
+  }
+
   /**
    * Examines the rows of one read, until `visit` returns true. It pauses first, and then after each slice of time. A
    * count of rows or bytes would not do, because the cost of a search depends on the text, by a factor of 20.
@@ -107,11 +118,11 @@ export class TopicScan {
    */
   async examine<R>(topic: string, rows: readonly R[], visit: (row: R) => unknown): Promise<number> {
     const { monotonic } = this.#env;
-    await this.pause(topic);
+    await this.chargedPause(topic);
     let until = monotonic() + ROWS_SLICE_MS;
     for (const [index, row] of rows.entries()) {
       if (monotonic() >= until) {
-        await this.pause(topic);
+        await this.chargedPause(topic);
         until = monotonic() + ROWS_SLICE_MS;
       }
       if (visit(row) === true) return index;

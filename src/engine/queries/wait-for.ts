@@ -1,11 +1,12 @@
 /** The queries that can wait: for a task to be settled, and for a topic or a prefix to be drained. */
 import type { TaskInfo } from '../../api/queue.ts';
 import { WAIT_MS } from '../../core/bounds.ts';
-import { checkTopics, isPrefix } from '../../core/names.ts';
+import { checkTopic, checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
 import type { EventWaits } from '../scheduling/event-waits.ts';
-import { getTask } from './get-task.ts';
+import { find, stateOf } from '../state/transitions.ts';
+import { getTask, isSettledState } from './get-task.ts';
 import { topic } from './topic-info.ts';
 
 /** A task id begins with the task's ULID. */
@@ -20,10 +21,14 @@ export async function waitForTask(
 ): Promise<TaskInfo> {
   const ms = optionalInteger(waitMs, '/waitMs', 0, WAIT_MS) ?? 0;
   if (ms === 0) return getTask(engine, name, id);
-  // Returns null for an unsettled task, so that a wait keeps no copy of the payload.
-  const readSettled = () => getTask(engine, name, id).then((task) => (task.settledAt === null ? null : task));
-  const settled = await events.until([String(id).slice(0, ULID_LENGTH)], ms, signal, readSettled, Boolean);
-  return settled ?? getTask(engine, name, id);
+  const { state, env } = engine;
+  const isSettled = (): boolean => {
+    const found = state.topic(checkTopic(name));
+    return isSettledState(stateOf(found, find(state, found, id, env.now()), env.now()));
+  };
+  // Parses the task only for the answer. No budget or key would pay for doing that during the wait (Q10).
+  await events.until([String(id).slice(0, ULID_LENGTH)], ms, signal, () => engine.execute(isSettled), Boolean);
+  return getTask(engine, name, id);
 }
 
 /**

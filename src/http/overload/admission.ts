@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
-import { parsingBytes } from '../../core/json.ts';
+import { countOf, parsingBytes } from '../../core/json.ts';
 import type { Budgets, MemoryPool } from './budgets.ts';
 import type { Account } from './key-accounts.ts';
 import type { KeyScheduler } from './key-scheduler.ts';
@@ -28,6 +28,8 @@ interface AdmissionContext {
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
+/** A field takes this much more memory if no other object has the same fields, because V8 then makes a hidden class. */
+const FIELD_BYTES = 100;
 /** Parsing adds at most this many bytes for each byte of usual JSON. */
 const USUAL_GROWTH = 2;
 /**
@@ -67,6 +69,7 @@ export class Admission {
   #uncommittedBytes = 0;
   #awaits = false;
   #isWorking = false;
+  #isQuery = false;
   #isGone = false;
   #isAbandoned = false;
   #dequeue: (() => void) | null = null;
@@ -112,7 +115,11 @@ export class Admission {
         const leave = keyScheduler.queue(this.#account, { lane, bytes, begin });
         this.#dequeue = () => leave() && begin(clientGone());
       })
-        .then((refusal) => (refusal === null ? proceed() : refuse(refusal)))
+        .then((refusal) => {
+          // The callback holds `proceed`, and so the parsed body.
+          this.#dequeue = null;
+          return refusal === null ? proceed() : refuse(refusal);
+        })
         .catch(refuse);
     }
   }
@@ -155,7 +162,8 @@ export class Admission {
   }
 
   /** Reserves the memory that parsing adds to the body. It never makes a body too large. @throws QueueError `busy` */
-  parses(bytes: number): void {
+  parses(json: string): void {
+    const bytes = parsingBytes(json) + FIELD_BYTES * countOf(json, ':');
     if (bytes <= FREE_PARSING_BYTES) return;
     const more = this.#budgets.withinShare(this.#account, this.#pool, bytes, this.#bodyBytes);
     this.#reserveForBody(more);
@@ -237,6 +245,7 @@ export class Admission {
     };
     let result: unknown;
     this.#isWorking = true;
+    this.#countQuery();
     try {
       result = handler();
       return result;
@@ -307,7 +316,14 @@ export class Admission {
     this.#uncommittedBytes = bytes;
   }
 
+  #countQuery(): void {
+    const isQuery = this.#isWorking && !this.#awaits && (this.#budget === undefined || this.#budget === 'publish');
+    this.#account.queries += Number(isQuery) - Number(this.#isQuery);
+    this.#isQuery = isQuery;
+  }
+
   #releaseIfOver(): void {
+    this.#countQuery();
     if (!this.#isWorking) this.#setUncommitted(0);
     const isAbandoned = this.#isGone && this.#isWorking;
     this.#account.abandoned += Number(isAbandoned) - Number(this.#isAbandoned);

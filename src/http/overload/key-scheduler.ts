@@ -22,6 +22,7 @@ import { mayUse } from '../../core/api-key.ts';
 import { KEY_TIME, TURNS_OF_A_CALL } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { nextTurn, restAfter } from '../../core/runtime.ts';
+import { gcMsBetween, recordGcPauses } from './gc-pauses.ts';
 import type { Account } from './key-accounts.ts';
 
 /** How often the scheduler checks the calls of keys that are paused, or have a full window. */
@@ -72,6 +73,7 @@ export class KeyScheduler {
   readonly #requiresKeys: boolean;
   readonly #endOfLongTurn = eventLoopYielder(ALONE_SLICE_MS);
   #isRunning = false;
+  #isMeasuring = false;
   #tick: NodeJS.Timeout | undefined;
   #sweptAt = 0;
   #lastTenantCallAt = Number.NEGATIVE_INFINITY;
@@ -80,6 +82,7 @@ export class KeyScheduler {
   constructor(requiresKeys: boolean, onRefusal: () => void) {
     this.#requiresKeys = requiresKeys;
     this.#onRefusal = onRefusal;
+    if (requiresKeys) recordGcPauses();
   }
 
   /** Whether a call may run at once, without `queue`. */
@@ -117,6 +120,27 @@ export class KeyScheduler {
     this.#charge(account, stallOf(bytes / KEY_TIME.bytesPerMs) - stallOf(charged / KEY_TIME.bytesPerMs));
   }
 
+  /**
+   * Charges a later step of a query (see `Environment.chargeQuery`). The engine knows no keys, so this charges the key for
+   * that topic with the most running queries.
+   * @throws QueueError `busy` if that key is paused. Its last query goes on, so that even a costly one can finish
+   */
+  chargeQuery(name: string): void {
+    let payer: Account | undefined;
+    for (const account of this.#keys.keys())
+      if (account.queries > (payer?.queries ?? 0) && mayUse(account.key?.prefixes ?? [], name)) payer = account;
+    if (payer === undefined) return;
+    const pauseMs = pauseOf(this.#keys.get(payer)!, performance.now());
+    if (pauseMs > 0 && payer.queries > 1) {
+      this.#onRefusal();
+      throw pausedError(pauseMs);
+    }
+    // Several queries can resume after one commit. Only the first one measures, because its time includes the others.
+    if (this.#isMeasuring) return;
+    this.#isMeasuring = true;
+    void this.#measure(payer, () => {}).then(() => (this.#isMeasuring = false));
+  }
+
   /** Lowers the `max` of a lease call while another tenant is active. A long poll leases outside the key's time slices. */
   leaseSize(account: Account, max: number): number {
     return max > KEY_TIME.leaseTasks && this.#isOtherTenantActive(account, performance.now())
@@ -124,12 +148,32 @@ export class KeyScheduler {
       : max;
   }
 
-  #charge(account: Account, stallMs: number): void {
-    if (stallMs === 0) return;
+  /** Charges a key for some work, and for all promise callbacks up to the next wait for I/O. @returns that time */
+  async #measure(account: Account, work: () => void): Promise<number> {
+    const [begunAt, cpuBefore] = [performance.now(), process.cpuUsage()];
+    work();
+    await new Promise((resolve) => process.nextTick(resolve));
+    const [endedAt, { user, system }] = [performance.now(), process.cpuUsage(cpuBefore)];
+    // Takes the smaller time, because CPU time includes other threads, and elapsed time includes other processes.
+    const costMs = Math.min((user + system) / 1000, endedAt - begunAt);
+    const penaltyMs = this.#charge(account, stallOf(costMs));
+    const refundGc = async (key: KeyState): Promise<void> => {
+      for (let turn = 0; turn < TURNS_OF_A_CALL; turn++) await nextTurn(EVENT_LOOP);
+      const ownMs = Math.min(costMs, endedAt - begunAt - gcMsBetween(begunAt, endedAt));
+      key.paidAt -= Math.max(0, penaltyMs - stallOf(ownMs) * KEY_TIME.pauseFactor);
+    };
+    if (penaltyMs > 0) void refundGc(this.#keys.get(account)!);
+    return costMs;
+  }
+
+  /** @returns by how much the key's penalty has grown */
+  #charge(account: Account, stallMs: number): number {
+    if (stallMs === 0) return 0;
     const [key, now] = [this.#keys.get(account), performance.now()];
-    if (key === undefined || !this.#isOtherTenantActive(account, now)) return;
-    const paidAt = Math.max(key.paidAt, now) + stallMs * KEY_TIME.pauseFactor;
-    key.paidAt = Math.min(paidAt, now + KEY_TIME.creditMs + KEY_TIME.longestPauseMs);
+    if (key === undefined || !this.#isOtherTenantActive(account, now)) return 0;
+    const before = Math.max(key.paidAt, now);
+    key.paidAt = Math.min(before + stallMs * KEY_TIME.pauseFactor, now + KEY_TIME.creditMs + KEY_TIME.longestPauseMs);
+    return key.paidAt - before;
   }
 
   /**
@@ -201,14 +245,7 @@ export class KeyScheduler {
     const isRefused = isPaused && name === 'normal';
     lane.calls.delete(call);
     if (isRefused) this.#onRefusal();
-    const cpuBefore = process.cpuUsage();
-    call.begin(isRefused ? pausedError(pauseMs) : null);
-    // Waits for the promise callbacks that the call has triggered, so that their time is measured too.
-    await new Promise((resolve) => process.nextTick(resolve));
-    // Takes the smaller time, because CPU time includes other threads, and elapsed time includes other processes.
-    const { user, system } = process.cpuUsage(cpuBefore);
-    const costMs = Math.min((user + system) / 1000, performance.now() - begunAt);
-    this.#charge(account, stallOf(costMs));
+    const costMs = await this.#measure(account, () => call.begin(isRefused ? pausedError(pauseMs) : null));
     if (isPaused) {
       const restMs = (costMs + call.bytes / KEY_TIME.bytesPerMs) * KEY_TIME.restFactor;
       // Backdates the rest period by up to one tick. Otherwise the timer would limit the lane to one call per tick.
@@ -223,7 +260,8 @@ export class KeyScheduler {
     if (now - this.#sweptAt < ACTIVE_MS) return;
     this.#sweptAt = now;
     for (const [account, { lastCallAt, paidAt }] of this.#keys) {
-      if (now - lastCallAt > ACTIVE_MS && paidAt < now && !this.#backlogged.has(account)) this.#keys.delete(account);
+      const isIdle = now - lastCallAt > ACTIVE_MS && account.queries === 0 && !this.#backlogged.has(account);
+      if (isIdle && paidAt < now) this.#keys.delete(account);
     }
   }
 }

@@ -96,6 +96,8 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
 
   app.addHook('onSend', (request, reply, payload: unknown, done) => {
     const { raw, admission } = request;
+    // The request lives until the client has read the answer.
+    request.body = undefined;
     if (!raw.complete) dropRest(raw, reply.raw);
     const isWhole = typeof payload === 'string' || payload instanceof Uint8Array;
     // A streamed answer reserves no memory. Its Content-Length still determines how long the client has to receive it.

@@ -7,7 +7,6 @@ import type { Readable } from 'node:stream';
 import zlib from 'node:zlib';
 import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
-import { parsingBytes } from '../../core/json.ts';
 import {
   MAX_DEPTH,
   MAX_ITEMS,
@@ -57,7 +56,7 @@ function* parseJson(request: FastifyRequest, bytes: Buffer, parse: JsonParser): 
   const refusal = refusalOfBytes(bytes);
   if (refusal !== null) throw refusal;
   const text = bytes.toString('utf8');
-  request.admission.parses(parsingBytes(text));
+  request.admission.parses(text);
   if (isLarge) yield;
   let body: unknown;
   // Fastify's parser calls back synchronously. No JSON text parses to `undefined`.

@@ -1,6 +1,6 @@
 import type { FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
-import { countOf, parsingBytes } from '../../core/json.ts';
+import { countOf } from '../../core/json.ts';
 import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
 import type { App, RouteContext } from '../app.ts';
 import { isFromPeer } from '../auth/access.ts';
@@ -45,7 +45,7 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
  */
 function reserveFor(method: string, { admission, body }: FastifyRequest): void {
   const text = String(body);
-  admission.parses(parsingBytes(text));
+  admission.parses(text);
   // Each topic or lease in such a call follows a comma.
   if (method === 'ready' || method === 'watchLeases') admission.watches(countOf(text, ','));
   if (method === 'enqueue' || method === 'enqueueMany') admission.writes(countOf(text, '"payload":'));
