@@ -5,7 +5,7 @@
  * An extra is a value that JSON cannot hold: bytes, or invalid input such as NaN or a Map. Extras travel in a separate
  * list. The owner thus sees invalid input as the caller gave it, and refuses it with the same error as in a local call.
  */
-import { faultOfTag, hasToJson } from '../core/json.ts';
+import { faultOfTag } from '../core/json.ts';
 
 /** A value that JSON cannot hold, sent beside the JSON: its path in the message, its type name, and its content as text. */
 type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
@@ -43,12 +43,12 @@ export function toWire(value: unknown): Uint8Array {
     if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
       return value;
     const kind = ancestors.has(value) ? 'Cycle' : kindOf(value);
-    if (kind !== 'Object' && kind !== 'Array' && (Object.hasOwn(KINDS, kind) || isRefused(value as object, kind))) {
+    if (kind !== 'Object' && kind !== 'Array' && (Object.hasOwn(KINDS, kind) || faultOfTag(`[object ${kind}]`))) {
       extras.push([[...path], kind, textOf(value, kind)]);
       return null;
     }
     const parent = value as Record<string | number, unknown>;
-    if (hasToJson(parent)) return value;
+    if (typeof parent.toJSON === 'function') return value;
     const isArray = Array.isArray(value);
     let copy: typeof parent | null = null;
     ancestors.add(value);
@@ -77,9 +77,6 @@ export function fromWire(bytes: Uint8Array): unknown {
   }
   return root[0];
 }
-
-const isRefused = (value: object, kind: string): boolean =>
-  faultOfTag(`[object ${kind}]`) !== undefined && !hasToJson(value);
 
 /** Stands for a Map, a Blob, or any other object that the owner refuses by its tag. */
 const emptyWithTag = (tag: string): object => Object.create({ [Symbol.toStringTag]: tag });

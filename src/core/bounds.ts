@@ -108,6 +108,8 @@ export const KEY_TIME = {
   refusalDelayMs: 1_000,
   /** The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key. */
   bytesPerMs: 100_000,
+  /** Each array, object and field of an answer counts as this many bytes. */
+  partBytes: 25,
   /** The maximum number of tasks in one lease while another tenant is active. It takes about `freeMs`. */
   leaseTasks: 200,
   /** A lane of a key starts no call while it has this many bytes uncommitted. Each task adds `taskBytes` for its rows. */

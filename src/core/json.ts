@@ -46,10 +46,6 @@ const inside = (name: string | number, { path, ...rest }: Fault): Fault => ({
 const LOST: Readonly<Record<string, Fault>> = {
   '[object Map]': fault('a Map', 'Object.fromEntries(map)'),
   '[object Set]': fault('a Set', '[...set]'),
-  '[object Error]': fault('an Error', 'error.message'),
-  '[object DOMException]': fault('a DOMException', 'error.message'),
-  '[object RegExp]': fault('a RegExp', 'pattern.source'),
-  '[object ReadableStream]': fault('a stream', 'await new Response(stream).text()'),
   '[object Promise]': fault('a Promise', 'await promise'),
   '[object Blob]': fault('a Blob', 'await blob.text()'),
   '[object File]': fault('a File', 'await file.text()'),
@@ -63,8 +59,6 @@ const LOST: Readonly<Record<string, Fault>> = {
 /** Why JSON cannot hold the objects with a tag, such as `[object Map]`. Undefined: it can. */
 export const faultOfTag = (tag: string): Fault | undefined =>
   /Iterator|Generator/.test(tag) ? fault('an iterator', '[...iterator]') : LOST[tag];
-
-export const hasToJson = (value: object): boolean => 'toJSON' in value && typeof value.toJSON === 'function';
 
 /** Finds the first value that JSON cannot hold. The search takes about a fifth of the time of JSON.stringify. */
 function faultOf(value: unknown): Fault | null {
@@ -98,9 +92,9 @@ function faultOfObject(value: object): Fault | null {
   if (prototype !== Object.prototype && prototype !== null) {
     if (ArrayBuffer.isView(value)) return fault('binary data', 'Buffer.from(bytes).toString("base64")');
     const lost = faultOfTag(Object.prototype.toString.call(value));
-    if (lost !== undefined && !hasToJson(value)) return lost;
+    if (lost !== undefined) return lost;
   }
-  if (hasToJson(value)) {
+  if ('toJSON' in value && typeof value.toJSON === 'function') {
     return value instanceof Date && Number.isNaN(value.getTime()) ? fault('an invalid Date', 'null') : null;
   }
   for (const name in value) {

@@ -318,7 +318,8 @@ export class EngineQueue extends QueueBase implements Queue {
         return await invoke(this.#operations, name, args);
       } catch (error) {
         const { writes, waits } = OPERATIONS[name];
-        const isLocalRead = !writes && !(waits && (args.at(-1) as never)[waits]) && !this.#engine.commits.isRemote;
+        const isLongPoll = waits !== undefined && Boolean((args.at(-1) as Record<string, unknown>)[waits]);
+        const isLocalRead = !writes && !isLongPoll && !this.#engine.commits.isRemote;
         if (!isLocalRead || !(error instanceof StoreUnavailableError) || attempt === READ_ATTEMPTS) throw error;
       }
     }

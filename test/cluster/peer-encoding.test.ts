@@ -17,7 +17,6 @@ it.each([
   ['odd keys', JSON.parse('{"__proto__": {"a": 1}, "toJSON": 1, "": null}')],
   ['a date and a URL', { at: new Date(0), url: new URL('https://example.org/'), left: undefined }],
   ['a date with its own JSON', Object.assign(new Date(0), { toJSON: () => '1970-01-01T09:00:00+09:00' })],
-  ['an error with its own JSON', Object.assign(new Error('a'), { toJSON: () => 'a' })],
   ['deep nesting', JSON.parse(`${'{"a":'.repeat(300)}1${'}'.repeat(300)}`)],
 ])('a payload with %s is stored as the same text', (_what, payload) => {
   expect(jsonText(passed(payload), '')).toBe(jsonText(payload, ''));
@@ -30,8 +29,6 @@ const INVALID = {
   NaN: Number.NaN,
   BigInt: 1n,
   Map: new Map(),
-  Error: new Error('a'),
-  RegExp: /a/,
   Headers: new Headers(),
   iterator: [1].values(),
   Date: new Date(Number.NaN),

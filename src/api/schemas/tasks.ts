@@ -168,7 +168,7 @@ export const EnqueueHeaders = {
       'The trace of this call (W3C Trace Context). The server adds it to the metadata of each task, so that workers can continue the trace. An invalid value is ignored.',
       { examples: [TRACE] },
     ),
-    tracestate: Text('The second header of the trace context.'),
+    tracestate: Text('The second header of the trace context. A value above 512 characters is dropped.'),
   },
 };
 

@@ -11,11 +11,12 @@ import type { LongPolls } from './long-polls.ts';
  * The budgets that a route uses, besides memory for its answer:
  * - `enqueue` tasks, and memory for input;
  * - `publish` memory for input;
+ * - `forward` memory for input, for a peer's enqueue or long poll;
  * - `lease`   tasks;
  * - `settle`  none. A small call of this kind keeps leases alive, so it runs even while its key is paused;
  * - `service` none. Health checks and metrics are never refused.
  */
-export type Budget = 'enqueue' | 'publish' | 'lease' | 'settle' | 'service';
+export type Budget = 'enqueue' | 'publish' | 'forward' | 'lease' | 'settle' | 'service';
 
 /** The parts of the server that admit a request. */
 interface AdmissionContext {
@@ -30,8 +31,6 @@ const URGENT_BYTES = 64 * 1024;
 const FREE_PARSING_BYTES = 64 * 1024;
 /** A field takes this much more memory if no other object has the same fields, because V8 then makes a hidden class. */
 const FIELD_BYTES = 100;
-/** Parsing adds at most this many bytes for each byte of usual JSON. */
-const USUAL_GROWTH = 2;
 /**
  * The server never refuses the answer to a write if its size is at most `bytes + factor × request size`. For a key whose
  * share of memory is full, that size is `bytesOverShare` plus the request's own reservation.
@@ -86,7 +85,7 @@ export class Admission {
     this.#budgets = budgets;
     this.#account = account;
     this.#budget = budget;
-    this.#pool = budget === 'enqueue' || budget === 'publish' ? budgets.input : budgets.rest;
+    this.#pool = budget === 'enqueue' || budget === 'publish' || budget === 'forward' ? budgets.input : budgets.rest;
     this.#response = response;
     this.#maxBodyBytes = maxBodyBytes;
     this.#expectsContinue = response.req.headers.expect?.toLowerCase() === '100-continue';
@@ -279,9 +278,9 @@ export class Admission {
 
   /** Charges the key for an answer of many tiny objects. They take far more time than their bytes suggest. */
   serialized(json: string): void {
-    const isCharged = this.#account.key?.prefixes && json.length > FREE_PARSING_BYTES;
-    if (isCharged)
-      this.#context.keyScheduler.chargeBytes(this.#account, parsingBytes(json) - USUAL_GROWTH * json.length);
+    if (!this.#account.key?.prefixes || json.length <= FREE_PARSING_BYTES) return;
+    const parts = countOf(json, '{') + countOf(json, '[') + countOf(json, '":');
+    this.#context.keyScheduler.chargeBytes(this.#account, parts * KEY_TIME.partBytes);
   }
 
   /** Whether an answer is so much larger than its request that the request's reservation does not stand for it. */

@@ -138,7 +138,7 @@ export class KeyScheduler {
     // Several queries can resume after one commit. Only the first one measures, because its time includes the others.
     if (this.#isMeasuring) return;
     this.#isMeasuring = true;
-    void this.#measure(payer, () => {}).then(() => (this.#isMeasuring = false));
+    void this.#chargeUntilWait(payer).then(() => (this.#isMeasuring = false));
   }
 
   /** Lowers the `max` of a lease call while another tenant is active. A long poll leases outside the key's time slices. */
@@ -148,10 +148,10 @@ export class KeyScheduler {
       : max;
   }
 
-  /** Charges a key for some work, and for all promise callbacks up to the next wait for I/O. @returns that time */
-  async #measure(account: Account, work: () => void): Promise<number> {
+  /** Runs `work`, and charges a key for all time until the next wait for I/O. @returns that time in milliseconds */
+  async #chargeUntilWait(account: Account, work?: () => void): Promise<number> {
     const [begunAt, cpuBefore] = [performance.now(), process.cpuUsage()];
-    work();
+    work?.();
     await new Promise((resolve) => process.nextTick(resolve));
     const [endedAt, { user, system }] = [performance.now(), process.cpuUsage(cpuBefore)];
     // Takes the smaller time, because CPU time includes other threads, and elapsed time includes other processes.
@@ -245,7 +245,7 @@ export class KeyScheduler {
     const isRefused = isPaused && name === 'normal';
     lane.calls.delete(call);
     if (isRefused) this.#onRefusal();
-    const costMs = await this.#measure(account, () => call.begin(isRefused ? pausedError(pauseMs) : null));
+    const costMs = await this.#chargeUntilWait(account, () => call.begin(isRefused ? pausedError(pauseMs) : null));
     if (isPaused) {
       const restMs = (costMs + call.bytes / KEY_TIME.bytesPerMs) * KEY_TIME.restFactor;
       // Backdates the rest period by up to one tick. Otherwise the timer would limit the lane to one call per tick.

@@ -133,7 +133,7 @@ function budgetOf(request: FastifyRequest): Budget | undefined {
   const method = peerMethodOf(request);
   if (method === null) return request.routeOptions.config.budget;
   if (method === 'lease' || method === 'settle') return method;
-  return LARGE_OR_LONG.has(method) ? 'publish' : undefined;
+  return LARGE_OR_LONG.has(method) ? 'forward' : undefined;
 }
 
 /** The method that a peer calls. Null: the request is not for the route of peers. */
