@@ -37,7 +37,7 @@ export interface Environment {
   readonly isTenantActive?: () => boolean;
   /**
    * Charges the time from now to the next wait to the tenant that queries this topic or prefix (Q10). A query calls it
-   * before each step whose cost depends on stored content.
+   * at the start of a costly step. Only the step scheduler ensures that no other call runs in that time.
    * @throws QueueError `busy` if the tenant has used up its time
    */
   readonly chargeQuery?: (name: string) => void;

@@ -1,8 +1,9 @@
 /** The state that all checks of one audit share: the store, the findings and the progress. */
 
 import { pMapIterable } from 'p-map';
-import type { AuditableStore } from '../storage/auditable-store.ts';
+import { type AuditableStore, scanRows } from '../storage/auditable-store.ts';
 import type { Change } from '../storage/store.ts';
+import type { PrefixRow } from '../storage/tables.ts';
 import { type Fault, Findings } from './report.ts';
 import { RULES, type Rule } from './rules.ts';
 
@@ -29,11 +30,21 @@ export class Audit {
   /** The checkpoints that were read again, for the sums of prefixes. */
   recounted = 0;
   areCheckpointsRight = true;
+  #purgedPrefixes: readonly PrefixRow[] | null = null;
 
   constructor(store: AuditableStore, options: AuditOptions) {
     this.store = store;
     this.options = options;
     this.findings = new Findings(RULES, options.limit);
+  }
+
+  /** The prefixes whose purges have freed message ids. */
+  async purgedPrefixes(): Promise<readonly PrefixRow[]> {
+    if (this.#purgedPrefixes !== null) return this.#purgedPrefixes;
+    const rows: PrefixRow[] = [];
+    for await (const row of scanRows(this.store, 'prefix')) if (row.generation > 0) rows.push(row);
+    this.#purgedPrefixes = rows;
+    return rows;
   }
 
   /**

@@ -127,13 +127,22 @@ async function repoint(audit: Audit, task: AnyTask, { byUid, byId }: Pointers): 
 
 async function point(audit: Audit, key: string, before: MessageRow | null, task: AnyTask): Promise<void> {
   if (pointsTo(before, task)) return;
+  const generation = (await generationOf(audit, task)) ?? before?.generation ?? 0;
   const hold = isHeld(task) ? before : null;
   const after = {
     ...{ topic: task.topic, key, uid: task.uid, place: placeOf(task), version: (before?.version ?? 0) + 1 },
     ...(isDead(task) ? { settledAt: task.changedAt, keepUntil: task.keepUntil } : { settledAt: null, keepUntil: null }),
-    ...{ generation: before?.generation ?? 0, heldBy: hold?.heldBy ?? null, heldDueAt: hold?.heldDueAt ?? null },
+    ...{ generation, heldBy: hold?.heldBy ?? null, heldDueAt: hold?.heldDueAt ?? null },
   };
   await audit.repair({ table: 'message', before, after });
+}
+
+/** The generation of a task's topic, as in `Topic.generation`. Null: the task was purged, so its id may be free. */
+async function generationOf(audit: Audit, { topic, era }: AnyTask): Promise<number | null> {
+  const [row] = await audit.store.read('topic', [{ topic }]);
+  if (row && era < row.era) return null;
+  const prefixes = (await audit.purgedPrefixes()).filter(({ prefix }) => topic.startsWith(prefix.slice(0, -1)));
+  return prefixes.reduce((sum, { generation }) => sum + generation, row?.generation ?? 0);
 }
 
 /** Reads the row of a task at a place. Null: the place is empty, or has another task. */

@@ -5,7 +5,7 @@
  * An extra is a value that JSON cannot hold: bytes, or invalid input such as NaN or a Map. Extras travel in a separate
  * list. The owner thus sees invalid input as the caller gave it, and refuses it with the same error as in a local call.
  */
-import { faultOfTag } from '../core/json.ts';
+import { faultOfTag, JsonText } from '../core/json.ts';
 
 /** A value that JSON cannot hold, sent beside the JSON: its path in the message, its type name, and its content as text. */
 type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
@@ -16,6 +16,7 @@ type Extra = readonly [path: readonly (string | number)[], kind: string, text: s
  */
 const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   Uint8Array: (text) => new Uint8Array(Buffer.from(text, 'base64')),
+  JsonText: (text) => new JsonText(text),
   Undefined: () => undefined,
   Number,
   BigInt,
@@ -89,6 +90,7 @@ function kindOf(value: unknown): string {
 
 function textOf(value: unknown, kind: string): string {
   if (kind === 'Uint8Array') return bufferOf(value as Uint8Array).toString('base64');
+  if (value instanceof JsonText) return value.text;
   if (kind === 'Date') return JSON.stringify([Number(value), value]);
   return kind === 'Number' || kind === 'BigInt' ? String(value) : '';
 }

@@ -1,5 +1,15 @@
 import { refused, show, textOfError } from './errors.ts';
 
+/** A payload that is valid JSON text already. It is stored and forwarded without being parsed. */
+export class JsonText {
+  readonly [Symbol.toStringTag] = 'JsonText';
+  readonly text: string;
+
+  constructor(text: string) {
+    this.text = text;
+  }
+}
+
 /**
  * Returns the JSON text of a value. Throws if JSON would lose data: `JSON.stringify` writes NaN as null and a Map as {}, and
  * drops functions. A field with the value `undefined` counts as absent.
@@ -8,6 +18,7 @@ import { refused, show, textOfError } from './errors.ts';
  * @throws QueueError `invalid-input`
  */
 export function jsonText(value: unknown, path: string): string {
+  if (value instanceof JsonText) return value.text;
   let text: string | undefined;
   let fault: Fault | null = null;
   try {

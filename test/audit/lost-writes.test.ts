@@ -152,3 +152,16 @@ test.each(['prefix', 'schedule'])('a %s can be set again after its first write w
     expect(await audit()).toEqual([]);
   }),
 );
+
+test('a repair restores a message id after purges have freed earlier ones', () =>
+  inRig(async ({ servers, loss, queue, audit }) => {
+    await queue().enqueue('t', { payload: 0 });
+    for (const name of ['t', '*']) await queue().purge(name, { forget: true });
+    loss.table = 'message';
+    const { id } = await queue().enqueue('t', { payload: 1, messageId: 'm' });
+    await audit(true);
+    await servers.start(1);
+    expect(await queue().taskByMessageId('t', 'm')).toMatchObject({ id });
+    await queue().purge('t', { forget: true });
+    expect(await queue().enqueue('t', { payload: 2, messageId: 'm' })).toMatchObject({ deduplicated: false });
+  }));

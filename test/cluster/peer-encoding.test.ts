@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { fromWire, toWire } from '../../src/cluster/peer-encoding.ts';
-import { jsonText } from '../../src/core/json.ts';
+import { JsonText, jsonText } from '../../src/core/json.ts';
 
 it('preserves the arguments of RPCs', () => {
   const bytes = new Uint8Array([0, 1, 255]);
@@ -17,6 +17,7 @@ it.each([
   ['odd keys', JSON.parse('{"__proto__": {"a": 1}, "toJSON": 1, "": null}')],
   ['a date and a URL', { at: new Date(0), url: new URL('https://example.org/'), left: undefined }],
   ['a date with its own JSON', Object.assign(new Date(0), { toJSON: () => '1970-01-01T09:00:00+09:00' })],
+  ['stored text', new JsonText('{"a":[1]}')],
   ['deep nesting', JSON.parse(`${'{"a":'.repeat(300)}1${'}'.repeat(300)}`)],
 ])('a payload with %s is stored as the same text', (_what, payload) => {
   expect(jsonText(passed(payload), '')).toBe(jsonText(payload, ''));

@@ -122,3 +122,12 @@ it("charges a query's later steps, and then ends all queries of that key but the
   evil.account.queries = 1;
   expect(() => scheduler.chargeQuery('evil/t')).not.toThrow();
 });
+
+it('ends the waiting lease calls of a key that it pauses', async () => {
+  const { scheduler, evil, good } = setUp();
+  await Promise.all([evil.call('evil'), good.call('good')]);
+  const poll = (signal: AbortSignal) => setImmediate().then(() => signal.aborted);
+  const polls = [evil, good].map(({ account }) => scheduler.untilPaused(account, new AbortController().signal, poll));
+  evil.stall();
+  expect(await Promise.all(polls)).toEqual([true, false]);
+});

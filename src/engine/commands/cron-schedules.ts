@@ -21,6 +21,7 @@ import type {
 import { checkSchedule, checkScheduleName, checkSchedulesRequest, scheduleNotFound } from '../../api/validate.ts';
 import { PAYLOAD_BYTES, RUNS_KEPT } from '../../core/bounds.ts';
 import { nullIf, QueueError } from '../../core/errors.ts';
+import { JsonText } from '../../core/json.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { checkTopic, compareNames } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
@@ -151,7 +152,7 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
     const timetable = timetableOf(row.pattern, row.timeZone);
     const now = env.now();
     const progress = { ...row, firedUpTo: firesAfter(row, now) };
-    const due = dueFirings(progress, timetable, now, Math.ceil(KNOBS.stepBytes / decodedBytes(row)));
+    const due = dueFirings(progress, timetable, now, Math.ceil(KNOBS.stepBytes / firingBytes(row)));
     if (due.times.length === 0) {
       if (due.nextAt === row.nextAt) return setTimer(engine, row);
       await engine.execute(() => {
@@ -199,9 +200,13 @@ export async function fire(engine: Engine, name: string, log: QueueLogger): Prom
   }
 }
 
+const firingBytes = ({ payload, metadata }: ScheduleRow): number =>
+  payload.length + decodedBytes({ payload: 'null', metadata });
+
 /** Enqueues one task for each time. Large tasks first wait for memory, because many schedules fire at once (Q10). */
 function enqueueFirings(engine: Engine, row: ScheduleRow, times: readonly number[]): Promise<readonly EnqueueResult[]> {
-  return withReserved(engine.loader.budget.firings, row.topic, times.length * decodedBytes(row), () => {
+  return withReserved(engine.loader.budget.firings, row.topic, times.length * firingBytes(row), async () => {
+    if (firingBytes(row) > KNOBS.smallContentBytes) await engine.steps.turn();
     // Fails at once if the topic has no owner. Waiting would occupy a job slot that other schedules need.
     if (engine.env.cluster?.hasOwner(row.topic) === false) throw new QueueError('not-owner');
     const tasks = times.map((at) => taskOf(row, at));
@@ -261,7 +266,8 @@ function stateAfterChange(
 function taskOf(row: ScheduleRow, at: number): TaskInput {
   const own = firingMetadata(row.name, at);
   return {
-    payload: decode(row.payload),
+    // Firings are charged to no key, so they must not parse the payload (Q10).
+    payload: typeof row.payload === 'string' ? (new JsonText(row.payload) as never) : row.payload,
     messageId: firingId(row, at),
     metadata: { ...metadataOf(row), ...own },
     ...(row.priority === null ? {} : { priority: row.priority }),

@@ -56,8 +56,8 @@ export async function describeTask(
   const isInfo = (answer: TaskInfo | number): answer is TaskInfo => typeof answer !== 'number';
   const first = await engine.execute(() => decide(KNOBS.smallContentBytes), isInfo);
   if (isInfo(first)) return first;
-  return withDecoding(engine, name, first, () => {
-    env.chargeQuery?.(name);
+  return withDecoding(engine, name, first, async () => {
+    if (env.isTenantActive?.()) await engine.steps.turn().then(() => env.chargeQuery?.(name));
     return engine.execute(() => decide(Number.POSITIVE_INFINITY) as TaskInfo);
   });
 }

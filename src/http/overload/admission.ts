@@ -316,7 +316,8 @@ export class Admission {
   }
 
   #countQuery(): void {
-    const isQuery = this.#isWorking && !this.#awaits && (this.#budget === undefined || this.#budget === 'publish');
+    const isWatch = this.#awaits && this.#response.req.method === 'POST';
+    const isQuery = this.#isWorking && !isWatch && (this.#budget === undefined || this.#budget === 'publish');
     this.#account.queries += Number(isQuery) - Number(this.#isQuery);
     this.#isQuery = isQuery;
   }

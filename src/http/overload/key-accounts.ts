@@ -29,8 +29,10 @@ export class Account {
   hasEnded = false;
   /** The number of handlers that still run, although their clients have disconnected. */
   abandoned = 0;
-  /** The number of running handlers, without enqueues, leases, settlements and long polls. */
+  /** The number of running handlers, without enqueues, leases, settlements and watches. */
   queries = 0;
+  /** Aborts each waiting lease call. */
+  readonly leasePolls = new Set<AbortController>();
   /** The estimated size of the key's enqueues and settlements that wait for their commit, for each lane of the scheduler. */
   readonly uncommittedBytes = { urgent: 0, normal: 0 };
   readonly #own = noAmounts();

@@ -17,6 +17,7 @@
  * accepts one connection in each turn. With long turns, a health check would wait behind a burst for a minute.
  */
 
+import { systemTimers, whenOver } from '../../api/environment.ts';
 import { eventLoopYielder } from '../../api/event-loop-yielder.ts';
 import { mayUse } from '../../core/api-key.ts';
 import { KEY_TIME, TURNS_OF_A_CALL } from '../../core/bounds.ts';
@@ -73,7 +74,6 @@ export class KeyScheduler {
   readonly #requiresKeys: boolean;
   readonly #endOfLongTurn = eventLoopYielder(ALONE_SLICE_MS);
   #isRunning = false;
-  #isMeasuring = false;
   #tick: NodeJS.Timeout | undefined;
   #sweptAt = 0;
   #lastTenantCallAt = Number.NEGATIVE_INFINITY;
@@ -135,10 +135,19 @@ export class KeyScheduler {
       this.#onRefusal();
       throw pausedError(pauseMs);
     }
-    // Several queries can resume after one commit. Only the first one measures, because its time includes the others.
-    if (this.#isMeasuring) return;
-    this.#isMeasuring = true;
-    void this.#chargeUntilWait(payer).then(() => (this.#isMeasuring = false));
+    void this.#chargeUntilWait(payer);
+  }
+
+  /** Runs a long poll for tasks, and ends it early if its key is paused. Otherwise parked polls would outlast the pause. */
+  async untilPaused<T>(account: Account, signal: AbortSignal, poll: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    if (!account.key?.prefixes) return poll(signal);
+    const ending = new AbortController();
+    const cancel = whenOver(systemTimers, null, signal, () => ending.abort());
+    account.leasePolls.add(ending);
+    return poll(ending.signal).finally(() => {
+      account.leasePolls.delete(ending);
+      cancel();
+    });
   }
 
   /** Lowers the `max` of a lease call while another tenant is active. A long poll leases outside the key's time slices. */
@@ -173,6 +182,7 @@ export class KeyScheduler {
     if (key === undefined || !this.#isOtherTenantActive(account, now)) return 0;
     const before = Math.max(key.paidAt, now);
     key.paidAt = Math.min(before + stallMs * KEY_TIME.pauseFactor, now + KEY_TIME.creditMs + KEY_TIME.longestPauseMs);
+    if (pauseOf(key, now) > 0) for (const poll of account.leasePolls) poll.abort();
     return key.paidAt - before;
   }
 
@@ -260,7 +270,10 @@ export class KeyScheduler {
     if (now - this.#sweptAt < ACTIVE_MS) return;
     this.#sweptAt = now;
     for (const [account, { lastCallAt, paidAt }] of this.#keys) {
-      const isIdle = now - lastCallAt > ACTIVE_MS && account.queries === 0 && !this.#backlogged.has(account);
+      const isIdle =
+        now - lastCallAt > ACTIVE_MS &&
+        account.queries + account.leasePolls.size === 0 &&
+        !this.#backlogged.has(account);
       if (isIdle && paidAt < now) this.#keys.delete(account);
     }
   }

@@ -73,7 +73,8 @@ function leaseHandlers(context: RouteContext): HandlersOf<'lease' | 'settle' | '
     async lease({ caller }, reply, request) {
       mayLease(caller.key, request.topics);
       const lease = (signal?: AbortSignal) => leasing.lease(reply, caller, request, signal);
-      return { tasks: await (request.waitMs ? context.waits.during(reply, lease) : lease()) };
+      const poll = (signal: AbortSignal) => context.keyScheduler.untilPaused(caller.account, signal, lease);
+      return { tasks: await (request.waitMs ? context.waits.during(reply, poll) : lease()) };
     },
     settle({ admission, caller }, _reply, request) {
       admission.writes(Object.values(request).flat().length);
