@@ -5,6 +5,7 @@
  * Row objects are immutable: a change replaces the object. Times are milliseconds since 1970.
  */
 import { DEAD_TIER } from '../core/bounds.ts';
+import { parsingBytes } from '../core/json.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { ScheduleRow } from '../core/schedule.ts';
 
@@ -384,8 +385,8 @@ export const isActive = ({
   delayed,
 }: Pick<CheckpointRow, 'nextId' | 'trimmed' | 'delayed'>): boolean => trimmed < nextId || delayed > 0;
 
-/** The reference to a value in the table `content`: `#` and its size in bytes. JSON text never begins with `#`. */
-export const contentRef = (value: Content): string => `#${contentBytes(value)}`;
+/** The reference to a value in the table `content`: `#BYTES+GROWTH` (see `contentGrowth`). No JSON begins with `#`. */
+export const contentRef = (value: Content): string => `#${contentBytes(value)}+${parsingBytes(value)}`;
 export const isContentRef = (content: Content | null): boolean =>
   typeof content === 'string' && content.startsWith('#');
 
@@ -397,7 +398,15 @@ export const LOST_CONTENT = '@lost';
 
 /** The size in bytes of a value, or of the value behind a reference. Text counts as UTF-8. */
 export const contentBytes = (content: Content | null): number =>
-  content === null ? 0 : isContentRef(content) ? Number((content as string).slice(1)) : Buffer.byteLength(content);
+  content === null
+    ? 0
+    : isContentRef(content)
+      ? Number.parseInt((content as string).slice(1), 10)
+      : Buffer.byteLength(content);
+
+/** The memory that parsing adds to a value, or to the value behind a reference. */
+export const contentGrowth = (content: Content | null): number =>
+  isContentRef(content) ? Number((content as string).split('+')[1] ?? 0) : parsingBytes(content);
 
 const TABLES_OF_SHARDS: ReadonlySet<Table> = new Set(['prefixCount', 'prefixWalk', 'producer', 'round', 'scanner']);
 

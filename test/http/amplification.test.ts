@@ -45,3 +45,8 @@ it('refuses a name that V8 would not hash, but not such a value', async () => {
   const statusOf = async (payload: object) => (await server.post(tasksPath('names'), { tasks: [{ payload }] })).status;
   expect([await statusOf({ [long]: 1 }), await statusOf({ a: long, b: 1 })]).toEqual([400, 201]);
 });
+
+it('limits a lease by the parsed size of its large payloads', async () => {
+  await server.queue.enqueue('dense', Array(3).fill({ payload: Array(10_000).fill({ 34: 0 }) }));
+  expect(await server.queue.lease({ topics: ['dense'], max: 3 })).toHaveLength(1);
+});

@@ -17,6 +17,9 @@ import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { EXPIRED_REASON, find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 
+/** A task with more `decodedBytes` than this is parsed in a step of its own, which its tenant pays for. */
+const UNCHARGED_BYTES = 512 * 1024;
+
 /** Returns a task by its id. @throws QueueError `task-not-found` */
 export const getTask = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
   describeTask(engine, name, (topic, now) => find(engine.state, topic, id, now));
@@ -57,7 +60,8 @@ export async function describeTask(
   const first = await engine.execute(() => decide(KNOBS.smallContentBytes), isInfo);
   if (isInfo(first)) return first;
   return withDecoding(engine, name, first, async () => {
-    if (env.isTenantActive?.()) await engine.steps.turn().then(() => env.chargeQuery?.(name));
+    if (first > UNCHARGED_BYTES && env.isTenantActive?.())
+      await engine.steps.turn().then(() => env.chargeQuery?.(name));
     return engine.execute(() => decide(Number.POSITIVE_INFINITY) as TaskInfo);
   });
 }

@@ -6,12 +6,12 @@
 
 import type { LeasedTask, TaskPayload } from '../../api/queue.ts';
 import { QueueError } from '../../core/errors.ts';
-import { parsingBytes } from '../../core/json.ts';
 import type { Store } from '../../storage/store.ts';
 import {
   type Content,
   type ContentRow,
   contentBytes,
+  contentGrowth,
   contentRef,
   isContentRef,
   type KeyOf,
@@ -98,13 +98,16 @@ export function decodeContent(task: Task) {
   }
 }
 
-/** Parsed JSON can be this many times larger than its text. */
-const MAX_GROWTH = 20;
+/** Content that is not read yet counts at least this many times, so that few such reads run at once. */
+const UNREAD_FACTOR = 20;
 
 const decodedBytesOf = (content: Content | null): number =>
-  isContentRef(content) ? MAX_GROWTH * contentBytes(content) : contentBytes(content) + parsingBytes(content);
+  Math.max(
+    contentBytes(content) + contentGrowth(content),
+    isContentRef(content) ? UNREAD_FACTOR * contentBytes(content) : 0,
+  );
 
-/** Estimates the memory of a task's content after parsing. It assumes the worst for content that is not read yet. */
+/** Estimates the memory of a task's content after parsing. */
 export const decodedBytes = (
   task: Pick<Task, 'payload' | 'metadata'> & Partial<Pick<Task, 'progress' | 'result'>>,
 ): number =>

@@ -3,7 +3,7 @@ import { DEAD_TIER } from '../../core/bounds.ts';
 import { parsingBytes } from '../../core/json.ts';
 import type { TopicSettings } from '../../core/settings.ts';
 import { COLUMNS } from '../../storage/row-accessors.ts';
-import { contentBytes, type Task, type TaskRow } from '../../storage/tables.ts';
+import { contentBytes, contentGrowth, type Task, type TaskRow } from '../../storage/tables.ts';
 
 /**
  * The grace period between `leaseUntil` and the real end of a lease. It lets the server accept an ack that is slightly
@@ -63,7 +63,7 @@ export function taskBytes(task: Pick<Task, 'payload' | 'metadata' | 'messageId' 
 export const leasedBytes = (task: Task): number =>
   taskBytes(task) +
   contentBytes(task.progress) +
-  parsingBytes(task.payload) +
+  contentGrowth(task.payload) +
   parsingBytes(task.metadata) +
   parsingBytes(task.progress);
 
