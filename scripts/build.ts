@@ -25,7 +25,7 @@ const CJS = 'dist/cjs';
 /** Holds the hash of the sources. It is written last, so a build that was cut short does not count. */
 const STAMP = join(root, 'dist/.built');
 /** Packages that exist as ES modules only. They become part of the CommonJS files. */
-const BUNDLED = ['tinyqueue'];
+const BUNDLED = ['p-map', 'tinyqueue'];
 
 const entries = Object.keys(manifest.exports)
   .filter((name) => name !== './package.json')
