@@ -16,6 +16,8 @@ import { ServerProcess } from './world/server-process.ts';
 import { type ServerQueue, Servers } from './world/servers.ts';
 
 const TENANTS = 12;
+/** A leak grows in each round. A bounded count can rise twice in a row by chance. */
+const ROUNDS = 4;
 /** These grow up to fixed limits that this test does not reach. */
 const BOUNDED = [LRUCache, Activity, HistoryRecorder];
 const SIMULATOR = [EventLoop, KeyspaceDeployment, Network, ServerProcess, Servers, SimulatedConnection];
@@ -53,7 +55,7 @@ test('no field of a server grows with the tenants that have left', { timeout: 30
   const rounds = await inCalmCluster(cluster, async (loop, servers) => {
     await servers.direct((queue) => queue.configure('*', { retentionMs: RETENTION_MS, dedupWindowMs: 1_000 }));
     const counts: ReadonlyMap<string, number>[] = [];
-    for (let tenant = 1; tenant <= 3 * TENANTS; tenant++) {
+    for (let tenant = 1; tenant <= ROUNDS * TENANTS; tenant++) {
       await servers.direct((queue) => visit(queue, tenant));
       if (tenant % TENANTS > 0) continue;
       await loop.sleep(2 * RETENTION_MS);
@@ -64,8 +66,8 @@ test('no field of a server grows with the tenants that have left', { timeout: 30
     }
     return counts;
   });
-  const growing = [...rounds[2]!.keys()]
+  const growing = [...rounds.at(-1)!.keys()]
     .map((field) => ({ field, counts: rounds.map((counts) => counts.get(field) ?? 0) }))
-    .filter(({ counts: [first, second, third] }) => Math.min(second! - first!, third! - second!) >= TENANTS / 2);
+    .filter(({ counts }) => counts.slice(1).every((count, before) => count - counts[before]! >= TENANTS / 2));
   expect(growing).toEqual([]);
 });
