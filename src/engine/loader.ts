@@ -462,6 +462,7 @@ export class Loader {
     };
     const readOrRetry = (page: { from: number; to: number }, index: number) =>
       read(page).catch((error: unknown) => {
+        // An early failure loses little work, and lets callers skip the topic at once.
         if (index < PARALLEL_PAGES || !(error instanceof PartitionTimeoutError)) throw error;
         return pause(this.#context, PAGE_RETRY_MS).then(() => read(page));
       });

@@ -26,8 +26,10 @@ export async function waitForTask(
     const found = state.topic(checkTopic(name));
     return isSettledState(stateOf(found, find(state, found, id, env.now()), env.now()));
   };
+  // A settled task needs no commit here, because `getTask` waits for one.
+  const check = () => engine.execute(isSettled, (settled) => !settled);
   // Parses the task only for the answer. No budget or key would pay for doing that during the wait (Q10).
-  await events.until([String(id).slice(0, ULID_LENGTH)], ms, signal, () => engine.execute(isSettled), Boolean);
+  await events.until([String(id).slice(0, ULID_LENGTH)], ms, signal, check, Boolean);
   return getTask(engine, name, id);
 }
 
