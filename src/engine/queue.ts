@@ -7,6 +7,7 @@ import { Keyring, type KeyStore } from '../api/keys.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
 import type { Distribution, Measures } from '../api/measures.ts';
 import { type Implementations, invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
+import { isLongPoll } from '../api/operations/operation.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
   Backup,
@@ -317,9 +318,8 @@ export class EngineQueue extends QueueBase implements Queue {
       try {
         return await invoke(this.#operations, name, args);
       } catch (error) {
-        const { writes, waits } = OPERATIONS[name];
-        const isLongPoll = waits !== undefined && Boolean((args.at(-1) as Record<string, unknown>)[waits]);
-        const isLocalRead = !writes && !isLongPoll && !this.#engine.commits.isRemote;
+        const operation = OPERATIONS[name];
+        const isLocalRead = !operation.writes && !isLongPoll(operation, args) && !this.#engine.commits.isRemote;
         if (!isLocalRead || !(error instanceof StoreUnavailableError) || attempt === READ_ATTEMPTS) throw error;
       }
     }

@@ -100,6 +100,10 @@ export const takesOptions = (operation: Operation): boolean => Object.keys(optio
 
 export const isBulk = (operation: Operation): boolean => operation.writes && operation.bulk === true;
 
+/** Whether a call with these arguments asks to wait. */
+export const isLongPoll = ({ waits }: Operation, args: readonly unknown[]): boolean =>
+  waits !== undefined && Boolean((args.at(-1) as Record<string, unknown>)[waits]);
+
 export const takesSignal = (operation: Operation): boolean => operation.waits !== undefined || isBulk(operation);
 
 export const needsOptions = ({ body, optionalBody }: Operation): boolean => body !== undefined && !optionalBody;

@@ -1,7 +1,7 @@
 /** Registers a route for each row of the table of operations. By default, a route calls the queue's method of the same name. */
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { HTTP_OPERATIONS, invoke, OPERATIONS, type QueueOperation } from '../../api/operations/index.ts';
-import { isBulk, type Operation, takesOptions } from '../../api/operations/operation.ts';
+import { isBulk, isLongPoll, type Operation, takesOptions } from '../../api/operations/operation.ts';
 import { bytesConverter } from '../../api/schemas/bytes.ts';
 import { Empty, type Param } from '../../api/schemas/common.ts';
 import { detached } from '../../core/text.ts';
@@ -53,12 +53,12 @@ export function operationRoutes(app: App, context: RouteContext, handlers: Handl
 
 /** Makes the default handler. A call that waits, and a bulk call, end when the client disconnects. */
 function callQueue(name: QueueOperation, { waits: longPolls }: RouteContext): Handler {
-  const { waits } = OPERATIONS[name];
+  const operation = OPERATIONS[name];
   return ({ caller, admission }, reply, ...args) => {
     const options = args.at(-1) as Record<string, unknown>;
-    const isLongPoll = waits !== undefined && Boolean(options[waits]);
-    if (!isLongPoll && !isBulk(OPERATIONS[name])) return invoke(caller.queue, name, args);
-    if (isLongPoll) admission.awaitsResult();
+    const waits = isLongPoll(operation, args);
+    if (!waits && !isBulk(operation)) return invoke(caller.queue, name, args);
+    if (waits) admission.awaitsResult();
     if (Array.isArray(options.leaseIds)) admission.watches(options.leaseIds.length);
     return longPolls.during(reply, (signal) => invoke(caller.queue, name, args.with(-1, { ...options, signal })));
   };
