@@ -408,18 +408,21 @@ test('a discard refuses an unknown option, instead of acting on all topics', asy
   await expect(queue.discardDeadLetters(request)).rejects.toMatchObject({ code: 'invalid-input' });
 });
 
-test('a lease outlasts a full disk that refuses its extensions', async () => {
+test.each([
+  ['extend', { leaseMs: 10_000 }],
+  ['ack', {}],
+] as const)('a lease outlasts a full disk that refuses each %s', async (kind, fields) => {
   const server = await started();
   const { queue, store } = server;
   await queue.enqueue('a', { payload: 1 });
-  const extend = (await queue.lease({ leaseMs: 10_000 })).map(({ leaseId }) => ({ leaseId, leaseMs: 10_000 }));
+  const request = { [kind]: (await queue.lease({ leaseMs: 10_000 })).map(({ leaseId }) => ({ leaseId, ...fields })) };
   for (let round = 0; round < 4; round++) {
     await server.pass(5_000);
     store.failCommit(1);
-    await expect(queue.settle({ extend })).rejects.toEqual(unavailable);
+    await expect(queue.settle(request)).rejects.toEqual(unavailable);
   }
   await server.pass(5_000);
-  expect((await queue.settle({ extend })).extend).toMatchObject([{ ok: true }]);
+  expect((await queue.settle(request))[kind]).toMatchObject([{ ok: true }]);
 });
 
 test('a read succeeds although the disk refuses the write that shares its commit', async () => {

@@ -98,7 +98,7 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
     settleInSteps(engine, items, results).catch((error: unknown) => {
       // A full disk must not cost live workers their leases. For a remote store, each refused commit has this effect.
       const isDiskFault = !engine.commits.isRemote && error instanceof StoreUnavailableError && !isUnreadable(error);
-      if (isDiskFault && request.extend?.length) engine.extendLeaseGrace();
+      if (isDiskFault) engine.extendLeaseGrace();
       return settleApart(engine, items, results, error);
     }),
   );
