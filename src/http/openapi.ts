@@ -95,6 +95,7 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
       return document.openapiObject;
     },
   });
+  let serialized: Buffer | undefined;
   await app.register(swaggerUi, {
     routePrefix: '/docs',
     indexPrefix: basePath,
@@ -105,6 +106,11 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
       onRequest: ({ url, routeOptions }, reply, next) => {
         // The page appends `/json` to its own address, so it would not find the document behind a query.
         if (/^\/docs\/?\?/.test(url)) return reply.redirect(`${basePath}/docs`);
+        // Serializes the document only once, because callers need no key for it (Q10).
+        if (routeOptions.url === '/docs/json') {
+          serialized ??= Buffer.from(JSON.stringify(app.swagger()));
+          return reply.type('application/json; charset=utf-8').send(serialized);
+        }
         // JSON is valid YAML, and converting the document would block the server for a second.
         return routeOptions.url === '/docs/yaml' ? reply.redirect(`${basePath}/docs/json`) : next();
       },
