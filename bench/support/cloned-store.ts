@@ -35,7 +35,8 @@ export async function cloneTopics(
   db.prepare('UPDATE prefix_count SET topics = @topics, ready = ready * @topics, delayed = delayed * @topics').run({
     topics: BigInt(topics),
   });
-  db.exec('PRAGMA journal_mode = WAL');
+  // Syncs the copies. Otherwise the server's first WAL checkpoint would wait for them.
+  db.exec('PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL');
   db.close();
   return statSync(path).size;
 }
