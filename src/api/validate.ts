@@ -38,7 +38,10 @@ export interface CheckedTask {
   readonly metadata: string | null;
   readonly priority: number;
   readonly messageId: string | null;
+  /** Null: the task is due at once. */
   readonly dueAt: number | null;
+  /** Whether the caller has set `delayMs` or `runAt`, even one that is due at once. */
+  readonly hasDelay: boolean;
   readonly expiresAt: number | null;
   readonly maxAttempts: number | null;
   readonly maxRunMs: number | null;
@@ -71,6 +74,7 @@ export function checkTask(
     priority,
     messageId: input.messageId === undefined ? null : checkMessageId(input.messageId, `${path}/messageId`),
     dueAt: dueAt !== null && dueAt > now ? dueAt : null,
+    hasDelay: dueAt !== null,
     expiresAt: ttlMs === null ? null : now + ttlMs,
     maxAttempts: optionalInteger(input.maxAttempts, `${path}/maxAttempts`, MAX_ATTEMPTS.min, MAX_ATTEMPTS.max),
     maxRunMs: optionalInteger(input.maxRunMs, `${path}/maxRunMs`, RUN_MS.min, RUN_MS.max),

@@ -257,3 +257,13 @@ test.each([
   await Promise.all([begin(server, queue), stopped]);
   expect(store.commits - before).toBeLessThan(4);
 });
+
+test.each([
+  { onDuplicate: 'replace', delayMs: 0 },
+  { onDuplicate: 'debounce', runAt: 1 },
+] as const)('a replacement that is due at once ends the old delay: %o', async (options) => {
+  const { queue } = await started();
+  await queue.enqueue('t', { payload: 'old', messageId: 'm', delayMs: 3_600_000 });
+  await queue.enqueue('t', { payload: 'new', messageId: 'm', ...options });
+  expect(await queue.lease({})).toMatchObject([{ payload: 'new' }]);
+});

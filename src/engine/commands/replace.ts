@@ -56,7 +56,7 @@ export function replace(
  */
 function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedTask, now: number): number | null {
   const current = isHeld(known) ? message.heldDueAt : known.dueAt;
-  const wanted = dueWithin(task.dueAt ?? current, known.enqueuedAt, task.maxDelayMs);
+  const wanted = dueWithin(task.hasDelay ? task.dueAt : current, known.enqueuedAt, task.maxDelayMs);
   const keepsBackoff = task.onDuplicate === 'debounce' && known.attempt > 0 && current !== null;
   const dueAt = keepsBackoff ? Math.max(current, wanted ?? current) : wanted;
   return task.maxDelayMs !== null && dueAt !== null && dueAt <= now ? null : dueAt;
