@@ -8,7 +8,8 @@ import { type Deletion, difference, keyOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
 
 const ROW_BYTES = 300;
-const LONG_COLUMNS = ['payload', 'result', 'progress', 'metadata', 'history', 'reason', 'messageId', 'key'];
+/** `ROW_BYTES` covers values up to this length, such as ids. */
+const SHORT_VALUE = 32;
 
 /** The stored chunks of one large value. */
 export interface Chunks {
@@ -106,9 +107,10 @@ function cellsOf(entry: Entry, before: Row | null, after: Row): Cells {
 /** The approximate size of a change. */
 export function bytesOf(before: Row | null, after: Row | null): number {
   let bytes = ROW_BYTES;
-  for (const column of LONG_COLUMNS) {
-    const value = (after as unknown as Cells | null)?.[column];
-    if (value != null && value !== (before as unknown as Cells | null)?.[column]) bytes += (value as string).length;
+  const [old, cells] = [before, after] as unknown as readonly (Cells | null)[];
+  for (const column in cells) {
+    const length = (cells[column] as Content | null)?.length ?? 0;
+    if (length > SHORT_VALUE && cells[column] !== old?.[column]) bytes += length;
   }
   return bytes;
 }
