@@ -71,6 +71,12 @@ export interface KeyShare {
   readonly share: number;
 }
 
+/** An API key on whose behalf a server calls its peers. */
+export interface ForwardingKey extends KeyShare {
+  /** Waits for a time slice of the key, to parse a large answer. @throws QueueError `busy` for a read of a paused key */
+  readonly turn?: (isRead: boolean) => Promise<void>;
+}
+
 export interface LeaseRequest extends LeaseOptions {
   /** The caller's API key, set by the HTTP server. The key may hold its `share` of the server's `limit` of leases. */
   readonly key?: KeyShare & { readonly limit: number };
@@ -129,7 +135,7 @@ export interface Queue extends QueueMethods, TaskFlow {
    * Returns a view of the queue that charges its calls to an API key, also on the servers to which it forwards them. A
    * queue that forwards no calls lacks this method.
    */
-  onBehalfOf?(key: KeyShare): QueueMethods & TaskFlow;
+  onBehalfOf?(key: ForwardingKey): QueueMethods & TaskFlow;
 
   /** Ends the leases that these API keys have on this server, as if they had run out. */
   endLeasesOfKeys(ids: ReadonlySet<string>): Promise<void>;

@@ -1,14 +1,17 @@
 /** A peer is another server on the same keyspace. This client makes RPCs to peers, through a transport. */
 import { type Environment, whenOver } from '../api/environment.ts';
-import type { KeyShare } from '../api/queue.ts';
+import type { ForwardingKey } from '../api/queue.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, QueueError } from '../core/errors.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
-import { isWrite, targetOf } from './peer-methods.ts';
+import { isQuery, isWrite, targetOf } from './peer-methods.ts';
 import { WriteFence } from './write-fence.ts';
 
 /** The time-out of an RPC that needs no long work or wait. */
 export const PEER_TIMEOUT_MS = 2_000;
+
+/** A larger answer is parsed in a time slice of its API key (Q10). */
+const SMALL_ANSWER_BYTES = 8 * 1024;
 
 /** An RPC got no valid response. */
 export class PeerUnreachableError extends Error {
@@ -34,7 +37,7 @@ export interface PeerRequest {
   /** The name of the connection pool. Each method has its own. */
   readonly pool: string;
   /** The API key that the request is charged to. Null: the call is internal, or the server requires no keys. */
-  readonly key: KeyShare | null;
+  readonly key: ForwardingKey | null;
   readonly body: Uint8Array;
   readonly signal: AbortSignal;
 }
@@ -77,7 +80,7 @@ export class Peers {
     args: readonly unknown[],
     timeoutMs: number,
     signal?: AbortSignal,
-    key: KeyShare | null = null,
+    key: ForwardingKey | null = null,
   ): Promise<unknown> {
     const { address } = peer;
     if (address === null) throw new PeerUnreachableError('the server has no address', false);
@@ -104,7 +107,10 @@ export class Peers {
       });
       this.#transport.send({ ...request, signal: ending.signal }).then(resolve, reject);
     }).finally(() => cancel());
-    if (status === 200) return fromWire(body);
+    if (status === 200) {
+      if (body.length > SMALL_ANSWER_BYTES) await request.key?.turn?.(isQuery(request.pool));
+      return fromWire(body);
+    }
     const { code, detail, errors } = problemIn(body);
     if (code === undefined || !Object.hasOwn(ERROR_CODES, code)) {
       throw new PeerUnreachableError(`${address} answered with status ${status}`, true);

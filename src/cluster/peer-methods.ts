@@ -53,6 +53,9 @@ export const isPeerMethod = (name: string): name is Method => Object.hasOwn(PEER
 
 export const isWrite = (name: string): boolean => isPeerMethod(name) && PEER_METHODS[name].writes === true;
 
+/** Whether an RPC is an operation that only reads. Its answer can be dropped without harm. */
+export const isQuery = (name: string): boolean => isPeerMethod(name) && PEER_METHODS[name].writes === false;
+
 /** The method that an RPC runs. The RPC `share` takes the method as its first argument. */
 export const targetOf = (method: string, args: readonly unknown[]): string =>
   method === 'share' ? String(args[0]) : method;

@@ -5,7 +5,7 @@
 
 import { Keyring } from '../api/keys.ts';
 import { Measures } from '../api/measures.ts';
-import type { KeyShare, Queue, QueueStatus, ServerInfo } from '../api/queue.ts';
+import type { ForwardingKey, Queue, QueueStatus, ServerInfo } from '../api/queue.ts';
 import { groupBy } from '../core/group-by.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { PeerAnswers } from '../core/wire.ts';
@@ -67,7 +67,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     return queue;
   }
 
-  onBehalfOf(key: KeyShare): RoutedQueue {
+  onBehalfOf(key: ForwardingKey): RoutedQueue {
     return new RoutedQueue(this.#self, new Router(this.#self, key), this.#leasing);
   }
 

@@ -6,7 +6,7 @@
 import { pause, whenOver, within } from '../api/environment.ts';
 import { measured } from '../api/measures.ts';
 import { invoke, SHARDS } from '../api/operations/index.ts';
-import type { KeyShare, LeasedTask, LeaseRequest } from '../api/queue.ts';
+import type { ForwardingKey, LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { allFinished } from '../core/all-finished.ts';
 import { BULK_MS, WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
@@ -49,10 +49,10 @@ export type Only = readonly number[] | null;
 
 export class Router {
   readonly #self: Membership;
-  readonly #key: KeyShare | null;
+  readonly #key: ForwardingKey | null;
 
   /** @param key the API key that forwarded calls are charged to, in the connection pools and on the peers */
-  constructor(self: Membership, key: KeyShare | null) {
+  constructor(self: Membership, key: ForwardingKey | null) {
     this.#self = self;
     this.#key = key;
   }

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { createServer as createHttpServer } from 'node:http';
 import { type AddressInfo, createServer as listen } from 'node:net';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import { HttpTransport } from '../../src/cluster/http-transport.ts';
@@ -111,4 +111,16 @@ test('aborted long polls open no further connections, and an answered one keeps 
   await expect.poll(() => seen.closed, { timeout: 30_000 }).toBe(POLLS);
   for (let call = 0; call < 3; call++) await calls.call(peer, 'ready', [], 60_000);
   expect(seen.connections).toBe(POLLS + 1);
+});
+
+test.each([
+  ['task', true],
+  ['lease', false],
+  ['cancel', false],
+])('a large answer to %s waits for a turn of its key (may be refused: %s)', async (method, isRead) => {
+  const send = async () => ({ status: 200, body: toWire('x'.repeat(20_000)) });
+  const calls = new Peers(systemEnvironment(), { send, disconnect: () => {}, close: async () => {} });
+  const key = { id: 'k', share: 1, turn: vi.fn(async () => {}) };
+  await calls.call({ name: 'other', address: 'http://other', secret: '' }, method, [], 30_000, undefined, key);
+  expect(key.turn.mock.calls).toEqual([[isRead]]);
 });

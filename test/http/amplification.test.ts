@@ -3,6 +3,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { parsingBytes } from '../../src/core/json.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
+import { Admission } from '../../src/http/overload/admission.ts';
 import { times } from '../support/times.ts';
 import { serverForFile, tasksPath } from './support/server.ts';
 
@@ -49,4 +50,16 @@ it('refuses a name that V8 would not hash, but not such a value', async () => {
 it('limits a lease by the parsed size of its large payloads', async () => {
   await server.queue.enqueue('dense', Array(3).fill({ payload: Array(10_000).fill({ 34: 0 }) }));
   expect(await server.queue.lease({ topics: ['dense'], max: 3 })).toHaveLength(1);
+});
+
+it('runs only a few queries across topics at a time', async () => {
+  const [answer, gate] = [await server.queue.search({ text: 'none' }), deferred<void>()];
+  const search = vi.spyOn(server.queue, 'search').mockImplementation(() => gate.promise.then(() => answer));
+  const admitted = vi.spyOn(Admission.prototype, 'work');
+  onTestFinished(() => void vi.restoreAllMocks());
+  const calls = times(20, () => fetch(`http://127.0.0.1:${server.port}/v1/admin/search?text=none`));
+  await expect.poll(() => admitted.mock.calls.length, { timeout: 20_000 }).toBe(20);
+  expect(search).toHaveBeenCalledTimes(8);
+  gate.resolve();
+  expect((await Promise.all(calls)).map(({ status }) => status)).toEqual(Array(20).fill(200));
 });

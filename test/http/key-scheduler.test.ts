@@ -131,3 +131,14 @@ it('ends the waiting lease calls of a key that it pauses', async () => {
   evil.stall();
   expect(await Promise.all(polls)).toEqual([true, false]);
 });
+
+it("refuses a paused key's running reads, except the last, and lets its writes go on", async () => {
+  const { scheduler, evil, good } = setUp();
+  await Promise.all([evil.call('evil'), good.call('good')]);
+  evil.stall();
+  evil.account.queries = 2;
+  await expect(scheduler.resume(evil.account, true)).rejects.toMatchObject({ code: 'busy' });
+  await expect(scheduler.resume(evil.account, false)).resolves.toBeUndefined();
+  evil.account.queries = 1;
+  await expect(scheduler.resume(evil.account, true)).resolves.toBeUndefined();
+});

@@ -64,7 +64,7 @@ const LONG_MS = 1_000;
  */
 export function controlAccess(
   app: App,
-  { budgets }: RouteContext,
+  { budgets, keyScheduler }: RouteContext,
   queue: Queue,
   keys: Keyring | null,
   peers?: PeerAnswers,
@@ -80,7 +80,8 @@ export function controlAccess(
     const account = accounts.of(key);
     let view = views.get(account);
     if (view === undefined) {
-      const ofKey = queue.onBehalfOf?.({ id: key.id, share: account.share }) ?? queue;
+      const turn = (isRead: boolean) => keyScheduler.resume(account, isRead);
+      const ofKey = queue.onBehalfOf?.({ id: key.id, share: account.share, turn }) ?? queue;
       view = key.prefixes === null ? ofKey : new ScopedQueue(ofKey, key.prefixes);
       views.set(account, view);
     }

@@ -139,6 +139,25 @@ export class Admission {
     this.schedule(proceed, done);
   }
 
+  /**
+   * Runs a query across topics in one of its key's slots. After a wait for the slot, the query needs a new time slice.
+   * @throws QueueError `busy` if the key was paused meanwhile
+   */
+  async runWideQuery<T>(query: () => Promise<T>): Promise<T> {
+    const { wideQueries } = this.#account;
+    try {
+      const turn = wideQueries.reserve('', 1);
+      if (turn !== null) {
+        await turn;
+        if (this.#isGone) throw clientGone();
+        await this.#context.keyScheduler.resume(this.#account, true);
+      }
+      return await query();
+    } finally {
+      wideQueries.release(1);
+    }
+  }
+
   /** Sends `100 Continue` if the client waits for it. Call this before reading the body. */
   readsBody(): void {
     if (!this.#expectsContinue) return;

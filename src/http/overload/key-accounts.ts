@@ -4,6 +4,7 @@
  */
 import type { ApiKey } from '../../core/api-key.ts';
 import { KEY_SHARE } from '../../core/bounds.ts';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { roomInShare } from '../../core/quota.ts';
 
 /** Each budget, with its name in errors. */
@@ -20,6 +21,9 @@ export type Holding = keyof typeof BUDGET_NAMES;
 type Amounts = Record<Holding, number>;
 const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued: 0, tasks: 0, absences: 0 });
 
+/** The number of queries across topics that one key runs at once. Each holds the answers of all owners in memory. */
+const WIDE_QUERIES = 8;
+
 export class Account {
   /** The API key of this account. Null for callers without a key, and for other servers. */
   readonly key: ApiKey | null;
@@ -31,6 +35,8 @@ export class Account {
   abandoned = 0;
   /** The number of running handlers, without enqueues, leases, settlements and watches. */
   queries = 0;
+  /** The key's slots for queries across topics. */
+  readonly wideQueries = new FairSemaphore(WIDE_QUERIES);
   /** Aborts each waiting lease call. */
   readonly leasePolls = new Set<AbortController>();
   /** The estimated size of the key's enqueues and settlements that wait for their commit, for each lane of the scheduler. */

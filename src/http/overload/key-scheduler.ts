@@ -112,6 +112,17 @@ export class KeyScheduler {
   }
 
   /**
+   * Waits for a time slice in which a call of a key goes on. The key pays for the call's work up to its next wait.
+   * @param isRead whether the call changes nothing
+   * @throws QueueError `busy` if the call is a read, and its key is paused
+   */
+  async resume(account: Account, isRead: boolean): Promise<void> {
+    if (!this.#isOtherTenantActive(account, performance.now())) return;
+    await new Promise((begin) => this.queue(account, { lane: 'begun', bytes: 0, begin }));
+    if (isRead) this.#refuseIfPaused(account);
+  }
+
+  /**
    * Charges a key for the time to process a body or an answer. The time is estimated from the size, because this work happens
    * outside the key's measured time slices.
    * @param charged the part of `bytes` that was charged earlier
@@ -123,19 +134,23 @@ export class KeyScheduler {
   /**
    * Charges a later step of a query (see `Environment.chargeQuery`). The engine knows no keys, so this charges the key for
    * that topic with the most running queries.
-   * @throws QueueError `busy` if that key is paused. Its last query goes on, so that even a costly one can finish
+   * @throws QueueError `busy` if that key is paused
    */
   chargeQuery(name: string): void {
     let payer: Account | undefined;
     for (const account of this.#keys.keys())
       if (account.queries > (payer?.queries ?? 0) && mayUse(account.key?.prefixes ?? [], name)) payer = account;
     if (payer === undefined) return;
-    const pauseMs = pauseOf(this.#keys.get(payer)!, performance.now());
-    if (pauseMs > 0 && payer.queries > 1) {
-      this.#onRefusal();
-      throw pausedError(pauseMs);
-    }
+    this.#refuseIfPaused(payer);
     void this.#chargeUntilWait(payer);
+  }
+
+  /** Refuses a running query of a paused key. The key's last query goes on, so that even a costly one can finish. */
+  #refuseIfPaused(account: Account): void {
+    const pauseMs = pauseOf(this.#keys.get(account)!, performance.now());
+    if (pauseMs <= 0 || account.queries <= 1) return;
+    this.#onRefusal();
+    throw pausedError(pauseMs);
   }
 
   /** Runs a long poll for tasks, and ends it early if its key is paused. Otherwise parked polls would outlast the pause. */

@@ -57,6 +57,8 @@ function callQueue(name: QueueOperation, { waits: longPolls }: RouteContext): Ha
   return ({ caller, admission }, reply, ...args) => {
     const options = args.at(-1) as Record<string, unknown>;
     const waits = isLongPoll(operation, args);
+    if (!waits && operation.route === 'all' && !operation.writes)
+      return admission.runWideQuery(() => invoke(caller.queue, name, args));
     if (!waits && !isBulk(operation)) return invoke(caller.queue, name, args);
     if (waits) admission.awaitsResult();
     if (Array.isArray(options.leaseIds)) admission.watches(options.leaseIds.length);
