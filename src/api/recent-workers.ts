@@ -16,6 +16,8 @@ const SELECTORS = { all: 10_000, tier: 1_000 };
 class Selectors {
   /** When a call last named each. The cache uses `maxSize`, because `max` would preallocate it. */
   readonly #asked: LRUCache<string, number>;
+  /** The lengths of all prefixes so far. `matches` tries only these. */
+  readonly #lengths = new Set<number>();
 
   constructor(maxSize: number) {
     this.#asked = new LRUCache({ maxSize, sizeCalculation: () => 1 });
@@ -23,13 +25,16 @@ class Selectors {
 
   note({ names, prefixes }: Pick<CheckedLease, 'names' | 'prefixes'>, now: number): void {
     for (const name of names ?? []) this.#asked.set(name, now);
-    for (const prefix of prefixes) this.#asked.set(`${prefix}*`, now);
+    for (const prefix of prefixes) {
+      this.#asked.set(`${prefix}*`, now);
+      this.#lengths.add(prefix.length);
+    }
   }
 
   matches(topic: string, now: number): boolean {
     const isRecent = (selector: string): boolean => now - (this.#asked.peek(selector) ?? 0) < SEEN_MS;
     if (isRecent(topic)) return true;
-    for (let end = 0; end <= topic.length; end++) if (isRecent(`${topic.slice(0, end)}*`)) return true;
+    for (const end of this.#lengths) if (end <= topic.length && isRecent(`${topic.slice(0, end)}*`)) return true;
     return false;
   }
 

@@ -7,6 +7,8 @@ import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import type { KeyOf, TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
+import { withReserved } from '../state/read-budget.ts';
+import { withinBytes } from '../state/steps.ts';
 import { isRetry, isUntouched } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 
@@ -35,12 +37,16 @@ export function frontOf(log: Log): Front | null {
 
 const keysOf = ({ head, retries }: Front): readonly KeyOf<'task'>[] => (head === null ? retries : [head, ...retries]);
 
-/** When the oldest ready task of a log became ready. Falls back to the bound if the rows cannot tell. */
-export function waitingSince(front: Front, rowOf: (key: KeyOf<'task'>) => TaskRow | null): number {
-  const ready = keysOf(front)
-    .map(rowOf)
-    .filter((row) => row !== null && (isUntouched(row) || isRetry(row)));
-  const since = Math.min(...ready.map((row) => row!.changedAt));
+/** When a task became ready. Infinity: it is not ready. */
+export const readySinceOf = (row: TaskRow | null): number =>
+  row !== null && (isUntouched(row) || isRetry(row)) ? row.changedAt : Number.POSITIVE_INFINITY;
+
+/**
+ * When the oldest ready task of a log became ready. Falls back to the bound if the rows cannot tell.
+ * @param sinceOf returns `readySinceOf` a task
+ */
+export function waitingSince(front: Front, sinceOf: (key: KeyOf<'task'>) => number): number {
+  const since = Math.min(...keysOf(front).map(sinceOf));
   return Number.isFinite(since) ? since : front.bound;
 }
 
@@ -48,10 +54,11 @@ export function waitingSince(front: Front, rowOf: (key: KeyOf<'task'>) => TaskRo
  * The longest wait of each topic at the time of the call, in milliseconds. It loads nothing into the cache.
  * @returns 0 for a topic without a ready task
  */
-export async function longestWaits({ store, env }: Engine, topics: readonly Topic[]): Promise<readonly number[]> {
-  const now = env.now();
-  const rows = new Map<KeyOf<'task'>, TaskRow | null>();
-  const uncached: KeyOf<'task'>[] = [];
+export async function longestWaits(engine: Engine, topics: readonly Topic[]): Promise<readonly number[]> {
+  const now = engine.env.now();
+  // Keeps only the times, because the rows may be large.
+  const times = new Map<KeyOf<'task'>, number>();
+  const uncached: { readonly key: KeyOf<'task'>; readonly bytes: number }[] = [];
   const frontsOf = (log: Log): readonly Front[] => {
     const front = frontOf(log);
     if (front === null) return [];
@@ -59,16 +66,22 @@ export async function longestWaits({ store, env }: Engine, topics: readonly Topi
     if (log.scanCursor === 0) return [{ ...front, head: null }];
     for (const key of keysOf(front)) {
       const row = taskIn(log, key.id);
-      if (row === undefined) uncached.push(key);
-      else rows.set(key, row);
+      if (row === undefined) uncached.push({ key, bytes: log.largeBytesAt(key.id) });
+      else times.set(key, readySinceOf(row));
     }
     return [front];
   };
   const fronts = topics.map(({ logs }) => logs.flatMap(frontsOf));
-  for (let from = 0; from < uncached.length; from += KNOBS.queryReadRows) {
-    const keys = uncached.slice(from, from + KNOBS.queryReadRows);
-    for (const [index, row] of (await store.read('task', keys)).entries()) rows.set(keys[index]!, row);
+  while (uncached.length > 0) {
+    const step = uncached.splice(0, withinBytes(uncached.slice(0, KNOBS.queryReadRows), ({ bytes }) => bytes).length);
+    const [keys, bytes] = [step.map(({ key }) => key), step.reduce((sum, { bytes }) => sum + bytes, 0)];
+    const { topic } = keys[0]!;
+    await withReserved(engine.loader.budget.rows, topic, bytes, async () => {
+      for (const [at, row] of (await engine.store.read('task', keys)).entries())
+        times.set(keys[at]!, readySinceOf(row));
+    });
+    if (uncached.length > 0) await engine.topicScan.pause(topic);
   }
-  const waitOf = (front: Front): number => now - waitingSince(front, (key) => rows.get(key) ?? null);
+  const waitOf = (front: Front): number => now - waitingSince(front, (key) => times.get(key)!);
   return fronts.map((ofTopic) => Math.max(0, ...ofTopic.map(waitOf)));
 }

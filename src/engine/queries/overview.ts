@@ -27,7 +27,7 @@ export async function overview(
   // No `await` comes before `describeFirst` reads the counts of the topics, so they are from the same moment as the
   // sums.
   const sums = currentSums();
-  const lists = await Promise.all(TOPIC_SORTS.map((sort) => describeFirst(engine, ranking, sort, shown)));
+  const lists = await Promise.all(TOPIC_SORTS.map((sort) => describeFirst(engine, ranking, sort, shown, only)));
   return joinOrders((sort) => ({ ...sums, topics: lists[TOPIC_SORTS.indexOf(sort)]! }));
 }
 

@@ -4,12 +4,13 @@
  * docs/adr/0018-history-and-search.md.
  */
 import type { SearchResult, TaskInfo, TaskState } from '../../api/queue.ts';
-import { MESSAGE_ID_BYTES, SEARCH_RESULTS } from '../../core/bounds.ts';
+import { ANSWER_BYTES, MESSAGE_ID_BYTES, SEARCH_RESULTS } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { messageIdKey, uidKey } from '../../core/message-keys.ts';
 import type { Engine } from '../engine.ts';
 import { ignoreDamage } from '../parking/with-topics.ts';
+import { withReserved } from '../state/read-budget.ts';
 import { type AnyTask, parseTaskId } from '../state/task-id.ts';
 import type { Topic } from '../state/topic.ts';
 import { find, isPastRetention, resolvePointer } from '../state/transitions.ts';
@@ -93,7 +94,15 @@ async function matchTopicNames(engine: Engine, prefix: string, only: KeyPrefixes
   return { topics, count, coverage };
 }
 
-export async function search(
+/** Makes a search wait for memory for the tasks that it collects, and for the page that it adds to them. */
+export const withSearchBudget =
+  <R, A>(search: (engine: Engine, request: R, only: KeyPrefixes) => Promise<A>) =>
+  (engine: Engine, request: R, only: KeyPrefixes): Promise<A> =>
+    withReserved(engine.loader.budget.searches, only?.[0] ?? '', 2 * ANSWER_BYTES, () => search(engine, request, only));
+
+export const search = withSearchBudget(searchText);
+
+async function searchText(
   engine: Engine,
   { text = '', prefix = '' }: { readonly text?: string; readonly prefix?: string },
   only: KeyPrefixes,

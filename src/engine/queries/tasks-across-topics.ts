@@ -6,18 +6,16 @@
 import type { FindTasksRequest, FoundTasks, ScannedTasks, ScanTasksRequest, TaskInfo } from '../../api/queue.ts';
 import { invalidCursor } from '../../api/validate.ts';
 import { mayUse } from '../../core/api-key.ts';
-import { ANSWER_BYTES } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
 import { rangesOf } from '../parking/active-names.ts';
 import { ignoreDamage } from '../parking/with-topics.ts';
 import { forAll } from '../state/cache-miss.ts';
-import { withReserved } from '../state/read-budget.ts';
 import type { Topic } from '../state/topic.ts';
 import { checkState, mayHave, readCursor, readPage } from './list-tasks.ts';
 import { changedAt, mergeFoundTasks, mergeTopicPages, splitScanCursor } from './merge-answers.ts';
-import { type KeyPrefixes, largestTopics } from './search-box.ts';
+import { type KeyPrefixes, largestTopics, withSearchBudget } from './search-box.ts';
 import { topics as listTopics } from './topic-info.ts';
 
 /**
@@ -68,12 +66,6 @@ class Collector {
     return sorted.length < this.limit ? null : changedAt(sorted[this.limit - 1]!);
   }
 }
-
-/** Makes a search wait for memory for the tasks that it collects, and for the page that it adds to them. */
-const withSearchBudget =
-  <R extends FindTasksRequest, A>(search: (engine: Engine, request: R, only: KeyPrefixes) => Promise<A>) =>
-  (engine: Engine, request: R, only: KeyPrefixes): Promise<A> =>
-    withReserved(engine.loader.budget.searches, only?.[0] ?? '', 2 * ANSWER_BYTES, () => search(engine, request, only));
 
 export const findTasks = withSearchBudget(find);
 export const scanTasks = withSearchBudget(scan);

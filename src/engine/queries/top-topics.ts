@@ -25,7 +25,7 @@ export async function topTopics(
   if (!TOPIC_SORTS.includes(sort)) throw invalid('/sort', sort, `one of ${TOPIC_SORTS.join(', ')}`, 'oldest');
   const shown = checkLimit(limit);
   const ranking = await rankingBelow(engine, prefix, only);
-  return { ...ranking.sums, topics: await describeFirst(engine, ranking, sort, shown) };
+  return { ...ranking.sums, topics: await describeFirst(engine, ranking, sort, shown, only) };
 }
 
 export const checkLimit = (limit: number | undefined): number => optionalInteger(limit, '/limit', 1, RANKED) ?? 20;
@@ -36,16 +36,22 @@ export async function describeFirst(
   { first }: Ranking,
   sort: TopicSort,
   limit: number,
+  only: readonly string[] | null,
 ): Promise<readonly RankedTopic[]> {
   // The ranking has only an upper bound of each topic's wait. Any of its topics may have the longest, so all are read.
   const topics = sort === 'oldest' ? first[sort] : first[sort].slice(0, limit);
   const described = topics.map((topic) => describe(engine, topic));
   const waits = await longestWaits(engine, topics);
-  const all = described.map((one, index) => ({ ...one, oldestReadyMs: one.stuckMs === null ? null : waits[index]! }));
+  const all: RankedTopic[] = [];
+  // The search for workers goes in steps, because lease calls with many prefixes make it slow (Q10).
+  await engine.topicScan.examine(only?.[0] ?? '', [...described.entries()], ([index, one]) => {
+    const oldestReadyMs = one.stuckMs === null ? null : waits[index]!;
+    all.push({ ...one, oldestReadyMs, hasWorkers: areWorkersThere(engine, topics[index]!) });
+  });
   return sortTopics(all, sort).slice(0, limit);
 }
 
-function describe(engine: Engine, topic: Topic): Omit<RankedTopic, 'oldestReadyMs'> {
+function describe(engine: Engine, topic: Topic): Omit<RankedTopic, 'oldestReadyMs' | 'hasWorkers'> {
   const { env } = engine;
   const isReady = topic.hasReady(null);
   const [first] = isReady ? blockersOf(engine, topic) : [];
@@ -53,7 +59,6 @@ function describe(engine: Engine, topic: Topic): Omit<RankedTopic, 'oldestReadyM
     ...summaryOf(topic),
     waitingBytes: topic.waitingBytes,
     stuckMs: isReady ? Math.max(0, env.now() - stuckSince(topic)) : null,
-    hasWorkers: areWorkersThere(engine, topic),
     blocker: first === undefined ? null : { code: first.code, detail: first.detail, until: first.until },
   };
 }

@@ -15,7 +15,7 @@ import { first } from '../scheduling/lease-index.ts';
 import { prefixesOf, sumOfShards } from '../state/prefixes.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import type { Log, Topic } from '../state/topic.ts';
-import { frontOf, waitingSince } from './longest-wait.ts';
+import { frontOf, readySinceOf, waitingSince } from './longest-wait.ts';
 
 /** The number of topics that `busiest` returns. */
 const BUSIEST = 20;
@@ -153,7 +153,7 @@ function cursorsOf(engine: Engine, log: Log): PriorityCursors {
   // The tasks of a quarantined topic may be unreadable.
   const mayRead = log.topic.damage === null;
   const front = mayRead ? frontOf(log) : null;
-  const since = front && waitingSince(front, (key) => engine.state.get('task', key));
+  const since = front && waitingSince(front, (key) => readySinceOf(engine.state.get('task', key)));
   const now = engine.env.now();
   const hasOpen = mayRead && completionCursor < scanCursor && log.open !== null;
   const oldestOpen = hasOpen ? taskAt(engine, log, completionCursor) : null;
