@@ -8,7 +8,7 @@ import type { SettleItem, SettleRequest, SettleResult } from '../../api/queue.ts
 import { checkCount, checkReason, encodePayload } from '../../api/validate.ts';
 import { checkAttemptError } from '../../core/attempt-error.ts';
 import { backoffMs } from '../../core/backoff.ts';
-import { DELAY_MS, LEASE_MS, PROGRESS_BYTES, RUN_MS, SETTLE_ITEMS } from '../../core/bounds.ts';
+import { DELAY_MS, LEASE_MS, ORDERED_LEASE_TASKS, PROGRESS_BYTES, RUN_MS, SETTLE_ITEMS } from '../../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, invalid, QueueError } from '../../core/errors.ts';
 import { checkFields, hasOnly } from '../../core/fields.ts';
 import { groupBy } from '../../core/group-by.ts';
@@ -158,10 +158,10 @@ const HISTORY_SHARE = 1 / 400;
 function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   const { state, env } = engine;
   const sorted = inTopicOrder(state, items);
-  const historyBytes = HISTORY_SHARE * KNOBS.stepBytes;
+  const counted = new Set<string>();
   const step = withinBytes(
     sorted.slice(0, maxItems),
-    (item) => bytesToLoad(state, item) + (item.kind === 'nack' || item.kind === 'release' ? historyBytes : 0),
+    (item) => bytesToLoad(state, item) + bytesToReturn(state, item, counted),
   );
   state.need(
     'task',
@@ -175,6 +175,20 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
 function bytesToLoad(state: State, { token: { place }, input }: Item): number {
   const replaced = 'payload' in input ? (state.peek('task', place)?.payload ?? null) : null;
   return largeBytesOf(state.topics, place) + (isContentRef(replaced) ? contentBytes(replaced) : 0);
+}
+
+/**
+ * An upper bound for the bytes that a nack or a release adds to a step. In an ordered topic, it may also release all other
+ * leased tasks.
+ * @param counted the ordered topics whose leased tasks the step already includes
+ */
+function bytesToReturn(state: State, { kind, token: { place } }: Item, counted: Set<string>): number {
+  if (kind !== 'nack' && kind !== 'release') return 0;
+  const [topic, historyBytes] = [state.topic(place.topic), HISTORY_SHARE * KNOBS.stepBytes];
+  if (!topic.settings.ordered || counted.has(topic.name)) return historyBytes;
+  counted.add(topic.name);
+  const followers = Math.max(0, Math.min(topic.counts().leased, ORDERED_LEASE_TASKS) - 1);
+  return historyBytes + followers * (historyBytes + largeBytesOf(state.topics, place));
 }
 
 /**
