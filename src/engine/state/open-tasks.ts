@@ -30,12 +30,21 @@ export class OpenTasks extends Deadlines {
   /** Adds an open task, or updates it. @param before its previous row. Null: the task is being loaded */
   track(before: TaskRow | null, after: TaskRow, isOrdered: boolean, undo: Recorder): void {
     this.set(after.id, dueTime(after) ?? Number.POSITIVE_INFINITY, undo);
-    if (!isRetry(after) || isRetry(before)) return;
+    if (!isRetry(after) || isRetry(before) || this.#hasSurplusEntry(after.id)) return;
     // In an ordered topic all retries have the same rank, so they are sorted by id.
     const retry = { id: after.id, rank: isOrdered ? 0 : after.changedAt, isRolledBack: false };
     undo.record(Reflect.set, retry, 'isRolledBack', true);
     this.#retries ??= new TinyQueue<Retry>([], byRank);
     this.#retries.push(retry);
+  }
+
+  /**
+   * Whether the queue is full of outdated entries, and has one for this task. Each delay of a ready retry leaves such an entry,
+   * which becomes valid again with the task. So the queue stays bounded without a lease call (Q10).
+   */
+  #hasSurplusEntry(id: number): boolean {
+    const entries = this.#retries?.data ?? [];
+    return entries.length > 2 * this.size && entries.some((retry) => retry.id === id && !retry.isRolledBack);
   }
 
   /**
