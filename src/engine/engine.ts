@@ -19,7 +19,7 @@ import type { Queue } from '../api/queue.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
-import { FencedError, type Store, StoreDamagedError } from '../storage/store.ts';
+import { FencedError, type Store, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
 import { watchForJump } from './clock-jump.ts';
 import { decisionBytes, MAX_WRITTEN_BYTES } from './commit-size.ts';
@@ -255,6 +255,7 @@ export class Engine {
           else if (state.hasChanges || (loads > 1 && state.residents.isOverBudget)) void commits.join(writtenBytes);
           return answer;
         }
+        if (commits.isFailing) this.#checkRoomForTopics(answer);
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
         const hasLostTopics = pin?.isBroken && answer.requests.filter((request) => 'topic' in request).length > 1;
         if (hasLostTopics && ++brokenPins > MAX_BROKEN_PINS) throw new QueueError('busy', DOES_NOT_FIT);
@@ -434,6 +435,20 @@ export class Engine {
     this.timerReader.stop();
     this.feeder.stop();
     this.scheduler.stop();
+  }
+
+  /**
+   * Refuses to load more topics into a full memory. The eviction of a topic with a due timer needs a commit, so such topics
+   * would fill the heap while commits fail (Q10).
+   * @throws StoreUnavailableError
+   */
+  #checkRoomForTopics({ requests }: CacheMiss): void {
+    if (!requests.some((request) => 'topic' in request && this.memory.isOverfull(request.maySkip))) return;
+    // Retries the eviction, which runs only after commits.
+    if (this.commits.inFlight === 0) void this.commits.join();
+    throw new StoreUnavailableError(
+      'failed to load a topic: the memory stays full until the store accepts writes again',
+    );
   }
 
   #beforeSend(): void {

@@ -16,6 +16,8 @@ import { type Deferred, deferred } from './util/deferred.ts';
 const CALLER_TIMEOUT_MS = 20_000;
 /** How long a commit may be in flight before a remote store counts as down. */
 const STORE_LATE_MS = 2_000;
+/** How long a store counts as failing after it has refused a commit. It exceeds the longest back-off of a job. */
+const FAILING_MS = 5_000;
 
 interface SentCommit {
   readonly commit: Commit;
@@ -54,6 +56,7 @@ export class GroupCommit {
   /** The commits that are not durable yet, the oldest first. */
   readonly #sent: SentCommit[] = [];
   #lastSentAt = Number.NEGATIVE_INFINITY;
+  #refusedAt = Number.NEGATIVE_INFINITY;
   #fenced: FencedError | null = null;
 
   constructor(store: Store, state: State, env: CommitEnvironment, on: CommitEvents) {
@@ -72,6 +75,11 @@ export class GroupCommit {
   get isLate(): boolean {
     const [oldest] = this.#sent;
     return this.isRemote && oldest !== undefined && this.#env.monotonic() - oldest.sentAt > STORE_LATE_MS;
+  }
+
+  /** Whether the store is down, or has just refused a commit. */
+  get isFailing(): boolean {
+    return this.isLate || this.#env.monotonic() < this.#refusedAt + FAILING_MS;
   }
 
   /** Whether the commit that is collecting changes has reached its size limit. */
@@ -155,6 +163,7 @@ export class GroupCommit {
     // The refusal of an earlier commit has already rolled this commit back.
     if (index < 0) return;
     const wasLate = this.isLate;
+    this.#refusedAt = this.#env.monotonic();
     const refused = this.#sent.splice(index);
     // Rejects the callers of the unsent commit too. They may have read changes that are now rolled back.
     this.#next?.reject(error);

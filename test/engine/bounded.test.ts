@@ -2,10 +2,12 @@
 import { afterEach, expect, test, vi } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
-import type { TaskInput } from '../../src/api/queue.ts';
+import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
 import { QueueError } from '../../src/core/errors.ts';
+import { FairSemaphore } from '../../src/core/fair-semaphore.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { TimerQueue } from '../../src/engine/scheduling/timer-queue.ts';
+import { OpenTasks } from '../../src/engine/state/open-tasks.ts';
 import { State } from '../../src/engine/state/state.ts';
 import { ScopedQueue, type TopicQueue } from '../../src/http/auth/scoped-queue.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
@@ -328,4 +330,64 @@ test('Q10: topics are evicted while the store refuses all commits', async () => 
     await expect(queue.enqueue(`t/${call}`, { payload: 1 })).rejects.toMatchObject({ code: 'store-unavailable' });
   }
   expect(queue.status().residentTopics).toBeLessThan(15);
+});
+
+test('Q10: topics that fall due on a full disk do not fill the memory, and are served afterwards', async () => {
+  const server = await started({ topicBytes: 300_000, spareTopics: 10 });
+  const { queue, store } = server;
+  await queue.configure('t/*', { cooldownMs: MINUTE });
+  for (let call = 0; call < 20; call++) {
+    const topics = times(100, (at) => `t/${call}.${at}`);
+    await queue.enqueueMany([...topics, ...topics].map((topic) => ({ topic, payload: 1 })));
+    await ackAll(queue, await queue.lease({ topics, max: 100, maxPerTopic: 1 }));
+  }
+  const full = vi.spyOn(store, 'commit').mockImplementation(async (changes, _trimmed, onRefused?: () => void) => {
+    if (changes.length === 0) return;
+    onRefused?.();
+    throw new StoreUnavailableError('the disk is full');
+  });
+  await server.pass(5 * MINUTE);
+  expect(queue.status().residentTopics).toBeLessThan(1_000);
+  full.mockRestore();
+  await server.pass(MINUTE);
+  for (let call = 0; call < 40; call++) await ackAll(queue, await queue.lease({ max: 100 }));
+  expect(queue.status().ready).toBe(0);
+});
+
+test('Q10: a settle call releases the followers of many ordered topics in steps', async () => {
+  const { queue, store } = await started();
+  await queue.configure('t/*', { ordered: true });
+  const release = [];
+  for (const topic of times(20, (at) => `t/${at}`)) {
+    await queue.enqueue(topic, tasksOf(100));
+    release.push({ leaseId: (await queue.lease({ topics: [topic], max: 100, maxPerTopic: 100 }))[0]!.leaseId });
+  }
+  const commit = vi.spyOn(store, 'commit');
+  await queue.settle({ release });
+  expect(queue.status()).toMatchObject({ ready: 2_000, leased: 0 });
+  expect(Math.max(...commit.mock.calls.map(([changes]) => changes.length))).toBeLessThan(500);
+});
+
+test('Q10: delaying a retry again and again does not grow the queue of retries', async () => {
+  const { queue } = await started();
+  await queue.configure('t', { ordered: true });
+  await queue.enqueue('t', { payload: 1 });
+  const [{ id, leaseId }] = (await queue.lease({})) as [LeasedTask];
+  const track = vi.spyOn(OpenTasks.prototype, 'track');
+  await queue.settle({ release: [{ leaseId }] });
+  for (let call = 0; call < 40; call++) await queue.reschedule('t', id, { delayMs: call % 2 === 0 ? MINUTE : 0 });
+  expect((track.mock.contexts[0] as OpenTasks).retryIds.length).toBeLessThan(5);
+  expect(await queue.lease({})).toHaveLength(1);
+});
+
+test('Q10: a ranking reserves memory for the large tasks that it reads', async () => {
+  const server = await started();
+  await server.queue.enqueue('t', tasksOf(4));
+  const release = (await server.queue.lease({ max: 4 })).map(({ leaseId }) => ({ leaseId }));
+  await server.queue.settle({ progress: release.map((one) => ({ ...one, position: 'x'.repeat(65_500) })), release });
+  const queue = await server.start({ cacheBytes: 0 });
+  await queue.topic('t');
+  const reserve = vi.spyOn(FairSemaphore.prototype, 'reserve');
+  await queue.topTopics({});
+  expect(Math.max(...reserve.mock.calls.map(([, bytes]) => bytes))).toBeGreaterThan(4 * 65_500);
 });

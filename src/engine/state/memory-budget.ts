@@ -29,6 +29,11 @@ const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
  * prefixes, and `share` of the budget.
  */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
+/**
+ * The share of the topic budget at which no more topics are loaded while commits fail. Loads that can be skipped stop first,
+ * so that background jobs leave room for calls.
+ */
+const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /** The memory of a schedule's timer and name. */
 const SCHEDULE_BYTES = 400;
 
@@ -62,6 +67,12 @@ export class MemoryBudget {
    */
   get isTight(): boolean {
     return this.#residents.pinnedBytes >= this.#limitBytes / 2;
+  }
+
+  /** Whether resident topics exceed their budget so far that a load should wait for an eviction. */
+  isOverfull(maySkip = false): boolean {
+    const { bytes, leavingBytes } = this.#residents;
+    return bytes + leavingBytes > this.#limitBytes * OVERFULL_SHARE[maySkip ? 'skippable' : 'needed'];
   }
 
   /**

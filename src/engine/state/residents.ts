@@ -63,6 +63,10 @@ export class Residents {
     return spare.bytes + used.bytes + pinned.bytes + this.prefixes.bytes;
   }
 
+  get leavingBytes(): number {
+    return this.#groups.leaving.bytes;
+  }
+
   get pinnedBytes(): number {
     return this.#groups.pinned.bytes;
   }
