@@ -223,6 +223,8 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     this.#hasFailed = false;
     try {
       await untilAborted(slots.run(), this.closing);
+      // The caller may end the process next, so the queue must first confirm the drain's releases.
+      if (this.isDrainPending && this.part.work() > 0) await this.part.idle();
     } catch (error) {
       this.#runs.delete(slots);
       // After close(), run() resolves without waiting for running handlers.

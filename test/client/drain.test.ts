@@ -477,3 +477,18 @@ it('a publisher that closes rejects only its own publishes, and sends no more of
   await Promise.all([other, drained]);
   expect(await queue.lease({ max: 9 })).toMatchObject([{ payload: 'in a call' }, { payload: 'other' }]);
 });
+
+it.each([
+  ['ignores its signal', 'ready', () => new Promise(() => {})],
+  ['does not await its settlement', 'done', (task: Task) => void task.success()],
+])('during a drain, run outlasts the settlement for a handler that %s', async (_, state, handle) => {
+  const { queue, connect } = await startWorld('over HTTP');
+  const client = connect();
+  const { id } = await client.publisher().publish('t', 1);
+  await client.subscriber('t').run((task) => {
+    void client.drain({ timeoutMs: 0 });
+    return handle(task);
+  });
+  client.close();
+  expect(await queue.task('t', id)).toMatchObject({ state });
+});

@@ -6,7 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support import PATIENCE, Proxy, Server, eventually, server_of_its_own
+from support import PATIENCE, Proxy, Server, eventually, running, server_of_its_own
 
 from ebbmark import AttemptEndedError, Client, ClientClosedError, ClientDrainingError, EbbmarkError, Task
 from ebbmark._core import _LAST_CALL_SECONDS
@@ -217,3 +217,27 @@ def test_a_settlement_outlasts_a_short_retry_for(client: Client, proxy: Proxy, t
 
 def test_no_pause_outlasts_the_time_to_give_tasks_back() -> None:
     assert max(pause_after(failures) for failures in range(1, 100)) < _LAST_CALL_SECONDS
+
+
+EXITS_AFTER_RUN = """
+import asyncio, os, sys
+from ebbmark import AsyncClient, Client
+url, topic, kind = sys.argv[1:]
+client = AsyncClient(url) if kind == "asyncio" else Client(url)
+
+def handle(task):
+    client.start_draining(timeout=0.6)  # By then, the lease watcher has taken the open connection.
+    task.signal.wait()
+
+if coroutine := client.subscriber(topic).run(handle):
+    asyncio.new_event_loop().run_until_complete(coroutine)
+os._exit(0)
+"""
+
+
+@pytest.mark.parametrize("kind", ["threads", "asyncio"])
+def test_run_returns_after_its_tasks_are_back(client: Client, server: Server, topic: str, kind: str) -> None:
+    id = client.publisher().publish(topic, 1).id
+    with running(EXITS_AFTER_RUN, server.url, topic, kind) as worker:
+        assert worker.end() == 0
+    assert [attempt.outcome for attempt in client.task(topic, id).attempts] == ["released"]

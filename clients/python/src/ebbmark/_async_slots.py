@@ -34,17 +34,22 @@ async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
         task.add_done_callback(end)
         running.add(task)
 
+    async def stop() -> None:
+        worker.stop()
+        if given_back := worker.given_back():
+            await awaited(given_back)
+
     try:
         while (slots := worker.supervise()) is not None:
             for slot in slots:
                 start(slot)
             await asyncio.wait(running, timeout=TICK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
     except (Exception, asyncio.CancelledError):
-        worker.stop()
+        await stop()
         if running:
             await asyncio.wait(running, timeout=GRACE_SECONDS)
         raise
-    worker.stop()
+    await stop()
 
 
 async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:

@@ -139,8 +139,7 @@ class Core:
 
     def let_go(self, _: object = None) -> None:
         self._in_hand -= 1
-        if self._in_hand == 0:
-            self._changed.set()
+        self._changed.set()
 
     def count_slots(self, change: int) -> None:
         self._slots += change
@@ -193,9 +192,13 @@ class Core:
             self._closing = self.loop.create_task(self._disconnect())
         return self._closing
 
-    async def _disconnect(self) -> int:
+    async def wait_for_last_calls(self, are_over: Callable[[], bool]) -> None:
+        """Waits for at most `_LAST_CALL_SECONDS`. Checks the condition after each `let_go`."""
         with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(self._until(lambda: self._in_hand == 0), _LAST_CALL_SECONDS)
+            await asyncio.wait_for(self._until(are_over), _LAST_CALL_SECONDS)
+
+    async def _disconnect(self) -> int:
+        await self.wait_for_last_calls(lambda: self._in_hand == 0)
         stranded = sum(len(subscriber.leases) for subscriber in self.subscribers)
         self.settlements.close()
         self._http.close()

@@ -78,6 +78,10 @@ class Leasing(LeaseKeeper):
         """Whether no further task will be leased."""
         return self._is_shut_down or self.core.is_draining
 
+    def is_idle(self) -> bool:
+        """Whether this subscriber has neither a lease call nor a lease. Any thread may call this."""
+        return self._stop is None and not self.leases
+
     # ── taking ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def take(self, taker: Future[Lease]) -> None:

@@ -53,7 +53,10 @@ def run_in_threads(worker: Worker, new_runner: Callable[[], Runner]) -> None:
         for thread in threads:
             thread.join(max(0, deadline - time.monotonic()))
         raise
-    worker.stop()
+    finally:
+        worker.stop()
+        if given_back := worker.given_back():
+            given_back.result()
 
 
 def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contextvars.Context) -> None:

@@ -91,6 +91,14 @@ class Worker:
         """Gives back the running tasks, and ends the slots."""
         self._engine.submit(self.leasing.shut_down)
 
+    def given_back(self) -> Future[None] | None:
+        """Ends when the server has confirmed the releases of `stop`. None: it has already.
+
+        `run` waits for this, because a process of `multiprocessing` ends without the hooks of `atexit`.
+        """
+        is_idle = self.leasing.is_idle
+        return None if is_idle() else self._engine.start(self.leasing.core.wait_for_last_calls(is_idle))
+
     # ── called by slots ─────────────────────────────────────────────────────────────────────────────────────────────
 
     def take(self) -> Future[list[Lease]]:
