@@ -142,9 +142,23 @@ export class Delivery implements Task, LeaseListener {
     return this.#hasEnded;
   }
 
-  /** Parses the payload with the schema of its topic. @throws QueueError `invalid-input` if it does not fit */
+  /**
+   * Parses the payload with the schema of its topic. An asynchronous schema can hang, so the time-outs apply as they do
+   * to a handler, and an abort ends the wait.
+   * @throws QueueError `invalid-input` if the payload does not fit
+   */
   async parse(topics: SchemaRegistry): Promise<void> {
-    this.#payload = await topics.parse(this.topic, this.#payload);
+    if (!this.isOpen) return;
+    try {
+      this.#payload = await new Promise((resolve, reject) => {
+        this.begin(() => resolve(this.#payload));
+        topics.parse(this.topic, this.#payload).then(resolve, reject);
+      });
+    } finally {
+      this.finish();
+      this.#begunAt = null;
+      this.#lease.limit(Number.POSITIVE_INFINITY);
+    }
   }
 
   /** Marks the task as handed to user code, and starts the subscriber's time-out. */

@@ -153,6 +153,20 @@ onBoth('typed topics', (start) => {
     await expect(publisher.publish('even', 3)).rejects.toThrow('/payload: 3 is not even');
   });
 
+  it.each(['task', 'subscriber'])(
+    'whose schema hangs fail at the time-out of the %s, and free the slot',
+    async (of) => {
+      const { connect, queue } = await start();
+      const client = connect({ topics: { t: z.number().refine(async (n) => n > 0 || new Promise(() => {})) } });
+      const limit = { maxRunMs: 300 };
+      const hanging = await queue.enqueue('t', { payload: 0, maxAttempts: 1, ...(of === 'task' && limit) });
+      const next = await client.publisher().publish('t', 1);
+      void client.subscriber('t', of === 'task' ? {} : limit).run(() => 'done');
+      expect(await next.result()).toBe('done');
+      expect((await untilState(queue, 't', hanging.id!, 'dead')).attempts).toMatchObject([{ outcome: 'timed-out' }]);
+    },
+  );
+
   it('whose schema fails itself fail the task, not for good', async () => {
     const { connect, queue } = await start();
     let looks = 0;
