@@ -69,8 +69,6 @@ const ANSWER_MS = 1_000;
 export class Publisher<T = AnyTopics> extends Drainable {
   readonly #context: ClientContext;
   readonly #batcher: PublishBatcher;
-  /** Resolves when all payloads published so far are validated. */
-  #checked: Promise<void> = Promise.resolve();
 
   constructor(context: ClientContext, parent: Parent, batcher: PublishBatcher) {
     super(parent);
@@ -168,7 +166,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
       if (!topics.isOpen) {
         // Validates the payload as the worker will get it. For example, a Date has become text.
         const sent: unknown = payload instanceof Uint8Array ? payload : JSON.parse(text).payload;
-        await this.#inOrder(topics.parse(topic, sent));
+        await topics.validateInOrder(topic, sent);
       }
       const answer = await this.#batcher.add(topic, text, this.closing);
       if (answer.id === null) throw new QueueError(answer.code as ErrorCode, answer.detail);
@@ -186,15 +184,6 @@ export class Publisher<T = AnyTopics> extends Drainable {
     } finally {
       this.endWork();
     }
-  }
-
-  /**
-   * Waits for the validation of this payload and all earlier ones, so that an asynchronous schema cannot reorder tasks.
-   */
-  async #inOrder(check: unknown): Promise<void> {
-    this.#checked = Promise.allSettled([this.#checked, check]).then(() => {});
-    await this.#checked;
-    await check;
   }
 
   async #result(topic: string, id: string, options: ResultOptions = {}): Promise<TaskPayload> {

@@ -32,6 +32,8 @@ export class SchemaRegistry {
   readonly #exact = new Map<string, StandardSchemaV1>();
   /** The schemas of prefixes, the longest prefix first. */
   readonly #prefixes: (readonly [string, StandardSchemaV1])[] = [];
+  /** For each topic with validations under way, a promise for the end of them all. */
+  readonly #validations = new Map<string, Promise<void>>();
   /** True if the client has no schemas, and so accepts any topic and payload. */
   readonly isOpen: boolean;
 
@@ -82,6 +84,16 @@ export class SchemaRegistry {
     );
     const said = issues.map(({ path, message }) => `${path}: ${message}`).join('; ');
     throw new QueueError('invalid-input', `The payload does not fit ${topic}: ${said}`, issues);
+  }
+
+  /** Validates a payload, and waits for the topic's earlier validations, so that a schema cannot reorder publishes. */
+  async validateInOrder(topic: string, payload: unknown): Promise<void> {
+    const own = this.parse(topic, payload);
+    const all = Promise.allSettled([this.#validations.get(topic), own]).then(() => {});
+    this.#validations.set(topic, all);
+    await all;
+    if (this.#validations.get(topic) === all) this.#validations.delete(topic);
+    await own;
   }
 
   #schemaOf(topic: string): StandardSchemaV1 | null {

@@ -167,6 +167,14 @@ onBoth('typed topics', (start) => {
     },
   );
 
+  it('keep their order across the publishers of a client', async () => {
+    const { connect, queue } = await start();
+    const client = connect({ topics: { t: z.number() } });
+    const [first, second] = [client.publisher(), client.publisher()];
+    await Promise.all([first, first, first, second].map((publisher, n) => publisher.publish('t', n)));
+    expect((await queue.lease({ max: 9 })).map(({ payload }) => payload)).toEqual([0, 1, 2, 3]);
+  });
+
   it('whose schema fails itself fail the task, not for good', async () => {
     const { connect, queue } = await start();
     let looks = 0;
