@@ -11,11 +11,13 @@
  *
  * A handler that goes on after it has settled its task still occupies a slot. So the time-out and a drain abort its signal too.
  */
+import { setMaxListeners } from 'node:events';
 import type { LeasedTask, SettleItem, TaskPayload } from '../api/queue.ts';
 import { QueueError, textOfError } from '../core/errors.ts';
 import { isFromKey } from '../core/message-keys.ts';
 import type { Duration } from '../core/units.ts';
 import { type SettleName, settling, tracer } from '../telemetry/spans.ts';
+import { untilAborted } from './abort.ts';
 import { AttemptEndedError } from './attempt-errors.ts';
 import type { ErrorContext } from './context.ts';
 import { handled, isLeaseLost, isRefusal, refusalOf } from './errors.ts';
@@ -282,7 +284,14 @@ export class Delivery implements Task, LeaseListener {
   }
 
   async #save(position: unknown): Promise<void> {
-    const answer = await this.#host.settlements.progress(this.#lease.leaseId, position);
+    const saving = this.#host.settlements.progress(this.#lease.leaseId, position);
+    // Lifts Node's limit of listeners, because each save in flight adds one to the signal.
+    setMaxListeners(0, this.signal);
+    // In an outage, the retries would outlast the attempt, and the handler would count as hung. A drain keeps the lease.
+    const answer = await untilAborted(saving, this.signal).catch((error: unknown) => {
+      if (!(error instanceof AttemptEndedError) || error.code === 'drained') return saving;
+      throw new QueueError('lease-lost', error.message);
+    });
     if (!answer.ok) throw refusalOf(answer);
   }
 

@@ -330,3 +330,10 @@ it('gives a task back that has waited behind blocking handlers for much of its t
   await queue.drained('t');
   expect((await queue.tasks('t', {})).tasks.map(({ state }) => state)).toEqual(Array(10).fill('done'));
 });
+
+it('saveProgress ends with its attempt, although the queue does not answer', async () => {
+  const { queue, client } = await startTapped(() => ({ settle: () => new Promise(() => {}) }), { onError: () => {} });
+  await queue.enqueue('t', { payload: 1 });
+  const { value: task } = await client.subscriber('t', { maxRunMs: 50 })[Symbol.asyncIterator]().next();
+  await expect(task.saveProgress(1)).rejects.toMatchObject({ code: 'lease-lost' });
+});

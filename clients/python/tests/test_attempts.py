@@ -338,3 +338,13 @@ def test_a_suspect_on_its_last_attempt_waits_for_a_task_with_one_lapse(
         assert not second.done()
         guilty.success()
         assert second.result().attempt == 2
+
+
+def test_save_progress_ends_with_its_attempt_in_an_outage(client: Client, proxy: Proxy, topic: str) -> None:
+    client.publisher().publish(topic, 1)
+    with Client(proxy.url, timeout=5, retry_for=0) as worker:
+        task = worker.subscriber(topic, max_run=0.3, lease_time=5).next_task()
+        proxy.hold()
+        with pytest.raises(AttemptEndedError, match="timed-out"):
+            task.save_progress(1)
+        proxy.release()

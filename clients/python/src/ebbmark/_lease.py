@@ -73,6 +73,8 @@ class Lease:
         """The earlier one of both time-outs."""
         self.timer: asyncio.TimerHandle | None = None
         """Ends the attempt at `times_out_at`."""
+        self.saves: set[concurrent.futures.Future[None]] = set()
+        """The pending answers of `save_progress`."""
         self.is_extending = False
         self.is_settled = False
         """Whether a settlement is on its way, or was accepted."""

@@ -92,6 +92,9 @@ class LeaseKeeper:
         else:
             self._settle_quietly(lease, kind, fields)
         lease.signal._abort(reason)
+        # In an outage, the retries of a save would block the handler, and keep its child process alive.
+        for answer in list(lease.saves):
+            answer.set_exception(AttemptEndedError(reason.code, reason.detail))
 
     def _lose(self, lease: Lease, reason: AttemptEndedError) -> None:
         if lease.is_open and reason.code in ("lease-lost", "timed-out"):
@@ -180,6 +183,9 @@ class LeaseKeeper:
             answer.set_exception(QueueError("task-settled", "this worker has settled the task already"))
         else:
             lease.is_settled = kind != "progress"
+            if kind == "progress":
+                lease.saves.add(answer)
+                answer.add_done_callback(lease.saves.discard)
             text = b"{%s%s}" % (fields, lease.id_field)
             self._send(_Settlement(lease, kind, text, answer, self._loop.time() + self.core.settle_for))
 
@@ -215,6 +221,8 @@ class LeaseKeeper:
                 self._set_timer(lease)
             else:
                 self._end(lease)
+        if answer.done():
+            return  # An abort has ended this save.
         if error is None:
             answer.set_result(None)
         else:
