@@ -293,3 +293,33 @@ def test_a_hung_handler_that_blocks_the_event_loop_makes_the_worker_unhealthy(
         await worker
 
     run(server, body)
+
+
+def test_any_exception_fails_the_attempt_and_only_an_exit_ends_the_worker(server: Server, topic: str) -> None:
+    async def handle(task: AsyncTask) -> None:
+        raise SystemExit(2) if task.payload == "exits" else Panic()
+
+    class Panic(BaseException):
+        pass
+
+    async def body(client: AsyncClient) -> None:
+        await client.publisher().publish_many(NewTask(topic, name, max_attempts=1) for name in ("panics", "exits"))
+        await client.subscriber(topic).run(handle)
+
+    with pytest.raises(SystemExit):
+        run(server, body)
+    names = {task["payload"]: task["attempts"][0]["error"]["name"] for task in server.tasks(topic)}
+    assert names == {"panics": "Panic", "exits": "SystemExit"}
+
+
+def test_a_handler_can_return_its_snooze(server: Server, topic: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        async def handle(task: AsyncTask) -> object:
+            client.start_draining()
+            return task.snooze(3600)
+
+        await client.publisher().publish(topic, 1)
+        await client.subscriber(topic).run(handle)
+
+    run(server, body)
+    assert [task["state"] for task in server.tasks(topic)] == ["delayed"]

@@ -206,7 +206,10 @@ class AsyncSubscriber(base.BaseSubscriber[Payload, Result]):
 
 
 async def _resolved(value: object) -> object:
-    return await value if inspect.isawaitable(value) else value
+    # A coroutine may return another one, as in `return task.snooze(60)`.
+    while inspect.isawaitable(value):
+        value = await value
+    return value
 
 
 async def _until_done(answer: Future[Any]) -> None:

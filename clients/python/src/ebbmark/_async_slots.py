@@ -59,8 +59,10 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
         return
 
     is_cancelled = False
+    fatal: SystemExit | None = None
 
     async def handle() -> Sequence[object]:
+        nonlocal fatal
         core = worker.leasing.core
         if any(lease.has_waited_too_long(core.loop.time()) for lease in leases):
             for lease in leases:
@@ -69,7 +71,11 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
         worker.enter_handler()
         try:
             return outcomes_of(await handler(tuple(tasks)), len(tasks))
-        except (Exception, asyncio.CancelledError) as error:
+        except (KeyboardInterrupt, GeneratorExit):
+            raise
+        except BaseException as error:
+            # The attempt fails before the worker exits. Otherwise the task would end one worker after the other.
+            fatal = error if isinstance(error, SystemExit) else None
             return [error] * len(tasks)
 
     def cancel_if_abandoned() -> None:
@@ -93,3 +99,5 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
     if not handling.cancelled():
         for answer in settle_all(tasks, handling.result()):
             await awaited(answer)
+    if fatal is not None:
+        raise fatal
