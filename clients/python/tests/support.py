@@ -190,6 +190,10 @@ class Proxy:
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
         threading.Thread(target=self._accept, daemon=True).start()
 
+    def accepted(self) -> int:
+        """The number of connections so far, including closed ones."""
+        return len(self._sockets) // 2
+
     def cut(self) -> None:
         """Breaks all connections. New ones are accepted."""
         for one in list(self._sockets):

@@ -157,3 +157,16 @@ def test_silent_connections_cost_one_time_out_and_old_ones_none(
             assert not (await client.publisher().publish(topic, 1)).deduplicated
 
     asyncio.run(main())
+
+
+def test_bulk_calls_and_waits_for_tasks_share_connections(proxy: Proxy, topic: str) -> None:
+    async def main() -> None:
+        async with AsyncClient(proxy.url) as client:
+            id = (await client.publisher().publish(topic, 1)).id
+            await asyncio.gather(*(client.redrive(topic) for _ in range(20)))
+            assert proxy.accepted() <= 4
+            tasks = await asyncio.gather(*(client.task(topic, id, wait=0.1) for _ in range(100)))
+            assert {task.state for task in tasks} == {"ready"}
+            assert proxy.accepted() < 100
+
+    asyncio.run(main())

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._call import Call
@@ -31,6 +32,8 @@ _LONG_POLLS = 32
 """Each long poll takes a connection, and a server has 1,024 for all clients. Further waits take turns."""
 _LONG_POLL_SECONDS = 20.0
 _TURN_SECONDS = 0.125
+_BULK_CALLS = 4
+"""Purges and redrives can take minutes, so they have connections of their own."""
 
 
 class Calls:
@@ -40,13 +43,14 @@ class Calls:
         self._core = core
         self._running: set[asyncio.Task[Any]] = set()
         self._turns = asyncio.Semaphore(_LONG_POLLS)
+        self._bulk_turns = asyncio.Semaphore(_BULK_CALLS)
 
     def close(self) -> None:
         for call in self._running:
             call.cancel()
 
     async def perform(self, call: Call, output: type[T]) -> T:
-        value: T = from_json(output, await self._track(self._send(call)))
+        value: T = from_json(output, await self._track(self._wait_for_task(call) if call.wait else self._send(call)))
         return value
 
     async def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
@@ -82,13 +86,23 @@ class Calls:
 
     async def _send(self, call: Call) -> Any:
         core, target, content = self._core, call.target(), call.content()
+
+        async def send() -> Any:
+            async with self._bulk_turns if call.is_bulk else nullcontext():
+                return await core.request(call.method, target, content, call.wait_seconds())
+
         return await core.link.call(
-            lambda: core.request(call.method, target, content, call.wait_seconds()),
+            send,
             retry_for=core.retry_for,
             may_repeat=lambda error: call.is_repeatable or not may_have_been_done(error),
         )
 
-    async def _poll(self, path: str, params: list[AnyTopic], option: str, until: str, timeout: float | None) -> Any:
+    async def _wait_for_task(self, call: Call) -> Any:
+        """Carries out `task`, the only operation with a `wait`, on the connections that all waits share."""
+        settled = await self._poll(call.path, call.params, "waitMs", "settledAt", call.wait_seconds())
+        return settled or await self._send(Call("GET", call.path, call.params))
+
+    async def _poll(self, path: str, params: Sequence[AnyTopic], option: str, until: str, timeout: float | None) -> Any:
         """Repeats a long poll until the field `until` of its answer is true. Returns None after the time-out.
 
         option: the name of the query's wait time.
