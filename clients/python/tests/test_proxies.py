@@ -15,9 +15,10 @@ from urllib.parse import urlsplit
 
 import pytest
 import trustme
-from support import Server, in_background, server_of_its_own
+from support import Server, eventually, in_background, server_of_its_own
 
 from ebbmark import Client, NewTask, QueueError, ServerUnreachableError, Task
+from ebbmark._address import parse_address, proxy_for
 
 LOGIN = "Basic YWRhOnNlY3JldA=="
 """ada:secret"""
@@ -176,3 +177,23 @@ def test_https_proxy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             client.publisher().publish("a", 1)
             assert client.subscriber("a").next_task().payload == 1
         assert set(seen) == {"CONNECT queue.invalid:443 HTTP/1.1"}
+
+
+def test_no_proxy_takes_ip_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HTTP_PROXY", "proxy.invalid:3128")
+    monkeypatch.setenv("NO_PROXY", "example.org, 10.0.0.0/8")
+    assert proxy_for(parse_address("http://10.1.2.3:8080")) is None
+    assert proxy_for(parse_address("http://11.1.2.3:8080")) is not None
+
+
+def test_extensions_that_a_proxy_finds_too_large_are_split(client: Client, server: Server, topic: str) -> None:
+    client.publisher().publish_many(NewTask(topic, number) for number in range(20))
+    with http_proxy(server.port, max_bytes=1000) as (address, _), Client(f"http://{address}") as worker:
+
+        def wait_for_extension(tasks: Sequence[Task]) -> None:
+            worker.start_draining()
+            leased = client.task(topic, tasks[-1].id)
+            eventually(lambda: client.task(topic, leased.id) != leased)
+
+        worker.subscriber(topic, lease_time=4).run_batch(wait_for_extension, size=20, wait=60)
+    assert [(task.state, task.attempt) for task in client.tasks(topic).tasks] == [("done", 1)] * 20

@@ -47,8 +47,11 @@ def proxy_for(address: Address) -> Address | None:
     Raises QueueError `invalid-input`.
     """
     scheme = "https" if address.is_tls else "http"
-    text = getproxies_environment().get(scheme)
+    variables = getproxies_environment()
+    text = variables.get(scheme)
     if text is None or _is_loopback(address.host) or proxy_bypass(address.authority):
+        return None
+    if any(_is_in_range(address.host, entry.strip()) for entry in variables.get("no", "").split(",")):
         return None
     variable = f"{scheme.upper()}_PROXY"
     proxy = parse_address(text if "://" in text else f"http://{text}", variable)
@@ -62,3 +65,10 @@ def _is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
+
+
+def _is_in_range(host: str, network: str) -> bool:
+    try:
+        return ipaddress.ip_address(host) in ipaddress.ip_network(network, strict=False)
+    except ValueError:
+        return False

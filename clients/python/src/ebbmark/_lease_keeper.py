@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, NamedTuple
 
 from ._batcher import Item, answer_to_come
-from ._errors import AttemptEndedError, LeaseLostError, QueueError, is_of_store, is_refusal, queue_error
+from ._errors import AttemptEndedError, LeaseLostError, QueueError, is_of_store, is_refusal, is_too_large, queue_error
 from ._json import encode_fields
 from ._lease import Lease, safe_id
 from ._link import pause_after
@@ -156,7 +156,11 @@ class LeaseKeeper:
             # An extension that comes after the end of the lease would help nobody.
             answer = await self.core.settle({"extend": texts}, self._times.lead)
         except Exception as error:
-            log.warning("failed to extend %d leases: %s", len(due), error)
+            if is_too_large(error) and (half := len(due) // 2):
+                await self._extend(due[:half])
+                await self._extend(due[half:])
+            else:
+                log.warning("failed to extend %d leases: %s", len(due), error)
             return
         finally:
             for lease in due:
