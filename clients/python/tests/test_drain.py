@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -241,3 +242,8 @@ def test_run_returns_after_its_tasks_are_back(client: Client, server: Server, to
     with running(EXITS_AFTER_RUN, server.url, topic, kind) as worker:
         assert worker.end() == 0
     assert [attempt.outcome for attempt in client.task(topic, id).attempts] == ["released"]
+
+
+@pytest.mark.parametrize("error", [ClientClosedError(), ClientDrainingError()])
+def test_the_error_of_an_ended_client_can_reach_another_process(error: Exception) -> None:
+    assert str(pickle.loads(pickle.dumps(error))) == str(error) != ""

@@ -72,15 +72,15 @@ class ServerUnreachableError(EbbmarkError, ConnectionError):
 class ClientDrainingError(EbbmarkError):
     """The client is draining: it takes on nothing new."""
 
-    def __init__(self) -> None:
-        super().__init__("The client is draining and takes on nothing new. Make another client for further work.")
+    def __str__(self) -> str:
+        return "The client is draining and takes on nothing new. Make another client for further work."
 
 
 class ClientClosedError(EbbmarkError):
     """The client is closed, or was closed during the call."""
 
-    def __init__(self) -> None:
-        super().__init__("The client is closed.")
+    def __str__(self) -> str:
+        return "The client is closed."
 
 
 class ResultTimeoutError(EbbmarkError, TimeoutError):
