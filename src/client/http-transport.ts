@@ -48,6 +48,8 @@ const HALF_CLOSE_MS = 5_000;
  * tasks has normally answered.
  */
 const PROXIED_POLL_MS = 1_000;
+/** Node fires a longer timer at once. */
+const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 /**
  * The pool keeps few idle connections, because all clients share the server's connection limit. It closes idle ones
@@ -171,7 +173,7 @@ export class HttpTransport {
         request.destroy(new Error(`no answer within ${timeoutMs} ms`));
       };
       // Reads the socket once more first, because the answer may have arrived while the event loop was blocked.
-      let timer = setTimeout(() => (lastRead = setImmediate(giveUp)), timeoutMs);
+      let timer = setTimeout(() => (lastRead = setImmediate(giveUp)), Math.min(timeoutMs, LONGEST_TIMER_MS));
       signal?.addEventListener('abort', abort, { once: true });
       // Uses `on` instead of `once`, because a connection that breaks during a response can emit several errors.
       request.on('error', fail);

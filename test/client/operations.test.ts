@@ -111,3 +111,10 @@ it('calls that wait for a connection fail with the calls before them, and not on
   expect(outcomes).toMatchObject(Array(100).fill({ reason: { name: 'ConnectionError' } }));
   expect(proxy.connections).toBeLessThanOrEqual(8);
 });
+
+it('a long poll works with the longest request time-out', async () => {
+  const { connect } = await startWorld('over HTTP');
+  const client = connect({ requestTimeoutMs: 2 ** 31 - 1, retryMs: 0 });
+  const { id } = await client.publisher().publish('t', 1);
+  expect(await client.task('t', id, { waitMs: 100 })).toMatchObject({ state: 'ready' });
+});
