@@ -62,7 +62,7 @@ export class Comparison {
         onDuplicate: this.#random.pick(['keep', 'again', 'replace', 'replace'] as const),
         ...this.#maybe(0.8, 'messageId', ['a', 'b', 'c', 'd', 'é']),
         ...this.#maybe(0.3, 'priority', [0, 9]),
-        ...this.#maybe(0.3, 'delayMs', [5_000, 30_000, 200_000].map(this.#inUnits)),
+        ...this.#maybe(0.3, 'delayMs', [0, 5_000, 30_000, 200_000].map(this.#inUnits)),
         ...this.#maybe(0.4, 'ttlMs', [10_000, 60_000, 600_000].map(this.#inUnits)),
         ...this.#maybe(0.3, 'maxAttempts', [1, 2]),
       }),

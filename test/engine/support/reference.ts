@@ -64,7 +64,7 @@ export class Reference {
     if (isTooLate(dueAt)) return ['invalid-input'];
     const owner = this.#owners.get(messageId!);
     if (owner?.settledAt === null && onDuplicate === 'replace' && owner.state !== 'leased') {
-      if (owner.state === 'delayed') dueAt ??= owner.until;
+      if (owner.state === 'delayed' && input.delayMs === undefined) dueAt = owner.until;
       if (isTooLate(dueAt)) return ['invalid-input'];
       this.#move(Object.assign(owner, { payload, priority, expiresAt, progress: null }), dueAt);
       return ['replaced', owner];
