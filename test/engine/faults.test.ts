@@ -8,7 +8,7 @@ import { openQueue } from '../../src/open.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { Journal } from '../../src/storage/sqlite/journal.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
-import { PartitionUnavailableError, StoreUnavailableError } from '../../src/storage/store.ts';
+import { OutcomeUnknownError, PartitionUnavailableError, StoreUnavailableError } from '../../src/storage/store.ts';
 import { tasksOf } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
 import { auditStore } from './support/audit.ts';
@@ -468,4 +468,17 @@ test('`endLeases` ends the leases of healthy topics beside an unavailable one', 
   await expect(queue.endLeases('w')).rejects.toEqual(unavailable);
   await server.pass(1_000);
   expect((await queue.topic('b')).counts.ready).toBe(1);
+});
+
+test('after a failed fsync, a ping tests the disk', async () => {
+  const store = new SqliteStore(tempFile());
+  onTestFinished(() => store.close());
+  onTestFinished(() => void vi.restoreAllMocks());
+  vi.spyOn(Journal.prototype, 'write').mockImplementation(() => {
+    throw new OutcomeUnknownError('the disk failed');
+  });
+  const probe = vi.spyOn(Journal.prototype, 'probe');
+  await expect(store.commit([], [{ topic: 'a', tier: 0, from: 0, to: 1 }])).rejects.toThrow(OutcomeUnknownError);
+  await store.ping();
+  expect(probe).toHaveBeenCalledOnce();
 });

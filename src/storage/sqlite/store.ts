@@ -355,7 +355,7 @@ export class SqliteStore implements AuditableStore, Writes {
       if (error instanceof ReplayPausedError) throw error;
       // After some errors, such as a full disk, SQLite has already rolled back.
       this.#rollBack();
-      this.#isDiskSuspect ||= isDiskError(error);
+      this.#isDiskSuspect ||= isDiskError(error) || error instanceof OutcomeUnknownError;
       if (this.#tryToRepairIndexes(error))
         throw new StoreUnavailableError(`${this.#path}: an index lacked a row; nothing was written`, { cause: error });
       const storeFailure = storeError(error, this.#path);

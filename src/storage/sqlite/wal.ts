@@ -6,8 +6,10 @@
  * is right for an interrupted transaction. But a corrupted frame looks the same, and acknowledged tasks may follow it
  * (Q1).
  *
- * SQLite syncs each commit before the next begins, so a crash interrupts only one transaction. So if two commit frames
- * follow a bad frame, the cause is corruption and not a crash. Corruption in the last transaction cannot be detected.
+ * SQLite syncs each commit before the next begins, so a crash interrupts only one transaction. So if a whole transaction
+ * builds on a commit after a bad frame, the cause is corruption. Corruption in the last transaction cannot be detected.
+ *
+ * Transactions whose fsync failed also leave commit frames behind the end of the WAL. But no checksum builds on them.
  *
  * Format: https://sqlite.org/fileformat2.html#the_write_ahead_log
  */
@@ -64,28 +66,28 @@ function faultOf(
   }
   const pageSize = header.getUint32(8);
   const frame = new DataView(new ArrayBuffer(FRAME_HEADER_BYTES + pageSize));
-  let sums: Sums | null = seed;
-  let bad = 0;
-  let laterCommits = 0;
+  const checksumAfter = (sums: Sums): Sums =>
+    checksum(frame, FRAME_HEADER_BYTES, pageSize, checksum(frame, 0, 8, sums, isLittle), isLittle);
+  const isStored = ([first, second]: Sums): boolean => first === frame.getUint32(16) && second === frame.getUint32(20);
+  let previous = { stored: seed, computed: seed, isCommit: false };
+  let bad: number | null = null;
+  let [hasLaterTransaction, laterCommits] = [false, 0];
   for (let number = 0; ; number++) {
     const offset = HEADER_BYTES + number * frame.byteLength;
     if (readSync(descriptor, frame, 0, frame.byteLength, offset) < frame.byteLength) break;
     const hasCurrentSalt = frame.getUint32(8) === header.getUint32(16) && frame.getUint32(12) === header.getUint32(20);
-    if (sums !== null) {
-      sums = hasCurrentSalt ? checksum(frame, 0, 8, sums, isLittle) : null;
-      if (sums !== null) sums = checksum(frame, FRAME_HEADER_BYTES, pageSize, sums, isLittle);
-      if (sums?.[0] === frame.getUint32(16) && sums[1] === frame.getUint32(20)) {
-        onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, frame.getUint32(4) !== 0);
-        continue;
-      }
-      sums = null;
-      bad = number;
-    }
-    if (hasCurrentSalt && frame.getUint32(4) !== 0) laterCommits++;
+    const [computed, isCommit] = [checksumAfter(previous.stored), hasCurrentSalt && frame.getUint32(4) !== 0];
+    if (bad !== null) {
+      // Tries both checksums of the previous frame, because either its content or its stored checksum may be corrupt.
+      hasLaterTransaction ||= previous.isCommit && (isStored(computed) || isStored(checksumAfter(previous.computed)));
+      if (hasLaterTransaction && isCommit) laterCommits++;
+    } else if (hasCurrentSalt && isStored(computed)) onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, isCommit);
+    else bad = number;
+    previous = { stored: [frame.getUint32(16), frame.getUint32(20)], computed, isCommit };
   }
-  return laterCommits < 2
+  return laterCommits === 0
     ? null
-    : `frame ${bad} of its log (-wal) is wrong, and at least ${laterCommits - 1} committed transactions follow it`;
+    : `frame ${bad} of its log (-wal) is wrong, and at least ${laterCommits} committed transactions follow it`;
 }
 
 /** The running checksum of SQLite, over pairs of words. */

@@ -174,6 +174,23 @@ describe('after a crash', () => {
     expect(await idsOf(opened(path))).toEqual(range(0, 580));
   });
 
+  it('the remains of transactions whose fsync failed are no damage', async () => {
+    const { path: closed } = await closedStore();
+    const [path, other] = [tempFile(), tempFile()];
+    const store = opened(closed);
+    await fill(store, 500, 20);
+    for (const end of ['', '-wal']) copyFileSync(`${closed}${end}`, `${path}${end}`);
+    // Each transaction begins at the same frame, and overwrites only the start of the one before.
+    for (const pages of [30, 20, 10]) {
+      for (const end of ['', '-wal']) copyFileSync(`${closed}${end}`, `${other}${end}`);
+      const db = new Database(other);
+      db.prepare('INSERT INTO journal (number, record) VALUES (1, ?)').run('{}'.padEnd(pages * PAGE));
+      writeFileSync(`${path}-wal`, readFileSync(`${other}-wal`), { flag: 'r+' });
+      db.close();
+    }
+    expect(await idsOf(opened(path))).toEqual(range(0, 520));
+  });
+
   it.each([
     ['the file', '', PAGE * 12, /damaged/],
     ['the header of the log', '-wal', 8, 'the header of its log (-wal) is wrong'],
