@@ -1,13 +1,14 @@
 /** A small call must not cost the server much time or memory that no budget counts (Q10). */
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { QueueError } from '../../src/core/errors.ts';
 import { parsingBytes } from '../../src/core/json.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
-import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
 import { Admission } from '../../src/http/overload/admission.ts';
 import { times } from '../support/times.ts';
 import { serverForFile, tasksPath } from './support/server.ts';
 
 const server = await serverForFile();
+const keyed = await serverForFile({ needsKeys: true });
 
 it('parses no stored payload for a repeated idempotency key, or to cancel by ids', async () => {
   const enqueue = (payload: unknown) =>
@@ -27,16 +28,6 @@ it('cuts a long field name in an error', async () => {
   expect([text.includes('is not a setting'), text.length < 10_000]).toEqual([true, true]);
 });
 
-it("refuses a key's further schedules while many wait", async () => {
-  const [scoped, gate] = [new ScopedQueue(server.queue, ['a/']), deferred<{ schedules: [] }>()];
-  const list = vi.spyOn(server.queue, 'schedules').mockReturnValue(gate.promise);
-  onTestFinished(() => list.mockRestore());
-  const calls = times(20, (at) => scoped.setSchedule(`a/${at}`, { topic: 'a/t', pattern: '0 0 1 1 *', payload: 1 }));
-  await expect(Promise.race(calls)).rejects.toMatchObject({ code: 'busy' });
-  gate.resolve({ schedules: [] });
-  await Promise.allSettled(calls);
-});
-
 it.each(['{"34":0}', '{"\\u00334" :0}'])('counts the empty slots of %s', (text) => {
   expect(parsingBytes(text)).toBeGreaterThan(34 * 8);
 });
@@ -52,14 +43,21 @@ it('limits a lease by the parsed size of its large payloads', async () => {
   expect(await server.queue.lease({ topics: ['dense'], max: 3 })).toHaveLength(1);
 });
 
-it('runs only a few queries across topics at a time', async () => {
-  const [answer, gate] = [await server.queue.search({ text: 'none' }), deferred<void>()];
-  const search = vi.spyOn(server.queue, 'search').mockImplementation(() => gate.promise.then(() => answer));
+it.each([
+  ['search', 8, 'GET', '/v1/admin/search?text=none'],
+  ['purge', 16, 'DELETE', '/v1/topics/a%2Ft'],
+  ['cancel', 16, 'DELETE', '/v1/topics/a%2Ft/tasks/none'],
+] as const)('a key runs %s only %d times at once', async (name, slots, method, path) => {
+  const { key } = await keyed.newKey({ prefixes: ['a/'] });
+  const gate = deferred<never>();
+  const running = vi.spyOn(keyed.queue, name).mockReturnValue(gate.promise);
   const admitted = vi.spyOn(Admission.prototype, 'work');
   onTestFinished(() => void vi.restoreAllMocks());
-  const calls = times(20, () => fetch(`http://127.0.0.1:${server.port}/v1/admin/search?text=none`));
+  const request = { method, headers: { authorization: `Bearer ${key}` } };
+  const calls = times(20, () => fetch(`http://127.0.0.1:${keyed.port}${path}`, request));
   await expect.poll(() => admitted.mock.calls.length, { timeout: 20_000 }).toBe(20);
-  expect(search).toHaveBeenCalledTimes(8);
-  gate.resolve();
-  expect((await Promise.all(calls)).map(({ status }) => status)).toEqual(Array(20).fill(200));
+  expect(running).toHaveBeenCalledTimes(slots);
+  gate.reject(new QueueError('topic-not-found'));
+  await Promise.all(calls);
+  expect(running).toHaveBeenCalledTimes(20);
 });

@@ -3,7 +3,7 @@ import { KEY_TIME } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
 import { countOf, parsingBytes } from '../../core/json.ts';
 import type { Budgets, MemoryPool } from './budgets.ts';
-import type { Account } from './key-accounts.ts';
+import type { Account, SlotKind } from './key-accounts.ts';
 import type { KeyScheduler } from './key-scheduler.ts';
 import type { LongPolls } from './long-polls.ts';
 
@@ -140,21 +140,23 @@ export class Admission {
   }
 
   /**
-   * Runs a query across topics in one of its key's slots. After a wait for the slot, the query needs a new time slice.
-   * @throws QueueError `busy` if the key was paused meanwhile
+   * Runs a call in one of its key's slots. After a wait for the slot, the call needs a new time slice.
+   * @throws QueueError `busy` if the key was paused meanwhile, `unauthenticated` if it was revoked
    */
-  async runWideQuery<T>(query: () => Promise<T>): Promise<T> {
-    const { wideQueries } = this.#account;
+  async runInSlot<T>(kind: SlotKind, call: () => Promise<T>): Promise<T> {
+    if (kind === 'change' && !this.#account.key?.prefixes) return call();
+    const slots = this.#account.slots[kind];
     try {
-      const turn = wideQueries.reserve('', 1);
+      const turn = slots.reserve('', 1);
       if (turn !== null) {
         await turn;
         if (this.#isGone) throw clientGone();
+        if (this.#account.hasEnded) throw new QueueError('unauthenticated');
         await this.#context.keyScheduler.resume(this.#account, true);
       }
-      return await query();
+      return await call();
     } finally {
-      wideQueries.release(1);
+      slots.release(1);
     }
   }
 

@@ -21,8 +21,15 @@ export type Holding = keyof typeof BUDGET_NAMES;
 type Amounts = Record<Holding, number>;
 const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued: 0, tasks: 0, absences: 0 });
 
-/** The number of queries across topics that one key runs at once. Each holds the answers of all owners in memory. */
-const WIDE_QUERIES = 8;
+/**
+ * The number of calls of each kind that one key runs at once. Their answers can be large, and no budget counts them before
+ * they are sent.
+ * - `wide`: queries across topics.
+ * - `bulk`: purges, redrives and discards.
+ * - `change`: other changes, except enqueues, leases and settlements. This applies only to a key with prefixes.
+ */
+const SLOTS = { wide: 8, bulk: 16, change: 16 } as const;
+export type SlotKind = keyof typeof SLOTS;
 
 export class Account {
   /** The API key of this account. Null for callers without a key, and for other servers. */
@@ -35,8 +42,11 @@ export class Account {
   abandoned = 0;
   /** The number of running handlers, without enqueues, leases, settlements and watches. */
   queries = 0;
-  /** The key's slots for queries across topics. */
-  readonly wideQueries = new FairSemaphore(WIDE_QUERIES);
+  readonly slots = {
+    wide: new FairSemaphore(SLOTS.wide),
+    bulk: new FairSemaphore(SLOTS.bulk),
+    change: new FairSemaphore(SLOTS.change),
+  };
   /** Aborts each waiting lease call. */
   readonly leasePolls = new Set<AbortController>();
   /** The estimated size of the key's enqueues and settlements that wait for their commit, for each lane of the scheduler. */

@@ -113,13 +113,13 @@ export class KeyScheduler {
 
   /**
    * Waits for a time slice in which a call of a key goes on. The key pays for the call's work up to its next wait.
-   * @param isRead whether the call changes nothing
-   * @throws QueueError `busy` if the call is a read, and its key is paused
+   * @param mayRefuse true if the call has changed nothing so far
+   * @throws QueueError `busy` if `mayRefuse` is true, and the key is paused
    */
-  async resume(account: Account, isRead: boolean): Promise<void> {
+  async resume(account: Account, mayRefuse: boolean): Promise<void> {
     if (!this.#isOtherTenantActive(account, performance.now())) return;
     await new Promise((begin) => this.queue(account, { lane: 'begun', bytes: 0, begin }));
-    if (isRead) this.#refuseIfPaused(account);
+    if (mayRefuse) this.#refuseIfPaused(account);
   }
 
   /**

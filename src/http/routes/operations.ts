@@ -56,13 +56,17 @@ function callQueue(name: QueueOperation, { waits: longPolls }: RouteContext): Ha
   const operation = OPERATIONS[name];
   return ({ caller, admission }, reply, ...args) => {
     const options = args.at(-1) as Record<string, unknown>;
-    const waits = isLongPoll(operation, args);
-    if (!waits && operation.route === 'all' && !operation.writes)
-      return admission.runWideQuery(() => invoke(caller.queue, name, args));
-    if (!waits && !isBulk(operation)) return invoke(caller.queue, name, args);
-    if (waits) admission.awaitsResult();
-    if (Array.isArray(options.leaseIds)) admission.watches(options.leaseIds.length);
-    return longPolls.during(reply, (signal) => invoke(caller.queue, name, args.with(-1, { ...options, signal })));
+    const call = () => invoke(caller.queue, name, args);
+    const callWithSignal = () =>
+      longPolls.during(reply, (signal) => invoke(caller.queue, name, args.with(-1, { ...options, signal })));
+    if (isLongPoll(operation, args)) {
+      admission.awaitsResult();
+      if (Array.isArray(options.leaseIds)) admission.watches(options.leaseIds.length);
+      return callWithSignal();
+    }
+    if (isBulk(operation)) return admission.runInSlot('bulk', callWithSignal);
+    if (operation.writes) return admission.runInSlot('change', call);
+    return operation.route === 'all' ? admission.runInSlot('wide', call) : call();
   };
 }
 
