@@ -1,55 +1,15 @@
 import { LRUCache } from 'lru-cache';
-import { minimalPrefixes } from '../core/api-key.ts';
+import { TIERS } from '../core/bounds.ts';
 import type { CheckedLease } from './validate.ts';
 
 /** How long a worker counts as recent after it got a task or asked for one. */
 const SEEN_MS = 60_000;
 const TOPICS = 256;
 const WORKERS_PER_TOPIC = 256;
-/**
- * The maximum number of remembered selectors (topics or prefixes): `all` for leases of any priority, `tier` for leases
- * of one priority.
- */
-const SELECTORS = { all: 10_000, tier: 1_000 };
-
-/** The topics and prefixes that lease calls have named recently. */
-class Selectors {
-  /** When a call last named each. The cache uses `maxSize`, because `max` would preallocate it. */
-  readonly #asked: LRUCache<string, number>;
-  /** The lengths of all prefixes so far. `matches` tries only these. */
-  readonly #lengths = new Set<number>();
-
-  constructor(maxSize: number) {
-    this.#asked = new LRUCache({ maxSize, sizeCalculation: () => 1 });
-  }
-
-  note({ names, prefixes }: Pick<CheckedLease, 'names' | 'prefixes'>, now: number): void {
-    for (const name of names ?? []) this.#asked.set(name, now);
-    for (const prefix of prefixes) {
-      this.#asked.set(`${prefix}*`, now);
-      this.#lengths.add(prefix.length);
-    }
-  }
-
-  matches(topic: string, now: number): boolean {
-    const isRecent = (selector: string): boolean => now - (this.#asked.peek(selector) ?? 0) < SEEN_MS;
-    if (isRecent(topic)) return true;
-    for (const end of this.#lengths) if (end <= topic.length && isRecent(`${topic.slice(0, end)}*`)) return true;
-    return false;
-  }
-
-  /** Returns a faster `matches` for checking many topics. The caller must pass the topics in ascending order. */
-  inOrder(now: number): (topic: string) => boolean {
-    const recent = [...this.#asked].flatMap(([selector, at]) => (now - at < SEEN_MS ? [selector] : []));
-    const names = new Set(recent);
-    const prefixes = minimalPrefixes(recent.filter((one) => one.endsWith('*')).map((one) => one.slice(0, -1)));
-    let next = 0;
-    return (topic) => {
-      while (next < prefixes.length && prefixes[next]! < topic && !topic.startsWith(prefixes[next]!)) next++;
-      return names.has(topic) || (next < prefixes.length && topic.startsWith(prefixes[next]!));
-    };
-  }
-}
+/** The maximum number of remembered selectors. A selector is a topic or a prefix that a lease call has named. */
+const SELECTORS = 10_000;
+/** Stands for the calls that take all tiers. */
+const ANY_TIER = TIERS;
 
 /** Whether to count workers that lease only from this tier. */
 export type TierFilter = (tier: number) => boolean;
@@ -61,27 +21,27 @@ export class RecentWorkers {
    * create than LRUCaches.
    */
   readonly #topics = new LRUCache<string, Map<string, number>>({ max: TOPICS });
-  /** The selectors of the calls for each tier. The key null stands for calls that take all tiers. */
-  readonly #selectors = new Map<number | null, Selectors>();
+  /** When a call last named each selector, by tier. The cache uses `maxSize`, because `max` would preallocate it. */
+  readonly #askedAt = new LRUCache<string, number[]>({ maxSize: SELECTORS, sizeCalculation: () => 1 });
+  /** The lengths of all prefixes so far. `hasAsked` tries only these. */
+  readonly #lengths = new Set<number>();
 
-  noteRequest(request: Pick<CheckedLease, 'names' | 'prefixes' | 'tiers'>, now: number): void {
-    for (const tier of request.tiers ?? [null]) {
-      if (!this.#selectors.has(tier))
-        this.#selectors.set(tier, new Selectors(SELECTORS[tier === null ? 'all' : 'tier']));
-      this.#selectors.get(tier)!.note(request, now);
+  noteRequest({ names, prefixes, tiers }: Pick<CheckedLease, 'names' | 'prefixes' | 'tiers'>, now: number): void {
+    for (const { length } of prefixes) this.#lengths.add(length);
+    for (const selector of [...(names ?? []), ...prefixes.map((prefix) => `${prefix}*`)]) {
+      const times = this.#askedAt.get(selector) ?? Array(ANY_TIER + 1);
+      for (const tier of tiers ?? [ANY_TIER]) times[tier] = now;
+      this.#askedAt.set(selector, times);
     }
   }
 
   /** Whether a worker has asked for the topic within a minute, for all tiers or for a useful one. */
   hasAsked(topic: string, isUseful: TierFilter, now: number): boolean {
-    return [...this.#selectors].some(([tier, asked]) => (tier === null || isUseful(tier)) && asked.matches(topic, now));
-  }
-
-  /** Returns a faster `hasAsked` for checking many topics. The caller must pass the topics in ascending order. */
-  inOrder(now: number): (topic: string, isUseful: TierFilter) => boolean {
-    const matchers = [...this.#selectors].map(([tier, asked]) => ({ tier, matches: asked.inOrder(now) }));
-    return (topic, isUseful) =>
-      matchers.some(({ tier, matches }) => matches(topic) && (tier === null || isUseful(tier)));
+    const isRecent = (selector: string) =>
+      this.#askedAt.peek(selector)?.some((at, tier) => now - at < SEEN_MS && (tier === ANY_TIER || isUseful(tier)));
+    if (isRecent(topic)) return true;
+    for (const end of this.#lengths) if (end <= topic.length && isRecent(`${topic.slice(0, end)}*`)) return true;
+    return false;
   }
 
   noteLease(worker: string, topic: string, now: number): void {

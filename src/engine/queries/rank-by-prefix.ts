@@ -46,10 +46,9 @@ async function rankAll(engine: Engine, prefix: string, only: readonly string[] |
   const first = TOPIC_SORTS.map((order) => ({ order, rankOf: RANKS[order], best: new TopK<Topic>(RANKED) }));
   const [byFirstFailure, byLastLease] = [new TopK<Topic>(RANKED), new TopK<Topic>(RANKED)];
   let since = Number.POSITIVE_INFINITY;
-  const areWorkersThere = scheduler.workers.inOrder(env.now());
   /** A topic is stuck if a limit holds it back or no worker asks for it. A mere backlog does not count. */
   const isStuck = (topic: Topic): boolean =>
-    topic.allowance(env).allowed === 0 || !areWorkersThere(topic.name, tiersWithWork(topic));
+    topic.allowance(env).allowed === 0 || !scheduler.workers.hasAsked(topic.name, tiersWithWork(topic), env.now());
   const visit = (topic: Topic, stats: TopicStats): void => {
     if (stats.readySince < since) since = stats.readySince;
     for (const { order, rankOf, best } of first) {

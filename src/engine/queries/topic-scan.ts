@@ -13,8 +13,8 @@ import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 
-/** The number of topics in one slice. That is 0.02 to 2 ms of work. */
-const SLICE = { min: 50, max: 5_000 };
+/** The number of topics in one slice. That is usually 0.02 to 2 ms of work. A slice also ends after `maxMs`. */
+const SLICE = { min: 50, max: 5_000, maxMs: 5 };
 /**
  * On a busy server, the next slice has this many topics for each millisecond that other work took during the pause. So
  * a scan takes about a tenth of the server's time.
@@ -78,8 +78,10 @@ export class TopicScan {
   async each(visit: (topic: Topic) => void, begin = ''): Promise<void> {
     for (let [from, slice] = [begin, SLICE.min]; ; ) {
       let visited = 0;
+      const until = this.#env.monotonic() + SLICE.maxMs;
       for (const topic of this.#state.topics.from(from)) {
         if (!topic.name.startsWith(begin)) return;
+        if (visited > 0 && visited % SLICE.min === 0 && this.#env.monotonic() > until) slice = visited;
         if (visited++ === slice) {
           from = topic.name;
           break;
