@@ -468,7 +468,8 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    residents.evict(this.commits.inFlight);
+    // While commits fail, the topics that need a commit for their eviction pile up. So each retry takes only a step of them.
+    residents.evict(this.commits.inFlight, true, this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY);
     // Eviction runs only after commits. If a pin has blocked eviction, the end of that pin starts another commit.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
     if (pin !== undefined) pin.onEnd = () => void this.commits.join();
@@ -477,7 +478,7 @@ export class Engine {
   #onRolledBack(error: unknown, wasLate: boolean): void {
     if (error instanceof FencedError) this.stop();
     // While the store refuses all commits, the topics that failing calls load would otherwise fill the heap (Q10).
-    else if (this.commits.inFlight === 0) this.state.residents.evict(0, false);
+    else if (this.commits.inFlight === 0) this.state.residents.evict(0, false, KNOBS.stepRows);
     if (this.commits.isRemote) this.extendLeaseGrace();
     if (wasLate) this.scheduler.waiters.wakeAll();
     // Schedules a new commit for the woken calls, because the rollback has cancelled the one that would have served

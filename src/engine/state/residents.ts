@@ -106,15 +106,16 @@ export class Residents {
    * @param commitsInFlight the number of commits that are not durable yet. The topics that they change stay resident,
    * because a rollback would need them
    * @param mayWrite false after a refused commit. A commit for the eviction would be refused too, in an endless loop
+   * @param maxKept the walk of a group ends after this many topics that cannot be evicted at once
    */
-  evict(commitsInFlight: number, mayWrite = true): void {
+  evict(commitsInFlight: number, mayWrite: boolean, maxKept: number): void {
     const { spare, used, leaving } = this.#groups;
     this.cache.breakLargePins();
     const durable = this.cache.commits - commitsInFlight;
     const upTo = Math.min(durable, this.cache.oldestPin?.commits ?? durable);
     this.#evictFrom(leaving, upTo, mayWrite, () => true);
-    this.#evictFrom(spare, upTo, mayWrite, () => this.isOverBudget);
-    this.#evictFrom(used, upTo, mayWrite, () => this.bytes > this.limits.topicBytes);
+    this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget);
+    this.#evictFrom(used, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > this.limits.topicBytes);
     this.cache.evict();
   }
 
@@ -122,11 +123,13 @@ export class Residents {
    * Evicts the oldest topics of a group.
    * @param upTo the number of a commit. A topic that a later commit changes is not evicted
    */
-  #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: () => boolean): void {
-    for (let topic = order.oldest; topic !== null && topic.lastCommit <= upTo && isNeeded(); topic = order.oldest) {
+  #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: (kept: number) => boolean): void {
+    let kept = 0;
+    for (let topic = order.oldest; topic !== null && topic.lastCommit <= upTo && isNeeded(kept); topic = order.oldest) {
       const answer = topic.isHandedOver ? 'yes' : this.#on.mayEvict(topic, mayWrite);
       if (answer === 'yes') this.#evict(topic);
       else {
+        kept++;
         topic.lastCommit = this.cache.commits + 1;
         this.#move(topic, answer === 'soon' ? 'leaving' : 'used');
       }
