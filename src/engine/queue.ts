@@ -70,7 +70,7 @@ export class EngineQueue extends QueueBase implements Queue {
 
   private constructor(store: Store, env: EngineOptions, log: QueueLogger) {
     super((name, args) => this.#run(async () => copyAnswer(await this.#invoke(name, args))).catch(rethrowWithTopic));
-    this.#events = new EventWaits(env);
+    this.#events = new EventWaits(env, (topic) => (env.isTenantActive?.() ? this.#engine.steps.turn(topic) : null));
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {
       settled: (uid) => this.#events.notify(uid),

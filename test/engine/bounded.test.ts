@@ -6,6 +6,7 @@ import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import { FairSemaphore } from '../../src/core/fair-semaphore.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
+import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { TimerQueue } from '../../src/engine/scheduling/timer-queue.ts';
 import { OpenTasks } from '../../src/engine/state/open-tasks.ts';
 import { State } from '../../src/engine/state/state.ts';
@@ -348,6 +349,7 @@ test('Q10: topics that fall due on a full disk do not fill the memory, and are s
   });
   await server.pass(5 * MINUTE);
   expect(queue.status().residentTopics).toBeLessThan(1_000);
+  expect(full.mock.calls.findLast(([changes]) => changes.length > 0)![0].length).toBeLessThanOrEqual(400);
   full.mockRestore();
   await server.pass(MINUTE);
   for (let call = 0; call < 40; call++) await ackAll(queue, await queue.lease({ max: 100 }));
@@ -390,4 +392,26 @@ test('Q10: a ranking reserves memory for the large tasks that it reads', async (
   const reserve = vi.spyOn(FairSemaphore.prototype, 'reserve');
   await queue.topTopics({});
   expect(Math.max(...reserve.mock.calls.map(([, bytes]) => bytes))).toBeGreaterThan(4 * 65_500);
+});
+
+test("Q10: a tenant's slow searches leave room for those of other tenants", async () => {
+  const server = await started();
+  await server.queue.enqueue('a/t', { payload: 1 });
+  server.store.holdRanges();
+  times(8, () => new ScopedQueue(server.queue, ['a/']).findTasks({}));
+  await server.settle();
+  expect((await new ScopedQueue(server.queue, ['b/']).findTasks({})).tasks).toEqual([]);
+});
+
+test('Q10: beside tenants, each call that an event wakes waits for a step', async () => {
+  const server = await started({ isTenantActive: () => true });
+  const { queue } = server;
+  await queue.enqueue('t', { payload: 1 });
+  const tasks = await queue.lease({});
+  const watches = times(50, () => queue.watchLeases({ leaseIds: [tasks[0]!.leaseId], waitMs: 10_000 }));
+  await server.settle();
+  const turn = vi.spyOn(StepScheduler.prototype, 'turn');
+  await ackAll(queue, tasks);
+  await Promise.all(watches);
+  expect(turn.mock.calls).toEqual(Array(50).fill(['t']));
 });

@@ -97,8 +97,11 @@ async function matchTopicNames(engine: Engine, prefix: string, only: KeyPrefixes
 /** Makes a search wait for memory for the tasks that it collects, and for the page that it adds to them. */
 export const withSearchBudget =
   <R, A>(search: (engine: Engine, request: R, only: KeyPrefixes) => Promise<A>) =>
-  (engine: Engine, request: R, only: KeyPrefixes): Promise<A> =>
-    withReserved(engine.loader.budget.searches, only?.[0] ?? '', 2 * ANSWER_BYTES, () => search(engine, request, only));
+  (engine: Engine, request: R, only: KeyPrefixes): Promise<A> => {
+    const [{ budget }, tenant] = [engine.loader, only?.[0] ?? ''];
+    const run = () => withReserved(budget.searches, tenant, 2 * ANSWER_BYTES, () => search(engine, request, only));
+    return only === null ? run() : budget.afterSearchesOf(tenant, run);
+  };
 
 export const search = withSearchBudget(searchText);
 

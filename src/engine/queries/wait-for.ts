@@ -29,7 +29,7 @@ export async function waitForTask(
   // A settled task needs no commit here, because `getTask` waits for one.
   const check = () => engine.execute(isSettled, (settled) => !settled);
   // Parses the task only for the answer. No budget or key would pay for doing that during the wait (Q10).
-  await events.until([String(id).slice(0, ULID_LENGTH)], ms, signal, check, Boolean);
+  await events.until(name, [String(id).slice(0, ULID_LENGTH)], ms, signal, check, Boolean);
   return getTask(engine, name, id);
 }
 
@@ -50,5 +50,5 @@ export function waitForDrain(
     const { ready, delayed, leased } = (await topic(engine, name)).counts;
     return ready + delayed + leased === 0;
   };
-  return events.until([`drained/${name}`], ms, signal, isDrained, Boolean);
+  return events.until(name, [`drained/${name}`], ms, signal, isDrained, Boolean);
 }

@@ -11,7 +11,7 @@ import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
 import { uidKey } from '../../core/message-keys.ts';
 import { isTopic } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
-import type { TaskRow } from '../../storage/tables.ts';
+import type { Task, TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import type { EventWaits } from '../scheduling/event-waits.ts';
 import { forAll } from '../state/cache-miss.ts';
@@ -52,7 +52,14 @@ export async function watchLeases(
       () => endedAmong(engine, watched),
       (ended) => ended !== null && ended.length > 0,
     );
-  const ended = await events.until(leaseIds, waitMs, request.signal, read, (some) => some?.length !== 0);
+  const ended = await events.until(
+    watched[0]?.place.topic ?? '',
+    leaseIds,
+    waitMs,
+    request.signal,
+    read,
+    (some) => some?.length !== 0,
+  );
   return { ended: ended ?? [] };
 }
 
@@ -86,7 +93,15 @@ export function whyEnded(state: State, row: TaskRow | null): Why {
   if (task.status === 'cancelled') {
     return { cause: 'cancelled', detail: `The task was cancelled${task.reason === null ? '.' : `: ${task.reason}`}` };
   }
-  const last = parseHistory(task.history).at(-1);
+  if (!ENDINGS.has(task)) ENDINGS.set(task, lastEndingOf(task));
+  return ENDINGS.get(task)!;
+}
+
+/** Caches `lastEndingOf` for each row, because many calls may watch the same leases. */
+const ENDINGS = new WeakMap<Task, Why>();
+
+function lastEndingOf({ history }: Task): Why {
+  const last = parseHistory(history).at(-1);
   if (last?.outcome !== 'timed-out' && last?.outcome !== 'aborted') return LOST;
   return { cause: last.outcome, detail: `The attempt has ended: ${last.reason}` };
 }

@@ -5,12 +5,17 @@ import { type Environment, whenOver } from '../../api/environment.ts';
 import { deferred } from '../util/deferred.ts';
 import { addTo, deleteFrom } from '../util/set-index.ts';
 
+/** Delays a woken call. One event can wake thousands, which must not all run in one turn of the event loop (Q10). */
+type Turn = (topic: string) => Promise<void> | null;
+
 export class EventWaits {
   readonly #env: Pick<Environment, 'timer' | 'monotonic'>;
   readonly #waiting = new Map<string, Set<() => void>>();
+  readonly #turn: Turn;
   #isStopped = false;
 
-  constructor(env: Pick<Environment, 'timer' | 'monotonic'>) {
+  constructor(env: Pick<Environment, 'timer' | 'monotonic'>, turn: Turn) {
+    this.#turn = turn;
     this.#env = env;
   }
 
@@ -21,10 +26,12 @@ export class EventWaits {
   /**
    * Calls `read` now and after each of the events, until `isDone` accepts the value, the time is over, or the caller
    * aborts.
+   * @param topic identifies the tenant
    * @param timeoutMs null: no time limit
    * @returns the last value that was read
    */
   async until<T>(
+    topic: string,
     events: readonly string[],
     timeoutMs: number | null,
     signal: AbortSignal | undefined,
@@ -47,6 +54,7 @@ export class EventWaits {
         for (const event of events) deleteFrom(this.#waiting, event, resolve);
         cancel();
       }
+      await this.#turn(topic);
     }
   }
 

@@ -5,6 +5,7 @@
  */
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { deferred } from '../util/deferred.ts';
 
 export class ReadBudget {
   /** The pool for the tasks that schedules are enqueuing. */
@@ -26,6 +27,21 @@ export class ReadBudget {
   readonly slowLoads = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new FairSemaphore(KNOBS.readPoolBytes);
+  /** For each tenant that searches, a promise for the end of its last search. */
+  readonly #lastSearches = new Map<string, Promise<void>>();
+
+  /** Runs a tenant's searches one at a time. A search can take long, and a few of them fill their pool. */
+  async afterSearchesOf<T>(tenant: string, search: () => Promise<T>): Promise<T> {
+    const [earlier, { promise, resolve }] = [this.#lastSearches.get(tenant), deferred<void>()];
+    this.#lastSearches.set(tenant, promise);
+    try {
+      await earlier;
+      return await search();
+    } finally {
+      if (this.#lastSearches.get(tenant) === promise) this.#lastSearches.delete(tenant);
+      resolve();
+    }
+  }
 }
 
 /**
