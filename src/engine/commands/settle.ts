@@ -14,11 +14,11 @@ import { checkFields, hasOnly } from '../../core/fields.ts';
 import { groupBy } from '../../core/group-by.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { type LeaseToken, parseLeaseToken } from '../../core/lease-token.ts';
-import { isTopic } from '../../core/names.ts';
+import { compareNames, isTopic } from '../../core/names.ts';
 import { integer, optionalInteger } from '../../core/numbers.ts';
 import { priorityFault } from '../../core/priority.ts';
 import { refusalOf } from '../../core/quota.ts';
-import { StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
+import { OutcomeUnknownError, StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
 import { contentBytes, isContentRef, type TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { whyEnded } from '../queries/watch-leases.ts';
@@ -97,8 +97,8 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>
     settleInSteps(engine, items, results).catch((error: unknown) => {
       // A full disk must not cost live workers their leases. For a remote store, each refused commit has this effect.
-      const isDiskFault = !engine.commits.isRemote && error instanceof StoreUnavailableError && !isUnreadable(error);
-      if (isDiskFault) engine.extendLeaseGrace();
+      const isDiskFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
+      if (!engine.commits.isRemote && isDiskFault && !isUnreadable(error)) engine.extendLeaseGrace();
       return settleApart(engine, items, results, error);
     }),
   );
@@ -118,6 +118,7 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
       results[kind][index] = answer;
     });
     pending = step.sorted.slice(step.answers.length);
+    if (pending.length > 0 && engine.env.isTenantActive?.()) await engine.steps.turn(pending[0]!.token.place.topic);
   } while (pending.length > 0);
 }
 
@@ -161,7 +162,7 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   const counted = new Set<string>();
   const step = withinBytes(
     sorted.slice(0, maxItems),
-    (item) => bytesToLoad(state, item) + bytesToReturn(state, item, counted),
+    (item) => taskBytesOf(state, item, counted) + replacedBytesOf(state, item),
   );
   state.need(
     'task',
@@ -171,24 +172,26 @@ function settleStep(engine: Engine, items: readonly Item[], maxItems: number) {
   return { sorted, answers: forAll(step, (item) => settleOne(engine, item, now)) };
 }
 
-/** An upper bound for the bytes of large rows that an item loads: its task, and the stored payload that it replaces. */
-function bytesToLoad(state: State, { token: { place }, input }: Item): number {
+/** The size of the large payload that an item replaces. */
+function replacedBytesOf(state: State, { token: { place }, input }: Item): number {
   const replaced = 'payload' in input ? (state.peek('task', place)?.payload ?? null) : null;
-  return largeBytesOf(state.topics, place) + (isContentRef(replaced) ? contentBytes(replaced) : 0);
+  return isContentRef(replaced) ? contentBytes(replaced) : 0;
 }
 
 /**
- * An upper bound for the bytes that a nack or a release adds to a step. In an ordered topic, it may also release all other
+ * An upper bound for the bytes that the tasks of an item add to a step. In an ordered topic, a nack or a release may return all
  * leased tasks.
  * @param counted the ordered topics whose leased tasks the step already includes
  */
-function bytesToReturn(state: State, { kind, token: { place } }: Item, counted: Set<string>): number {
-  if (kind !== 'nack' && kind !== 'release') return 0;
-  const [topic, historyBytes] = [state.topic(place.topic), HISTORY_SHARE * KNOBS.stepBytes];
-  if (!topic.settings.ordered || counted.has(topic.name)) return historyBytes;
+function taskBytesOf(state: State, { kind, token: { place } }: Item, counted: Set<string>): number {
+  if (counted.has(place.topic)) return 0;
+  const rowBytes = largeBytesOf(state.topics, place);
+  if (kind !== 'nack' && kind !== 'release') return rowBytes;
+  const [topic, bytes] = [state.topic(place.topic), rowBytes + HISTORY_SHARE * KNOBS.stepBytes];
+  const leased = topic.settings.ordered ? topic.counts().leased : 0;
+  if (leased <= 1 || leased > ORDERED_LEASE_TASKS) return bytes;
   counted.add(topic.name);
-  const followers = Math.max(0, Math.min(topic.counts().leased, ORDERED_LEASE_TASKS) - 1);
-  return historyBytes + followers * (historyBytes + largeBytesOf(state.topics, place));
+  return leased * bytes;
 }
 
 /**
@@ -200,7 +203,10 @@ function inTopicOrder(state: State, items: readonly Item[]): readonly Item[] {
   if (!forAll(items, isOrdered).includes(true)) return items;
   const ordered = items.filter(isOrdered);
   if (ordered.length < 2) return items;
-  ordered.sort(({ token: { place: a } }, { token: { place: b } }) => byOrder(a, b) || a.id - b.id);
+  ordered.sort(
+    ({ token: { place: a } }, { token: { place: b } }) =>
+      compareNames(a.topic, b.topic) || byOrder(a, b) || a.id - b.id,
+  );
   return [...items.filter((item) => !isOrdered(item)), ...ordered];
 }
 
