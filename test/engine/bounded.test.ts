@@ -415,3 +415,28 @@ test('Q10: beside tenants, each call that an event wakes waits for a step', asyn
   await Promise.all(watches);
   expect(turn.mock.calls).toEqual(Array(50).fill(['t']));
 });
+
+test('a call that releases all leased tasks of ordered topics succeeds beside a waiting worker', async () => {
+  const { queue } = await started();
+  await queue.configure('t/*', { ordered: true });
+  for (let at = 0; at < 6; at++) await queue.enqueue(`t/${at}`, tasksOf(100));
+  const request = { max: 600, maxPerTopic: 100 };
+  const release = (await queue.lease(request)).map(({ leaseId }) => ({ leaseId }));
+  const waiting = queue.lease({ ...request, waitMs: 1_000 });
+  expect((await queue.settle({ release })).release.filter(({ ok }) => ok)).toHaveLength(600);
+  await waiting;
+});
+
+test('Q10: leases are small while many leased rows wait to be parsed', async () => {
+  const server = await started();
+  const { queue } = server;
+  const turn = vi.spyOn(StepScheduler.prototype, 'turn').mockReturnValue(new Promise(() => {}));
+  for (let call = 0; call < 10; call++) {
+    await queue.enqueue('t', Array(400).fill({ payload: 1, metadata: { text: 'x'.repeat(8_000) } }));
+    void queue.lease({ max: 400 });
+    await server.settle();
+  }
+  turn.mockRestore();
+  expect(queue.status().leased).toBeGreaterThan(2_000);
+  expect(queue.status().leased).toBeLessThan(2_500);
+});

@@ -7,6 +7,7 @@ import { type Content, isContentRef, LOST_CONTENT } from '../../storage/tables.t
 import type { Engine } from '../engine.ts';
 import { withDecoding } from '../state/read-budget.ts';
 import { decodeContent, decodedBytes, type Grant, missingContent, sized } from '../state/task-content.ts';
+import { inlineBytes } from '../state/task-row.ts';
 import { toQueueError } from '../store-errors.ts';
 import { settle } from './settle.ts';
 
@@ -25,7 +26,11 @@ export function decodeGrants(engine: Engine, grants: readonly Grant[]): Promise<
   const bytes = grants.reduce((sum, { row }) => sum + decodedBytes(row), 0);
   const decodeAll = () => decodeReadable(engine, grants);
   const hasLargePayload = grants.some(({ row }) => isContentRef(row.payload));
-  return withDecoding(engine, topic, bytes, decodeAll, hasLargePayload ? undefined : engine.loader.budget.leasing);
+  const [{ budget }, rowBytes] = [engine.loader, grants.reduce((sum, { row }) => sum + inlineBytes(row), 0)];
+  budget.grantedBytes += rowBytes;
+  return withDecoding(engine, topic, bytes, decodeAll, hasLargePayload ? undefined : budget.leasing).finally(() => {
+    budget.grantedBytes -= rowBytes;
+  });
 }
 
 /** Releases tasks that no worker will receive. See `releaseUndelivered`. */

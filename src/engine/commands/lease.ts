@@ -51,6 +51,7 @@ interface Call {
   skipped: number;
   /** The total bytes of the leased and the ended tasks, and of the large tasks in `misses`. */
   bytes: number;
+  readonly maxBytes: number;
   readonly misses: LoadRequest[];
   /** The number of tasks that the call expects to lease once the rows in `misses` are loaded. */
   expected: number;
@@ -59,6 +60,10 @@ interface Call {
   /** Whether a topic was listed as ready, although its limits allow no lease. */
   hasMetBlocked: boolean;
 }
+
+/** While more than this many bytes of leased rows wait to be parsed, a call takes only `BACKLOGGED_BYTES` (Q10). */
+const MAX_GRANTED_BYTES = 4 * ANSWER_BYTES;
+const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 
 /**
  * Decides which tasks a call gets.
@@ -83,6 +88,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
     ended: [],
     skipped: 0,
     bytes: 0,
+    maxBytes: engine.loader.budget.grantedBytes > MAX_GRANTED_BYTES ? BACKLOGGED_BYTES : ANSWER_BYTES,
     misses: [],
     expected: 0,
     awaitsFeeder: false,
@@ -149,8 +155,8 @@ function checkAnyUsable({ state, scheduler }: Engine, { names, prefixes }: Check
   if (damaged !== undefined) throw damageError(damaged);
 }
 
-const isFull = ({ tasks, expected, bytes, ended, skipped, request }: Call): boolean =>
-  tasks.length + expected >= request.max || bytes >= ANSWER_BYTES || ended.length + skipped >= KNOBS.stepRows;
+const isFull = ({ tasks, expected, bytes, maxBytes, ended, skipped, request }: Call): boolean =>
+  tasks.length + expected >= request.max || bytes >= maxBytes || ended.length + skipped >= KNOBS.stepRows;
 
 /** Throws the collected cache misses together, so that one round of reads serves all topics. @throws CacheMiss */
 function throwMisses({ misses }: Call): void {
@@ -271,7 +277,7 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
       else {
         if (isPrefetching(call) && !mayPrefetch(topic, row)) return;
         const bytes = leasedBytes(row);
-        if (call.tasks.length > 0 && call.bytes + bytes > ANSWER_BYTES) return;
+        if (call.tasks.length > 0 && call.bytes + bytes > call.maxBytes) return;
         call.bytes += bytes;
         leaseTask(engine, call, log, row);
         share.count++;

@@ -1,5 +1,6 @@
 import { LRUCache } from 'lru-cache';
 import { KNOBS } from '../../core/knobs.ts';
+import { KeyedMutex } from '../util/keyed-mutex.ts';
 
 /**
  * Caches a result for this multiple of its scan's duration. So a repeated query takes at most a tenth of the server's
@@ -33,8 +34,8 @@ export class QueryCache {
     maxSize: KNOBS.cachedResultTopics,
     sizeCalculation: ({ topics }) => 1 + topics,
   });
-  /** The last queued scan of each tenant that has a scan running. */
-  readonly #queues = new Map<string, Promise<unknown>>();
+  /** Runs each tenant's scans one at a time. */
+  readonly #scans = new KeyedMutex();
 
   constructor(monotonic: () => number) {
     this.#monotonic = monotonic;
@@ -76,7 +77,7 @@ export class QueryCache {
   }
 
   #scan(entry: Entry, tenant: string, scan: () => Promise<unknown>): Promise<unknown> {
-    const next = (this.#queues.get(tenant) ?? Promise.resolve()).then(async () => {
+    return this.#scans.run(tenant, async () => {
       try {
         const startedAt = this.#monotonic();
         const found = await scan();
@@ -87,10 +88,5 @@ export class QueryCache {
         entry.next = null;
       }
     });
-    const over: Promise<unknown> = next
-      .catch(() => {})
-      .then(() => this.#queues.get(tenant) === over && this.#queues.delete(tenant));
-    this.#queues.set(tenant, over);
-    return next;
   }
 }

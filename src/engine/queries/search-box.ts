@@ -100,7 +100,7 @@ export const withSearchBudget =
   (engine: Engine, request: R, only: KeyPrefixes): Promise<A> => {
     const [{ budget }, tenant] = [engine.loader, only?.[0] ?? ''];
     const run = () => withReserved(budget.searches, tenant, 2 * ANSWER_BYTES, () => search(engine, request, only));
-    return only === null ? run() : budget.afterSearchesOf(tenant, run);
+    return only === null ? run() : budget.searchTurns.run(tenant, run);
   };
 
 export const search = withSearchBudget(searchText);

@@ -5,7 +5,7 @@
  */
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { deferred } from '../util/deferred.ts';
+import { KeyedMutex } from '../util/keyed-mutex.ts';
 
 export class ReadBudget {
   /** The pool for the tasks that schedules are enqueuing. */
@@ -27,21 +27,10 @@ export class ReadBudget {
   readonly slowLoads = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new FairSemaphore(KNOBS.readPoolBytes);
-  /** For each tenant that searches, a promise for the end of its last search. */
-  readonly #lastSearches = new Map<string, Promise<void>>();
-
-  /** Runs a tenant's searches one at a time. A search can take long, and a few of them fill their pool. */
-  async afterSearchesOf<T>(tenant: string, search: () => Promise<T>): Promise<T> {
-    const [earlier, { promise, resolve }] = [this.#lastSearches.get(tenant), deferred<void>()];
-    this.#lastSearches.set(tenant, promise);
-    try {
-      await earlier;
-      return await search();
-    } finally {
-      if (this.#lastSearches.get(tenant) === promise) this.#lastSearches.delete(tenant);
-      resolve();
-    }
-  }
+  /** The size of the leased rows that wait for `decoding` or `leasing`. While it is large, leases are small. */
+  grantedBytes = 0;
+  /** Runs each tenant's searches one at a time. A search can take long, and a few of them fill their pool. */
+  readonly searchTurns = new KeyedMutex();
 }
 
 /**
