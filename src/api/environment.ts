@@ -36,11 +36,10 @@ export interface Environment {
   /** Whether an API key with prefixes has called lately. Long work then goes in smaller steps, and takes longer. */
   readonly isTenantActive?: () => boolean;
   /**
-   * Charges the time from now to the next wait to the tenant that queries this topic or prefix (Q10). A query calls it
-   * at the start of a costly step. Only the step scheduler ensures that no other call runs in that time.
-   * @throws QueueError `busy` if the tenant has used up its time
+   * A query calls this before a costly step (Q10).
+   * @throws QueueError `busy` if the query's API key has used up its time
    */
-  readonly chargeQuery?: (name: string) => void;
+  readonly checkQueryTime?: () => void;
 }
 
 /** The budget of the completion scanner. */

@@ -7,7 +7,7 @@
 import { Agent, buildConnector, type Dispatcher } from 'undici';
 import type { QueueLogger } from '../api/logger.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
-import { PEER_CONTENT_TYPE, PEER_KEY_HEADER, PEER_PATH } from '../core/wire.ts';
+import { PEER_CONTENT_TYPE, PEER_KEY_HEADER, PEER_OPERATION_HEADER, PEER_PATH } from '../core/wire.ts';
 import { LongPollConnections } from './long-poll-connections.ts';
 import { type PeerRequest, type PeerResponse, type PeerTransport, PeerUnreachableError } from './peer-client.ts';
 import { isPeerMethod, PEER_METHODS } from './peer-methods.ts';
@@ -48,7 +48,7 @@ export class HttpTransport implements PeerTransport {
     const headers = {
       'content-type': PEER_CONTENT_TYPE,
       authorization: `Bearer ${secret}`,
-      ...(key && { [PEER_KEY_HEADER]: key.id }),
+      ...(key && { [PEER_KEY_HEADER]: key.id, [PEER_OPERATION_HEADER]: pool }),
     };
     try {
       const { origin, pathname } = new URL(address);

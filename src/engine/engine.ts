@@ -54,6 +54,7 @@ import { withShrinking } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
 import { TopicsLoadingError, type TopicsUnavailableError } from './unavailable-topics.ts';
+import { KeyedMutex } from './util/keyed-mutex.ts';
 
 /**
  * The maximum bytes of large rows that one decision may load. That is far more than a step (`KNOBS.stepBytes`) or the
@@ -81,7 +82,7 @@ export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' |
 export interface EngineOptions
   extends Pick<
       Environment,
-      'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop' | 'isExtensionLate' | 'isTenantActive' | 'chargeQuery'
+      'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop' | 'isExtensionLate' | 'isTenantActive' | 'checkQueryTime'
     >,
     CommitEnvironment,
     Partial<MemoryLimits> {
@@ -139,6 +140,8 @@ export class Engine {
   readonly maxPayloadBytes: number;
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;
+  /** Keeps a schedule from changing while it fires. A new topic would not recognise the repeated firing. */
+  readonly scheduleLocks = new KeyedMutex();
   /** The prefix cleaner's timer for each prefix that has no settings left. */
   readonly emptyPrefixes: TimerQueue<string>;
   readonly walkPrefixes: EngineListeners['walksDue'];

@@ -27,6 +27,7 @@ import { Accounts } from './overload/key-accounts.ts';
 import { KeyScheduler } from './overload/key-scheduler.ts';
 import { LongPolls } from './overload/long-polls.ts';
 import { limitPipelining } from './overload/pipelining.ts';
+import { currentPayer } from './overload/query-meter.ts';
 import { admitRequests, skipClosedConnections } from './overload/request-hooks.ts';
 import { type BudgetLimits, limitsFrom } from './overload/sizing.ts';
 import { SlowReaders } from './overload/slow-readers.ts';
@@ -87,7 +88,7 @@ export interface HttpServer {
   readonly budgets: Budgets;
   /** Pass these two to the queue's `Environment`, which explains them. */
   readonly isTenantActive: () => boolean;
-  readonly chargeQuery: (name: string) => void;
+  readonly checkQueryTime: () => void;
   /** Starts listening, and returns the server's URL. If `port` is 0, the system chooses a free port. */
   listen(host: string, port: number): Promise<string>;
   /**
@@ -189,7 +190,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     app,
     budgets,
     isTenantActive: () => context.keyScheduler.isTenantActive,
-    chargeQuery: (name) => context.keyScheduler.chargeQuery(name),
+    checkQueryTime: () => currentPayer()?.checkTime(),
     listen: (host, port) => app.listen({ host, port }),
     renewTls: (renewed) => secure?.server.setSecureContext(contextOf(renewed)),
     stop: (graceMs = 3000) => {

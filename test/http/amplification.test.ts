@@ -46,7 +46,7 @@ it('limits a lease by the parsed size of its large payloads', async () => {
 it.each([
   ['search', 8, 'GET', '/v1/admin/search?text=none'],
   ['purge', 16, 'DELETE', '/v1/topics/a%2Ft'],
-  ['cancel', 16, 'DELETE', '/v1/topics/a%2Ft/tasks/none'],
+  ['cancel', 32, 'DELETE', '/v1/topics/a%2Ft/tasks/none'],
 ] as const)('a key runs %s only %d times at once', async (name, slots, method, path) => {
   const { key } = await keyed.newKey({ prefixes: ['a/'] });
   const gate = deferred<never>();
@@ -54,10 +54,10 @@ it.each([
   const admitted = vi.spyOn(Admission.prototype, 'work');
   onTestFinished(() => void vi.restoreAllMocks());
   const request = { method, headers: { authorization: `Bearer ${key}` } };
-  const calls = times(20, () => fetch(`http://127.0.0.1:${keyed.port}${path}`, request));
-  await expect.poll(() => admitted.mock.calls.length, { timeout: 20_000 }).toBe(20);
+  const calls = times(40, () => fetch(`http://127.0.0.1:${keyed.port}${path}`, request));
+  await expect.poll(() => admitted.mock.calls.length, { timeout: 20_000 }).toBe(40);
   expect(running).toHaveBeenCalledTimes(slots);
   gate.reject(new QueueError('topic-not-found'));
   await Promise.all(calls);
-  expect(running).toHaveBeenCalledTimes(20);
+  expect(running).toHaveBeenCalledTimes(40);
 });

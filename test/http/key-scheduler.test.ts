@@ -5,6 +5,7 @@ import type { ApiKey } from '../../src/core/api-key.ts';
 import { KEY_TIME, TURNS_OF_A_CALL } from '../../src/core/bounds.ts';
 import { Accounts } from '../../src/http/overload/key-accounts.ts';
 import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
+import { currentPayer } from '../../src/http/overload/query-meter.ts';
 
 /** An answer of this size pauses a key for the longest time. */
 const HUGE_BYTES = 1024 ** 3;
@@ -107,20 +108,24 @@ it.each([
   expect(await key.call('next')).toBe('served');
 });
 
-it("charges a query's later steps, and then ends all queries of that key but the last", async () => {
+it("charges a query's later steps to its own key, and then ends all queries of that key but the last", async () => {
   const { scheduler, evil, good } = setUp();
   await Promise.all([evil.call('evil'), good.call('good')]);
-  await setImmediate();
   [evil.account.queries, good.account.queries] = [2, 2];
-  scheduler.chargeQuery('evil/t');
+  const commit = setImmediate();
+  const query = (costUs: number) => async () => {
+    await commit;
+    for (const [cpu, until] = [process.cpuUsage(), performance.now() + costUs / 1_000]; ; )
+      if (process.cpuUsage(cpu).user >= costUs && performance.now() > until) break;
+    await setImmediate();
+    currentPayer()!.checkTime();
+  };
   const costlyUs = (1_500 * KEY_TIME.creditMs) / KEY_TIME.pauseFactor;
-  for (const [cpu, until] = [process.cpuUsage(), performance.now() + costlyUs / 1_000]; ; )
-    if (process.cpuUsage(cpu).user > costlyUs && performance.now() > until) break;
-  await setImmediate();
-  expect(() => scheduler.chargeQuery('evil/t')).toThrow('busy');
-  expect(() => scheduler.chargeQuery('good/t')).not.toThrow();
+  const calls = [scheduler.meter(good.account, query(0)), scheduler.meter(evil.account, query(costlyUs))];
+  expect(await Promise.allSettled(calls)).toMatchObject([{ status: 'fulfilled' }, { reason: { code: 'busy' } }]);
   evil.account.queries = 1;
-  expect(() => scheduler.chargeQuery('evil/t')).not.toThrow();
+  await expect(scheduler.meter(evil.account, query(0))).resolves.toBeUndefined();
+  expect(currentPayer()).toBeUndefined();
 });
 
 it('ends the waiting lease calls of a key that it pauses', async () => {

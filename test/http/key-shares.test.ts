@@ -1,9 +1,10 @@
 /** One API key cannot hold a whole budget, and the server releases everything that a call or a revoked key held (Q10). */
 import { EventEmitter, once } from 'node:events';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { KEY_TIME } from '../../src/core/bounds.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
+import { Admission } from '../../src/http/overload/admission.ts';
 import { connectRaw, eventually, serverForTest, type TestServerOptions } from './support/server.ts';
 
 async function start(options: TestServerOptions) {
@@ -131,17 +132,15 @@ it.each([
   const [evil, good] = [await headersOf('evil/'), await headersOf('good/')];
   const events = new EventEmitter();
   const finished = once(events, 'finish');
-  const slowCall = async () => {
-    events.emit('call');
-    await finished;
-  };
-  Object.assign(queue, { [operation]: slowCall });
+  Object.assign(queue, { [operation]: () => finished.then(() => {}) });
+  const handled = vi.spyOn(Admission.prototype, 'work');
+  onTestFinished(() => handled.mockRestore());
   for (let count = 0; count < 64; count++) {
     const { socket } = await connectRaw(port);
     socket.write(
       `${method} /v1/topics/evil%2Ft HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${evil.authorization}\r\n\r\n`,
     );
-    await once(events, 'call');
+    await eventually(() => handled.mock.calls.length > count);
     socket.destroy();
   }
   await eventually(() => server.budgets.usage().connections.now === 0);

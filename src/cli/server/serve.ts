@@ -80,13 +80,13 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
   }
   const newFile = newFileOf(settings.store);
   if (newFile !== null && asksForKeys) throw noKey(options.store);
-  let tenants = { isTenantActive: (): boolean => false, chargeQuery: (_name: string): void => {} };
+  let tenants = { isTenantActive: (): boolean => false, checkQueryTime: (): void => {} };
   const queue = await openLocalQueue({
     ...options,
     environment: {
       ...systemEnvironment(log),
       isTenantActive: () => tenants.isTenantActive(),
-      chargeQuery: (name) => tenants.chargeQuery(name),
+      checkQueryTime: () => tenants.checkQueryTime(),
     },
     migrate: settings.migrate,
     reachMs: REACH_MS,

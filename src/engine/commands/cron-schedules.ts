@@ -63,14 +63,12 @@ export async function setSchedule(
   checkScheduleName(name);
   const topic = checkTopic(input.topic);
   const settings = await settingsOf(engine, topic);
-  await engine.topicScan.chargedPause(topic);
+  await engine.topicScan.checkedPause(topic);
   const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
   // For a rare pattern this takes many milliseconds. So it runs in the charged step, and the answer finds it cached.
   nextFirings(given, env.now());
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
-  // Enqueues due firings first, so that they still use the old definition.
-  await fire(engine, name, log);
-  const row = await engine.execute(() => {
+  const change = (): ScheduleRow => {
     const before = state.get('schedule', { name });
     if (before === null) engine.memory.checkRoom('new schedules');
     // Keeps the stored `paused` unless the caller sets it. So a deployment that sets its schedules again does not undo
@@ -86,6 +84,11 @@ export async function setSchedule(
     // below, but the commit may still succeed.
     state.undo.afterDecision(() => setTimer(engine, after));
     return after;
+  };
+  const row = await engine.scheduleLocks.run(name, async () => {
+    // Enqueues due firings first, so that they still use the old definition.
+    await fireLocked(engine, name, log);
+    return engine.execute(change);
   });
   setTimer(engine, row);
   return infoOf(engine, row);
@@ -112,7 +115,7 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
   const first = await engine.execute(() => (isAtStart ? engine.state.get('schedule', { name: prefix }) : null));
   const page: ScheduleSummary[] = first === null ? [] : [summaryOf(first)];
   for (let isMore = isAtStart || after.startsWith(prefix); isMore && page.length < limit; ) {
-    await engine.topicScan.chargedPause(prefix);
+    await engine.topicScan.checkedPause(prefix);
     const perStep = Math.ceil((SCHEDULES_PER_READ * engine.steps.rows) / KNOBS.stepRows);
     const count = Math.min(perStep, limit - page.length);
     const name = page.at(-1)?.name ?? (isAtStart ? prefix : after);
@@ -144,7 +147,10 @@ function existingSchedule({ state }: Engine, name: string): ScheduleRow {
 }
 
 /** Enqueues all due firings of a schedule, and sets the timer for the next firing. */
-export async function fire(engine: Engine, name: string, log: QueueLogger): Promise<void> {
+export const fire = (engine: Engine, name: string, log: QueueLogger): Promise<void> =>
+  engine.scheduleLocks.run(name, () => fireLocked(engine, name, log));
+
+async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promise<void> {
   const { state, env, counters } = engine;
   for (;;) {
     const row = await engine.execute(() => state.get('schedule', { name }));

@@ -60,8 +60,7 @@ export async function describeTask(
   const first = await engine.execute(() => decide(KNOBS.smallContentBytes), isInfo);
   if (isInfo(first)) return first;
   return withDecoding(engine, name, first, async () => {
-    if (first > UNCHARGED_BYTES && env.isTenantActive?.())
-      await engine.steps.turn().then(() => env.chargeQuery?.(name));
+    if (first > UNCHARGED_BYTES && env.isTenantActive?.()) await engine.steps.turn().then(() => env.checkQueryTime?.());
     return engine.execute(() => decide(Number.POSITIVE_INFINITY) as TaskInfo);
   });
 }

@@ -20,18 +20,22 @@ interface Step {
   readonly samples: readonly Sample[];
 }
 
-interface Ring {
+export interface Ring {
   /** The oldest step first. */
   readonly steps: readonly Step[];
   /** A missing step before this time was idle. A later one is unknown: the recorder is late, or the read was cached. */
   readonly knownUntil: number;
 }
 
+/** Caches a scan that serves all tenants. It starts in a callback of its own, so that the first caller's key does not pay. */
+export const sharedByAll = <T>({ queryCache, env }: Engine, name: string, scan: () => Promise<T>): Promise<T> =>
+  queryCache.share(name, () => new Promise<T>((resolve) => env.soon(() => resolve(scan()))));
+
 /** Reads the rows of one span (see `history/rings.ts`). Concurrent callers share one read. */
 export async function readRing(engine: Engine, span: HistorySpan): Promise<Ring> {
-  const { store, queryCache, topicScan, env } = engine;
+  const { store, topicScan, env } = engine;
   if (!engine.owns('history', {})) throw new QueueError('not-owner');
-  const read = await queryCache.share(`history of ${span}`, async () => {
+  const read = await sharedByAll(engine, `history of ${span}`, async () => {
     const { idleUntil } = engine;
     const keys = Array.from({ length: slotsOf(span) }, (_, slot) => ({ span, slot }));
     const found: Step[] = [];
@@ -50,6 +54,8 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
   checkTopics(scope);
   if (!HISTORY_SPANS.includes(span)) throw invalid('/span', span, `one of ${HISTORY_SPANS.join(', ')}`, '1d');
   const { steps: ring, knownUntil } = await readRing(engine, span);
+  // All callers of a shared read resume together.
+  await engine.topicScan.checkedPause(scope);
   const { stepMs, steps } = RINGS[span];
   const until = Math.max(knownUntil, stepOf('5m', engine.env.now() - LATE_MS));
   const at = Array.from({ length: steps }, (_, index) => stepOf(span, until - 1) - (steps - 1 - index) * stepMs);

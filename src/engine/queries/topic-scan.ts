@@ -14,7 +14,7 @@ import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 
 /** The number of topics in one slice. That is usually 0.02 to 2 ms of work. A slice also ends after `maxMs`. */
-const SLICE = { min: 50, max: 5_000, maxMs: 5 };
+const SLICE = { min: 50, max: 5_000, maxMs: 3 };
 /**
  * On a busy server, the next slice has this many topics for each millisecond that other work took during the pause. So
  * a scan takes about a tenth of the server's time.
@@ -27,7 +27,7 @@ export class TopicScan {
   readonly #state: State;
   readonly #scheduler: Scheduler;
   readonly #steps: StepScheduler;
-  readonly #env: Pick<Environment, 'monotonic' | 'chargeQuery'>;
+  readonly #env: Pick<Environment, 'monotonic' | 'checkQueryTime'>;
   /** When the oldest ready task became ready, as of the last scan. Null: no task was ready. */
   #readySince: number | null = null;
   /** Lets one paused read at a time wait in the step scheduler. */
@@ -39,7 +39,7 @@ export class TopicScan {
     state: State,
     scheduler: Scheduler,
     steps: StepScheduler,
-    env: Pick<Environment, 'monotonic' | 'chargeQuery'>,
+    env: Pick<Environment, 'monotonic' | 'checkQueryTime'>,
   ) {
     this.#steps = steps;
     this.#state = state;
@@ -108,9 +108,9 @@ export class TopicScan {
   }
 
   /** Like `pause`, before a step that the tenant can make costly. @throws QueueError `busy` */
-  async chargedPause(name: string): Promise<void> {
+  async checkedPause(name: string): Promise<void> {
     await this.pause(name);
-    this.#env.chargeQuery?.(name);
+    this.#env.checkQueryTime?.();
   }
 
   /**
@@ -120,11 +120,11 @@ export class TopicScan {
    */
   async examine<R>(topic: string, rows: readonly R[], visit: (row: R) => unknown): Promise<number> {
     const { monotonic } = this.#env;
-    await this.chargedPause(topic);
+    await this.checkedPause(topic);
     let until = monotonic() + ROWS_SLICE_MS;
     for (const [index, row] of rows.entries()) {
       if (monotonic() >= until) {
-        await this.chargedPause(topic);
+        await this.checkedPause(topic);
         until = monotonic() + ROWS_SLICE_MS;
       }
       if (visit(row) === true) return index;

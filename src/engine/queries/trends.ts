@@ -7,7 +7,7 @@ import type { Engine } from '../engine.ts';
 import { RINGS, type Sample, stepOf, TREND_MS, YESTERDAY } from '../history/rings.ts';
 import { attemptsOf, busiest, loadOf, RECORDED, sumByScope } from '../history/scopes.ts';
 import { slowdownsOf } from '../history/slowdowns.ts';
-import { readRing } from './history.ts';
+import { type Ring, readRing, sharedByAll } from './history.ts';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
@@ -36,17 +36,28 @@ type LatestWork = Work & { readonly steps?: readonly Step[] };
 /** Computes the trends. A nightly job's latest work can be a day old, and a weekly job's earlier work a week old. */
 export async function trends(engine: Engine): Promise<Trends> {
   const [day, week] = await Promise.all([readRing(engine, '1d'), readRing(engine, '7d')]);
+  return sharedByAll(engine, 'trends', () => trendsOf(engine, day, week));
+}
+
+async function trendsOf(engine: Engine, day: Ring, week: Ring): Promise<Trends> {
   const now = engine.env.now();
   const lastEnded = stepOf('1d', now) - RINGS['1d'].stepMs;
   const todayFrom = stepOf('7d', now) - (YESTERDAY.to - 1) * HOUR_MS;
-  const byScope = ({ steps }: typeof day, isWanted: (step: Step) => boolean) =>
+  const flatMapInSteps = async <I, O>(items: readonly I[], map: (item: I) => readonly O[]): Promise<readonly O[]> => {
+    const all: O[] = [];
+    await engine.topicScan.examine('', items, (item) => all.push(...map(item)));
+    return all;
+  };
+  const byScope = async ({ steps }: Ring, isWanted: (step: Step) => boolean) =>
     groupBy(
-      steps.flatMap(({ startsAt, samples }) => samples.map((sample) => ({ ...sample, startsAt }))).filter(isWanted),
+      await flatMapInSteps(steps, ({ startsAt, samples }) =>
+        samples.map((sample) => ({ ...sample, startsAt })).filter(isWanted),
+      ),
       ({ scope }) => scope,
     );
-  const today = byScope(day, ({ startsAt }) => startsAt >= todayFrom);
-  const pastSteps = byScope(day, (step) => step.startsAt < todayFrom && hasRuns(step));
-  const pastHours = byScope(week, (step) => step.startsAt < todayFrom && hasRuns(step));
+  const today = await byScope(day, ({ startsAt }) => startsAt >= todayFrom);
+  const pastSteps = await byScope(day, (step) => step.startsAt < todayFrom && hasRuns(step));
+  const pastHours = await byScope(week, (step) => step.startsAt < todayFrom && hasRuns(step));
   const latest = [...today.values()].flatMap((steps) => latestWork(steps, lastEnded, LATEST.attempts) ?? []);
   // A scope may have no history, because its recording began only when it got slow. It is then compared with the
   // nearest prefix that has one.
@@ -67,7 +78,7 @@ export async function trends(engine: Engine): Promise<Trends> {
     return [{ scope, recent: periodOf(recent), baseline, yesterday: periodOf(pair.yesterday), slowdowns }];
   };
   const compared = [...latest.filter(({ scope }) => pastHours.has(scope)), ...busiest(newcomers, RECORDED, loadOf)];
-  return { trends: compared.flatMap(trendOf) };
+  return { trends: await flatMapInSteps(compared, trendOf) };
 }
 
 const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;

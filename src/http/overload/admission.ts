@@ -144,7 +144,7 @@ export class Admission {
    * @throws QueueError `busy` if the key was paused meanwhile, `unauthenticated` if it was revoked
    */
   async runInSlot<T>(kind: SlotKind, call: () => Promise<T>): Promise<T> {
-    if (kind === 'change' && !this.#account.key?.prefixes) return call();
+    if (kind === 'other' && !this.#account.key?.prefixes) return call();
     const slots = this.#account.slots[kind];
     try {
       const turn = slots.reserve('', 1);

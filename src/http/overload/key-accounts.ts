@@ -26,9 +26,9 @@ const noAmounts = (): Amounts => ({ connections: 0, input: 0, rest: 0, enqueued:
  * they are sent.
  * - `wide`: queries across topics.
  * - `bulk`: purges, redrives and discards.
- * - `change`: other changes, except enqueues, leases and settlements. This applies only to a key with prefixes.
+ * - `other`: other calls, such as cancels and reads of a task. This applies only to a key with prefixes.
  */
-const SLOTS = { wide: 8, bulk: 16, change: 16 } as const;
+const SLOTS = { wide: 8, bulk: 16, other: 32 } as const;
 export type SlotKind = keyof typeof SLOTS;
 
 export class Account {
@@ -45,7 +45,7 @@ export class Account {
   readonly slots = {
     wide: new FairSemaphore(SLOTS.wide),
     bulk: new FairSemaphore(SLOTS.bulk),
-    change: new FairSemaphore(SLOTS.change),
+    other: new FairSemaphore(SLOTS.other),
   };
   /** Aborts each waiting lease call. */
   readonly leasePolls = new Set<AbortController>();

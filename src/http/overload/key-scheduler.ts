@@ -25,6 +25,7 @@ import { QueueError } from '../../core/errors.ts';
 import { nextTurn, restAfter } from '../../core/runtime.ts';
 import { gcMsBetween, recordGcPauses } from './gc-pauses.ts';
 import type { Account } from './key-accounts.ts';
+import { type Burst, metered, startBurst } from './query-meter.ts';
 
 /** How often the scheduler checks the calls of keys that are paused, or have a full window. */
 const TICK_MS = 10;
@@ -73,6 +74,8 @@ export class KeyScheduler {
   readonly #onRefusal: () => void;
   readonly #requiresKeys: boolean;
   readonly #endOfLongTurn = eventLoopYielder(ALONE_SLICE_MS);
+  /** The key that `#chargeUntilWait` is timing. The meter must not charge it again. */
+  #inSlice: Account | null = null;
   #isRunning = false;
   #tick: NodeJS.Timeout | undefined;
   #sweptAt = 0;
@@ -131,18 +134,13 @@ export class KeyScheduler {
     this.#charge(account, stallOf(bytes / KEY_TIME.bytesPerMs) - stallOf(charged / KEY_TIME.bytesPerMs));
   }
 
-  /**
-   * Charges a later step of a query (see `Environment.chargeQuery`). The engine knows no keys, so this charges the key for
-   * that topic with the most running queries.
-   * @throws QueueError `busy` if that key is paused
-   */
-  chargeQuery(name: string): void {
-    let payer: Account | undefined;
-    for (const account of this.#keys.keys())
-      if (account.queries > (payer?.queries ?? 0) && mayUse(account.key?.prefixes ?? [], name)) payer = account;
-    if (payer === undefined) return;
-    this.#refuseIfPaused(payer);
-    void this.#chargeUntilWait(payer);
+  /** Runs a query. Beside another tenant, its key also pays for the work that follows each wait. */
+  meter<T>(account: Account, query: () => Promise<T>): Promise<T> {
+    if (!this.#isOtherTenantActive(account, performance.now())) return query();
+    const charge = (burst: Burst): void => {
+      if (this.#inSlice !== account) this.#chargeBurst(account, burst);
+    };
+    return metered({ charge, checkTime: () => this.#refuseIfPaused(account) }, query);
   }
 
   /** Refuses a running query of a paused key. The key's last query goes on, so that even a costly one can finish. */
@@ -173,17 +171,22 @@ export class KeyScheduler {
   }
 
   /** Runs `work`, and charges a key for all time until the next wait for I/O. @returns that time in milliseconds */
-  async #chargeUntilWait(account: Account, work?: () => void): Promise<number> {
-    const [begunAt, cpuBefore] = [performance.now(), process.cpuUsage()];
-    work?.();
+  async #chargeUntilWait(account: Account, work: () => void): Promise<number> {
+    const endBurst = startBurst();
+    this.#inSlice = account;
+    work();
     await new Promise((resolve) => process.nextTick(resolve));
-    const [endedAt, { user, system }] = [performance.now(), process.cpuUsage(cpuBefore)];
-    // Takes the smaller time, because CPU time includes other threads, and elapsed time includes other processes.
-    const costMs = Math.min((user + system) / 1000, endedAt - begunAt);
+    this.#inSlice = null;
+    return this.#chargeBurst(account, endBurst());
+  }
+
+  /** @returns the cost in milliseconds */
+  #chargeBurst(account: Account, { begunAt, endedAt, elapsedMs, cpuMs }: Burst): number {
+    const costMs = Math.min(cpuMs, elapsedMs);
     const penaltyMs = this.#charge(account, stallOf(costMs));
     const refundGc = async (key: KeyState): Promise<void> => {
       for (let turn = 0; turn < TURNS_OF_A_CALL; turn++) await nextTurn(EVENT_LOOP);
-      const ownMs = Math.min(costMs, endedAt - begunAt - gcMsBetween(begunAt, endedAt));
+      const ownMs = Math.min(costMs, elapsedMs - gcMsBetween(begunAt, endedAt));
       key.paidAt -= Math.max(0, penaltyMs - stallOf(ownMs) * KEY_TIME.pauseFactor);
     };
     if (penaltyMs > 0) void refundGc(this.#keys.get(account)!);

@@ -1,13 +1,14 @@
 import type { FastifyRequest } from 'fastify';
 import { QueueError } from '../../core/errors.ts';
 import { countOf } from '../../core/json.ts';
-import { PEER_CONTENT_TYPE, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
+import { PEER_CONTENT_TYPE, PEER_OPERATION_HEADER, PEER_PATH, type PeerAnswers } from '../../core/wire.ts';
 import type { App, RouteContext } from '../app.ts';
 import { isFromPeer } from '../auth/access.ts';
 import { readsBytes } from '../parsing/body.ts';
+import { METERED } from './operations.ts';
 
 /** The route for peers, the other servers on the same keyspace. */
-export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peers: PeerAnswers): void {
+export function clusterRoute(app: App, { waits, isStopping, keyScheduler }: RouteContext, peers: PeerAnswers): void {
   app.register(async (scope) => {
     readsBytes(scope, PEER_CONTENT_TYPE);
     scope.post(
@@ -28,9 +29,12 @@ export function clusterRoute(app: App, { waits, isStopping }: RouteContext, peer
         if (isStopping()) throw new QueueError('shutting-down');
         const { method } = request.params as { readonly method: string };
         reserveFor(method, request);
-        const { body, unsent } = await waits.during(reply, (signal) =>
-          peers.answer(method, request.body as Uint8Array, signal),
-        );
+        const { body, unsent } = await waits.during(reply, (signal) => {
+          const answer = () => peers.answer(method, request.body as Uint8Array, signal);
+          return METERED.has(String(request.headers[PEER_OPERATION_HEADER]))
+            ? keyScheduler.meter(request.caller.account, answer)
+            : answer();
+        });
         waits.whenUnsent(reply.raw, unsent);
         return reply.type(PEER_CONTENT_TYPE).send(Buffer.from(body.buffer, body.byteOffset, body.length));
       },

@@ -11,6 +11,16 @@ import type { Handlers } from './handlers.ts';
 
 type Handler = (request: FastifyRequest, reply: FastifyReply, ...args: unknown[]) => Promise<unknown>;
 
+/**
+ * The operations that `overload/query-meter.ts` measures. The step scheduler already paces bulk calls. Enqueues and the calls
+ * of workers are too frequent for the cost of the meter.
+ */
+export const METERED: ReadonlySet<string> = new Set(
+  Object.entries<Operation>(OPERATIONS).flatMap(([name, row]) =>
+    isBulk(row) || (row.http !== null && (row.budget === 'enqueue' || row.tag === 'leases')) ? [] : name,
+  ),
+);
+
 export function operationRoutes(app: App, context: RouteContext, handlers: Handlers): void {
   for (const name of HTTP_OPERATIONS) {
     const operation = OPERATIONS[name] as Extract<Operation, { http: string }>;
@@ -42,7 +52,8 @@ export function operationRoutes(app: App, context: RouteContext, handlers: Handl
       },
       ...(optionalBody && { preValidation: defaultToEmptyBody }),
       handler: async (request, reply) => {
-        const answer = await handle(request, reply, ...argsOf(request));
+        const call = () => handle(request, reply, ...argsOf(request));
+        const answer = await (METERED.has(name) ? context.keyScheduler.meter(request.caller.account, call) : call());
         if (reply.sent) return reply;
         reply.code(status);
         return encode === null ? (answer ?? null) : encode(answer);
@@ -65,8 +76,7 @@ function callQueue(name: QueueOperation, { waits: longPolls }: RouteContext): Ha
       return callWithSignal();
     }
     if (isBulk(operation)) return admission.runInSlot('bulk', callWithSignal);
-    if (operation.writes) return admission.runInSlot('change', call);
-    return operation.route === 'all' ? admission.runInSlot('wide', call) : call();
+    return admission.runInSlot(operation.route === 'all' && !operation.writes ? 'wide' : 'other', call);
   };
 }
 

@@ -1,0 +1,95 @@
+/**
+ * The query meter measures how long a query blocks the event loop, across all its waits (Q10). The engine knows no API
+ * keys, and one commit resumes the calls of many. So V8's promise hooks tag each promise that a query creates, and time its
+ * callbacks. The hooks slow down all promises, so they are installed only while a metered query runs.
+ */
+import { promiseHooks } from 'node:v8';
+
+/** The work of one call between two waits for I/O. Times are values of `performance.now`. */
+export interface Burst {
+  readonly begunAt: number;
+  readonly endedAt: number;
+  /** The elapsed time of the call's own callbacks. It includes time in which other processes ran. */
+  readonly elapsedMs: number;
+  /** The processor time between the start and the end. It includes other calls and threads. */
+  readonly cpuMs: number;
+}
+
+export interface Payer {
+  charge(burst: Burst): void;
+  /** @throws QueueError `busy` if the query must end */
+  checkTime(): void;
+}
+
+interface Meter {
+  readonly payer: Payer;
+  /** A query can start a background loop, whose promises inherit its tag for good. */
+  isOver: boolean;
+  /** The time of the running burst. Null: there is none. */
+  elapsedMs: number | null;
+}
+
+const METER = Symbol('meter');
+type Tagged = Promise<unknown> & { [METER]?: Meter };
+
+let current: Meter | null = null;
+let enteredAt = 0;
+let running = 0;
+let removeHooks = (): void => {};
+
+/** Starts timing a burst. @returns a function that ends it. By default, all time in between belongs to the call */
+export function startBurst(): (elapsedMs?: number) => Burst {
+  const [begunAt, cpuBefore] = [performance.now(), process.cpuUsage()];
+  return (elapsedMs) => {
+    const [endedAt, { user, system }] = [performance.now(), process.cpuUsage(cpuBefore)];
+    return { begunAt, endedAt, elapsedMs: elapsedMs ?? endedAt - begunAt, cpuMs: (user + system) / 1000 };
+  };
+}
+
+/** The payer of the code that runs now. Undefined: that code belongs to no metered query. */
+export const currentPayer = (): Payer | undefined => current?.payer;
+
+/** Runs a query, and reports each of its bursts. The synchronous start of `query` does not count. */
+export async function metered<T>(payer: Payer, query: () => Promise<T>): Promise<T> {
+  const meter: Meter = { payer, isOver: false, elapsedMs: null };
+  if (running++ === 0) removeHooks = promiseHooks.createHook({ init, before, after }) as () => void;
+  try {
+    return await runAs(meter, query);
+  } finally {
+    meter.isOver = true;
+    if (--running === 0) removeHooks();
+  }
+}
+
+function runAs<T>(meter: Meter, start: () => T): T {
+  const outer = current;
+  current = meter;
+  try {
+    return start();
+  } finally {
+    current = outer;
+  }
+}
+
+function init(promise: Tagged): void {
+  if (current !== null) promise[METER] = current;
+}
+
+function before({ [METER]: meter }: Tagged): void {
+  if (meter === undefined || meter.isOver) return;
+  if (meter.elapsedMs === null) {
+    const endBurst = startBurst();
+    meter.elapsedMs = 0;
+    process.nextTick(() => {
+      const burst = endBurst(meter.elapsedMs!);
+      meter.elapsedMs = null;
+      meter.payer.charge(burst);
+    });
+  }
+  [current, enteredAt] = [meter, performance.now()];
+}
+
+function after(): void {
+  if (current !== null) current.elapsedMs! += performance.now() - enteredAt;
+  current = null;
+}
