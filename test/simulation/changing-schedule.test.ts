@@ -1,4 +1,4 @@
-/** A schedule changes its topic at the moment of a firing, on a simulated Cassandra. */
+/** A schedule changes at the moment of a firing, on a simulated Cassandra. */
 import { expect, test } from 'vitest';
 import { inCalmCluster } from './world/calm-cluster.ts';
 
@@ -20,4 +20,15 @@ test('overlapping changes of the topic fire no time twice', () =>
       expect(times.length).toBeGreaterThan(0);
       expect(times).toEqual([...new Set(times)]);
     }
+  }));
+
+test('a schedule can be paused although its firings take longer than its period', () =>
+  inCalmCluster({ servers: 1, shards: 4 }, async (loop, servers, { cassandra }) => {
+    const queue = servers.running[0]!.queue!;
+    const input = { topic: 't', pattern: '* * * * * *', payload: 1 };
+    await queue.setSchedule('s', input);
+    cassandra.faults.delay = () => 200;
+    await loop.sleep(5_000);
+    const pausing = queue.setSchedule('s', { ...input, paused: true });
+    expect(await Promise.race([pausing, loop.sleep(60_000)])).toMatchObject({ paused: true });
   }));

@@ -152,11 +152,12 @@ export const fire = (engine: Engine, name: string, log: QueueLogger): Promise<vo
 
 async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promise<void> {
   const { state, env, counters } = engine;
+  // Later firings wait for the timer. On a slow store, the loop would otherwise never end.
+  const now = env.now();
   for (;;) {
     const row = await engine.execute(() => state.get('schedule', { name }));
     if (row === null || row.paused) return;
     const timetable = timetableOf(row.pattern, row.timeZone);
-    const now = env.now();
     const progress = { ...row, firedUpTo: firesAfter(row, now) };
     const due = dueFirings(progress, timetable, now, Math.ceil(KNOBS.stepBytes / firingBytes(row)));
     if (due.times.length === 0) {
