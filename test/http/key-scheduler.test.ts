@@ -123,7 +123,7 @@ it("charges a query's later steps to its own key, and then ends all queries of t
   const costlyUs = (1_500 * KEY_TIME.creditMs) / KEY_TIME.pauseFactor;
   const calls = [scheduler.meter(good.account, query(0)), scheduler.meter(evil.account, query(costlyUs))];
   expect(await Promise.allSettled(calls)).toMatchObject([{ status: 'fulfilled' }, { reason: { code: 'busy' } }]);
-  evil.account.queries = 1;
+  evil.account.queries = 0;
   await expect(scheduler.meter(evil.account, query(0))).resolves.toBeUndefined();
   expect(currentPayer()).toBeUndefined();
 });

@@ -68,7 +68,6 @@ export class Admission {
   #uncommittedBytes = 0;
   #awaits = false;
   #isWorking = false;
-  #isQuery = false;
   #isGone = false;
   #isAbandoned = false;
   #dequeue: (() => void) | null = null;
@@ -145,14 +144,15 @@ export class Admission {
    */
   async runInSlot<T>(kind: SlotKind, call: () => Promise<T>): Promise<T> {
     if (kind === 'other' && !this.#account.key?.prefixes) return call();
-    const slots = this.#account.slots[kind];
+    const [slots, { keyScheduler }] = [this.#account.slots[kind], this.#context];
     try {
       const turn = slots.reserve('', 1);
       if (turn !== null) {
         await turn;
+        await keyScheduler.resume(this.#account);
         if (this.#isGone) throw clientGone();
         if (this.#account.hasEnded) throw new QueueError('unauthenticated');
-        await this.#context.keyScheduler.resume(this.#account, true);
+        keyScheduler.refuseIfPaused(this.#account);
       }
       return await call();
     } finally {
@@ -265,7 +265,6 @@ export class Admission {
     };
     let result: unknown;
     this.#isWorking = true;
-    this.#countQuery();
     try {
       result = handler();
       return result;
@@ -336,15 +335,7 @@ export class Admission {
     this.#uncommittedBytes = bytes;
   }
 
-  #countQuery(): void {
-    const isWatch = this.#awaits && this.#response.req.method === 'POST';
-    const isQuery = this.#isWorking && !isWatch && (this.#budget === undefined || this.#budget === 'publish');
-    this.#account.queries += Number(isQuery) - Number(this.#isQuery);
-    this.#isQuery = isQuery;
-  }
-
   #releaseIfOver(): void {
-    this.#countQuery();
     if (!this.#isWorking) this.#setUncommitted(0);
     const isAbandoned = this.#isGone && this.#isWorking;
     this.#account.abandoned += Number(isAbandoned) - Number(this.#isAbandoned);

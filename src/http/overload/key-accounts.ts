@@ -40,7 +40,7 @@ export class Account {
   hasEnded = false;
   /** The number of handlers that still run, although their clients have disconnected. */
   abandoned = 0;
-  /** The number of running handlers, without enqueues, leases, settlements and watches. */
+  /** The number of calls that run in `KeyScheduler.meter`. */
   queries = 0;
   readonly slots = {
     wide: new FairSemaphore(SLOTS.wide),

@@ -116,13 +116,13 @@ export class KeyScheduler {
 
   /**
    * Waits for a time slice in which a call of a key goes on. The key pays for the call's work up to its next wait.
-   * @param mayRefuse true if the call has changed nothing so far
-   * @throws QueueError `busy` if `mayRefuse` is true, and the key is paused
+   * @param isRead whether the call is a running query that changes nothing
+   * @throws QueueError `busy` for a read of a paused key
    */
-  async resume(account: Account, mayRefuse: boolean): Promise<void> {
+  async resume(account: Account, isRead = false): Promise<void> {
     if (!this.#isOtherTenantActive(account, performance.now())) return;
     await new Promise((begin) => this.queue(account, { lane: 'begun', bytes: 0, begin }));
-    if (mayRefuse) this.#refuseIfPaused(account);
+    if (isRead) this.#checkQuery(account);
   }
 
   /**
@@ -135,18 +135,28 @@ export class KeyScheduler {
   }
 
   /** Runs a query. Beside another tenant, its key also pays for the work that follows each wait. */
-  meter<T>(account: Account, query: () => Promise<T>): Promise<T> {
-    if (!this.#isOtherTenantActive(account, performance.now())) return query();
+  async meter<T>(account: Account, query: () => Promise<T>): Promise<T> {
     const charge = (burst: Burst): void => {
       if (this.#inSlice !== account) this.#chargeBurst(account, burst);
     };
-    return metered({ charge, checkTime: () => this.#refuseIfPaused(account) }, query);
+    const payer = { charge, checkTime: () => this.#checkQuery(account) };
+    account.queries++;
+    try {
+      return await (this.#isOtherTenantActive(account, performance.now()) ? metered(payer, query) : query());
+    } finally {
+      account.queries--;
+    }
   }
 
   /** Refuses a running query of a paused key. The key's last query goes on, so that even a costly one can finish. */
-  #refuseIfPaused(account: Account): void {
-    const pauseMs = pauseOf(this.#keys.get(account)!, performance.now());
-    if (pauseMs <= 0 || account.queries <= 1) return;
+  #checkQuery(account: Account): void {
+    if (account.queries > 1) this.refuseIfPaused(account);
+  }
+
+  /** @throws QueueError `busy` */
+  refuseIfPaused(account: Account): void {
+    const pauseMs = pauseOf(this.#keys.get(account) ?? newKey(), performance.now());
+    if (pauseMs <= 0) return;
     this.#onRefusal();
     throw pausedError(pauseMs);
   }
