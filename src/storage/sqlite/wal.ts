@@ -7,7 +7,8 @@
  * (Q1).
  *
  * SQLite syncs each commit before the next begins, so a crash interrupts only one transaction. So if a whole transaction
- * builds on a commit after a bad frame, the cause is corruption. Corruption in the last transaction cannot be detected.
+ * builds on a commit after a bad frame, the cause is corruption. Corruption in the last transaction cannot be detected,
+ * nor in the header of the commit frame before it.
  *
  * Transactions whose fsync failed also leave commit frames behind the end of the WAL. But no checksum builds on them.
  *
@@ -69,7 +70,7 @@ function faultOf(
   const checksumAfter = (sums: Sums): Sums =>
     checksum(frame, FRAME_HEADER_BYTES, pageSize, checksum(frame, 0, 8, sums, isLittle), isLittle);
   const isStored = ([first, second]: Sums): boolean => first === frame.getUint32(16) && second === frame.getUint32(20);
-  let previous = { stored: seed, computed: seed, isCommit: false };
+  let previous = { stored: seed, isCommit: false, isTorn: false };
   let bad: number | null = null;
   let [hasLaterTransaction, laterCommits] = [false, 0];
   for (let number = 0; ; number++) {
@@ -78,12 +79,13 @@ function faultOf(
     const hasCurrentSalt = frame.getUint32(8) === header.getUint32(16) && frame.getUint32(12) === header.getUint32(20);
     const [computed, isCommit] = [checksumAfter(previous.stored), hasCurrentSalt && frame.getUint32(4) !== 0];
     if (bad !== null) {
-      // Tries both checksums of the previous frame, because either its content or its stored checksum may be corrupt.
-      hasLaterTransaction ||= previous.isCommit && (isStored(computed) || isStored(checksumAfter(previous.computed)));
+      hasLaterTransaction ||= previous.isCommit && (isStored(computed) || previous.isTorn);
       if (hasLaterTransaction && isCommit) laterCommits++;
     } else if (hasCurrentSalt && isStored(computed)) onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, isCommit);
     else bad = number;
-    previous = { stored: [frame.getUint32(16), frame.getUint32(20)], computed, isCommit };
+    // The remains of a transaction begin right after a commit frame. A wrong checksum anywhere else is damage.
+    const isTorn = !isStored(computed) && !previous.isCommit;
+    previous = { stored: [frame.getUint32(16), frame.getUint32(20)], isCommit, isTorn };
   }
   return laterCommits === 0
     ? null

@@ -174,6 +174,15 @@ describe('after a crash', () => {
     expect(await idsOf(opened(path))).toEqual(range(0, 580));
   });
 
+  it('a bad sector across the border of the last two transactions is found', async () => {
+    const { directory, path } = await killedStore();
+    const [wal, frame] = [readFileSync(`${path}-wal`), 24 + PAGE];
+    let border = wal.length - frame;
+    while (wal.readUInt32BE(border - frame + 4) === 0) border -= frame;
+    spoil(`${path}-wal`, border - 256, 512);
+    expectRefused(directory, path, 'of its log (-wal) is wrong');
+  });
+
   it('the remains of transactions whose fsync failed are no damage', async () => {
     const { path: closed } = await closedStore();
     const [path, other] = [tempFile(), tempFile()];
@@ -181,7 +190,7 @@ describe('after a crash', () => {
     await fill(store, 500, 20);
     for (const end of ['', '-wal']) copyFileSync(`${closed}${end}`, `${path}${end}`);
     // Each transaction begins at the same frame, and overwrites only the start of the one before.
-    for (const pages of [30, 20, 10]) {
+    for (const pages of [30, 20, 19, 10]) {
       for (const end of ['', '-wal']) copyFileSync(`${closed}${end}`, `${other}${end}`);
       const db = new Database(other);
       db.prepare('INSERT INTO journal (number, record) VALUES (1, ?)').run('{}'.padEnd(pages * PAGE));
