@@ -3,6 +3,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { QueueError } from '../../src/core/errors.ts';
 import { parsingBytes } from '../../src/core/json.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
+import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
 import { Admission } from '../../src/http/overload/admission.ts';
 import { times } from '../support/times.ts';
 import { serverForFile, tasksPath } from './support/server.ts';
@@ -26,6 +27,16 @@ it('cuts a long field name in an error', async () => {
   const request = { method: 'PUT', headers: { 'content-type': 'application/json' }, body };
   const text = await (await fetch(`http://127.0.0.1:${server.port}/v1/topics/t`, request)).text();
   expect([text.includes('is not a setting'), text.length < 10_000]).toEqual([true, true]);
+});
+
+it("refuses a key's further schedules while many wait", async () => {
+  const [scoped, gate] = [new ScopedQueue(server.queue, ['a/']), deferred<{ schedules: [] }>()];
+  const list = vi.spyOn(server.queue, 'schedules').mockReturnValue(gate.promise);
+  onTestFinished(() => list.mockRestore());
+  const calls = times(20, (at) => scoped.setSchedule(`a/${at}`, { topic: 'a/t', pattern: '0 0 1 1 *', payload: 1 }));
+  await expect(Promise.race(calls)).rejects.toMatchObject({ code: 'busy' });
+  gate.resolve({ schedules: [] });
+  await Promise.allSettled(calls);
 });
 
 it.each(['{"34":0}', '{"\\u00334" :0}'])('counts the empty slots of %s', (text) => {

@@ -13,6 +13,8 @@ import { Semaphore } from '../../core/semaphore.ts';
 
 /** The page size for reads from the queue. The store reads schedules with their payloads. */
 const SCHEDULES_PER_READ = 100;
+/** The most `setSchedule` calls of a key that may wait. They go on after a disconnect or a revocation. */
+const MAX_WAITING = 16;
 
 export const outsidePrefixes = (what: 'topics' | 'schedules', prefixes: readonly string[]): QueueError =>
   new QueueError('forbidden', `This key is for ${what} whose names begin with ${prefixes.map(show).join(' or ')}`);
@@ -81,6 +83,8 @@ export function scopedSchedules(
     async setSchedule(name, input) {
       checkName(name);
       if (!mayUse(prefixes, checkTopics(input?.topic))) throw outsidePrefixes('topics', prefixes);
+      if (setting.waiting >= MAX_WAITING)
+        throw new QueueError('busy', `This key is setting ${MAX_WAITING} other schedules; try again in a moment`);
       return setting.run(() => set(name, input));
     },
     async deleteSchedule(name) {
