@@ -119,6 +119,11 @@ export class GroupCommit {
     this.#send();
   }
 
+  /** Like `flush`, in a callback of its own. So the caller's API key does not pay for the changes of other calls. */
+  flushSoon(): Promise<void> {
+    return new Promise((resolve) => this.#env.soon(() => resolve(this.flush())));
+  }
+
   /** Sends a commit now, even an empty one. */
   sendNow(): void {
     void this.join();

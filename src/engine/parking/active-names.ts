@@ -37,7 +37,8 @@ export async function* activeEntries(
   const { store, state, commits, topicScan } = engine;
   const limit = Math.max(Math.ceil(KNOBS.indexPageTopics / 10), Math.ceil(KNOBS.indexPageTopics / shards.length));
   let from: string | null = first ?? (compareNames(after, begin) < 0 ? begin : afterName(after));
-  commits.flush();
+  if (engine.env.isTenantActive?.()) await commits.flushSoon();
+  else commits.flush();
   while (from?.startsWith(begin)) {
     const start: string = from;
     const read = (shard: number) =>

@@ -10,7 +10,7 @@ import type { State } from '../state/state.ts';
 import type { TopicsUnavailableError } from '../unavailable-topics.ts';
 
 export interface ParkingContext {
-  readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer'>;
+  readonly env: Pick<Environment, 'now' | 'monotonic' | 'timer' | 'isTenantActive'>;
   readonly store: Pick<Store, 'readActive' | 'readTimers' | 'shards'>;
   readonly state: State;
   readonly scheduler: Scheduler;
