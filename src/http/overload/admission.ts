@@ -145,19 +145,16 @@ export class Admission {
   async runInSlot<T>(kind: SlotKind, call: () => Promise<T>): Promise<T> {
     if (kind === 'other' && !this.#account.key?.prefixes) return call();
     const [slots, { keyScheduler }] = [this.#account.slots[kind], this.#context];
-    try {
-      const turn = slots.reserve('', 1);
-      if (turn !== null) {
-        await turn;
+    const mustWait = slots.isFull;
+    return slots.run(async () => {
+      if (mustWait) {
         await keyScheduler.resume(this.#account);
         if (this.#isGone) throw clientGone();
         if (this.#account.hasEnded) throw new QueueError('unauthenticated');
         keyScheduler.refuseIfPaused(this.#account);
       }
-      return await call();
-    } finally {
-      slots.release(1);
-    }
+      return call();
+    });
   }
 
   /** Sends `100 Continue` if the client waits for it. Call this before reading the body. */

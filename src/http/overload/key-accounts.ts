@@ -4,8 +4,8 @@
  */
 import type { ApiKey } from '../../core/api-key.ts';
 import { KEY_SHARE } from '../../core/bounds.ts';
-import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { roomInShare } from '../../core/quota.ts';
+import { Semaphore } from '../../core/semaphore.ts';
 
 /** Each budget, with its name in errors. */
 export const BUDGET_NAMES = {
@@ -43,9 +43,9 @@ export class Account {
   /** The number of calls that run in `KeyScheduler.meter`. */
   queries = 0;
   readonly slots = {
-    wide: new FairSemaphore(SLOTS.wide),
-    bulk: new FairSemaphore(SLOTS.bulk),
-    other: new FairSemaphore(SLOTS.other),
+    wide: new Semaphore(SLOTS.wide),
+    bulk: new Semaphore(SLOTS.bulk),
+    other: new Semaphore(SLOTS.other),
   };
   /** Aborts each waiting lease call. */
   readonly leasePolls = new Set<AbortController>();
