@@ -17,8 +17,8 @@ import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { EXPIRED_REASON, find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 
-/** A task with more `decodedBytes` than this is parsed in a step of its own, which its tenant pays for. */
-const UNCHARGED_BYTES = 512 * 1024;
+/** A task with more `decodedBytes` than this is parsed in a step of its own, unless its API key is paused. */
+const OWN_STEP_BYTES = 512 * 1024;
 
 /** Returns a task by its id. @throws QueueError `task-not-found` */
 export const getTask = (engine: Engine, name: string, id: string): Promise<TaskInfo> =>
@@ -60,7 +60,7 @@ export async function describeTask(
   const first = await engine.execute(() => decide(KNOBS.smallContentBytes), isInfo);
   if (isInfo(first)) return first;
   return withDecoding(engine, name, first, async () => {
-    if (first > UNCHARGED_BYTES && env.isTenantActive?.()) await engine.steps.turn().then(() => env.checkQueryTime?.());
+    if (first > OWN_STEP_BYTES && env.isTenantActive?.()) await engine.steps.turn().then(() => env.checkQueryTime?.());
     return engine.execute(() => decide(Number.POSITIVE_INFINITY) as TaskInfo);
   });
 }

@@ -28,7 +28,7 @@ export async function waitForTask(
   };
   // A settled task needs no commit here, because `getTask` waits for one.
   const check = () => engine.execute(isSettled, (settled) => !settled);
-  // Parses the task only for the answer. No budget or key would pay for doing that during the wait (Q10).
+  // Parses the task only for the answer. No budget would count the parsed task during the wait (Q10).
   await events.until(name, [String(id).slice(0, ULID_LENGTH)], ms, signal, check, Boolean);
   return getTask(engine, name, id);
 }
