@@ -46,7 +46,8 @@ export interface ClientOptions<T = AnyTopics> {
    *
    * A server that accepts connections but does not answer fails each try only after `requestTimeoutMs`, so shorten that too.
    *
-   * A subscriber retries lease calls for ever, and settlements for at least its `leaseMs`.
+   * A subscriber retries lease calls for ever, and settlements for at least its `leaseMs`. After that, it repeats a
+   * settlement in the background for an hour.
    */
   readonly retryMs?: number | Duration;
   /**

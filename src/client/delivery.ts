@@ -5,7 +5,8 @@
  * | --------------------------------------- | ----------- | --------------------------------------------------- |
  * | the worker settles the task             | stays       | ack, nack or release                                |
  * | time-out                                | `timed-out` | nack                                                |
- * | cancel, purge, operator, lease runs out | the cause   | nothing: the queue has ended the attempt            |
+ * | no extension succeeds in time           | `lease-lost` | release                                            |
+ * | cancel, purge, operator, lost lease     | the cause   | nothing: the queue has ended the attempt            |
  * | deadline of a drain                     | `drained`   | release, when the handler stops or its grace is over |
  * | `close()`                               | closed      | nothing: the lease runs out                         |
  *
@@ -189,6 +190,16 @@ export class Delivery implements Task, LeaseListener {
     this.#host.report(reason, 'attempt', this);
     const nack = { reason: reason.message, timedOut: true, ranMs: this.ranMs };
     void this.#inBackground(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack)));
+    this.#abortSignal(reason);
+  }
+
+  /**
+   * Stops the handler, because this worker may be cut off while another one has the task. If the queue was down instead,
+   * and has kept the lease, the release saves the attempt.
+   */
+  leaseRanOut(reason: AttemptEndedError): void {
+    this.#host.report(reason, 'attempt', this);
+    void this.giveBack();
     this.#abortSignal(reason);
   }
 

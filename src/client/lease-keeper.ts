@@ -84,6 +84,8 @@ export interface LeaseListener {
   extensionFailed(error: unknown): void;
   /** The attempt has reached its time-out. The lease may still be valid. */
   timedOut(reason: AttemptEndedError): void;
+  /** The lease has run out on the worker's clock. The queue may have kept it during an outage. */
+  leaseRanOut(reason: AttemptEndedError): void;
   leaseEnded(reason: AttemptEndedError): void;
 }
 
@@ -165,7 +167,7 @@ export class ActiveLease {
       this.#extendAt = NEVER;
       void this.#extend();
     } else if (this.#stepsLeft-- > 0) this.#stepEndsAt = now + this.#keeper.options.leadMs / WAIT_STEPS;
-    else this.end('lease-lost', 'The lease ran out before the client could extend it.');
+    else this.#giveUp();
   }
 
   /** Records that the lease has ended. It has no effect while the task is being settled. */
@@ -173,6 +175,12 @@ export class ActiveLease {
     if (!this.#isKept) return;
     this.drop();
     this.#listener.leaseEnded(new AttemptEndedError(cause, detail));
+  }
+
+  #giveUp(): void {
+    this.drop();
+    const detail = 'The lease ran out before the client could extend it.';
+    this.#listener.leaseRanOut(new AttemptEndedError('lease-lost', detail));
   }
 
   #timeOut(detail: string): void {

@@ -6,7 +6,7 @@ import { Batcher } from './batcher.ts';
 import type { Connection } from './connection.ts';
 import { copyContent } from './content.ts';
 import type { ClientContext } from './context.ts';
-import { isTransient } from './errors.ts';
+import { handled, isTransient } from './errors.ts';
 import type { KeeperOptions } from './lease-keeper.ts';
 import type { Nack } from './nack.ts';
 import type { TaskChange } from './task.ts';
@@ -18,6 +18,9 @@ type Entry = { readonly [K in Kind]: { readonly kind: K; readonly item: Items[K]
 
 /** An upper bound for the size of an item in a call, without its content and its failure. */
 const bytesOf = (leaseId: string): number => Buffer.byteLength(leaseId) + 125;
+
+/** How long a settlement is repeated after its caller has got an error. The default retries outlast the same outage. */
+const BACKGROUND_RETRY_MS = 3_600_000;
 
 /** Sends the settlements of a subscriber in batches. Retries are safe, because settlements are idempotent. */
 export class Settlements {
@@ -45,9 +48,9 @@ export class Settlements {
 
   /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
   ack(leaseId: string, result: unknown, ranMs: number): Promise<SettleItem> {
-    if (result === undefined) return this.#settlements.add({ kind: 'ack', item: { leaseId, ranMs } }, bytesOf(leaseId));
+    if (result === undefined) return this.#add({ kind: 'ack', item: { leaseId, ranMs } }, bytesOf(leaseId));
     const { value, length } = copyContent(result, '/result');
-    return this.#settlements.add({ kind: 'ack', item: { leaseId, result: value, ranMs } }, bytesOf(leaseId) + length);
+    return this.#add({ kind: 'ack', item: { leaseId, result: value, ranMs } }, bytesOf(leaseId) + length);
   }
 
   /** Fails an attempt. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
@@ -55,13 +58,13 @@ export class Settlements {
     const [change, length] = copyChange(asked);
     const item = { leaseId, ...nack, ...change };
     const failureBytes = Buffer.byteLength(JSON.stringify([nack.reason, nack.error]));
-    return this.#settlements.add({ kind: 'nack', item }, bytesOf(leaseId) + failureBytes + length);
+    return this.#add({ kind: 'nack', item }, bytesOf(leaseId) + failureBytes + length);
   }
 
   /** Returns a task to the queue. @throws QueueError `invalid-input` if the payload is neither a JSON value nor bytes */
   release(leaseId: string, delayMs: number, asked: TaskChange): Promise<SettleItem> {
     const [change, length] = copyChange(asked);
-    return this.#settlements.add(
+    return this.#add(
       { kind: 'release', item: { leaseId, ...(delayMs !== 0 && { delayMs }), ...change } },
       bytesOf(leaseId) + length,
     );
@@ -75,6 +78,20 @@ export class Settlements {
 
   extend(leaseId: string, leaseMs: number): Promise<SettleItem> {
     return this.#extensions.add({ leaseId, leaseMs }, bytesOf(leaseId));
+  }
+
+  /**
+   * Sends an ack, a nack or a release. If an outage outlasts the retries, the caller gets the error, and the retries go
+   * on in the background. The queue may have kept the lease, which would otherwise lapse and cost an attempt.
+   */
+  #add(entry: Entry, bytes: number): Promise<SettleItem> {
+    const send = () => this.#settlements.add(entry, bytes);
+    const answer = send();
+    answer.catch((error: unknown) => {
+      if (isTransient(error))
+        void handled(this.#connection.call(send, { forMs: BACKGROUND_RETRY_MS, signal: this.#closing }));
+    });
+    return answer;
   }
 
   async #extend(extend: readonly Items['extend'][]): Promise<readonly SettleItem[]> {

@@ -337,3 +337,29 @@ it('saveProgress ends with its attempt, although the queue does not answer', asy
   const { value: task } = await client.subscriber('t', { maxRunMs: 50 })[Symbol.asyncIterator]().next();
   await expect(task.saveProgress(1)).rejects.toMatchObject({ code: 'lease-lost' });
 });
+
+it.each([
+  ['is aborted', aborted, ['released', 'done']],
+  ['finishes', () => {}, ['done']],
+])(
+  'an outage that outlasts the lease and the retries costs no attempt if the handler %s',
+  async (_, work, outcomes) => {
+    let isDown = true;
+    const { queue, client } = await startTapped(
+      (queue) => ({
+        // The long lease stands for the server's grace period.
+        lease: (request) => queue.lease({ ...request, leaseMs }),
+        settle: (request) => (isDown ? Promise.reject(new QueueError('store-unavailable')) : queue.settle(request)),
+      }),
+      {
+        retryMs: 0,
+        onError: (_error, { during }) => {
+          isDown &&= during !== 'settle';
+        },
+      },
+    );
+    const { id } = await queue.enqueue('t', { payload: 1, maxAttempts: 1 });
+    void client.subscriber('t', { leaseMs: 100 }).run((task) => (isDown ? work(task) : null));
+    expect((await untilState(queue, 't', id!, 'done')).attempts.map(({ outcome }) => outcome)).toEqual(outcomes);
+  },
+);

@@ -348,3 +348,30 @@ def test_save_progress_ends_with_its_attempt_in_an_outage(client: Client, proxy:
         with pytest.raises(AttemptEndedError, match="timed-out"):
             task.save_progress(1)
         proxy.release()
+
+
+@pytest.mark.parametrize("outcome", ["released", "done"])
+def test_an_outage_that_outlasts_the_lease_and_the_retries_costs_no_attempt(
+    client: Client, server: Server, topic: str, monkeypatch: pytest.MonkeyPatch, outcome: str
+) -> None:
+    async def request_in_outage(method: str, path: str, body: bytes, *rest: Any, **options: Any) -> Any:
+        if path.endswith("/settle"):
+            raise QueueError("store-unavailable", "no quorum")
+        # The long lease stands for the server's grace period.
+        return await request(method, path, body.replace(b'"leaseMs":300', b'"leaseMs":600000'), *rest, **options)
+
+    client.publisher().publish(topic, 1, max_attempts=1)
+    with Client(server.url, retry_for=0) as worker:
+        request = worker._use().request
+        monkeypatch.setattr(worker._use(), "request", request_in_outage)
+        subscriber = worker.subscriber(topic, lease_time=0.3 if outcome == "released" else 60)
+        task = subscriber.next_task()
+        worker._use().settle_for = 0
+        if outcome == "done":
+            with pytest.raises(QueueError, match="store-unavailable"):
+                task.success()
+        else:
+            assert task.signal.wait(60)
+        eventually(lambda: not subscriber._use().leases)
+        monkeypatch.undo()
+        assert eventually(lambda: client.task(topic, task.id).attempts[0].outcome) == outcome

@@ -8,7 +8,16 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, NamedTuple
 
 from ._batcher import Item, answer_to_come
-from ._errors import AttemptEndedError, LeaseLostError, QueueError, is_of_store, is_refusal, is_too_large, queue_error
+from ._errors import (
+    AttemptEndedError,
+    LeaseLostError,
+    QueueError,
+    is_of_store,
+    is_passing,
+    is_refusal,
+    is_too_large,
+    queue_error,
+)
 from ._json import encode_fields
 from ._lease import Lease, safe_id
 from ._link import pause_after
@@ -21,6 +30,8 @@ if TYPE_CHECKING:
 MOST_TASKS = 1000
 """That one call may lease or extend."""
 _BEATS = 8
+_BACKGROUND_RETRY_SECONDS = 3600
+"""How long a settlement is repeated after its caller has got an error."""
 
 
 class LeaseTimes(NamedTuple):
@@ -40,6 +51,7 @@ class _Settlement(NamedTuple):
     answer: Future[None]
     retry_until: float
     failures: int = 0
+    is_awaited: bool = True
 
 
 class LeaseKeeper:
@@ -57,7 +69,7 @@ class LeaseKeeper:
         self._beat: asyncio.TimerHandle | None = None
         self._extensions: set[asyncio.Task[None]] = set()
         self._postponed: list[_Settlement] = []
-        """Settlements that the store could not serve. They are sent again together, which keeps their order."""
+        """Settlements that wait for a retry. They are sent again together, which keeps their order."""
 
     def _hold(self, task: wire.LeasedTask) -> Lease:
         lease = Lease(task, self._loop.time(), self._times.lease)
@@ -96,10 +108,10 @@ class LeaseKeeper:
         for answer in list(lease.saves):
             answer.set_exception(AttemptEndedError(reason.code, reason.detail))
 
-    def _lose(self, lease: Lease, reason: AttemptEndedError) -> None:
+    def _lose(self, lease: Lease, reason: AttemptEndedError, kind: str | None = None) -> None:
         if lease.is_open and reason.code in ("lease-lost", "timed-out"):
             log.warning("lost task %s of %s: %s", safe_id(lease.task), lease.task["topic"], reason)
-        self.abort(lease, reason)
+        self.abort(lease, reason, kind)
 
     def start(self, lease: Lease) -> None:
         """Starts the subscriber's time-out."""
@@ -137,9 +149,10 @@ class LeaseKeeper:
         due: list[Lease] = []
         for lease in [lease for lease in self.leases if lease.is_open]:
             if now >= lease.ends_at:
-                self._lose(
-                    lease, AttemptEndedError("lease-lost", "the lease ran out before the client could extend it")
-                )
+                # The handler must stop, because this worker may be cut off while another one has the task.
+                # If the server was down instead, and has kept the lease, the release saves the attempt.
+                reason = AttemptEndedError("lease-lost", "the lease ran out before the client could extend it")
+                self._lose(lease, reason, "release")
             elif now >= lease.ends_at - self._times.lead and not lease.is_extending:
                 lease.is_extending = True
                 due.append(lease)
@@ -208,11 +221,19 @@ class LeaseKeeper:
         if error is None and not settled.result()["ok"]:
             error = _refusal(settled.result())
         if is_of_store(error) and self._loop.time() < settlement.retry_until:
-            if not self._postponed:
-                self._loop.call_later(pause_after(settlement.failures + 1), self._send_postponed)
-            self._postponed.append(settlement)
-        else:
+            self._postpone(settlement)
+            return
+        if settlement.is_awaited:
             self._settled(settlement.lease, settlement.kind, error, settlement.answer)
+        # The server may keep the lease during a longer outage. The lease would then lapse, and cost an attempt.
+        has_time = self._loop.time() < settlement.retry_until + _BACKGROUND_RETRY_SECONDS
+        if error is not None and is_passing(error) and settlement.kind != "progress" and has_time:
+            self._postpone(settlement._replace(is_awaited=False))
+
+    def _postpone(self, settlement: _Settlement) -> None:
+        if not self._postponed:
+            self._loop.call_later(pause_after(settlement.failures + 1), self._send_postponed)
+        self._postponed.append(settlement)
 
     def _settled(self, lease: Lease, kind: str, error: BaseException | None, answer: Future[None]) -> None:
         if isinstance(error, AttemptEndedError):
