@@ -95,4 +95,4 @@ export class Batcher<I, O> {
   }
 }
 
-const halvesOf = <T>(items: readonly T[]) => [items.slice(0, items.length >> 1), items.slice(items.length >> 1)];
+export const halvesOf = <T>(items: readonly T[]) => [items.slice(0, items.length >> 1), items.slice(items.length >> 1)];

@@ -7,6 +7,8 @@ import type { EndCause } from '../core/attempt-history.ts';
 import { LEASE_TASKS } from '../core/bounds.ts';
 import { callIn } from '../telemetry/spans.ts';
 import type { Backend } from './backend.ts';
+import { halvesOf } from './batcher.ts';
+import { isRefusal } from './errors.ts';
 
 /** How often the watcher looks for new leases. It starts at most one watch in this time. */
 const TICK_MS = 500;
@@ -80,7 +82,11 @@ export class LeaseWatcher {
     try {
       const { ended } = await callIn(ROOT_CONTEXT, () => this.#backend.watchLeases(request));
       for (const { leaseId, cause, detail } of ended) watch.leases.get(leaseId)?.end(cause, detail);
-    } catch {
+    } catch (error) {
+      if (isRefusal(error) && error.code === 'body-too-large' && leaseIds.length > 1 && this.#watch === watch) {
+        for (const half of halvesOf(leaseIds)) void this.#poll(watch, half);
+        return;
+      }
       // The error needs no report. The next extension also detects an ended lease, and reports an outage.
       if (this.#watch === watch) this.#pausedUntil = performance.now() + PAUSE_AFTER_ERROR_MS;
     }

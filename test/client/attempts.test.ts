@@ -363,3 +363,16 @@ it.each([
     expect((await untilState(queue, 't', id!, 'done')).attempts.map(({ outcome }) => outcome)).toEqual(outcomes);
   },
 );
+
+it('a cancel reaches its handler although a proxy finds the watch too large', async () => {
+  const { queue, client } = await startTapped((queue) => ({
+    watchLeases: (request) =>
+      request.leaseIds.length > 1 ? Promise.reject(new QueueError('body-too-large')) : queue.watchLeases(request),
+  }));
+  await queue.enqueue('t', tasksOf(3));
+  const tasks = client.subscriber('t', { leaseMs })[Symbol.asyncIterator]();
+  const [, , { value: task }] = await Promise.all([tasks.next(), tasks.next(), tasks.next()]);
+  await queue.cancel('t', task.id);
+  await aborted(task);
+  expect(task.signal.reason).toMatchObject({ code: 'cancelled' });
+});

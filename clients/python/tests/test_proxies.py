@@ -197,3 +197,12 @@ def test_extensions_that_a_proxy_finds_too_large_are_split(client: Client, serve
 
         worker.subscriber(topic, lease_time=4).run_batch(wait_for_extension, size=20, wait=60)
     assert [(task.state, task.attempt) for task in client.tasks(topic).tasks] == [("done", 1)] * 20
+
+
+def test_watches_that_a_proxy_finds_too_large_are_split(client: Client, server: Server, topic: str) -> None:
+    client.publisher().publish_many(NewTask(topic, number) for number in range(10))
+    with http_proxy(server.port, max_bytes=300) as (address, _), Client(f"http://{address}") as worker:
+        subscriber = worker.subscriber(topic, lease_time=3600, worker="w")
+        tasks = [subscriber.next_task() for _ in range(10)]
+        client.purge(topic)
+        eventually(lambda: all(task.signal.aborted for task in tasks))

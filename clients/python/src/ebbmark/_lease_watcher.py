@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from ._errors import AttemptEndedError, EbbmarkError
+from ._errors import AttemptEndedError, EbbmarkError, is_too_large
 from ._json import encode
 
 if TYPE_CHECKING:
@@ -67,8 +66,12 @@ class LeaseWatcher:
     async def _watch(self, ids: list[str]) -> None:
         body = encode({"leaseIds": ids, "waitMs": round(_WAIT_SECONDS * 1000)}, "leaseIds")
         # After an error the next tick calls again. Extensions also find out that a lease has ended, only later.
-        with contextlib.suppress(EbbmarkError):
+        try:
             answer = await self._core.request("POST", "/v1/leases/watch", body, _WAIT_SECONDS)
+        except EbbmarkError as error:
+            if is_too_large(error) and (half := len(ids) // 2):
+                await asyncio.gather(self._watch(ids[:half]), self._watch(ids[half:]))
+        else:
             for ended in answer["ended"]:
                 if entry := self._leases.get(ended["leaseId"]):
                     lease, on_ended = entry
