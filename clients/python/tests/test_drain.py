@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pickle
 import threading
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support import PATIENCE, Proxy, Server, eventually, running, server_of_its_own
 
-from ebbmark import AttemptEndedError, Client, ClientClosedError, ClientDrainingError, EbbmarkError, Task
+from ebbmark import AttemptEndedError, Client, ClientClosedError, ClientDrainingError, EbbmarkError, NewTask, Task
 from ebbmark._core import _LAST_CALL_SECONDS
 from ebbmark._link import pause_after
 
@@ -247,3 +248,17 @@ def test_run_returns_after_its_tasks_are_back(client: Client, server: Server, to
 @pytest.mark.parametrize("error", [ClientClosedError(), ClientDrainingError()])
 def test_the_error_of_an_ended_client_can_reach_another_process(error: Exception) -> None:
     assert str(pickle.loads(pickle.dumps(error))) == str(error) != ""
+
+
+def test_a_drain_lets_a_running_publish_many_finish(client: Client, topic: str) -> None:
+    drains = []
+
+    def tasks() -> Iterator[NewTask]:
+        drains.append(client._begin_drain(None))
+        eventually(lambda: client._use().is_draining)
+        with pytest.raises(ClientDrainingError):
+            client.publisher().publish_many([NewTask(topic, "too late")])
+        yield NewTask(topic, 1)
+
+    assert client.publisher().publish_many(tasks()).published == 1
+    drains[0].result(PATIENCE)

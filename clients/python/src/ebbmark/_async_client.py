@@ -137,6 +137,8 @@ class AsyncPublisher:
             for answer in bulk.under_way():
                 await _until_done(answer)
             raise
+        finally:
+            bulk.close()
         return bulk.summary
 
 

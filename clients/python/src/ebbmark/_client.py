@@ -152,6 +152,8 @@ class Publisher:
         except Exception:
             concurrent.futures.wait(bulk.under_way())
             raise
+        finally:
+            bulk.close()
         return bulk.summary
 
 

@@ -66,6 +66,8 @@ class Core:
         self._publishes = PublishBatcher(self)
         self._in_hand = 0
         self._slots = 0
+        self._bulks: set[object] = set()
+        """The running calls of `publish_many`. A drain lets them finish."""
         self._changed = asyncio.Event()
         self._deadline: asyncio.TimerHandle | None = None
         self._closing: asyncio.Task[int] | None = None
@@ -95,15 +97,26 @@ class Core:
             may_repeat=lambda _: not self.is_closed,
         )
 
-    def publish(self, item: Item[wire.Enqueued]) -> None:
-        # A worker may still publish what follows from its last tasks.
-        is_over = self.is_draining and not self._slots and not any(one.leases for one in self.subscribers)
-        if self.is_closed or is_over:
+    @property
+    def _accepts_publishes(self) -> bool:
+        """During a drain, a worker may still publish what follows from its last tasks."""
+        return not self.is_draining or self._slots > 0 or any(one.leases for one in self.subscribers)
+
+    def publish(self, item: Item[wire.Enqueued], bulk: object = None) -> None:
+        if self.is_closed or not (bulk in self._bulks or self._accepts_publishes):
             item.answer.set_exception(ClientClosedError() if self.is_closed else ClientDrainingError())
             return
         self.hold()
         item.answer.add_done_callback(self.let_go)
         self._publishes.add(item)
+
+    def begin_bulk(self, bulk: object) -> None:
+        if self._accepts_publishes:
+            self._bulks.add(bulk)
+
+    def end_bulk(self, bulk: object) -> None:
+        self._bulks.discard(bulk)
+        self._changed.set()
 
     async def _settle(self, items: Sequence[Item[wire.Settled]]) -> Sequence[wire.Settled]:
         lists: dict[str, list[bytes]] = {}
@@ -159,7 +172,7 @@ class Core:
 
     async def drain(self, timeout: float | None = None) -> None:
         self.start_draining(timeout)
-        await self._until(lambda: self.is_closed or self._in_hand + self._slots == 0)
+        await self._until(lambda: self.is_closed or self._in_hand + self._slots + len(self._bulks) == 0)
         self._finish_drain()
         if not self._is_drained:
             raise ClientClosedError

@@ -123,6 +123,10 @@ class BulkPublish:
         self._on_refused = on_refused
         self._window: deque[tuple[NewTask, Item[wire.Enqueued]]] = deque()
         self._bytes = 0
+        core.engine.submit(core.begin_bulk, self)
+
+    def close(self) -> None:
+        self._core.engine.submit(self._core.end_bulk, self)
 
     def add(self, task: NewTask) -> None:
         if not isinstance(task, NewTask):
@@ -133,7 +137,7 @@ class BulkPublish:
             item = Item[Any]("", b"", answer_to_come())
             item.answer.set_exception(error)
         else:
-            self._core.engine.submit(self._core.publish, item)
+            self._core.engine.submit(self._core.publish, item, self)
         self._window.append((task, item))
         self._bytes += len(item.text)
 
