@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import threading
 import time
@@ -206,3 +207,16 @@ def test_a_settlement_whose_answer_is_lost_counts_once(server: Server, proxy: Pr
         proxy.release()
         thread.join()
         assert published.result() == "done"
+
+
+@pytest.mark.parametrize("method", ["run", "run_batch"])
+def test_a_returned_coroutine_makes_no_dead_letter(client: Client, topic: str, method: str) -> None:
+    def handle(_: object) -> object:
+        client.start_draining()
+        return asyncio.Event().wait()
+
+    published = client.publisher().publish(topic, 1)
+    getattr(client.subscriber(topic), method)(handle)
+    task = client.task(topic, published.id)
+    assert task.state in ("delayed", "ready")
+    assert "returned a coroutine" in str(task.attempts[0].reason)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Sequence
 from concurrent.futures import Future
 from typing import Any, cast
@@ -14,13 +15,21 @@ from ._task import BaseTask
 
 def outcomes_of(returned: object, count: int) -> Sequence[object]:
     """One outcome for each task of a batch: a result, or an exception. Raises UnrecoverableError."""
-    if returned is None:
-        return [None] * count
+    if returned is None or inspect.iscoroutine(returned):
+        return [_outcome_of(returned)] * count
     outcomes = cast("Sequence[object]", returned) if isinstance(returned, (list, tuple)) else ()
     if len(outcomes) == count:
         return outcomes
     rule = f"None, or a list of {count} results or exceptions"
     raise _finished_badly(invalid("outcomes", repr(returned), rule, '["sent", ValueError()]'))
+
+
+def _outcome_of(value: object) -> object:
+    """A coroutine has not done its work yet. So its task is retried, unlike a task with an unusable result."""
+    if not inspect.iscoroutine(value):
+        return value
+    value.close()
+    return TypeError("the handler returned a coroutine; await it, in a handler of AsyncClient's `run` or `run_batch`")
 
 
 def _finished_badly(error: BaseException) -> UnrecoverableError:
@@ -32,7 +41,7 @@ def settle_all(tasks: Sequence[BaseTask[Any]], outcomes: Sequence[object]) -> li
     """Settles each task that is still open. The futures have no errors: they are logged."""
     logged: set[int] = set()
     answers: list[Future[None]] = []
-    for task, outcome in zip(tasks, outcomes, strict=True):
+    for task, outcome in zip(tasks, map(_outcome_of, outcomes), strict=True):
         if isinstance(outcome, BaseException) and not task.signal.aborted and id(outcome) not in logged:
             logged.add(id(outcome))
             log.warning("the handler failed on %r", task, exc_info=outcome)
