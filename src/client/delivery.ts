@@ -46,10 +46,12 @@ export interface DeliveryHost {
   ended(delivery: Delivery, error?: unknown): void;
 }
 
+/** All members of `Task` are own properties, so that a handler can destructure or spread its task. */
 export class Delivery implements Task, LeaseListener {
   readonly topic: string;
   readonly id: string;
   readonly messageId: string | null;
+  payload: unknown;
   readonly metadata: Readonly<Record<string, string>>;
   readonly priority: number;
   readonly attempt: number;
@@ -68,7 +70,6 @@ export class Delivery implements Task, LeaseListener {
    * error.
    */
   onRefused: ((error: QueueError) => void) | null = null;
-  #payload: unknown;
   /** When user code got the task, by `performance.now()`. Null: not yet. */
   #begunAt: number | null = null;
   #settledAt: number | null = null;
@@ -99,13 +100,10 @@ export class Delivery implements Task, LeaseListener {
     this.enqueuedAt = leased.enqueuedAt;
     this.maxRunMs = leased.maxRunMs ?? null;
     this.lapses = leased.lapses ?? 0;
-    this.#payload = leased.payload;
+    this.payload = leased.payload;
+    Object.defineProperty(this, 'signal', OWN_SIGNAL);
     this.#host = host;
     this.#lease = new ActiveLease(host.leases, this, leased, askedAt);
-  }
-
-  get payload(): unknown {
-    return this.#payload;
   }
 
   get signal(): AbortSignal {
@@ -153,9 +151,9 @@ export class Delivery implements Task, LeaseListener {
   async parse(topics: SchemaRegistry): Promise<void> {
     if (!this.isOpen) return;
     try {
-      this.#payload = await new Promise((resolve, reject) => {
-        this.begin(() => resolve(this.#payload));
-        topics.parse(this.topic, this.#payload).then(resolve, reject);
+      this.payload = await new Promise((resolve, reject) => {
+        this.begin(() => resolve(this.payload));
+        topics.parse(this.topic, this.payload).then(resolve, reject);
       });
     } finally {
       this.finish();
@@ -234,29 +232,29 @@ export class Delivery implements Task, LeaseListener {
     this.#end();
   }
 
-  success(result?: unknown): Promise<void> {
+  readonly success = (result?: unknown): Promise<void> => {
     return handled(this.#settle('ack', () => this.#host.settlements.ack(this.#lease.leaseId, result, this.ranMs)));
-  }
+  };
 
-  fail(reason: unknown, change: TaskChange = {}): Promise<void> {
+  readonly fail = (reason: unknown, change: TaskChange = {}): Promise<void> => {
     // A drain has interrupted the handler, so its failure must not cost an attempt.
     if (this.#graceTimer !== undefined) return this.release(change);
     const nack = { ...nackOf(reason), ranMs: this.ranMs };
     return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack, change)));
-  }
+  };
 
-  release(change: TaskChange = {}): Promise<void> {
+  readonly release = (change: TaskChange = {}): Promise<void> => {
     return this.snooze(0, change);
-  }
+  };
 
-  snooze(ms: number | Duration, change: TaskChange = {}): Promise<void> {
+  readonly snooze = (ms: number | Duration, change: TaskChange = {}): Promise<void> => {
     const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: ms });
     return handled(this.#settle('release', () => this.#host.settlements.release(this.#lease.leaseId, delayMs, change)));
-  }
+  };
 
-  saveProgress(position: unknown): Promise<void> {
+  readonly saveProgress = (position: unknown): Promise<void> => {
     return handled(this.#save(position));
-  }
+  };
 
   #abortSignal(reason: unknown): void {
     if (this.#abort !== null) return;
@@ -346,3 +344,5 @@ export class Delivery implements Task, LeaseListener {
     throw refusal;
   }
 }
+
+const OWN_SIGNAL = { ...Object.getOwnPropertyDescriptor(Delivery.prototype, 'signal'), enumerable: true };

@@ -376,3 +376,13 @@ it('a cancel reaches its handler although a proxy finds the watch too large', as
   await aborted(task);
   expect(task.signal.reason).toMatchObject({ code: 'cancelled' });
 });
+
+it('a handler can spread and destructure its task', async () => {
+  const client = (await startWorld('in process')).connect();
+  void client.subscriber('t').run(async (task) => {
+    const { payload, signal, saveProgress, success } = { ...task };
+    await saveProgress(1);
+    await success([payload, signal === task.signal]);
+  });
+  expect(await (await client.publisher().publish('t', 7, { maxAttempts: 1 })).result()).toEqual([7, true]);
+});
