@@ -248,7 +248,7 @@ export class Delivery implements Task, LeaseListener {
   };
 
   readonly snooze = (ms: number | Duration, change: TaskChange = {}): Promise<void> => {
-    const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: ms });
+    const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: typeof ms === 'number' ? Math.max(0, ms) : ms });
     return handled(this.#settle('release', () => this.#host.settlements.release(this.#lease.leaseId, delayMs, change)));
   };
 

@@ -59,7 +59,7 @@ export interface Task<P = unknown, N extends string = string, R = unknown> {
   /**
    * Returns the task to the queue for a while. The attempt does not count: `if (!isReady) return task.snooze(60_000)`.
    *
-   * @param ms the delay, in milliseconds or such as `'5m'`; at most 366 days
+   * @param ms the delay, in milliseconds or such as `'5m'`; at most 366 days. A negative number counts as 0.
    * @throws QueueError `lease-lost`, `task-settled`, `invalid-input`
    */
   snooze(ms: number | Duration, change?: TaskChange): Promise<void>;

@@ -132,7 +132,7 @@ onBoth('attempts count failures only', (start) => {
       .subscriber('t')
       .run((task) => {
         seen.push([task.attempt, task.isLastAttempt]);
-        if (seen.length < 3) return task.snooze(5);
+        if (seen.length < 3) return task.snooze(seen.length === 1 ? 5 : -5);
         if (seen.length === 3) throw new Error('once');
         return task.snooze(3_600_000);
       });

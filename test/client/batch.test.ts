@@ -121,7 +121,7 @@ it('a task fails if the queue refuses a settlement that its handler did not awai
   await queue.enqueue('t', { payload: 0, maxAttempts: 1 });
   void connect()
     .subscriber('t')
-    .runBatch((tasks) => void tasks[0]!.snooze(-1), { size: 1 });
+    .runBatch((tasks) => void tasks[0]!.snooze('400d'), { size: 1 });
   expect(await outcomesIn(queue)).toEqual([['dead', 1, expect.stringContaining('delayMs')]]);
 });
 

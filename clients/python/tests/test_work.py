@@ -6,6 +6,7 @@ import asyncio
 import gc
 import threading
 import time
+from datetime import timedelta
 
 import pytest
 from support import Proxy, Server, eventually
@@ -220,3 +221,11 @@ def test_a_returned_coroutine_makes_no_dead_letter(client: Client, topic: str, m
     task = client.task(topic, published.id)
     assert task.state in ("delayed", "ready")
     assert "returned a coroutine" in str(task.attempts[0].reason)
+
+
+def test_a_snooze_until_a_past_time_is_a_release(client: Client, topic: str) -> None:
+    client.publisher().publish(topic, 1)
+    subscriber = client.subscriber(topic)
+    subscriber.next_task().snooze(-5)
+    subscriber.next_task().snooze(timedelta(seconds=-5))
+    assert subscriber.next_task().attempt == 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from concurrent.futures import Future
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, Protocol
 
@@ -124,6 +124,9 @@ class BaseTask(Generic[Payload]):
         return b'"ranMs":%d,' % round((time.monotonic() - self._begun_at) * 1000)
 
     def _release(self, delay: Duration | None, payload: object, priority: int | None) -> Future[None]:
+        # A delay such as `reset_at - now` can be negative. That must not fail the attempt.
+        if isinstance(delay, (int, float, timedelta)):
+            delay = max(delay.total_seconds() if isinstance(delay, timedelta) else delay, 0)
         fields = encode_fields(delayMs=milliseconds(delay, "delay"))
         return self._settler.settle("release", fields + self._change(payload, priority))
 
