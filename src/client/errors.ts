@@ -93,7 +93,7 @@ export class TaskFailedError extends Error {
 
 /** A handler throws this if a retry would not help: the task becomes a dead letter at once. */
 export class UnrecoverableError extends Error {
-  override readonly name = 'UnrecoverableError';
+  override name: string = this.constructor === UnrecoverableError ? 'UnrecoverableError' : this.constructor.name;
 
   get [NACK](): Nack {
     return { dead: true };
@@ -105,7 +105,7 @@ export class UnrecoverableError extends Error {
  * `task.snooze(ms)` does not.
  */
 export class RetryAfterError extends Error {
-  override readonly name = 'RetryAfterError';
+  override name: string = this.constructor === RetryAfterError ? 'RetryAfterError' : this.constructor.name;
   readonly ms: number;
 
   /** @param ms the delay before the retry, in milliseconds or such as `'5m'`; at most 366 days */

@@ -5,6 +5,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import {
   AttemptEndedError,
+  describeFailure,
   HandlerHungError,
   QueueError,
   RetryAfterError,
@@ -385,4 +386,14 @@ it('a handler can spread and destructure its task', async () => {
     await success([payload, signal === task.signal]);
   });
   expect(await (await client.publisher().publish('t', 7, { maxAttempts: 1 })).result()).toEqual([7, true]);
+});
+
+it("a subclass of the client's errors keeps its name, or sets one", () => {
+  class BadAddress extends UnrecoverableError {}
+  class Throttled extends RetryAfterError {}
+  class Named extends UnrecoverableError {
+    override name = 'Chosen';
+  }
+  const names = [new BadAddress(), new Throttled(1), new Named()].map((error) => describeFailure(error).error?.name);
+  expect(names).toEqual(['BadAddress', 'Throttled', 'Chosen']);
 });

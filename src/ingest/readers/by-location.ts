@@ -19,7 +19,9 @@ export interface ReaderOptions<R> {
 export const READER_OPTIONS = ['format', 'missing'];
 
 /** The content does not exist any more. A retry would not help. */
-export class MissingError extends UnrecoverableError {}
+export class MissingError extends UnrecoverableError {
+  override name = 'UnrecoverableError';
+}
 
 /** Makes a reader for inputs that are files, objects or web pages. `open` fetches the bytes, and `format` parses them. */
 export function readerOf<R>(
