@@ -27,7 +27,10 @@ export const eachBatch =
       const rule = `nothing, or an array with a result or an Error for each of the ${tasks.length} tasks`;
       throw finishedBadly(invalid('/outcomes', values, rule, 'tasks.map(() => null)'));
     }
-    return Array.from(values, (value) => outcomeOf(rejectionOf(value) ?? value));
+    // `tasks.map(async …)` returns promises, whose work is still under way.
+    return (await Promise.allSettled(values)).map((entry) =>
+      entry.status === 'rejected' ? { error: entry.reason } : outcomeOf(rejectionOf(entry.value) ?? entry.value),
+    );
   };
 
 /**

@@ -94,11 +94,11 @@ export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K>>;
 /**
  * Works on several tasks. It returns nothing if all are complete, or an array with an outcome for each task in the
  * same order: an `Error` fails that task, and any other value is its result. When it throws, all have failed. A task
- * that the handler has settled itself keeps that outcome.
+ * that the handler has settled itself keeps that outcome. Promises in the array are awaited.
  *
  * If it returns a non-array, or an array of the wrong length, the tasks become dead letters. A retry would repeat
  * finished work.
  */
 export type BatchHandler<K extends Task> = (
   tasks: readonly K[],
-) => Returned<readonly Optional<TaskResult<K> | Error>[]>;
+) => Returned<readonly Returned<TaskResult<K> | Error>[]>;

@@ -157,3 +157,15 @@ it.each([
   const [late] = await queue.enqueue('t', [{ payload: 1, ...options }]);
   await eventually(async () => (await queue.task('t', late!.id!)).attempts[0]?.outcome === 'released');
 });
+
+it('awaits the promises that a batch handler returns for its tasks', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(2, { maxAttempts: 1 }));
+  void connect()
+    .subscriber('t')
+    .runBatch((tasks) => tasks.map(async (_, index) => (index === 0 ? Promise.reject('down') : 'sent')), { size: 2 });
+  expect(await outcomesIn(queue)).toEqual([
+    ['dead', 1, 'down'],
+    ['done', 1, 'sent'],
+  ]);
+});
