@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import pytest
@@ -13,11 +14,13 @@ from support import Server, eventually
 from ebbmark import (
     AsyncClient,
     AsyncTask,
+    Client,
     ClientDrainingError,
     EbbmarkError,
     NewTask,
     ResultTimeoutError,
     TaskFailedError,
+    Topic,
 )
 
 Body = Callable[[AsyncClient], Awaitable[None]]
@@ -323,3 +326,26 @@ def test_a_handler_can_return_its_snooze(server: Server, topic: str) -> None:
 
     run(server, body)
     assert [task["state"] for task in server.tasks(topic)] == ["delayed"]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_bad_payload_fails_only_its_own_task_of_a_batch(
+    client: Client, server: Server, topic: str, is_async: bool
+) -> None:
+    @dataclass
+    class Mail:
+        to: str
+
+    def work(worker: Client | AsyncClient) -> Any:
+        def handle(tasks: Sequence[Any]) -> list[str]:
+            worker.start_draining()
+            return [task.payload.to for task in tasks]
+
+        return worker.subscriber(Topic(topic, Mail)).run_batch(handle, size=2, wait=60)
+
+    client.publisher().publish_many(NewTask(topic, payload, max_attempts=1) for payload in ({}, {"to": "ada"}))
+    if is_async:
+        run(server, work)
+    else:
+        work(client)
+    assert {(task.state, task.result) for task in client.tasks(topic).tasks} == {("dead", None), ("done", "ada")}

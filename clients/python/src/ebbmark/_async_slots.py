@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 
 from ._engine import awaited
 from ._errors import ClientClosedError, ClientDrainingError
-from ._outcomes import outcomes_of, settle_all
+from ._outcomes import fail_unreadable, outcomes_of, settle_all
 from ._task import AsyncTask
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker, is_abandoned
 
@@ -90,6 +90,9 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
 
     loop = asyncio.get_running_loop()
     slot.tasks, slot.leases = tasks, leases
+    if not (tasks := fail_unreadable(tasks)):
+        worker.leave_handler(slot)
+        return
     # A task of its own gives the handler its own context, and its own cancellation.
     handling = loop.create_task(handle())
     for task in tasks:

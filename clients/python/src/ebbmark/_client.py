@@ -205,6 +205,7 @@ class Subscriber(base.BaseSubscriber[Payload, Result]):
 
         The handler returns None if all are done, or a list with a result or an exception for each task. If it raises,
         all tasks fail that it has not settled itself. Any other returned value makes dead letters.
+        A payload that does not fit the class of its `Topic` fails only its own task.
 
         wait: how many seconds a batch that has its first task waits to become full; at most a tenth of a time-out.
         """

@@ -5,12 +5,31 @@ from __future__ import annotations
 import inspect
 from collections.abc import Sequence
 from concurrent.futures import Future
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 from ._batcher import answer_to_come
 from ._errors import EbbmarkError, UnrecoverableError, invalid, is_about_content, is_refusal
 from ._log import log
 from ._task import BaseTask
+
+T = TypeVar("T", bound=BaseTask[Any])
+
+
+def fail_unreadable(tasks: list[T]) -> list[T]:
+    """Fails each task of a batch whose payload does not fit its class. Returns the other tasks.
+
+    In the handler, that error would fail the whole batch. A single task has no neighbours, so it stays unread.
+    """
+    if len(tasks) == 1:
+        return tasks
+    readable: list[T] = []
+    for task in tasks:
+        try:
+            _ = task.payload
+            readable.append(task)
+        except Exception as error:
+            settle_all([task], [error])
+    return readable
 
 
 def outcomes_of(returned: object, count: int) -> Sequence[object]:

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, suppress
 from typing import Any, TypeAlias
 
 from ._errors import ClientClosedError, ClientDrainingError
-from ._outcomes import outcomes_of, settle_all
+from ._outcomes import fail_unreadable, outcomes_of, settle_all
 from ._task import Task
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker
 
@@ -65,6 +65,9 @@ def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contex
     if not tasks:
         return
     slot.tasks, slot.leases = tasks, leases
+    if not (tasks := fail_unreadable(tasks)):
+        worker.leave_handler(slot)
+        return
     context.run(worker.enter_handler)
     outcomes: Sequence[object]
     fatal: BaseException | None = None
