@@ -19,7 +19,7 @@ import { ClientBase, Operations } from './operations.ts';
 import { PublishBatcher } from './publish-batcher.ts';
 import { Publisher, type ResultOptions } from './publisher.ts';
 import { type Health, Subscriber } from './subscriber.ts';
-import type { SubscriberOptions } from './subscriber-options.ts';
+import type { PlainSubscriberOptions, SubscriberOptions } from './subscriber-options.ts';
 import type { TaskOf } from './task.ts';
 import { SchemaRegistry, type TopicSchemas } from './topic-schemas.ts';
 import type { AnyTopics, ResultOf, TaskInfoOf, TopicName, TopicSelector, Topics } from './topic-types.ts';
@@ -33,9 +33,9 @@ export interface ClientOptions<T = AnyTopics> {
    * The API key, for a server that requires one. Default: the value of EBBMARK_KEY, or the content of the file that
    * EBBMARK_KEY_FILE names.
    */
-  readonly key?: string;
+  readonly key?: string | undefined;
   /** How long to wait for an answer of the server, in milliseconds. Long polls may take longer. Default: 10,000. */
-  readonly requestTimeoutMs?: number | Duration;
+  readonly requestTimeoutMs?: number | Duration | undefined;
   /**
    * How long to retry a call while no server can be reached, in milliseconds from the first failure. Default: 60,000.
    *
@@ -49,18 +49,18 @@ export interface ClientOptions<T = AnyTopics> {
    * A subscriber retries lease calls for ever, and settlements for at least its `leaseMs`. After that, it repeats a
    * settlement in the background for an hour.
    */
-  readonly retryMs?: number | Duration;
+  readonly retryMs?: number | Duration | undefined;
   /**
    * Certificates for an https address: the CA that signs the certificate of the server (default: those that Node trusts), and the
    * client certificate, if the server requires one. To renew certificates, give a function: the client calls it for each
    * request. It must return the same object until something changes.
    */
-  readonly tls?: TlsSource;
+  readonly tls?: TlsSource | undefined;
   /**
    * Receives each background failure, including each error that a handler throws. The client recovers by itself, so
    * logging the error is enough. Default: a process warning, at most once a minute for each distinct error.
    */
-  readonly onError?: (error: unknown, context: ErrorContext) => void;
+  readonly onError?: ((error: unknown, context: ErrorContext) => void) | undefined;
 }
 
 const DEFAULT_URL = 'http://127.0.0.1:8080';
@@ -178,10 +178,10 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
    */
   subscriber<const N extends TopicSelector<T>>(
     topics: N | readonly N[],
-    options: WithUnits<SubscriberOptions> = {},
+    options: SubscriberOptions = {},
   ): Subscriber<TaskOf<T, N>> {
     const names = ([topics].flat() as readonly string[]).flatMap((name) => this.#context.topics.select(name));
-    const plain = withoutUnits<SubscriberOptions>(options);
+    const plain = withoutUnits<PlainSubscriberOptions>(options);
     return new Subscriber<TaskOf<T, N>>(this.#context, this.#parent, names, plain);
   }
 

@@ -23,7 +23,7 @@ export interface DrainOptions {
    * How long running handlers may take, in milliseconds. Default: 25,000, which fits into the 30 seconds that Kubernetes
    * allows. A later call can bring the deadline forward.
    */
-  readonly timeoutMs?: number | Duration;
+  readonly timeoutMs?: number | Duration | undefined;
 }
 
 /** A publisher or a subscriber, as a drain sees it. */

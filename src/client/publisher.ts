@@ -27,9 +27,9 @@ export type TaskToPublish<T = AnyTopics> = {
 
 export interface ResultOptions {
   /** How long to wait, in milliseconds. A time-out does not cancel the task. Default: no limit. */
-  readonly timeoutMs?: number | Duration;
+  readonly timeoutMs?: number | Duration | undefined;
   /** Aborts the wait, but does not cancel the task. */
-  readonly signal?: AbortSignal;
+  readonly signal?: AbortSignal | undefined;
 }
 
 /** A published task. */
@@ -148,7 +148,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
     if (by === null) return this.#publish(topic, payload, options, isNew);
     return sending(
       by,
-      { topic, tasks: [options], isBatch: false, kindOtherwise: SpanKind.CLIENT },
+      { topic, tasks: [options as TaskInput], isBatch: false, kindOtherwise: SpanKind.CLIENT },
       ([carried = options]) => this.#publish(topic, payload, carried, isNew),
       ({ id }) => ({ id }),
     );

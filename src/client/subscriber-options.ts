@@ -6,8 +6,12 @@ import { LEASE_MS, LEASE_TASKS, RUN_MS, WAIT_MS, WORKER_BYTES } from '../core/bo
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { optionalInteger } from '../core/numbers.ts';
+import type { WithUnits } from './with-units.ts';
 
-export interface SubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic' | 'priorities' | 'order' | 'worker'> {
+export type SubscriberOptions = WithUnits<PlainSubscriberOptions>;
+export type BatchOptions = WithUnits<PlainBatchOptions>;
+
+export interface PlainSubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic' | 'priorities' | 'order' | 'worker'> {
   /**
    * How long a lease lasts, in milliseconds. Default: 30,000. The client extends the lease while the handler runs. If
    * the worker dies, other workers get its tasks after this time.
@@ -37,17 +41,17 @@ export interface SubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic' | 'p
 
 export interface RunOptions {
   /** How many calls of the handler may run at the same time. Default: 1. */
-  readonly concurrency?: number;
+  readonly concurrency?: number | undefined;
 }
 
-export interface BatchOptions extends RunOptions {
+export interface PlainBatchOptions extends RunOptions {
   /** The maximum number of tasks in a batch, at most 1,000. Default: 100. */
   readonly size?: number;
   /** How long the first task of a batch waits for the batch to fill, in milliseconds; at most a tenth of a task's time-out. Default: 50. */
   readonly waitMs?: number;
 }
 
-export type RunSettings = Required<BatchOptions>;
+export type RunSettings = Readonly<Record<keyof BatchOptions, number>>;
 
 export interface SubscriberSettings {
   /** The fields that all lease calls of the subscriber share. */
@@ -59,7 +63,7 @@ export interface SubscriberSettings {
   readonly maxRunMs: number | null;
 }
 
-const OPTIONS: ReadonlySet<string> = new Set<keyof SubscriberOptions>([
+const OPTIONS: ReadonlySet<string> = new Set<keyof PlainSubscriberOptions>([
   'leaseMs',
   'maxRunMs',
   'prefetch',
@@ -72,7 +76,7 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof SubscriberOptions>([
 ]);
 
 /** Validates the options of a subscriber, and applies the defaults. @throws QueueError `invalid-input` */
-export function subscriberSettings(topics: readonly string[], options: SubscriberOptions): SubscriberSettings {
+export function subscriberSettings(topics: readonly string[], options: PlainSubscriberOptions): SubscriberSettings {
   checkFields(options, '', "a subscriber's options", OPTIONS, '{"leaseMs": 30000}');
   const { leaseMs, maxRunMs, prefetch, returnAfterMs, waitMs, worker = defaultWorker(), ...filters } = options;
   const presenceMs = optionalInteger(returnAfterMs, '/returnAfterMs', LEASE_MS.min, LEASE_MS.max);
@@ -93,7 +97,7 @@ export function subscriberSettings(topics: readonly string[], options: Subscribe
 }
 
 const RUN_OPTIONS: ReadonlySet<string> = new Set<keyof RunOptions>(['concurrency']);
-const BATCH_OPTIONS: ReadonlySet<string> = new Set<keyof BatchOptions>(['concurrency', 'size', 'waitMs']);
+const BATCH_OPTIONS: ReadonlySet<string> = new Set<keyof PlainBatchOptions>(['concurrency', 'size', 'waitMs']);
 
 /** Validates the arguments of `run`. @throws QueueError `invalid-input` */
 export function runSettings(handler: unknown, options: RunOptions): RunSettings {
@@ -102,7 +106,7 @@ export function runSettings(handler: unknown, options: RunOptions): RunSettings 
 }
 
 /** Validates the arguments of `runBatch`. @throws QueueError `invalid-input` */
-export function batchSettings(handler: unknown, options: BatchOptions): RunSettings {
+export function batchSettings(handler: unknown, options: PlainBatchOptions): RunSettings {
   checkFields(options, '', 'the options of runBatch()', BATCH_OPTIONS, '{"size": 100}');
   if (typeof handler !== 'function') {
     throw invalid('/handler', handler, 'a function', 'async (task) => send(task.payload)');

@@ -16,15 +16,16 @@ import { standbyFor } from './standby.ts';
 import {
   type BatchOptions,
   batchSettings,
+  type PlainBatchOptions,
+  type PlainSubscriberOptions,
   type RunOptions,
   type RunSettings,
   runSettings,
-  type SubscriberOptions,
   subscriberSettings,
 } from './subscriber-options.ts';
 import { clearanceOf } from './suspects.ts';
 import type { BatchHandler, Handler, Task } from './task.ts';
-import { type WithUnits, withoutUnits } from './with-units.ts';
+import { withoutUnits } from './with-units.ts';
 
 /** The state of a worker's handlers, for a liveness probe. */
 export interface Health {
@@ -62,7 +63,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   #hasFailed = false;
 
   /** Validates the topics and options. Leasing starts later. @throws QueueError `invalid-input`, `topic-invalid` */
-  constructor(context: ClientContext, parent: Parent, topics: readonly string[], options: SubscriberOptions) {
+  constructor(context: ClientContext, parent: Parent, topics: readonly string[], options: PlainSubscriberOptions) {
     super(parent, true);
     if (topics.length === 0) throw invalid('/topics', topics, 'at least one topic', '["mail/welcome", "crawl/*"]');
     for (const topic of topics) context.topics.check(topic);
@@ -139,8 +140,8 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
    *
    *     await subscriber.runBatch(async (tasks) => void (await insert(tasks.map(({ payload }) => payload))), { size: 500 });
    */
-  runBatch(handler: BatchHandler<K>, options: WithUnits<BatchOptions> = {}): Promise<void> {
-    const settings = batchSettings(handler, withoutUnits<BatchOptions>(options));
+  runBatch(handler: BatchHandler<K>, options: BatchOptions = {}): Promise<void> {
+    const settings = batchSettings(handler, withoutUnits<PlainBatchOptions>(options));
     return handled(this.#run(eachBatch(handler as BatchHandler<Task>), settings));
   }
 

@@ -89,7 +89,7 @@ type Returned<T> = Optional<T> | Promise<Optional<T>>;
  * returns an Error, the task has failed, and is tried again later (see `Task.fail`).
  * Once the task's signal is aborted, neither counts.
  */
-export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K>>;
+export type Handler<K extends Task> = (task: K) => Returned<TaskResult<K> | Error>;
 
 /**
  * Works on several tasks. It returns nothing if all are complete, or an array with an outcome for each task in the

@@ -54,7 +54,12 @@ type Input<D> = D extends StandardSchemaV1
     ? D['payload']
     : never;
 type Output<D> = D extends StandardSchemaV1 ? StandardSchemaV1.InferOutput<D> : Input<D>;
-type Result<D> = D extends { readonly result: infer R } ? R : Untyped;
+/** An optional result can be null, because the queue stores null for a handler that returns nothing. */
+type Result<D> = D extends { readonly result: infer R }
+  ? R
+  : 'result' extends keyof D
+    ? Exclude<D['result'], undefined> | null
+    : Untyped;
 
 /** The payload that a publisher gives for a topic. */
 export type PayloadOf<T, N> = Input<Definition<T, N>>;

@@ -7,10 +7,12 @@ const TIMES = ['runAt', 'blockedUntil'] as const;
 /**
  * Options in which `…Ms` also takes a `Duration` such as `'5m'`, a time takes a Date, and `rate` takes `'100/m'`.
  * A `payload` may have any type, because no `interface` is assignable to `JsonValue`.
+ * An optional field takes `undefined`, also under `exactOptionalPropertyTypes`.
  */
 export type WithUnits<Options> = {
   [K in keyof Options]:
     | Options[K]
+    | (undefined extends Options[K] ? undefined : never)
     | (K extends `${string}Ms`
         ? Duration
         : K extends (typeof TIMES)[number]

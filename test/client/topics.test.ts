@@ -2,7 +2,7 @@
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { describe, expect, expectTypeOf, it } from 'vitest';
 import { z } from 'zod';
-import { Client, defineTopics } from '../../src/client/index.ts';
+import { type BatchOptions, Client, defineTopics, type SubscriberOptions } from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { onBoth, untilState } from './support/queue.ts';
 
@@ -144,6 +144,17 @@ onBoth('typed topics', (start) => {
     await publisher.publish('mail/other', mail);
     // @ts-expect-error the result of another topic
     void client.subscriber('mail/bill').run(() => ({ sent: 'ada' }));
+  });
+
+  it('compile with unset options, durations in named options, an optional result and a returned Error', async () => {
+    const client = (await start()).connect<{ t: { payload: number; result?: number } }>({ key: undefined });
+    const options: SubscriberOptions = { leaseMs: '30s', worker: undefined, order: undefined };
+    expectTypeOf({ waitMs: '1s' } as const).toExtend<BatchOptions>();
+    void client.subscriber('t', options).run(({ payload }) => payload || new Error('zero'), { concurrency: undefined });
+    const task = await client.publisher().publish('t', 1, { messageId: undefined, delayMs: undefined });
+    expectTypeOf(await task.result({ signal: undefined, timeoutMs: undefined })).toEqualTypeOf<number | null>();
+    expect((await client.tasks('t', { after: undefined, state: undefined })).tasks).toMatchObject([{ result: 1 }]);
+    await client.drain({ timeoutMs: undefined });
   });
 
   it('follow any library of the standard, also one that takes its time', async () => {
