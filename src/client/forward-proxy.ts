@@ -29,8 +29,9 @@ export function proxyFor(target: URL, env: Readonly<Record<string, string | unde
       .split(/[\s,]+/),
   ];
   if (text === '' || exceptions.some((entry) => matches(entry, target))) return null;
-  const address = text.includes('://') ? text : `http://${text}`;
-  if (/^https?:/.test(address) && URL.canParse(address)) return new URL(address);
+  // As in curl, a % of a password that begins no escape stands for itself.
+  const address = (text.includes('://') ? text : `http://${text}`).replace(/%(?![\da-f]{2})/gi, '%25');
+  if (/^https?:/i.test(address) && URL.canParse(address)) return new URL(address);
   throw invalid(
     name,
     text.replace(/^.*@/s, '…@'),
@@ -71,6 +72,8 @@ export function proxyAuthorization(proxy: URL): Record<string, string> {
 export class TunnelAgent extends https.Agent {
   readonly #proxy: URL;
   readonly #authority: string;
+  /** The requests for tunnels that the proxy has not answered yet. */
+  readonly #opening = new Set<http.ClientRequest>();
 
   constructor(proxy: URL, target: URL, options: https.AgentOptions) {
     super(options);
@@ -89,10 +92,19 @@ export class TunnelAgent extends https.Agent {
     };
   }
 
+  override destroy(): void {
+    for (const request of this.#opening) request.destroy();
+    super.destroy();
+  }
+
   override createConnection(options: https.RequestOptions, done: (error: Error | null, socket?: Duplex) => void) {
     const request = (this.#proxy.protocol === 'https:' ? https : http).request(this.tunnel);
     const timer = setTimeout(() => request.destroy(new Error(`no tunnel within ${TUNNEL_MS} ms`)), TUNNEL_MS);
-    request.once('close', () => clearTimeout(timer));
+    this.#opening.add(request);
+    request.once('close', () => {
+      clearTimeout(timer);
+      this.#opening.delete(request);
+    });
     const fail = (why: string): void => done(new Error(`the proxy ${this.#proxy.host} ${why}`));
     request.once('error', (error: NodeJS.ErrnoException) => fail(`failed with ${error.code ?? error.message}`));
     request.once('connect', ({ statusCode }, socket) => {

@@ -154,10 +154,15 @@ export class HttpTransport {
         else if (signal?.aborted) reject(signal.reason);
         else reject(this.#failure(error, mayHaveArrived(), request.reusedSocket));
       };
+      // A request that waits for a proxy's tunnel has no socket. Node would report its end only when that wait ends.
+      const destroy = (error: Error): void => {
+        request.destroy(error);
+        if (request.socket === null) fail(error);
+      };
       const abort = (): void => {
         isHalfClosed = onAbort === 'half-close';
         // A half-close is pointless if the request was not sent yet.
-        if (!isHalfClosed || request.socket === null || !mayHaveArrived()) request.destroy();
+        if (!isHalfClosed || request.socket === null || !mayHaveArrived()) destroy(new Error('aborted'));
         else {
           clearTimeout(timer);
           if (this.#isProxied) timer = setTimeout(halfClose, Math.max(0, sentAt + PROXIED_POLL_MS - performance.now()));
@@ -170,7 +175,7 @@ export class HttpTransport {
       };
       const giveUp = (): void => {
         this.#closeIdle();
-        request.destroy(new Error(`no answer within ${timeoutMs} ms`));
+        destroy(new Error(`no answer within ${timeoutMs} ms`));
       };
       // Reads the socket once more first, because the answer may have arrived while the event loop was blocked.
       let timer = setTimeout(() => (lastRead = setImmediate(giveUp)), Math.min(timeoutMs, LONGEST_TIMER_MS));

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import http from 'node:http';
 import net from 'node:net';
 import { expect, it, onTestFinished, vi } from 'vitest';
-import { proxyFor } from '../../src/client/forward-proxy.ts';
+import { proxyAuthorization, proxyFor } from '../../src/client/forward-proxy.ts';
 import { Client, type ClientOptions } from '../../src/client/index.ts';
 import { eventually, serverForTest, type TestServer } from '../http/support/server.ts';
 import { makeAuthority } from '../support/authority.ts';
@@ -152,4 +152,22 @@ it.each([
   ['https://11.1.2.3', '10.0.0.0/8', true],
 ])('%s with NO_PROXY=%s uses the proxy: %s', (url, NO_PROXY, isUsed) => {
   expect(proxyFor(new URL(url), { HTTPS_PROXY: 'proxy.test:3128', NO_PROXY }) !== null).toBe(isUsed);
+});
+
+it('a proxy that never opens the tunnel outlasts neither requestTimeoutMs nor close()', async () => {
+  const proxy = net.createServer((socket) => socket.resume());
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => void proxy.close());
+  const env = { https_proxy: `127.0.0.1:${(proxy.address() as net.AddressInfo).port}`, no_proxy: 'other.test' };
+  const client = connect('https://queue.test', { retryMs: 0, requestTimeoutMs: 20 }, env);
+  const connected = once(proxy, 'connection');
+  await expect(client.me()).rejects.toThrow('no answer within 20 ms');
+  const [socket] = await connected;
+  client.close();
+  await once(socket, 'close', { signal: AbortSignal.timeout(8_000) });
+});
+
+it('reads the address of a proxy as curl does', () => {
+  const proxy = proxyFor(new URL('https://queue.test'), { HTTPS_PROXY: 'HTTP://ada:50%x%21@proxy.test' });
+  expect(proxyAuthorization(proxy!)).toEqual({ 'proxy-authorization': `Basic ${btoa('ada:50%x!')}` });
 });
