@@ -1,4 +1,5 @@
 /** `ebbmark enqueue`: one task from an argument or a file, or many from standard input. */
+import { isUtf8 } from 'node:buffer';
 import { open, readFile } from 'node:fs/promises';
 import { createInterface } from 'node:readline';
 import { type Command, Option } from 'commander';
@@ -132,11 +133,17 @@ export async function payloadOf(options: Pick<EnqueueFlags, 'file' | 'bytes'>): 
   });
   if (options.bytes) return new Uint8Array(bytes);
   try {
-    return parseJson(bytes.toString('utf8'));
+    return parseJson(textOf(bytes));
   } catch (error) {
     if (error instanceof RangeError) throw usage(`${path}: ${error.message}.`);
     throw usage(`${path} is not JSON: ${(error as Error).message}. To send the bytes as they are, add --bytes.`);
   }
+}
+
+/** Decodes UTF-8 without its byte order mark. @throws RangeError for another encoding, which would lose characters */
+function textOf(bytes: Buffer): string {
+  if (!isUtf8(bytes)) throw new RangeError('It is not UTF-8; convert it, for example with iconv');
+  return bytes.toString('utf8').replace(/^\uFEFF/, '');
 }
 
 async function standardInput(): Promise<Buffer> {
@@ -177,8 +184,8 @@ async function enqueueLines(
     for await (const text of await linesOf(options.file ?? '-')) {
       line++;
       if (text.trim() === '') continue;
-      waiting.push({ line, task: { ...rest, payload: lineJson(text, line, totals) } });
-      bytes += Buffer.byteLength(text);
+      waiting.push({ line, task: { ...rest, payload: lineJson(Buffer.from(text, 'latin1'), line, totals) } });
+      bytes += text.length;
       if (waiting.length >= CALL_LINES || bytes >= CALL_BYTES) await flush();
     }
     await flush();
@@ -193,24 +200,26 @@ async function enqueueLines(
   if (totals.refused > 0) partlyRefused();
 }
 
+/** Reads lines as Latin-1, which keeps each byte for `textOf`. */
 async function linesOf(path: string): Promise<AsyncIterable<string>> {
-  if (path === '-') return createInterface({ input: process.stdin, crlfDelay: Number.POSITIVE_INFINITY });
+  if (path === '-')
+    return createInterface({ input: process.stdin.setEncoding('latin1'), crlfDelay: Number.POSITIVE_INFINITY });
   const file = await open(path).catch((error: Error) => {
     throw new CommandError(`${path} cannot be read: ${error.message}`);
   });
-  return file.readLines();
+  return file.readLines({ encoding: 'latin1' });
 }
 
-function lineJson(text: string, line: number, totals: { readonly enqueued: number }): JsonValue {
+function lineJson(bytes: Buffer, line: number, totals: { readonly enqueued: number }): JsonValue {
   try {
-    return parseJson(text);
+    return parseJson(textOf(bytes));
   } catch (error) {
     const fault =
       error instanceof RangeError
         ? `is refused. ${error.message}`
         : 'is not JSON; for example: {"to": "ada@example.org"}';
     throw new CommandError(
-      `line ${line}: ${show(text)} ${fault}\nThe ${totals.enqueued} tasks that were sent before it stay in the queue.`,
+      `line ${line}: ${show(bytes.toString())} ${fault}\nThe ${totals.enqueued} tasks that were sent before it stay in the queue.`,
     );
   }
 }
