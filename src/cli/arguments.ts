@@ -17,7 +17,9 @@ export const durationMs = (text: string): number =>
 export function parseInstant(text: string): number | null {
   if (/^\d{1,16}$/.test(text)) return Number.isSafeInteger(Number(text)) ? Number(text) : null;
   const ms = /^\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : Number.NaN;
-  return Number.isNaN(ms) ? null : ms;
+  // Date.parse moves 30 February into March.
+  const day = text.slice(0, 10);
+  return Number.isNaN(ms) || !new Date(day).toISOString().startsWith(day) ? null : ms;
 }
 
 export const instant = (text: string): number =>

@@ -30,3 +30,8 @@ it.each([
   await ebbmark('enqueue', topic, '--file', path, ...flags);
   expect((await server.queue.tasks(topic)).tasks).toMatchObject([{ payload: 'Müller 日本' }]);
 });
+
+it('refuses a day that its month does not have', async () => {
+  await expect(ebbmark('enqueue', 't', '1', '--run-at', '2021-02-29T08:00:00Z')).rejects.toThrow('is not a time');
+  await ebbmark('enqueue', 't', '1', '--run-at', '2020-02-29T23:00:00-05:00');
+});
