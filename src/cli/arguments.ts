@@ -49,6 +49,9 @@ export function topicSelector(text: string): string {
 /** Parses a prefix of topics, and removes a trailing `*`. Lists show prefixes with one, so users may type it. */
 export const topicPrefix = (text: string): string => topicName(text.length > 1 ? text.replace(/\*$/, '') : text);
 
+/** Parses the prefix that filters a list. No name has a `*`, so a trailing one would match nothing. */
+export const prefixFilter = (text: string): string => text.replace(/\*$/, '');
+
 /** Parses JSON. Like the server, it refuses integers that would lose digits. @throws SyntaxError, RangeError */
 export function parseJson(text: string): JsonValue {
   const value = JSON.parse(text) as JsonValue;

@@ -7,7 +7,7 @@ import { invoke, OPERATIONS } from '../api/operations/index.ts';
 import { optionFields, takesOptions } from '../api/operations/operation.ts';
 import { type Schema, traitsOf } from '../api/schemas/schema.ts';
 import { CLIENT_OPERATIONS, type ClientOperation } from '../client/operations.ts';
-import { durationMs, integer, json, several } from './arguments.ts';
+import { durationMs, integer, json, prefixFilter, several } from './arguments.ts';
 import { usage } from './failure.ts';
 import { print, word } from './output.ts';
 import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue } from './shared-flags.ts';
@@ -63,6 +63,7 @@ function optionOf(field: string, schema: Schema): Option {
       !traitsOf(schema).isOptional,
     );
   if (field.endsWith('Ms')) return option(' <time>', ' Give a unit: 30s, 5m.').argParser(durationMs);
+  if (field === 'prefix') return option(' <text>').argParser(prefixFilter);
   if (Array.isArray(schema.enum)) return option(' <choice>').choices(schema.enum.map(String));
   if (schema.type === 'boolean') return option('');
   if (schema.type === 'integer') return option(' <n>').argParser(integer);

@@ -6,7 +6,7 @@ import { scannerText } from '../core/scanner-text.ts';
 import type { TopicSettings } from '../core/settings.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
-import { positive, several, topicName, topicSelector } from './arguments.ts';
+import { positive, prefixFilter, several, topicName, topicSelector } from './arguments.ts';
 import type { Connection } from './connect.ts';
 import { facts, note, print, shortTime, table, word } from './output.ts';
 import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
@@ -21,7 +21,7 @@ export function addTopicCommands(program: Command, context: CliContext): void {
   const topics = program
     .command('topics')
     .description('List topics by name.')
-    .option('--prefix <text>', 'Only topics whose names begin with this.')
+    .option('--prefix <text>', 'Only topics whose names begin with this.', prefixFilter)
     .option('--limit <n>', 'Most topics to list.', positive, 100)
     .option('--after <topic>', 'Continue the list behind this topic.');
   withQueue(withWide(topics), context, listTopics);

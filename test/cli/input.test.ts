@@ -35,3 +35,8 @@ it('refuses a day that its month does not have', async () => {
   await expect(ebbmark('enqueue', 't', '1', '--run-at', '2021-02-29T08:00:00Z')).rejects.toThrow('is not a time');
   await ebbmark('enqueue', 't', '1', '--run-at', '2020-02-29T23:00:00-05:00');
 });
+
+it.each(['topics', 'top-topics'])('%s takes a prefix with a *, as other commands do', async (command) => {
+  await server.queue.enqueue('mail/a', { payload: 1 });
+  for (const prefix of ['mail/*', '*']) expect(await ebbmark(command, '--prefix', prefix)).toContain('mail/a');
+});
