@@ -54,7 +54,7 @@ async function startOne(progress: (text: string) => void): Promise<{ readonly ho
   const directory = mkdtempSync(join(tmpdir(), 'ebbmark-bench-'));
   const clear = () => rmSync(directory, { recursive: true, force: true });
   try {
-    const { nodes, options } = await startCluster(directory, 1, { heapMb: HEAP_MB });
+    const { nodes, options } = await startCluster(directory, 1, { heapMb: HEAP_MB, isMeasured: true });
     const stop = async () => {
       await nodes[0]?.stop();
       clear();

@@ -25,6 +25,8 @@ export interface NodeOptions {
   /** The loopback port for `nodetool`. Without it, the node offers no JMX. */
   readonly jmxPort?: number;
   readonly heapMb?: number;
+  /** Runs Java with its default compiler and garbage collector, for benchmarks. Otherwise it gets `FRUGAL_JAVA`. */
+  readonly isMeasured?: boolean;
   /** Replaces or adds lines of cassandra.yaml. */
   readonly settings?: Readonly<Record<string, string>>;
   /** Adds environment variables. */
@@ -42,6 +44,8 @@ export interface CassandraNode {
 }
 
 const HEAP_MB = 512;
+/** Test nodes live for minutes and share few cores, so optimizing compilers and concurrent collectors do not pay off. */
+const FRUGAL_JAVA = ['-XX:TieredStopAtLevel=1', '-XX:ReservedCodeCacheSize=128m', '-XX:+UseSerialGC'];
 /** How long a node may take until it answers. Alone it takes 10 to 20 s; beside a cluster under load on two cores, minutes. */
 const START_MS = 360_000;
 const STOP_MS = 20_000;
@@ -83,7 +87,7 @@ export async function startNode(options: NodeOptions): Promise<CassandraNode> {
 export async function startCluster(
   directory: string,
   count: number,
-  options: Pick<NodeOptions, 'heapMb' | 'settings' | 'env'> = {},
+  options: Pick<NodeOptions, 'heapMb' | 'isMeasured' | 'settings' | 'env'> = {},
 ): Promise<{ readonly nodes: readonly CassandraNode[]; readonly options: readonly NodeOptions[] }> {
   const [cqlPort, storagePort] = [await freePort(), await freePort()];
   const shared = { ...options, cqlPort, storagePort, seed: '127.0.0.1' };
@@ -106,7 +110,7 @@ export async function startCluster(
 /** Runs `nodetool repair --full` on a node of `startCluster`. @throws if the repair fails, as it does while a node is down */
 export async function repair({ directory, jmxPort }: NodeOptions): Promise<void> {
   const nodetool = ['org.apache.cassandra.tools.NodeTool', '--host', '127.0.0.1', '--port', String(jmxPort)];
-  const java = ['-Xmx128m', ...modulesAndClassPath(join(directory, 'conf'), await cassandraJars())];
+  const java = ['-Xmx128m', ...FRUGAL_JAVA, ...modulesAndClassPath(join(directory, 'conf'), await cassandraJars())];
   await promisify(execFile)('java', [...java, ...nodetool, 'repair', '--full'], { timeout: REPAIR_MS });
 }
 
@@ -246,7 +250,7 @@ const modulesAndClassPath = (conf: string, jars: string): readonly string[] => [
 ];
 
 function javaArguments(
-  { directory, jmxPort, heapMb = HEAP_MB }: NodeOptions,
+  { directory, jmxPort, heapMb = HEAP_MB, isMeasured = false }: NodeOptions,
   conf: string,
   jars: string,
 ): readonly string[] {
@@ -264,6 +268,7 @@ function javaArguments(
   return [
     `-Xms${heapMb}m`,
     `-Xmx${heapMb}m`,
+    ...(isMeasured ? [] : FRUGAL_JAVA),
     ...Object.entries(properties).map(([name, value]) => `-D${name}=${value}`),
     ...modulesAndClassPath(conf, jars),
     'org.apache.cassandra.service.CassandraDaemon',
