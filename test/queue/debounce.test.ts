@@ -93,16 +93,19 @@ describe('a task that is published while it runs', () => {
     expect(payloads(await leaseAll(world))).toEqual([3]);
   });
 
-  test('still waits if the task before it in line was cancelled', async () => {
-    const world = await testQueue();
-    await debounce(world, 1);
-    const running = await leaseAll(world);
-    await world.queue.cancel('t', (await debounce(world, 2)).id!);
-    await debounce(world, 3);
-    expect(await leaseAll(world)).toEqual([]);
-    await ackAll(world.queue, running);
-    expect(payloads(await leaseAll(world))).toEqual([3]);
-  });
+  test.each(['debounce', 'again'] as const)(
+    'still waits if the task before it in line was cancelled: %s',
+    async (onDuplicate) => {
+      const world = await testQueue();
+      await debounce(world, 1);
+      const running = await leaseAll(world);
+      await world.queue.cancel('t', (await debounce(world, 2)).id!);
+      await debounce(world, 3, { onDuplicate });
+      expect(await leaseAll(world)).toEqual([]);
+      await ackAll(world.queue, running);
+      expect(payloads(await leaseAll(world))).toEqual([3]);
+    },
+  );
 
   test('is cancelled by a purge', async () => {
     const world = await testQueue();

@@ -109,8 +109,10 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
   const { topic, now, uids } = call;
   const { messageId } = task;
   const message = messageId === null ? null : messageRow(engine, topic, messageId, task, now);
-  const isDebounced = task.onDuplicate === 'debounce' && message !== null && message.generation >= topic.generation;
-  let heldBy = isDebounced ? message.heldBy : null;
+  const isKnown = message !== null && message.generation >= topic.generation;
+  const isDebounced = task.onDuplicate === 'debounce' && isKnown;
+  // If a held task was cancelled, its predecessor may still run. Any new task with the id then waits for it (Q6).
+  let heldBy = isKnown ? message.heldBy : null;
   if (messageId !== null && message !== null && isDuplicate(message, messageId, task, topic, now)) {
     const known = {
       id: idWithMessage(message.uid, messageId),
