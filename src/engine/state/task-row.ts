@@ -70,8 +70,14 @@ export const leasedBytes = (task: Task): number =>
 const textBytes = (text: string | null): number => (text === null ? 0 : Buffer.byteLength(text));
 
 /** The memory that the strings and bytes of a row take. Content in a row of its own does not count. */
-export const inlineBytes = ({ payload, metadata, messageId, history, progress, result }: Task): number =>
-  payload.length + lengthOf(metadata) + lengthOf(messageId) + lengthOf(history) + lengthOf(progress) + lengthOf(result);
+export const inlineBytes = ({ payload, metadata, messageId, history, progress, result, reason }: Task): number =>
+  payload.length +
+  lengthOf(metadata) +
+  lengthOf(messageId) +
+  lengthOf(history) +
+  lengthOf(progress) +
+  lengthOf(result) +
+  lengthOf(reason);
 
 /**
  * The bytes that a row counts against a step (`steps.ts`). A step may rewrite its rows, so a long text counts with the
