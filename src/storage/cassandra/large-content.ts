@@ -39,7 +39,11 @@ interface WrittenAhead {
 /** The write of one value's chunks. It is idempotent, so it can be repeated after a failure. */
 export interface ChunkWrite {
   readonly partition: Partition;
-  run(): Promise<void>;
+  run(): Promise<unknown>;
+  /** Makes the row refer to the chunks. Call it after `run` has succeeded. */
+  keep(): void;
+  /** Deletes the chunks if the last `run` still succeeds. Call it if the record carries the value instead. */
+  discard(): void;
 }
 
 const cellOf = (table: Table, key: object, column: string): string =>
@@ -92,8 +96,16 @@ export class LargeContent {
         if (ahead !== null) keep(ahead);
         else if (content !== null && content.length >= bytes) {
           const chunks = this.#newChunks(after as Task, column, time);
-          const run = () => this.#write(entry.table, after as Task, chunks).then(keep);
-          writes.push({ partition: entry.partition, run });
+          let written: Promise<Chunks> | undefined;
+          writes.push({
+            partition: entry.partition,
+            run: () => {
+              written = this.#write(entry.table, after as Task, chunks);
+              return written;
+            },
+            keep: () => keep(chunks),
+            discard: () => this.#deleteUnused(entry.table, after as Task, written),
+          });
         }
       }
     }
@@ -113,8 +125,7 @@ export class LargeContent {
       ...{ content: task[column]!, chunks: null, isUsed: false },
       dispose: () => {
         cancelTimer();
-        // No row refers to these chunks, so their deletion needs no journal. If it fails, they only waste space.
-        if (!ahead.isUsed) written.then(({ name }) => this.#writer.deletePart(table, task, name, time)).catch(() => {});
+        if (!ahead.isUsed) this.#deleteUnused(table, task, written);
       },
     };
     this.#ahead.set(cell, ahead);
@@ -132,6 +143,11 @@ export class LargeContent {
     ahead.isUsed = ahead.chunks !== null && isDeepStrictEqual(ahead.content, content);
     this.#ahead.delete(cell);
     return ahead.isUsed ? { ...ahead.chunks!, content: content! } : null;
+  }
+
+  /** No row refers to these chunks, so their deletion needs no journal. If it fails, they only waste space. */
+  #deleteUnused(table: Table, task: Task, written: Promise<Chunks> | undefined): void {
+    written?.then(({ name, time }) => this.#writer.deletePart(table, task, name, time)).catch(() => {});
   }
 
   #newChunks(task: Task, column: ContentColumn, time: number): Chunks {

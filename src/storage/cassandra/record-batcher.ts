@@ -12,7 +12,7 @@
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { nextTurn, pause, type Runtime } from '../../core/runtime.ts';
+import { nextTurn, pause, type Runtime, within } from '../../core/runtime.ts';
 import { FencedError, StoreUnavailableError } from '../store.ts';
 import type { Journal } from './journal.ts';
 import type { ChunkWrite, LargeContent } from './large-content.ts';
@@ -25,6 +25,8 @@ import type { WriteBehind } from './write-behind.ts';
 const MAX_RECORD_BYTES = 12 * 1024 * 1024;
 /** How long an oversized record waits for writes to the tables, before its commits fail. */
 const TABLES_MS = 10_000;
+/** How long a record waits for the next chunk write to end. It then carries the remaining content itself, if it fits. */
+const CHUNKS_MS = 500;
 const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
 /**
  * Waits this many event-loop turns before the next record, so that a worker's next call can join it: two turns to
@@ -113,7 +115,10 @@ export class RecordBatcher {
       // The record carries that content instead, if it fits.
       const isPutOff = ({ partition }: ChunkWrite): boolean => attempt === 1 && this.#writeBehind.isStalled(partition);
       const putOff = writes.filter(isPutOff);
-      const failures = await failuresOf(writes.filter((write) => !isPutOff(write)));
+      const failures = await this.#writeChunks(
+        writes.filter((write) => !isPutOff(write)),
+        attempt === 1 ? CHUNKS_MS : TABLES_MS,
+      );
       writes = [...putOff, ...failures.keys()];
       const draft = draftOf(commits);
       const record = draft.writes.length === 0 ? null : toRecord(draft.writes);
@@ -121,6 +126,7 @@ export class RecordBatcher {
       const carriesTooMuch =
         recordBytes > KNOBS.carriedBytes && Buffer.byteLength(toRecord(draftOf([]).writes)) > KNOBS.carriedBytes;
       if (recordBytes <= MAX_RECORD_BYTES && !carriesTooMuch) {
+        for (const write of writes) write.discard();
         await this.#journal.append(record, time, this.#buffer.oldestRecord);
         return draft;
       }
@@ -137,6 +143,26 @@ export class RecordBatcher {
     }
   }
 
+  /**
+   * Runs chunk writes concurrently, until all have ended, or none has succeeded for `idleMs`.
+   * @returns the writes that have not succeeded, each with its error if it has one
+   */
+  async #writeChunks(writes: readonly ChunkWrite[], idleMs: number): Promise<ReadonlyMap<ChunkWrite, unknown>> {
+    const left = new Map<ChunkWrite, unknown>(writes.map((write) => [write, undefined]));
+    const run = (write: ChunkWrite) =>
+      write.run().then(
+        () => left.delete(write),
+        (error: unknown) => left.set(write, error),
+      );
+    const ended = Promise.all(writes.map(run));
+    for (let before = Number.POSITIVE_INFINITY; left.size > 0 && left.size < before; ) {
+      before = left.size;
+      await within(this.#runtime, idleMs, ended, []);
+    }
+    for (const write of writes) if (!left.has(write)) write.keep();
+    return new Map(left);
+  }
+
   /** Removes and returns the oldest waiting commits, as many as fit into one journal record. */
   #takeGroup(): readonly Waiter[] {
     let [count, bytes] = [0, 0];
@@ -147,11 +173,4 @@ export class RecordBatcher {
     }
     return this.#waiters.splice(0, count);
   }
-}
-
-/** Runs writes concurrently. @returns the error of each write that has failed */
-async function failuresOf(writes: readonly ChunkWrite[]): Promise<ReadonlyMap<ChunkWrite, unknown>> {
-  const failures = new Map<ChunkWrite, unknown>();
-  await Promise.all(writes.map((write) => write.run().catch((error: unknown) => failures.set(write, error))));
-  return failures;
 }
