@@ -27,6 +27,7 @@ import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
 import { Activity } from './history/activity.ts';
+import { LeaseGrace } from './lease-grace.ts';
 import { Loader } from './loader.ts';
 import { Feeder } from './parking/feeder.ts';
 import { IndexEntries } from './parking/index-entries.ts';
@@ -65,10 +66,6 @@ const MAX_DECISION_BYTES = 128 * 1024 * 1024;
 const MAX_BROKEN_PINS = 2;
 const DOES_NOT_FIT =
   'The topics of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
-/**
- * How long no lease runs out after an outage of the store or a failover. Workers use this time to extend their leases.
- */
-const LEASE_GRACE_MS = 10_000;
 const DEFAULT_SPARE_TOPICS = 10_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
@@ -122,6 +119,7 @@ export class Engine {
   readonly scheduler: Scheduler;
   readonly loader: Loader;
   readonly commits: GroupCommit;
+  readonly leaseGrace: LeaseGrace;
   readonly steps: StepScheduler;
   readonly topicScan: TopicScan;
   readonly queryCache: QueryCache;
@@ -151,7 +149,6 @@ export class Engine {
   /** The end of the last interval that the history recorder has found idle, and has therefore not stored. */
   idleUntil = 0;
   readonly #writeWindow = new WriteWindow(this);
-  #leaseGraceUntil = 0;
 
   constructor(store: Store, env: EngineOptions, on: EngineListeners) {
     const {
@@ -207,6 +204,7 @@ export class Engine {
       durable: (wasLate) => this.#onDurable(wasLate),
       rolledBack: (error, wasLate) => this.#onRolledBack(error, wasLate),
     });
+    this.leaseGrace = new LeaseGrace(env, this.commits);
     this.schedules = new TimerQueue(env, on.schedulesDue);
     this.emptyPrefixes = new TimerQueue(env, on.emptyPrefixesDue);
     this.timerReader = new TimerReader(this, on.shardsDue);
@@ -418,19 +416,6 @@ export class Engine {
     evictSome(true);
   }
 
-  /**
-   * The end of the grace period, before which no lease runs out. Workers cannot extend their leases during an outage of
-   * the store or a failover.
-   */
-  get leaseGraceUntil(): number {
-    return this.commits.isLate ? this.env.now() + LEASE_GRACE_MS : this.#leaseGraceUntil;
-  }
-
-  /** Starts a new grace period, in which all workers can extend their leases. */
-  extendLeaseGrace(): void {
-    this.#leaseGraceUntil = this.env.now() + LEASE_GRACE_MS;
-  }
-
   /** Ends all waiting lease calls, and cancels all timers. */
   stop(): void {
     this.schedules.stop();
@@ -465,8 +450,9 @@ export class Engine {
   }
 
   #onDurable(wasLate: boolean): void {
+    this.leaseGrace.onDurable();
     if (wasLate) {
-      this.extendLeaseGrace();
+      this.leaseGrace.afterOutage();
       // The engine gave no tasks to lease calls while the store was down, so they must try again.
       this.scheduler.waiters.wakeAll();
     }
@@ -482,7 +468,7 @@ export class Engine {
     if (error instanceof FencedError) this.stop();
     // While the store refuses all commits, the topics that failing calls load would otherwise fill the heap (Q10).
     else if (this.commits.inFlight === 0) this.state.residents.evict(0, false, KNOBS.stepRows);
-    if (this.commits.isRemote) this.extendLeaseGrace();
+    if (this.commits.isRemote) this.leaseGrace.afterOutage();
     if (wasLate) this.scheduler.waiters.wakeAll();
     // Schedules a new commit for the woken calls, because the rollback has cancelled the one that would have served
     // them.

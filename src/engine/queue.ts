@@ -127,7 +127,7 @@ export class EngineQueue extends QueueBase implements Queue {
 
   /** Begins to serve shards that this server has taken over. */
   async loadShards(shards: readonly number[]): Promise<void> {
-    if (this.#engine.store.owns !== undefined) this.#engine.extendLeaseGrace();
+    if (this.#engine.store.owns !== undefined) this.#engine.leaseGrace.afterTakeOver(shards);
     await this.#engine.shards.enter(shards, (shard) => this.#services.timerReader.add([String(shard)]));
     this.#engine.queryCache.clear();
     this.#services.prefixWalker.add(this.#engine.state.prefixes.revised);

@@ -98,7 +98,7 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
     settleInSteps(engine, items, results).catch((error: unknown) => {
       // A full disk must not cost live workers their leases. For a remote store, each refused commit has this effect.
       const isDiskFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
-      if (!engine.commits.isRemote && isDiskFault && !isUnreadable(error)) engine.extendLeaseGrace();
+      if (!engine.commits.isRemote && isDiskFault && !isUnreadable(error)) engine.leaseGrace.afterOutage();
       return settleApart(engine, items, results, error);
     }),
   );

@@ -35,7 +35,7 @@ export class PendingReports {
 
   /**
    * Whether a report on this task's lease is pending, and arrived before the lease ran out.
-   * @param graceUntil no lease has ended before this time (`Engine.leaseGraceUntil`)
+   * @param graceUntil no lease has ended before this time (`LeaseGrace.until`)
    */
   has(row: TaskRow, graceUntil: number): boolean {
     if (row.status !== 'leased') return false;

@@ -400,7 +400,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'reported-lease-runs-out',
     'a lease expires although its worker has reported in time',
-    'if (at <= now && engine.pendingReports.has(row, engine.leaseGraceUntil)) at = now + PENDING_REPORT_MS;',
+    'if (at <= now && engine.pendingReports.has(row, graceUntil)) at = now + PENDING_REPORT_MS;',
     '',
     { test: 'test/engine/task-content.test.ts' },
   ),

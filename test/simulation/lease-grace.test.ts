@@ -1,0 +1,68 @@
+/** The lease grace protects the workers that could not extend their leases. It must not protect a dead worker for ever. */
+import { expect, test } from 'vitest';
+import { shardOf } from '../../src/core/message-keys.ts';
+import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { tokenOfRow } from './wide-column/memory-database.ts';
+import { inCalmCluster } from './world/calm-cluster.ts';
+import { LEASE_GRACE_MS } from './world/deployment.ts';
+
+const SHARDS = 4;
+const TOPICS = Array.from({ length: 20 }, (_, index) => `t${index}`);
+/** Its shard is the last that a server gives away. */
+const TOPIC = TOPICS.find((name) => shardOf(name, SHARDS) === 0)!;
+
+/** Leases a task for five seconds on a single server. @returns whether it is still leased after the story */
+const isLeasedAfter = (story: Parameters<typeof inCalmCluster<void>>[1]) =>
+  inCalmCluster(
+    { servers: 1, shards: SHARDS, timeScale: 1_000, topicBytes: 2 ** 30 },
+    async (loop, servers, deployment) => {
+      const { queue } = servers.running[0]!;
+      await loop.sleep(LEASE_GRACE_MS);
+      await queue.enqueueMany(TOPICS.map((topic) => ({ topic, payload: 1 })));
+      expect(await queue.lease({ topics: [TOPIC], leaseMs: 5_000 })).toHaveLength(1);
+      await story(loop, servers, deployment);
+      return (await queue.topic(TOPIC)).counts.leased === 1;
+    },
+  );
+
+test('a lease outlasts a long outage of the store', async () => {
+  const isLeased = await isLeasedAfter(async (loop, _, { cassandra }) => {
+    cassandra.outages.set(null, 'refused');
+    await loop.sleep(120_000);
+    cassandra.outages.clear();
+    await loop.sleep(3_000);
+  });
+  expect(isLeased).toBe(true);
+});
+
+test('a lease runs out while other shards keep moving', async () => {
+  const isLeased = await isLeasedAfter(async (loop, servers) => {
+    for (let round = 0; round < 3; round++) {
+      servers.add();
+      await loop.sleep(3_000);
+      await servers.stop(servers.running[1]!, { isReplaced: false });
+    }
+  });
+  expect(isLeased).toBe(false);
+});
+
+test('a lease runs out on a store whose commits are always late', async () => {
+  const isLeased = await isLeasedAfter(async (loop, { running }, { cassandra }) => {
+    cassandra.faults.delay = () => 1_100;
+    for (const end = loop.now + 150_000; loop.now < end; ) await running[0]!.queue.enqueue(TOPIC, { payload: 1 });
+  });
+  expect(isLeased).toBe(false);
+});
+
+test('a lease runs out while large payloads go to silent partitions', async () => {
+  const isLeased = await isLeasedAfter(async (loop, { running }, { cassandra }) => {
+    const topics = TOPICS.filter((name) => name !== TOPIC).slice(0, 5);
+    await loop.sleep(2_000);
+    const silent = topics.map((topic) => tokenOfRow(wideTableOf('task'), { topic, segment: 0 }));
+    cassandra.noQuorum = 'silent';
+    cassandra.data.hasQuorum = (token) => !silent.includes(token);
+    for (const topic of topics)
+      await Promise.all([running[0]!.queue.enqueue(topic, { payload: 'x'.repeat(20_000) }), loop.sleep(2_000)]);
+  });
+  expect(isLeased).toBe(false);
+});
