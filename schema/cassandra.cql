@@ -345,6 +345,7 @@ CREATE TABLE IF NOT EXISTS ebbmark.server (
   part text,                           -- Always "all": the table is one partition.
   server text,                         -- A random name. A server takes a new one each time it joins.
   address text,                        -- The URL for peers. Null: peers cannot call the server.
+  candidate text,                      -- The URL of a server that has failed to join, or has withdrawn. Otherwise null.
   secret text,                         -- Peers send it with each call. Empty: the server has left.
   PRIMARY KEY ((part), server)
 ) WITH comment = 'Leveled compaction: one partition is read each second. Grace of an hour: a row that comes back has no open journal, and is deleted again.'

@@ -11,24 +11,26 @@ import { LOST } from './peer-client.ts';
  * transit.
  */
 const DENIALS = 2;
+/** A call also counts as lost if no probe was answered for this long. The link monitor does not watch a peer that has withdrawn. */
+const SILENCE_MS = 60_000;
 
 /**
  * Makes a bulk call, and aborts it if its request or its answer is lost, or if `signal` aborts.
- * @param isRunning asks the peer. Null: the peer did not answer, which the link monitor handles
+ * @param isRunning asks the peer. Null: the peer did not answer
  */
 export async function probed<T>(
-  env: Pick<Environment, 'timer'>,
+  env: Pick<Environment, 'timer' | 'monotonic'>,
   call: (signal: AbortSignal) => Promise<T>,
   isRunning: () => Promise<boolean | null>,
   signal?: AbortSignal,
 ): Promise<T> {
   const ending = new AbortController();
   const removeListener = whenOver(env, null, signal, () => ending.abort());
-  let denials = 0;
+  let [denials, answeredAt] = [0, env.monotonic()];
   const probe = async (): Promise<void> => {
     const answer = await isRunning();
-    if (answer !== null) denials = answer ? 0 : denials + 1;
-    if (denials === DENIALS) ending.abort(LOST);
+    if (answer !== null) [denials, answeredAt] = [answer ? 0 : denials + 1, env.monotonic()];
+    if (denials === DENIALS || env.monotonic() - answeredAt > SILENCE_MS) ending.abort(LOST);
     if (!ending.signal.aborted) cancel = env.timer(KNOBS.bulkProbeMs, probe);
   };
   let cancel = env.timer(KNOBS.bulkProbeMs, probe);

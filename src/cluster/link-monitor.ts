@@ -1,13 +1,16 @@
 /**
  * A link is the connection between this server and a peer. A peer can send heartbeats to the database while its link is cut.
- * So the link monitor pings each live peer, one ping at a time.
+ * So the link monitor pings each live peer.
  *
  * A link counts as cut if either direction fails. The answer to a ping says whether the peer's own pings to the caller fail.
  * So a server behind a firewall learns that its peers cannot reach it.
+ *
+ * A slow link is not cut: a late answer to a ping, and the answer to any other RPC, show that it works. Otherwise overloaded
+ * servers would withdraw in turn, and the moves of their shards would keep up the overload.
  */
-import type { Environment } from '../api/environment.ts';
+import { type Environment, within } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
-import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError } from './peer-client.ts';
+import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './peer-client.ts';
 
 /**
  * How long pings must fail before a link counts as cut. It exceeds the heartbeat time-out, so a frozen peer is presumed
@@ -22,9 +25,13 @@ const STALEMATE_MS = 20_000;
 interface Link {
   readonly peer: Peer;
   isPinging: boolean;
-  /** The peer did not answer the last ping. */
+  /** When the peer last answered an RPC. Null: not since the end of the last ping. */
+  answeredAt: number | null;
+  /** The peer answered no RPC between the ends of the last two pings. */
   isUnreachable: boolean;
-  /** Consecutive pings that showed a failure in either direction. */
+  /** The peer's last answer to a ping said that it cannot reach this server. */
+  isOneWay: boolean;
+  /** Consecutive pings that were late, or showed a failure in either direction. */
   failures: number;
   workedAt: number;
   isCut: boolean;
@@ -32,36 +39,44 @@ interface Link {
 
 export class LinkMonitor {
   readonly #self: string;
-  readonly #env: Pick<Environment, 'monotonic'>;
+  readonly #env: Pick<Environment, 'monotonic' | 'timer'>;
   readonly #peers: Peers;
   readonly #log: QueueLogger;
   readonly #links = new Map<string, Link>();
 
   /** @param self the name of this server */
-  constructor(self: string, env: Pick<Environment, 'monotonic'>, peers: Peers, log: QueueLogger) {
+  constructor(self: string, env: Pick<Environment, 'monotonic' | 'timer'>, peers: Peers, log: QueueLogger) {
     this.#self = self;
     this.#env = env;
     this.#peers = peers;
     this.#log = log;
+    peers.onAnswer = (name) => {
+      const link = this.#links.get(name);
+      if (link !== undefined) link.answeredAt = env.monotonic();
+    };
   }
 
   /** Monitors these peers from now on, and drops the links to all others. */
   watch(peers: readonly Peer[]): void {
-    for (const name of this.#links.keys()) {
-      if (!peers.some((peer) => peer.name === name)) this.#links.delete(name);
+    for (const [name, { isUnreachable }] of this.#links) {
+      if (peers.some((peer) => peer.name === name)) continue;
+      this.#links.delete(name);
+      // The peer may have withdrawn before this server has noticed the cut.
+      if (isUnreachable) this.#peers.disconnect(name);
     }
     for (const peer of peers.filter(({ name }) => !this.#links.has(name))) {
       const workedAt = this.#env.monotonic();
-      this.#links.set(peer.name, { peer, isPinging: false, isUnreachable: false, failures: 0, workedAt, isCut: false });
+      const flags = { isPinging: false, isUnreachable: false, isOneWay: false, isCut: false };
+      this.#links.set(peer.name, { peer, workedAt, answeredAt: null, failures: 0, ...flags });
     }
   }
 
-  /** Pings each peer that has no ping in flight. It never rejects. */
+  /** Pings each peer whose last ping has ended or is late. It never rejects. */
   async pingAll(): Promise<void> {
     await Promise.all([...this.#links.values()].filter((link) => !link.isPinging).map((link) => this.#ping(link)));
   }
 
-  /** Whether the last ping to the peer got no answer. When the peer pings this server, the reply carries this value. */
+  /** Whether the peer has stopped answering. When the peer pings this server, the reply carries this value. */
   isUnreachable(name: string): boolean {
     return this.#links.get(name)?.isUnreachable ?? false;
   }
@@ -97,24 +112,28 @@ export class LinkMonitor {
   async #ping(link: Link): Promise<void> {
     const { name, address } = link.peer;
     link.isPinging = true;
-    const answer = await this.#peers
-      .call(link.peer, 'ping', [this.#self], PEER_TIMEOUT_MS)
-      .catch((error: unknown) => error);
+    const pinging = this.#peers.call(link.peer, 'ping', [this.#self], SLOW_PEER_MS).then(
+      (answer) => {
+        link.isOneWay = answer === true;
+        return null;
+      },
+      // Any other error is an answer from the peer.
+      (error: unknown) => (error instanceof PeerUnreachableError ? error : null),
+    );
+    const failure = await within<Error | 'late' | null>(this.#env, PEER_TIMEOUT_MS, pinging, 'late');
     link.isPinging = false;
     if (this.#links.get(name) !== link) return;
-    const now = this.#env.monotonic();
-    // Any error except PeerUnreachableError is an answer from the peer, so the peer is reachable.
-    link.isUnreachable = answer instanceof PeerUnreachableError;
-    if (!link.isUnreachable && answer !== true) {
-      if (link.isCut) this.#log.info({ address }, 'reached a peer again');
-      Object.assign(link, { failures: 0, workedAt: now, isCut: false });
-      return;
-    }
-    link.failures++;
-    if (link.isCut || link.failures < CUT_PINGS || now - link.workedAt < CUT_MS) return;
-    link.isCut = true;
+    if (!link.isOneWay) link.workedAt = link.answeredAt ?? link.workedAt;
+    link.isUnreachable = link.answeredAt === null;
+    link.answeredAt = null;
+    link.failures = failure === null && !link.isOneWay ? 0 : link.failures + 1;
+    const wasCut = link.isCut;
+    link.isCut = link.failures >= CUT_PINGS && this.#env.monotonic() - link.workedAt >= CUT_MS;
+    if (wasCut && !link.isCut) this.#log.info({ address }, 'reached a peer again');
+    if (wasCut || !link.isCut) return;
     this.#peers.disconnect(name);
-    const err = link.isUnreachable ? answer : new PeerUnreachableError(`${address} cannot call this server`, true);
+    const symptom = link.isUnreachable ? 'gave no answer' : 'cannot call this server';
+    const err = failure instanceof Error ? failure : new PeerUnreachableError(`${address} ${symptom}`, true);
     this.#log.warn({ err, address }, 'failed to reach a peer that is alive; will retry. Check the network');
   }
 }

@@ -10,6 +10,9 @@ import { WriteFence } from './write-fence.ts';
 /** The time-out of an RPC that needs no long work or wait. */
 export const PEER_TIMEOUT_MS = 2_000;
 
+/** The time-out of an RPC that tests a peer. It is long, so that an overloaded peer does not pass for an unreachable one. */
+export const SLOW_PEER_MS = 6_000;
+
 /** A larger answer is parsed in a time slice of its API key (Q10). */
 const SMALL_ANSWER_BYTES = 8 * 1024;
 
@@ -59,6 +62,8 @@ export interface PeerTransport {
 
 export class Peers {
   readonly fence: WriteFence;
+  /** Runs for each RPC that a peer has answered, also with an error. The link monitor sets it. */
+  onAnswer = (_name: string): void => {};
   readonly #env: Pick<Environment, 'timer'>;
   readonly #transport: PeerTransport;
   #isClosed = false;
@@ -96,7 +101,7 @@ export class Peers {
   }
 
   async #exchange(request: Omit<PeerRequest, 'signal'>, timeoutMs: number, signal?: AbortSignal): Promise<unknown> {
-    const { address } = request.peer;
+    const { name, address } = request.peer;
     const ending = new AbortController();
     let cancel = (): void => {};
     const { status, body } = await new Promise<PeerResponse>((resolve, reject) => {
@@ -108,6 +113,7 @@ export class Peers {
       this.#transport.send({ ...request, signal: ending.signal }).then(resolve, reject);
     }).finally(() => cancel());
     if (status === 200) {
+      this.onAnswer(name);
       if (body.length > SMALL_ANSWER_BYTES) await request.key?.turn?.(isQuery(request.pool));
       return fromWire(body);
     }
@@ -118,6 +124,7 @@ export class Peers {
     if (code === 'unauthenticated' || code === 'not-found') {
       throw new PeerUnreachableError(`${address} belongs to another server`, false);
     }
+    this.onAnswer(name);
     throw new QueueError(code as ErrorCode, detail, errors);
   }
 

@@ -7,7 +7,7 @@ import { isPresent, type PresentWorker } from '../core/present-workers.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import { Handouts } from './handouts.ts';
 import type { Membership } from './membership.ts';
-import { PEER_TIMEOUT_MS, type Peer } from './peer-client.ts';
+import type { Peer } from './peer-client.ts';
 import { fromWire, toWire } from './peer-encoding.ts';
 import { isPeerMethod, isWrite, PEER_METHODS, swapSignal, targetOf } from './peer-methods.ts';
 import type { Only, Router } from './router.ts';
@@ -64,12 +64,7 @@ export class PeerHandler implements PeerAnswers {
     if (method === 'status') return this.#queue.status();
     if (method === 'reloadKeys') return this.#queue.keys.reload();
     if (method === 'isPresent') return isPresent(this.present, args[0] as PresentWorker);
-    if (method === 'greet') {
-      await this.#self.peers.call(args[0] as Peer, 'ping', [], PEER_TIMEOUT_MS, signal).catch((error: unknown) => {
-        throw new QueueError('invalid-input', `this server cannot reach it: ${(error as Error).message}`);
-      });
-      return null;
-    }
+    if (method === 'greet') return this.#self.joined.members.greeter.answer(args[0] as Peer, signal);
     const isShare = method === 'share';
     const [called, only, ...rest] = (isShare ? args : [method, null, ...args]) as readonly [string, Only, ...unknown[]];
     if (!isPeerMethod(called)) throw new QueueError('not-found');

@@ -18,7 +18,7 @@ import { failAfterChange, partlyDone, stopIfAborted } from '../engine/store-erro
 import { probed } from './bulk-calls.ts';
 import type { Sources } from './lease-fan-out.ts';
 import type { Membership, Session } from './membership.ts';
-import { LOST, PEER_TIMEOUT_MS, type Peer, PeerUnreachableError } from './peer-client.ts';
+import { LOST, PEER_TIMEOUT_MS, type Peer, PeerUnreachableError, SLOW_PEER_MS } from './peer-client.ts';
 import {
   type AnswerOf,
   type ArgsOf,
@@ -242,7 +242,7 @@ export class Router {
       stopIfAborted(signal);
       const { env } = this.#self;
       const callId = env.token();
-      const isRunning = () => this.tryCall<boolean>(peer, 'isRunning', [callId]);
+      const isRunning = () => this.tryCall<boolean>(peer, 'isRunning', [callId], SLOW_PEER_MS);
       return probed(env, (ending) => send([callId, ...args], ending), isRunning, signal);
     }
     if (waits === undefined || !signal?.aborted) return send(args, signal);
@@ -270,9 +270,9 @@ export class Router {
     );
   }
 
-  /** Calls a peer with a short time-out. @returns null if the call fails */
-  tryCall<A>(server: Peer, method: string, args: readonly unknown[]): Promise<A | null> {
-    return (this.#self.peers.call(server, method, args, PEER_TIMEOUT_MS) as Promise<A>).catch(() => null);
+  /** Calls a peer with a short time-out by default. @returns null if the call fails */
+  tryCall<A>(server: Peer, method: string, args: readonly unknown[], timeoutMs = PEER_TIMEOUT_MS): Promise<A | null> {
+    return (this.#self.peers.call(server, method, args, timeoutMs) as Promise<A>).catch(() => null);
   }
 
   /** Finds the owners of these topics. For a prefix, or without topics, that is every owner. */

@@ -3,7 +3,7 @@
  * table and the heartbeats, and acts on them.
  *
  * - **Join.** Only a server that all peers can call may own shards. So a new server asks each peer to call it, and then
- *   announces its address.
+ *   announces its address (`greeter.ts`).
  * - **Failover.** The live servers take the shards of a server that the failure detector presumes dead.
  * - **Rebalancing.** A server with more than an even share gives shards away (`shard-plan.ts`).
  * - **Withdrawal.** After a cut between live servers, each server in the minority withdraws its address. It then gives all its
@@ -19,6 +19,7 @@ import type { Service } from '../engine/services/service.ts';
 import type { Server, Shard, View } from '../storage/cassandra/shard-table.ts';
 import { FencedError } from '../storage/store.ts';
 import { FailureDetector } from './failure-detector.ts';
+import { Greeter } from './greeter.ts';
 import { LinkMonitor } from './link-monitor.ts';
 import { PEER_TIMEOUT_MS, type Peers } from './peer-client.ts';
 import { ShardMover, type ShardMoverContext } from './shard-mover.ts';
@@ -29,6 +30,9 @@ import { TriggeredJob } from './triggered-job.ts';
 const REFRESH_MS = 50;
 /** How long a shard may lack a live owner before this server reports that it is not ready. */
 const ORPHANED_MS = 10_000;
+
+/** A server does not withdraw for this long after its join, because the rest of its majority may still be joining. */
+const SETTLING_MS = 8_000;
 
 const JOIN_FAILED =
   'failed to join the other servers, so this one owns no topics; will retry. Each server must reach the addresses of all others (--advertise)';
@@ -56,6 +60,7 @@ export class ShardManager {
   readonly secret: string;
   readonly links: LinkMonitor;
   readonly detector: FailureDetector;
+  readonly greeter: Greeter;
   readonly #context: ShardManagerContext;
   readonly #warn: QueueLogger['warn'];
   readonly #mover: ShardMover;
@@ -66,6 +71,7 @@ export class ShardManager {
   #ownerNames: ReadonlySet<string | null> = new Set();
   #address: string | null = null;
   #state: JoinState = 'new';
+  #joinedAt = 0;
   /** Whether `isComplete` has been true at least once since the server joined. */
   #wasComplete = false;
   /** When all shards last had a live owner, and this server had loaded its own. */
@@ -85,6 +91,7 @@ export class ShardManager {
     this.secret = env.token();
     this.links = new LinkMonitor(this.name, env, peers, log);
     this.detector = new FailureDetector(this.name, env, peers, this.links);
+    this.greeter = new Greeter(peers, this.links);
     this.#context = context;
     this.#warn = throttledWarnings(log, env.monotonic);
     this.#mover = new ShardMover(context, this.#warn);
@@ -247,6 +254,10 @@ export class ShardManager {
     return this.#view.shards.some(({ shard, owner }) => owner === this.name && !this.#context.store.owns(shard));
   }
 
+  get #mustWithdraw(): boolean {
+    return this.links.mustWithdraw && this.#context.env.monotonic() - this.#joinedAt > SETTLING_MS;
+  }
+
   get #announcedPeers(): readonly Server[] {
     return this.servers.filter(({ name, address }) => name !== this.name && address !== null);
   }
@@ -289,34 +300,49 @@ export class ShardManager {
     if (this.#awaitsShards) this.#jobs.accept.trigger();
     if (hasRecovered || this.#liveOwners !== owners) onOwnersChanged();
     if (!this.#isAnnounced) this.#jobs.join.trigger();
-    else if (this.#state === 'withdrawing' || this.links.mustWithdraw) this.#jobs.withdraw.trigger();
+    else if (this.#state === 'withdrawing' || this.#mustWithdraw) this.#jobs.withdraw.trigger();
     // Skips rebalancing if a shard move ended during the read, because the view may predate that move.
     if (moves === this.#mover.moves) this.#jobs.rebalance.trigger();
   }
 
   async #join(): Promise<void> {
-    const { store, peers } = this.#context;
-    const others = this.#announcedPeers;
-    // If all servers have withdrawn, only the owner of shard 0 may join alone. Otherwise they would all join at once.
-    if (this.#address === null || (this.#state === 'withdrawn' && others.length === 0 && !store.owns(0))) return;
-    const self = { name: this.name, address: this.#address, secret: this.secret };
-    if (this.#state !== 'joining')
-      await Promise.all(others.map((other) => peers.call(other, 'greet', [self], 2 * PEER_TIMEOUT_MS)));
+    const { store, env } = this.#context;
+    if (this.#address === null || (this.#state === 'withdrawn' && this.#awaitsFirstJoin)) return;
+    if (this.#state !== 'joining') await this.#greet(this.#address);
     if (this.#isStopped) return;
     this.#state = 'joining';
     await store.shardTable.announce(this.#address, this.secret);
     this.#state = 'joined';
+    this.#joinedAt = env.monotonic();
     // Resets readiness, because a shard's owner may have died during the join. The server is ready once each shard has a
     // live owner.
     this.#wasComplete = false;
     void this.refresh();
   }
 
+  /** If all servers have withdrawn, the owner of shard 0 joins first. Otherwise they would all join at once. */
+  get #awaitsFirstJoin(): boolean {
+    // A command with `--store` can own shard 0 too, but it never joins.
+    return this.#announcedPeers.length === 0 && !this.#context.store.owns(0) && this.ownerOf(0)?.candidate !== null;
+  }
+
+  /** @throws if this server may not join. It is a candidate from then on */
+  async #greet(address: string): Promise<void> {
+    const { name, secret } = this;
+    try {
+      await this.greeter.greet({ name, address, secret }, this.servers);
+    } catch (error) {
+      const isCandidate = this.servers.some((server) => server.name === name && server.candidate === address);
+      if (!isCandidate && !this.#isStopped) await this.#context.store.shardTable.announce(null, secret, address);
+      throw error;
+    }
+  }
+
   async #withdraw(): Promise<void> {
     const { store, log } = this.#context;
     log.warn({ cut: this.links.cut }, 'giving all topics away, because this server is cut off from the others');
     this.#state = 'withdrawing';
-    await store.shardTable.announce(null, this.secret);
+    await store.shardTable.announce(null, this.secret, this.#address);
     this.#state = 'withdrawn';
   }
 

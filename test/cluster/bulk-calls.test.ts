@@ -92,11 +92,12 @@ test.each([
   { peer: 'has not received it, or has answered', answers: [true, false, false], isAborted: true },
   { peer: 'received it late', answers: [false, true, false, true], isAborted: false },
   { peer: 'cannot be asked', answers: [false, null, null, null], isAborted: false },
+  { peer: 'stays silent', answers: Array<null>(7).fill(null), isAborted: true },
 ])('a bulk call without an answer, while the peer $peer', async ({ answers, isAborted }) => {
   const env = manualEnvironment();
   let signal: AbortSignal | undefined;
   const unanswered = (given: AbortSignal) => new Promise(() => (signal = given));
   void probed(env, unanswered, async () => answers.shift()!);
-  await env.advance(45_000);
+  await env.advance(answers.length * 10_000 + 5_000);
   expect({ answers, isAborted: signal!.aborted }).toEqual({ answers: [], isAborted });
 });

@@ -23,7 +23,7 @@ test.each([
   const servers = await Promise.all(
     NAMES.map(async (name) => {
       const peers = new Peers(systemEnvironment(), new HttpTransport({}, silentLogger));
-      const links = new LinkMonitor(name, { monotonic: () => now }, peers, silentLogger);
+      const links = new LinkMonitor(name, { ...systemEnvironment(), monotonic: () => now }, peers, silentLogger);
       const answer = async (_method: string, body: Uint8Array) => {
         const [, [caller]] = fromWire(body) as [unknown, [string]];
         return { body: toWire(links.isUnreachable(caller)), unsent: () => {} };

@@ -4,7 +4,7 @@ import type { Server, Shard } from '../../src/storage/cassandra/shard-table.ts';
 
 const server = (name: string, address: string | null = `http://${name}`): Server => ({
   ...{ name, address },
-  ...{ secret: 'secret', revision: 1 },
+  ...{ candidate: null, secret: 'secret', revision: 1 },
 });
 const held = (...owners: readonly (string | null)[]): readonly Shard[] =>
   owners.map((owner, shard) => ({ shard, owner, since: 1 }));

@@ -30,6 +30,8 @@ export interface Server {
   readonly name: string;
   /** The URL at which peers call the server. Null: the server has not announced one. */
   readonly address: string | null;
+  /** The URL of a server that has failed to join, or has withdrawn. Only joining servers call it. */
+  readonly candidate: string | null;
   /** Peers must send this secret to the server. */
   readonly secret: string;
   /** The timestamp of the server's last commit, in microseconds. Null: its journal is closed. */
@@ -108,8 +110,8 @@ export class ShardTable {
   /**
    * Publishes this server's address and secret. An empty secret means that the server has left, so its journal may be deleted.
    */
-  async announce(address: string | null, secret: string): Promise<void> {
-    const cells = { part: PART, server: this.name, address, secret };
+  async announce(address: string | null, secret: string, candidate: string | null = null): Promise<void> {
+    const cells = { part: PART, server: this.name, address, candidate, secret };
     // The journal's timestamp orders the announcements, also if one of them arrives late.
     await this.#keyspace.database.write([{ kind: 'put', table: SERVER, cells, time: this.#journal.nextTime() }]);
   }
@@ -284,9 +286,9 @@ export async function serversOf(
   const rows = await keyspace.database.read({ table: SERVER, key: { part: PART } });
   const names = rows.map(({ server }) => server as string);
   const revisions = await readAvailableRevisions(keyspace, names, expectsStraggler);
-  const servers = rows.flatMap(({ server: name, address, secret }) => {
+  const servers = rows.flatMap(({ server: name, address, candidate, secret }) => {
     const revision = revisions.get(name as string);
-    return revision === undefined ? [] : [{ name, address, secret, revision } as Server];
+    return revision === undefined ? [] : [{ name, address, candidate, secret, revision } as Server];
   });
   return { servers, unreadable: new Set(names.filter((name) => !revisions.has(name))) };
 }

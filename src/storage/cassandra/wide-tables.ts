@@ -96,6 +96,7 @@ export const SERVER: WideTable = {
     ONE_PARTITION,
     ['server', 'text', 'A random name. A server takes a new one each time it joins.'],
     ['address', 'text', 'The URL for peers. Null: peers cannot call the server.'],
+    ['candidate', 'text', 'The URL of a server that has failed to join, or has withdrawn. Otherwise null.'],
     ['secret', 'text', 'Peers send it with each call. Empty: the server has left.'],
   ],
   partition: ['part'],

@@ -250,7 +250,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a new server greets a silent peer without a time-out, in the loop that would presume the peer dead',
     'if (!this.#isAnnounced) this.#jobs.join.trigger();',
     'if (!this.#isAnnounced) await this.#join();',
-    { edits: [{ find: "'greet', [self], 2 * PEER_TIMEOUT_MS", replace: "'greet', [self], 1e12" }] },
+    { edits: [{ find: "'greet', [self], 2 * SLOW_PEER_MS", replace: "'greet', [self], 1e12" }] },
   ),
   onKeyspace(
     'leases-dropped',
@@ -360,14 +360,14 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'link.isCut = true;',
     'return;',
   ),
-  onKeyspace('nobody-withdraws', 'all servers keep their shards during a cut', '|| this.links.mustWithdraw', '', {
+  onKeyspace('nobody-withdraws', 'all servers keep their shards during a cut', '|| this.#mustWithdraw', '', {
     profile: 'links',
     seeds: 100,
   }),
   onKeyspace(
     'no-lease-grace',
     'a new owner ends overdue leases at once',
-    'this.#leaseGraceUntil = this.env.now() + LEASE_GRACE_MS;',
+    'for (const shard of shards) this.#takenAt.set(shard, this.#env.now());',
     '',
     { seeds: 100 },
   ),

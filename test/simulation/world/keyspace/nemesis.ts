@@ -114,14 +114,18 @@ export class Nemesis {
 
   async #breakLinks(links: readonly Link[], { servers, random, ms }: Injection): Promise<void> {
     const { loop } = this.#context;
-    const fault = random.pick<LinkFault>(['slow', 'silent', 'refused']);
+    const fault = random.pick<LinkFault>(['slow', 'overloaded', 'silent', 'silent', 'refused', 'refused']);
+    const isCut = fault === 'silent' || fault === 'refused';
+    // Links that fail one after the other let the servers notice a cut at different times.
+    const gapMs = random.pick([0, 0, ms / 10]);
     const wereReady = await Promise.all(
       links.map(async (link) => (await Promise.all(link.map(isReady))).every(Boolean)),
     );
     const startedAt = loop.now;
     for (const [from, to] of links) {
       this.#network.setFault(from.process, to.process, fault);
-      for (const { process } of [from, to]) process.troubles.add('link', ms);
+      for (const { process } of [from, to]) process.troubles.add('link', ms + links.length * gapMs);
+      await loop.sleep(gapMs);
     }
     await loop.sleep(ms);
     for (const [index, link] of links.entries()) {
@@ -130,7 +134,7 @@ export class Nemesis {
       const isOnlyFault = link.every(
         ({ process }) => !process.troubles.during(startedAt, loop.now, ['process', 'database']),
       );
-      const mustNotice = fault !== 'slow' && ms > NOTICED_MS && wereReady[index] && isOnlyFault;
+      const mustNotice = isCut && ms > NOTICED_MS && wereReady[index] && isOnlyFault;
       if (mustNotice && (await isReady(from)) && (await isReady(to))) {
         this.violations.push(
           `readiness: servers ${from.process.id} and ${to.process.id} are ready, though their link is cut`,
@@ -139,7 +143,7 @@ export class Nemesis {
     }
     // Only this profile has no faults of processes. A slow database can delay any step.
     const { profile, rates } = this.#context.scenario;
-    const mustServe = profile === 'links' && rates.slow === 0 && fault !== 'slow' && ms > WITHDRAWN_MS;
+    const mustServe = profile === 'links' && rates.slow === 0 && isCut && ms > WITHDRAWN_MS;
     if (mustServe && !(await Promise.all(servers.running.map(isReady))).includes(true))
       this.violations.push(`readiness: no server is ready after a cut of ${ms.toFixed(0)} ms`);
     for (const [from, to] of links) this.#network.setFault(from.process, to.process, null);

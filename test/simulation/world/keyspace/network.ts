@@ -12,11 +12,15 @@ import type { Random } from '../../random.ts';
 import type { EventLoop } from '../event-loop.ts';
 import type { ServerProcess } from '../server-process.ts';
 
-/** `silent` drops packets, as a firewall does. `refused` resets connections, and refuses new ones. */
-export type LinkFault = 'slow' | 'silent' | 'refused';
+/**
+ * `slow` delays messages at random. `overloaded` delays each round trip beyond the time-out of a short RPC. `silent` drops
+ * packets, as a firewall does. `refused` resets connections, and refuses new ones.
+ */
+export type LinkFault = 'slow' | 'overloaded' | 'silent' | 'refused';
 
 const LATENCY_MS = 0.3;
 const SLOW_MS = 700;
+const OVERLOADED_MS = 1_300;
 const BACK_OFF_MS = 10_000;
 
 interface Listener {
@@ -142,8 +146,9 @@ export class Network {
       if (this.#random.chance(0.8)) this.#dropped.push(() => this.#retransmit(exchange, receiver, deliver));
       return;
     }
-    const ms = fault === 'slow' ? this.#random.exponential(SLOW_MS) : this.#latency();
-    if (fault === 'slow') for (const process of [from, to]) process.troubles.add('link', ms);
+    const jitterMs = fault === 'slow' ? this.#random.exponential(SLOW_MS) : this.#latency();
+    const ms = jitterMs + (fault === 'overloaded' ? OVERLOADED_MS : 0);
+    if (fault === 'slow' || fault === 'overloaded') for (const process of [from, to]) process.troubles.add('link', ms);
     this.#loop.after(ms, () => receiver.receive(deliver));
   }
 

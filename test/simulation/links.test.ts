@@ -1,0 +1,51 @@
+/** Which servers own the shards while links are slow or cut, and what becomes of the calls on these links. */
+import { expect, test } from 'vitest';
+import { inCalmCluster } from './world/calm-cluster.ts';
+import type { LinkFault, Network } from './world/keyspace/network.ts';
+import type { Running } from './world/servers.ts';
+
+const cluster = (servers: number) => ({ servers, shards: 6, timeScale: 1_000 });
+const sharesOf = (servers: readonly Running[]) => servers.map(({ queue }) => queue.status().shards.owned);
+
+function setLinks(network: Network, one: Running, others: readonly Running[], fault: LinkFault | null): void {
+  for (const { process } of others) {
+    network.setFault(one.process, process, fault);
+    network.setFault(process, one.process, fault);
+  }
+}
+
+test('an overloaded server keeps its shards, and all servers stay ready', () =>
+  inCalmCluster(cluster(3), async (loop, { running }, { network }) => {
+    setLinks(network, running[0]!, running.slice(1), 'overloaded');
+    for (let second = 0; second < 40; second++) {
+      await loop.sleep(1_000);
+      expect(sharesOf(running)).toEqual([2, 2, 2]);
+      for (const { queue } of running) expect(await queue.readiness()).toEqual({ ready: true, reasons: [] });
+    }
+  }));
+
+test.each([
+  { others: 'reach each other', between: null, shares: [0, 3, 3] },
+  { others: 'cannot reach each other', between: 'refused' as const, shares: [6, 0, 0] },
+])('a server that is cut off has become the only member, and two others that $others return', ({ between, shares }) =>
+  inCalmCluster(cluster(3), async (loop, { running }, { network, cassandra }) => {
+    const others = running.slice(1);
+    setLinks(network, running[0]!, others, 'silent');
+    for (const { process } of others) cassandra.outages.set(process, 'refused');
+    await loop.sleep(20_000);
+    expect(sharesOf(running)[0]).toBe(6);
+    setLinks(network, others[0]!, others.slice(1), between);
+    cassandra.outages.clear();
+    await loop.sleep(45_000);
+    expect(sharesOf(running)).toEqual(shares);
+  }),
+);
+
+test('a forwarded purge ends if its owner withdraws before the caller has noticed the cut', () =>
+  inCalmCluster(cluster(5), async (loop, { running }, { network }) => {
+    const [caller, owner, ...others] = running;
+    setLinks(network, owner!, others, 'silent');
+    await loop.sleep(4_000);
+    setLinks(network, owner!, [caller!], 'silent');
+    expect(await loop.within(20_000, Promise.allSettled([caller!.queue.purge('p/*')]))).toBe(true);
+  }));
