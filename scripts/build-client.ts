@@ -29,6 +29,7 @@ function copyDeclarations(entry: string): void {
 await build();
 rmSync(target, { recursive: true, force: true });
 copyDeclarations('client/index.d.ts');
+cpSync(join(root, 'LICENSE'), join(target, 'LICENSE'));
 await bundle({
   cwd: root,
   input: 'src/client/index.ts',
