@@ -79,7 +79,8 @@ export const SUITES: readonly Suite[] = [
     name: 'simulator',
     minutes: 4,
     background: true,
-    short: 'npm run sim -- --store sqlite --seeds 150 && npm run sim -- --store cassandra --seeds 60',
+    // Only one core is free, and a second process would compile the same code again.
+    short: 'npm run sim -- --jobs 1 --store sqlite --seeds 150 && npm run sim -- --jobs 1 --store cassandra --seeds 60',
     full: 'npm run sim -- --seeds 1000000 --seconds 600',
   },
   {
