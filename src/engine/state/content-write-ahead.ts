@@ -6,7 +6,8 @@
  * decision back, and runs it again when the write has finished. Meanwhile, later calls that append to the same log wait
  * too. So the tasks keep their order, and the second run gives the large task the same id.
  *
- * If the second run decides differently, or the write fails, the commit writes the content itself.
+ * If the second run decides differently, or the write fails, the commit writes the content itself. After a failure, so
+ * do the commits of the calls that have waited. Otherwise these calls would wait out one time-out after the other.
  */
 import type { Change, Store } from '../../storage/store.ts';
 import type { TaskRow } from '../../storage/tables.ts';
@@ -18,9 +19,12 @@ import type { State } from './state.ts';
 interface Pending {
   /** The logs to which the call appends tasks. */
   readonly logs: ReadonlySet<string>;
-  readonly ended: Deferred<void>;
+  /** Resolves with `hasFailed` when the call has ended. */
+  readonly ended: Deferred<boolean>;
   /** Whether the call has started its write. Each call writes ahead at most once, so it cannot loop. */
   hasWritten: boolean;
+  /** Whether the call's write has failed, or that of a call that it has waited for. */
+  hasFailed: boolean;
 }
 
 export class ContentWriteAhead {
@@ -51,18 +55,23 @@ export class ContentWriteAhead {
    */
   #check(call: object, changes: readonly Change[]): Promise<unknown> | null {
     const pending = this.#pending.get(call);
-    if (changes.length === 0 || pending?.hasWritten) return null;
+    if (changes.length === 0 || pending?.hasWritten || pending?.hasFailed) return null;
     if (pending === undefined && this.#last.size > 0) {
       const before = [...logsWithNewTasks(changes)].flatMap((log) => this.#last.get(log)?.ended.promise ?? []);
       if (before.length > 0) {
-        this.#register(call, changes);
-        return Promise.all(before);
+        const waiting = this.#register(call, changes);
+        return Promise.all(before).then((failures) => {
+          waiting.hasFailed = failures.includes(true);
+        });
       }
     }
     const writing = this.#store.writeAhead?.(changes);
     if (writing == null) return null;
-    (pending ?? this.#register(call, changes)).hasWritten = true;
-    return writing.catch(() => {});
+    const writer = pending ?? this.#register(call, changes);
+    writer.hasWritten = true;
+    return writing.catch(() => {
+      writer.hasFailed = true;
+    });
   }
 
   /** Unregisters a call whose decision has succeeded or failed, and unblocks the calls that wait for it. */
@@ -71,11 +80,16 @@ export class ContentWriteAhead {
     if (pending === undefined) return;
     this.#pending.delete(call);
     for (const log of pending.logs) if (this.#last.get(log) === pending) this.#last.delete(log);
-    pending.ended.resolve();
+    pending.ended.resolve(pending.hasFailed);
   }
 
   #register(call: object, changes: readonly Change[]): Pending {
-    const pending: Pending = { logs: logsWithNewTasks(changes), ended: deferred(), hasWritten: false };
+    const pending: Pending = {
+      logs: logsWithNewTasks(changes),
+      ended: deferred(),
+      hasWritten: false,
+      hasFailed: false,
+    };
     this.#pending.set(call, pending);
     for (const log of pending.logs) this.#last.set(log, pending);
     return pending;
