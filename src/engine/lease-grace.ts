@@ -2,8 +2,13 @@
  * The lease grace is a period in which no lease runs out. Workers cannot extend their leases during an outage of the store
  * or a failover, so they get time to do it afterwards.
  */
+
+import { LRUCache } from 'lru-cache';
 import type { Environment } from '../api/environment.ts';
+import type { LeaseToken } from '../core/lease-token.ts';
+import type { TaskRow } from '../storage/tables.ts';
 import type { GroupCommit } from './group-commit.ts';
+import { dueTime } from './state/task-row.ts';
 
 const LEASE_GRACE_MS = 10_000;
 /**
@@ -11,27 +16,41 @@ const LEASE_GRACE_MS = 10_000;
  * store would otherwise renew the grace for ever, and a dead worker would keep its task.
  */
 const WORKING_SECONDS = 40;
+/** The memory for the leases whose reports have failed. */
+const REFUSAL_BYTES = 4 * 1024 * 1024;
+const NEVER = Number.NEGATIVE_INFINITY;
 
 export class LeaseGrace {
   readonly #env: Pick<Environment, 'now'>;
   readonly #commits: Pick<GroupCommit, 'isLate' | 'isRemote'>;
-  #outageAt = Number.NEGATIVE_INFINITY;
+  #outageAt = NEVER;
   /** When this server last took each shard over. */
   readonly #takenAt = new Map<number, number>();
+  /** When a report last failed, by lease id and topic. */
+  readonly #refusedAt = new LRUCache<string, number>({
+    maxSize: REFUSAL_BYTES,
+    sizeCalculation: (_, key) => 100 + 2 * key.length,
+  });
   /** The times of the last `WORKING_SECONDS` durable commits that were at least a second apart, the oldest first. */
-  readonly #workedAt: number[] = Array(WORKING_SECONDS).fill(Number.NEGATIVE_INFINITY);
+  readonly #workedAt: number[] = Array(WORKING_SECONDS).fill(NEVER);
 
   constructor(env: Pick<Environment, 'now'>, commits: Pick<GroupCommit, 'isLate' | 'isRemote'>) {
     this.#env = env;
     this.#commits = commits;
   }
 
-  /** The time before which a lease does not run out. @param dueAt the lease's own end. Default: it is not overdue */
-  until(shard: number, dueAt = Number.POSITIVE_INFINITY): number {
-    const takenAt = this.#takenAt.get(shard) ?? Number.NEGATIVE_INFINITY;
+  /** The time before which the lease of a task does not run out. */
+  until(shard: number, row: TaskRow): number {
+    const takenAt = this.#takenAt.get(shard) ?? NEVER;
     const outageAt = this.#commits.isLate ? this.#env.now() : this.#outageAt;
-    const couldExtend = Math.max(dueAt, takenAt) < this.#workedAt[0]!;
-    return (couldExtend ? takenAt : Math.max(takenAt, outageAt)) + LEASE_GRACE_MS;
+    const couldExtend = Math.max(dueTime(row) ?? NEVER, takenAt) < this.#workedAt[0]!;
+    const refusedAt = this.#refusedAt.get(`${row.leaseId}${row.topic}`) ?? NEVER;
+    return Math.max(takenAt, refusedAt, couldExtend ? NEVER : outageAt) + LEASE_GRACE_MS;
+  }
+
+  /** Starts a grace period for a lease whose report has failed, because the rows of its topic were unavailable. */
+  afterRefusal({ leaseId, place }: LeaseToken): void {
+    this.#refusedAt.set(`${leaseId}${place.topic}`, this.#env.now());
   }
 
   /** Starts a grace period for all shards. */

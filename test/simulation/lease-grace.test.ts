@@ -66,3 +66,20 @@ test('a lease runs out while large payloads go to silent partitions', async () =
   });
   expect(isLeased).toBe(false);
 });
+
+test('a worker keeps its lease while the new owner cannot read the topic', () =>
+  inCalmCluster({ servers: 1, shards: SHARDS, timeScale: 1_000 }, async (loop, servers, { cassandra }) => {
+    await servers.direct((queue) => queue.enqueue(TOPIC, { payload: 1 }));
+    const [task] = await servers.direct((queue) => queue.lease({ topics: [TOPIC], leaseMs: 5_000 }));
+    await servers.stopAll();
+    cassandra.data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
+    await servers.start(1);
+    const { queue } = servers.running[0]!;
+    const ack = () => queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+    await loop.sleep(2 * LEASE_GRACE_MS);
+    await expect(ack()).rejects.toMatchObject({ code: 'store-unavailable' });
+    cassandra.data.hasQuorum = () => true;
+    await queue.topic(TOPIC);
+    await loop.sleep(3_000);
+    expect(await ack()).toMatchObject({ ack: [{ ok: true }] });
+  }));

@@ -137,6 +137,7 @@ async function settleApart(engine: Engine, items: readonly Item[], results: Resu
   if (!isUnreadable(error)) throw error;
   const groups = [...groupBy(unanswered(items), groupOf).values()];
   const outcomes = await Promise.allSettled(groups.map((group) => settleInSteps(engine, group, results)));
+  for (const { token } of unanswered(items)) engine.leaseGrace.afterRefusal(token);
   if (unanswered(items).length === items.length) throw error;
   for (const [at, outcome] of outcomes.entries()) {
     if (outcome.status === 'fulfilled') continue;

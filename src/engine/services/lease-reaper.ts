@@ -53,7 +53,7 @@ export function handleDeadline(engine: Engine, log: Log, row: TaskRow, now: numb
   let at = dueTime(row);
   if (at === null) return;
   if (row.status === 'leased' && endsAtTimeOut(row, log.topic.settings)) at += TIME_OUT_REPORT_MS;
-  const graceUntil = engine.leaseGrace.until(log.topic.shard, at);
+  const graceUntil = engine.leaseGrace.until(log.topic.shard, row);
   if (row.status === 'leased') at = Math.max(at, graceUntil);
   if (at <= now && engine.pendingReports.has(row, graceUntil)) at = now + PENDING_REPORT_MS;
   if (at > now) {

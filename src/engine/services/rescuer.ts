@@ -257,13 +257,14 @@ export class Rescuer {
             )
             .filter(isOpen)
         : [];
-    const isStalled = (row: TaskRow): boolean =>
-      isOverdue(dueTime(row), env.now()) &&
-      !pendingReports.has(row, engine.leaseGrace.until(topic.shard)) &&
-      !leaseReaper.has(topic.name);
+    const isStalled = (row: TaskRow): boolean => {
+      const graceUntil = engine.leaseGrace.until(topic.shard, row);
+      const hasEnded = isOverdue(dueTime(row), env.now()) && isOverdue(graceUntil, env.now());
+      return hasEnded && !pendingReports.has(row, graceUntil) && !leaseReaper.has(topic.name);
+    };
     const symptoms: Symptom[] = [];
     for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
-      if (leaseReaper.has(topic.name) || !isOverdue(engine.leaseGrace.until(topic.shard), env.now())) break;
+      if (leaseReaper.has(topic.name)) break;
       for (const { id, version } of await engine.step(topic.name, () => rowsOf(step).filter(isStalled))) {
         const repair = async (): Promise<void> => {
           await engine.step(topic.name, () => rowsOf([id]).map((row) => handleDeadline(engine, log, row, env.now())));
