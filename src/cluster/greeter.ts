@@ -6,6 +6,8 @@
  * server also joins if most servers, candidates included, can reach it but not the members that it failed to greet. These
  * members then find themselves in the minority, and withdraw.
  */
+import type { Environment } from '../api/environment.ts';
+import { backoffMs } from '../core/backoff.ts';
 import type { Server } from '../storage/cassandra/shard-table.ts';
 import type { LinkMonitor } from './link-monitor.ts';
 import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './peer-client.ts';
@@ -13,13 +15,24 @@ import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './pee
 /** The names of the members that the greeted peer cannot work with. Null: it failed to call back. */
 type Reply = readonly string[] | null;
 
+/** How long a failed greeting counts against a member whose link is not cut. It spans two attempts to join. */
+const MISSED_MS = 30_000;
+/** The pause between two joins by a majority. Some partial cuts make the server withdraw after each such join. */
+const MAJORITY_BACKOFF = { backoffMs: 120_000, maxBackoffMs: 3_600_000 };
+const NO_JOINS = { count: 0, notBefore: Number.NEGATIVE_INFINITY };
+
 export class Greeter {
+  readonly #env: Pick<Environment, 'monotonic' | 'random'>;
   readonly #peers: Peers;
   readonly #links: LinkMonitor;
   /** The names of the members that this server has failed to greet, in its last attempt to join. */
   #missed: readonly string[] = [];
+  #missedAt = 0;
+  /** The joins by a majority since this server last greeted all members, and the earliest time of the next. */
+  #majorityJoins = NO_JOINS;
 
-  constructor(peers: Peers, links: LinkMonitor) {
+  constructor(env: Pick<Environment, 'monotonic' | 'random'>, peers: Peers, links: LinkMonitor) {
+    this.#env = env;
     this.#peers = peers;
     this.#links = links;
   }
@@ -31,28 +44,42 @@ export class Greeter {
    */
   async greet(self: Peer, alive: readonly Server[]): Promise<void> {
     const others = alive.filter(({ name }) => name !== self.name);
-    const greetAll = (peers: readonly Peer[]) => Promise.allSettled(peers.map((peer) => this.#greetOne(self, peer)));
     const members = others.filter(({ address }) => address !== null);
-    const replies = await greetAll(members);
+    const replies = await this.#greetAll(self, members);
     this.#missed = members.filter((_, index) => replies[index]!.status === 'rejected').map(({ name }) => name);
+    this.#missedAt = this.#env.monotonic();
     const failure = replies.find((reply) => reply.status === 'rejected');
-    if (failure === undefined) return;
-    const candidates = others.flatMap((other) =>
-      other.candidate === null ? [] : { ...other, address: other.candidate },
-    );
-    replies.push(...(await greetAll(candidates)));
+    if (failure === undefined) {
+      this.#majorityJoins = NO_JOINS;
+      return;
+    }
+    if (this.#env.monotonic() < this.#majorityJoins.notBefore) throw failure.reason;
+    const candidates = others
+      .map((other) => ({ ...other, address: other.candidate }))
+      .filter(({ address }) => address !== null);
+    replies.push(...(await this.#greetAll(self, candidates)));
     const agreeing = replies.filter(
       (reply) => reply.status === 'fulfilled' && this.#missed.every((name) => reply.value.includes(name)),
     );
     if (2 * (1 + agreeing.length) <= 1 + replies.length) throw failure.reason;
+    const count = this.#majorityJoins.count + 1;
+    this.#majorityJoins = {
+      count,
+      notBefore: this.#env.monotonic() + backoffMs(count, MAJORITY_BACKOFF, this.#env.random()),
+    };
   }
 
   /** Answers the greeting of a joining server. */
   answer(joining: Peer, signal: AbortSignal): Promise<Reply> {
     return this.#peers.call(joining, 'ping', [], SLOW_PEER_MS, signal).then(
-      () => this.#missed,
+      () =>
+        this.#missed.filter((name) => this.#links.isCut(name) || this.#env.monotonic() - this.#missedAt < MISSED_MS),
       () => null,
     );
+  }
+
+  #greetAll(self: Peer, peers: readonly Peer[]) {
+    return Promise.allSettled(peers.map((peer) => this.#greetOne(self, peer)));
   }
 
   async #greetOne(self: Peer, peer: Peer): Promise<readonly string[]> {

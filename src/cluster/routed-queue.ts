@@ -31,6 +31,7 @@ import { checkShape, refused } from '../engine/commands/settle.ts';
 import { enqueueAtOwner, enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
+import { SLOW_PEER_MS } from './peer-client.ts';
 import { PEER_METHODS } from './peer-methods.ts';
 import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
 import type { Router } from './router.ts';
@@ -106,7 +107,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
       // A server without an address can never answer. It is not ready, so no worker reconnects to it.
       const others = members.servers.filter(({ name, address }) => name !== members.name && address !== null);
       const answers = await Promise.all(
-        others.map((server) => this.#router.tryCall<boolean>(server, 'isPresent', [present])),
+        others.map((server) => this.#router.tryCall<boolean>(server, 'isPresent', [present], SLOW_PEER_MS)),
       );
       // The worker may be connected to a server that gave no answer.
       if (answers.includes(null)) throw new QueueError('not-owner');

@@ -91,7 +91,7 @@ export class ShardManager {
     this.secret = env.token();
     this.links = new LinkMonitor(this.name, env, peers, log);
     this.detector = new FailureDetector(this.name, env, peers, this.links);
-    this.greeter = new Greeter(peers, this.links);
+    this.greeter = new Greeter(env, peers, this.links);
     this.#context = context;
     this.#warn = throttledWarnings(log, env.monotonic);
     this.#mover = new ShardMover(context, this.#warn);
@@ -306,8 +306,10 @@ export class ShardManager {
   }
 
   async #join(): Promise<void> {
-    const { store, env } = this.#context;
+    const { store, env, prepare } = this.#context;
     if (this.#address === null || (this.#state === 'withdrawn' && this.#awaitsFirstJoin)) return;
+    // A server that cannot read the settings of prefixes could not accept the shards that it gets.
+    if (this.#state === 'withdrawn' && this.#announcedPeers.length > 0) await prepare();
     if (this.#state !== 'joining') await this.#greet(this.#address);
     if (this.#isStopped) return;
     this.#state = 'joining';

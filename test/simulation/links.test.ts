@@ -1,5 +1,7 @@
 /** Which servers own the shards while links are slow or cut, and what becomes of the calls on these links. */
 import { expect, test } from 'vitest';
+import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { tokenOfRow } from './wide-column/memory-database.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
 import type { LinkFault, Network } from './world/keyspace/network.ts';
 import type { Running } from './world/servers.ts';
@@ -40,6 +42,33 @@ test.each([
     expect(sharesOf(running)).toEqual(shares);
   }),
 );
+
+test.each([1, 2])('after a join by a majority, a later cut of the link to server %i moves shards only once', (index) =>
+  inCalmCluster(cluster(3), async (loop, { running }, { network, cassandra }) => {
+    const [first, ...others] = running;
+    setLinks(network, first!, others, 'silent');
+    for (const { process } of others) cassandra.outages.set(process, 'refused');
+    await loop.sleep(15_000);
+    cassandra.outages.clear();
+    await loop.sleep(45_000);
+    setLinks(network, first!, others, null);
+    await loop.sleep(30_000);
+    setLinks(network, first!, [running[index]!], 'silent');
+    await loop.sleep(35_000);
+    for (let second = 0; second < 100; second++, await loop.sleep(1_000))
+      expect(sharesOf(running).sort()).toEqual([0, 3, 3]);
+  }),
+);
+
+test('a server does not join again while it could not accept its shards', () =>
+  inCalmCluster(cluster(2), async (loop, { running }, { network, cassandra }) => {
+    setLinks(network, running[0]!, running.slice(1), 'refused');
+    await loop.sleep(20_000);
+    cassandra.data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('prefix'), { shard: 0 });
+    setLinks(network, running[0]!, running.slice(1), null);
+    await loop.sleep(20_000);
+    expect(sharesOf(running).sort()).toEqual([0, 6]);
+  }));
 
 test('a forwarded purge ends if its owner withdraws before the caller has noticed the cut', () =>
   inCalmCluster(cluster(5), async (loop, { running }, { network }) => {
