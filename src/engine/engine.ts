@@ -212,7 +212,7 @@ export class Engine {
     this.memory = new MemoryBudget(residents, this.schedules);
     this.topicScan = new TopicScan(state, this.scheduler, this.steps, env);
     this.queryCache = new QueryCache(env.monotonic);
-    this.writeAhead = new ContentWriteAhead(store);
+    this.writeAhead = new ContentWriteAhead(store, env.monotonic);
   }
 
   /**

@@ -121,7 +121,7 @@ export interface Store extends Indexes {
   /**
    * Writes the large content of a decision before its commit, so that other commits need not wait for it.
    * @returns null if the changes have no large content. Otherwise a promise: the engine rolls the decision back, awaits
-   * the promise, and runs the command again. It rejects if a write fails
+   * the promise, and runs the command again
    */
   readonly writeAhead?: ((changes: readonly Change[]) => Promise<unknown> | null) | undefined;
 }

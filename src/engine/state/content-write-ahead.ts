@@ -6,41 +6,48 @@
  * decision back, and runs it again when the write has finished. Meanwhile, later calls that append to the same log wait
  * too. So the tasks keep their order, and the second run gives the large task the same id.
  *
- * If the second run decides differently, or the write fails, the commit writes the content itself. After a failure, so
- * do the commits of the calls that have waited. Otherwise these calls would wait out one time-out after the other.
+ * If the second run decides differently, or the write fails, the commit writes the content itself.
  */
-import type { Change, Store } from '../../storage/store.ts';
-import type { TaskRow } from '../../storage/tables.ts';
+import { KNOBS } from '../../core/knobs.ts';
+import { type Change, type Store, StoreUnavailableError } from '../../storage/store.ts';
+import type { Task, TaskRow } from '../../storage/tables.ts';
 import { type Deferred, deferred } from '../util/deferred.ts';
 import { CacheMiss } from './cache-miss.ts';
 import type { State } from './state.ts';
+
+/**
+ * A call that has waited this long for earlier calls may not begin a write of its own. On a slow or silent store, the
+ * calls of a log would otherwise wait without a bound.
+ */
+const MAX_WAIT_MS = 10_000;
 
 /** A call that waits for its own write, or for an earlier call. */
 interface Pending {
   /** The logs to which the call appends tasks. */
   readonly logs: ReadonlySet<string>;
-  /** Resolves with `hasFailed` when the call has ended. */
-  readonly ended: Deferred<boolean>;
+  readonly ended: Deferred<void>;
+  /** When the call began to wait, in monotonic time. */
+  readonly since: number;
   /** Whether the call has started its write. Each call writes ahead at most once, so it cannot loop. */
   hasWritten: boolean;
-  /** Whether the call's write has failed, or that of a call that it has waited for. */
-  hasFailed: boolean;
 }
 
 export class ContentWriteAhead {
-  readonly #store: Pick<Store, 'writeAhead'>;
+  readonly #store: Pick<Store, 'writeAhead' | 'shards'>;
+  readonly #monotonic: () => number;
   readonly #pending = new Map<object, Pending>();
   /** The last waiting call of each log. */
   readonly #last = new Map<string, Pending>();
 
-  constructor(store: Pick<Store, 'writeAhead'>) {
+  constructor(store: Pick<Store, 'writeAhead' | 'shards'>, monotonic: () => number) {
     this.#store = store;
+    this.#monotonic = monotonic;
   }
 
   /**
    * Runs a decision, and aborts it if it has to wait.
    * @param decide the decision. It also identifies the call, so pass the same function object in each run
-   * @throws CacheMiss
+   * @throws CacheMiss, StoreUnavailableError
    */
   guard<A>(decide: () => A, state: State): A {
     const answer = decide();
@@ -55,23 +62,22 @@ export class ContentWriteAhead {
    */
   #check(call: object, changes: readonly Change[]): Promise<unknown> | null {
     const pending = this.#pending.get(call);
-    if (changes.length === 0 || pending?.hasWritten || pending?.hasFailed) return null;
+    if (changes.length === 0 || pending?.hasWritten) return null;
     if (pending === undefined && this.#last.size > 0) {
       const before = [...logsWithNewTasks(changes)].flatMap((log) => this.#last.get(log)?.ended.promise ?? []);
       if (before.length > 0) {
-        const waiting = this.#register(call, changes);
-        return Promise.all(before).then((failures) => {
-          waiting.hasFailed = failures.includes(true);
-        });
+        this.#register(call, changes);
+        return Promise.all(before);
       }
     }
+    const isOverdue = pending !== undefined && this.#monotonic() - pending.since > MAX_WAIT_MS;
+    // Only a remote store has several shards. The writes of a local one cannot time out.
+    if (isOverdue && this.#store.shards > 1 && changes.some(hasLargeContent))
+      throw new StoreUnavailableError(`a large value has waited for more than ${MAX_WAIT_MS} ms behind other ones`);
     const writing = this.#store.writeAhead?.(changes);
     if (writing == null) return null;
-    const writer = pending ?? this.#register(call, changes);
-    writer.hasWritten = true;
-    return writing.catch(() => {
-      writer.hasFailed = true;
-    });
+    (pending ?? this.#register(call, changes)).hasWritten = true;
+    return writing.catch(() => {});
   }
 
   /** Unregisters a call whose decision has succeeded or failed, and unblocks the calls that wait for it. */
@@ -80,20 +86,25 @@ export class ContentWriteAhead {
     if (pending === undefined) return;
     this.#pending.delete(call);
     for (const log of pending.logs) if (this.#last.get(log) === pending) this.#last.delete(log);
-    pending.ended.resolve(pending.hasFailed);
+    pending.ended.resolve();
   }
 
   #register(call: object, changes: readonly Change[]): Pending {
     const pending: Pending = {
       logs: logsWithNewTasks(changes),
       ended: deferred(),
+      since: this.#monotonic(),
       hasWritten: false,
-      hasFailed: false,
     };
     this.#pending.set(call, pending);
     for (const log of pending.logs) this.#last.set(log, pending);
     return pending;
   }
+}
+
+function hasLargeContent({ after }: Change): boolean {
+  const { payload, result } = (after ?? {}) as Partial<Task>;
+  return Math.max(payload?.length ?? 0, result?.length ?? 0) >= KNOBS.writeAheadBytes;
 }
 
 const logsWithNewTasks = (changes: readonly Change[]): ReadonlySet<string> =>

@@ -9,9 +9,9 @@
 import { isDeepStrictEqual } from 'node:util';
 import { LRUCache } from 'lru-cache';
 import { KNOBS } from '../../core/knobs.ts';
-import { type Runtime, within } from '../../core/runtime.ts';
+import type { Runtime } from '../../core/runtime.ts';
 import { WRITTEN_AHEAD_CACHE } from '../pieces.ts';
-import { type Change, StoreUnavailableError } from '../store.ts';
+import type { Change } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
 import {
   CONTENTS,
@@ -25,9 +25,6 @@ import {
 } from './layout.ts';
 import type { Chunks, Entry, Partition, PendingCommit } from './pending-writes.ts';
 import type { TableWriter } from './table-writer.ts';
-
-/** How long a call waits for the content that it writes ahead. */
-const WRITE_AHEAD_MS = 10_000;
 
 interface WrittenAhead {
   readonly content: Content;
@@ -75,10 +72,7 @@ export class LargeContent {
         (task[column]?.length ?? 0) >= KNOBS.writeAheadBytes && task[column] !== old?.[column];
       return CONTENTS.filter(isNewAndLarge).map((column) => this.#writeAhead(table, task, column, nextTime()));
     });
-    if (writes.length === 0) return null;
-    return within(this.#runtime, WRITE_AHEAD_MS, Promise.all(writes), null).then((written) => {
-      if (written === null) throw new StoreUnavailableError(`failed to write large content in ${WRITE_AHEAD_MS} ms`);
-    });
+    return writes.length === 0 ? null : Promise.allSettled(writes);
   }
 
   /**
