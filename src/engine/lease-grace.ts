@@ -48,7 +48,7 @@ export class LeaseGrace {
     return Math.max(takenAt, refusedAt, couldExtend ? NEVER : outageAt) + LEASE_GRACE_MS;
   }
 
-  /** Starts a grace period for a lease whose report has failed, because the rows of its topic were unavailable. */
+  /** Starts a grace period for a lease whose report has failed at the store. The outage may affect only its topic. */
   afterRefusal({ leaseId, place }: LeaseToken): void {
     this.#refusedAt.set(`${leaseId}${place.topic}`, this.#env.now());
   }

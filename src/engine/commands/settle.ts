@@ -97,9 +97,12 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>
     settleInSteps(engine, items, results).catch((error: unknown) => {
       // A full disk must not cost live workers their leases. For a remote store, each refused commit has this effect.
-      const isDiskFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
-      if (!engine.commits.isRemote && isDiskFault && !isUnreadable(error)) engine.leaseGrace.afterOutage();
-      return settleApart(engine, items, results, error);
+      const isStoreFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
+      if (!engine.commits.isRemote && isStoreFault && !isUnreadable(error)) engine.leaseGrace.afterOutage();
+      return settleApart(engine, items, results, error).finally(() => {
+        const failed = isStoreFault ? items.filter(({ kind, index }) => !results[kind][index]?.ok) : [];
+        for (const { token } of failed) engine.leaseGrace.afterRefusal(token);
+      });
     }),
   );
   return results;
@@ -137,7 +140,6 @@ async function settleApart(engine: Engine, items: readonly Item[], results: Resu
   if (!isUnreadable(error)) throw error;
   const groups = [...groupBy(unanswered(items), groupOf).values()];
   const outcomes = await Promise.allSettled(groups.map((group) => settleInSteps(engine, group, results)));
-  for (const { token } of unanswered(items)) engine.leaseGrace.afterRefusal(token);
   if (unanswered(items).length === items.length) throw error;
   for (const [at, outcome] of outcomes.entries()) {
     if (outcome.status === 'fulfilled') continue;
