@@ -4,7 +4,7 @@
  *
  * An unreachable server can become the only member, for example while the others restart. It must not lock them out. So a
  * server also joins if most servers, candidates included, can reach it but not the members that it failed to greet. These
- * members then find themselves in the minority, and withdraw.
+ * members then find themselves in the minority, and withdraw. A member that reaches both sides prevents such a join.
  */
 import type { Environment } from '../api/environment.ts';
 import { backoffMs } from '../core/backoff.ts';
@@ -17,9 +17,14 @@ type Reply = readonly string[] | null;
 
 /** How long a failed greeting counts against a member whose link is not cut. It spans two attempts to join. */
 const MISSED_MS = 30_000;
-/** The pause between two joins by a majority. Some partial cuts make the server withdraw after each such join. */
-const MAJORITY_BACKOFF = { backoffMs: 120_000, maxBackoffMs: 3_600_000 };
-const NO_JOINS = { count: 0, notBefore: Number.NEGATIVE_INFINITY };
+/** The time in which the rest of a majority joins, and the unreachable members notice the cut. */
+const SETTLING_MS = 25_000;
+/**
+ * The pause before a server is again the first of a majority to join. Some partial cuts make it withdraw after each such
+ * join. The rest of the majority follows without a pause.
+ */
+const MAJORITY_BACKOFF = { backoffMs: 60_000, maxBackoffMs: 900_000 };
+const NO_JOINS = { count: 0, at: Number.NEGATIVE_INFINITY, notBefore: Number.NEGATIVE_INFINITY };
 
 export class Greeter {
   readonly #env: Pick<Environment, 'monotonic' | 'random'>;
@@ -28,7 +33,7 @@ export class Greeter {
   /** The names of the members that this server has failed to greet, in its last attempt to join. */
   #missed: readonly string[] = [];
   #missedAt = 0;
-  /** The joins by a majority since this server last greeted all members, and the earliest time of the next. */
+  /** The joins by a majority since this server last greeted all members: the time of the last, and of the next. */
   #majorityJoins = NO_JOINS;
 
   constructor(env: Pick<Environment, 'monotonic' | 'random'>, peers: Peers, links: LinkMonitor) {
@@ -53,20 +58,23 @@ export class Greeter {
       this.#majorityJoins = NO_JOINS;
       return;
     }
-    if (this.#env.monotonic() < this.#majorityJoins.notBefore) throw failure.reason;
+    const agrees = (reply: PromiseSettledResult<readonly string[]>): boolean =>
+      reply.status === 'fulfilled' && this.#missed.every((name) => reply.value.includes(name));
+    const greeted = replies.filter(({ status }) => status === 'fulfilled');
+    const mayTry = greeted.length > 0 ? greeted.every(agrees) : this.#env.monotonic() >= this.#majorityJoins.notBefore;
+    if (!mayTry) throw failure.reason;
     const candidates = others
       .map((other) => ({ ...other, address: other.candidate }))
       .filter(({ address }) => address !== null);
     replies.push(...(await this.#greetAll(self, candidates)));
-    const agreeing = replies.filter(
-      (reply) => reply.status === 'fulfilled' && this.#missed.every((name) => reply.value.includes(name)),
-    );
-    if (2 * (1 + agreeing.length) <= 1 + replies.length) throw failure.reason;
-    const count = this.#majorityJoins.count + 1;
-    this.#majorityJoins = {
-      count,
-      notBefore: this.#env.monotonic() + backoffMs(count, MAJORITY_BACKOFF, this.#env.random()),
-    };
+    if (2 * (1 + replies.filter(agrees).length) <= 1 + replies.length) throw failure.reason;
+    const [count, at] = [this.#majorityJoins.count + 1, this.#env.monotonic()];
+    this.#majorityJoins = { count, at, notBefore: at + backoffMs(count, MAJORITY_BACKOFF, this.#env.random()) };
+  }
+
+  /** Whether this server has just joined by a majority. It must not withdraw yet. */
+  get isSettling(): boolean {
+    return this.#env.monotonic() < this.#majorityJoins.at + SETTLING_MS;
   }
 
   /** Answers the greeting of a joining server. */

@@ -31,9 +31,6 @@ const REFRESH_MS = 50;
 /** How long a shard may lack a live owner before this server reports that it is not ready. */
 const ORPHANED_MS = 10_000;
 
-/** A server does not withdraw for this long after its join, because the rest of its majority may still be joining. */
-const SETTLING_MS = 8_000;
-
 const JOIN_FAILED =
   'failed to join the other servers, so this one owns no topics; will retry. Each server must reach the addresses of all others (--advertise)';
 
@@ -71,7 +68,6 @@ export class ShardManager {
   #ownerNames: ReadonlySet<string | null> = new Set();
   #address: string | null = null;
   #state: JoinState = 'new';
-  #joinedAt = 0;
   /** Whether `isComplete` has been true at least once since the server joined. */
   #wasComplete = false;
   /** When all shards last had a live owner, and this server had loaded its own. */
@@ -255,7 +251,7 @@ export class ShardManager {
   }
 
   get #mustWithdraw(): boolean {
-    return this.links.mustWithdraw && this.#context.env.monotonic() - this.#joinedAt > SETTLING_MS;
+    return this.links.mustWithdraw && !this.greeter.isSettling;
   }
 
   get #announcedPeers(): readonly Server[] {
@@ -306,7 +302,7 @@ export class ShardManager {
   }
 
   async #join(): Promise<void> {
-    const { store, env, prepare } = this.#context;
+    const { store, prepare } = this.#context;
     if (this.#address === null || (this.#state === 'withdrawn' && this.#awaitsFirstJoin)) return;
     // A server that cannot read the settings of prefixes could not accept the shards that it gets.
     if (this.#state === 'withdrawn' && this.#announcedPeers.length > 0) await prepare();
@@ -315,17 +311,17 @@ export class ShardManager {
     this.#state = 'joining';
     await store.shardTable.announce(this.#address, this.secret);
     this.#state = 'joined';
-    this.#joinedAt = env.monotonic();
     // Resets readiness, because a shard's owner may have died during the join. The server is ready once each shard has a
     // live owner.
     this.#wasComplete = false;
     void this.refresh();
   }
 
-  /** If all servers have withdrawn, the owner of shard 0 joins first. Otherwise they would all join at once. */
+  /** If all servers have withdrawn, one owner of shards joins first. Otherwise they would all join at once. */
   get #awaitsFirstJoin(): boolean {
-    // A command with `--store` can own shard 0 too, but it never joins.
-    return this.#announcedPeers.length === 0 && !this.#context.store.owns(0) && this.ownerOf(0)?.candidate !== null;
+    const [first] = this.owners;
+    // A command with `--store` can own shards too, but it never joins.
+    return this.#announcedPeers.length === 0 && first?.name !== this.name && first?.candidate !== null;
   }
 
   /** @throws if this server may not join. It is a candidate from then on */
