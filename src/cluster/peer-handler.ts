@@ -41,7 +41,7 @@ export class PeerHandler implements PeerAnswers {
     const { members } = this.#self.joined;
     const [stamp, args] = fromWire(body) as readonly [Stamp, readonly unknown[]];
     if (!this.#self.peers.fence.receive(stamp) && isWrite(targetOf(method, args))) throw new QueueError('not-owner');
-    const value = await this.#answer(method, args, signal);
+    const value = await this.#answer(method, args, stamp, signal);
     const unsent = (): void => {
       if (method === 'lease') this.#handouts.abandon(args[0] as string);
     };
@@ -49,7 +49,7 @@ export class PeerHandler implements PeerAnswers {
     return { body: toWire(value), unsent };
   }
 
-  async #answer(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown> {
+  async #answer(method: string, args: readonly unknown[], stamp: Stamp, signal: AbortSignal): Promise<unknown> {
     if (method === 'ping') return this.#self.joined.members.links.isUnreachable(args[0] as string);
     if (method === 'refresh') return null;
     if (method === 'lease') {
@@ -71,7 +71,10 @@ export class PeerHandler implements PeerAnswers {
     // A call that waits, and a bulk call, must end when the calling peer disconnects.
     const run = (args: readonly unknown[]) =>
       this.#router[isShare ? 'share' : 'here'](called, swapSignal(called, args, signal)[0], only);
-    if (!PEER_METHODS[called].bulk) return run(rest);
+    if (!PEER_METHODS[called].bulk) {
+      const subject = typeof rest[0] === 'string' ? `${called}/${rest[0]}` : called;
+      return isWrite(called) ? this.#self.peers.fence.run(stamp, subject, () => run(rest)) : run(rest);
+    }
     const callId = rest[0] as string;
     this.#bulkCalls.add(callId);
     return run(rest.slice(1)).finally(() => this.#bulkCalls.delete(callId));

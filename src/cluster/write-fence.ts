@@ -6,8 +6,12 @@
  * new epoch, and makes it the *floor* of the write's API key. A peer refuses that key's writes of earlier epochs. It learns
  * the floor from the retry, or from the next ping. With one floor for all keys, a key that aborts its calls could starve
  * the writes of the others (Q10).
+ *
+ * A write that arrived in time may still wait for a read when its retry arrives. The retry then waits for it. Otherwise the
+ * first try could overwrite a later write.
  */
 import { LRUCache } from 'lru-cache';
+import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 
 /** The maximum number of floors cached for all peers together. The LRU cache evicts those of dead peers in time. */
@@ -34,6 +38,8 @@ export class WriteFence {
     },
   });
   readonly #received = new LRUCache<string, number>({ max: RECEIVED_FLOORS });
+  /** The running writes with their epochs, by caller, key and subject. */
+  readonly #running = new Map<string, Map<Promise<unknown>, number>>();
 
   /** @param id unique among all processes */
   constructor(id: string) {
@@ -53,8 +59,36 @@ export class WriteFence {
 
   /** Records the floors of an incoming call. @returns false if the call lies below the floor of its key */
   receive([caller, key, epoch, floors]: Stamp): boolean {
-    const floorOf = (key: string): number => this.#received.get(`${caller}/${key}`) ?? 0;
-    for (const [key, floor] of floors) if (floor > floorOf(key)) this.#received.set(`${caller}/${key}`, floor);
-    return epoch >= Math.max(floorOf(key), floorOf(ALL_KEYS));
+    for (const [key, floor] of floors)
+      if (floor > this.#floorOf(caller, key)) this.#received.set(`${caller}/${key}`, floor);
+    return this.#admits(caller, key, epoch);
+  }
+
+  /**
+   * Runs a write that `receive` has admitted, after its earlier tries have ended.
+   * @param subject is the same for all tries of a write
+   * @throws QueueError `not-owner` if the caller gives up on this try meanwhile
+   */
+  async run<T>([caller, key, epoch]: Stamp, subject: string, write: () => Promise<T>): Promise<T> {
+    const name = `${caller}/${key}/${subject}`;
+    const fenced = [...(this.#running.get(name) ?? [])].filter(
+      ([, other]) => other < epoch && !this.#admits(caller, key, other),
+    );
+    if (fenced.length > 0) await Promise.allSettled(fenced.map(([writing]) => writing));
+    if (!this.#admits(caller, key, epoch)) throw new QueueError('not-owner');
+    const [running, writing] = [this.#running.get(name) ?? new Map<Promise<unknown>, number>(), write()];
+    this.#running.set(name, running.set(writing, epoch));
+    return writing.finally(() => {
+      running.delete(writing);
+      if (running.size === 0) this.#running.delete(name);
+    });
+  }
+
+  #admits(caller: string, key: string, epoch: number): boolean {
+    return epoch >= Math.max(this.#floorOf(caller, key), this.#floorOf(caller, ALL_KEYS));
+  }
+
+  #floorOf(caller: string, key: string): number {
+    return this.#received.get(`${caller}/${key}`) ?? 0;
   }
 }

@@ -1,8 +1,9 @@
 /** Which servers own the shards while links are slow or cut, and what becomes of the calls on these links. */
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
+import { SimulatedConnection } from './world/keyspace/connection.ts';
 import type { LinkFault, Network } from './world/keyspace/network.ts';
 import type { Running } from './world/servers.ts';
 
@@ -69,6 +70,42 @@ test('a server does not join again while it could not accept its shards', () =>
     await loop.sleep(20_000);
     expect(sharesOf(running).sort()).toEqual([0, 6]);
   }));
+
+test('three servers join one after the other, past two members that are cut off', () =>
+  inCalmCluster(cluster(5), async (loop, { running }, { network, cassandra }) => {
+    const majority = running.slice(2);
+    for (const member of running.slice(0, 2)) setLinks(network, member, majority, 'silent');
+    for (const { process } of majority) cassandra.outages.set(process, 'refused');
+    await loop.sleep(15_000);
+    for (const { process } of majority) {
+      cassandra.outages.delete(process);
+      await loop.sleep(3_300);
+    }
+    await loop.sleep(50_000);
+    expect(sharesOf(running)).toEqual([0, 0, 2, 2, 2]);
+  }));
+
+test.each([0, 1])('the slow first try of a write through server %i does not overwrite a later write', (index) =>
+  inCalmCluster(cluster(2), async (loop, { running }, { network }) => {
+    const [caller, other] = [running[index]!, running[1 - index]!];
+    const replace = (payload: string) => caller.queue.enqueue('t', { payload, messageId: 'm', onDuplicate: 'replace' });
+    const { read } = SimulatedConnection.prototype;
+    const reads = vi.spyOn(SimulatedConnection.prototype, 'read');
+    onTestFinished(() => reads.mockRestore());
+    await caller.queue.enqueue('t', { payload: 'other', messageId: 'other' });
+    reads.mockImplementation(async function (this: SimulatedConnection, query) {
+      if (query.table.name !== 'message') return read.call(this, query);
+      reads.mockRestore();
+      for (const fault of ['refused', null] as const) setLinks(network, caller, [other], fault);
+      await loop.sleep(1_500);
+      return read.call(this, query);
+    });
+    await replace('old');
+    const { id } = await replace('new');
+    await loop.sleep(3_000);
+    expect(await caller.queue.task('t', id!)).toMatchObject({ payload: 'new' });
+  }),
+);
 
 test('a forwarded purge ends if its owner withdraws before the caller has noticed the cut', () =>
   inCalmCluster(cluster(5), async (loop, { running }, { network }) => {

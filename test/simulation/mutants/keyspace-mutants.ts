@@ -241,7 +241,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'late-write-applied',
     'an owner applies a forwarded write that arrives after its retry',
-    'return epoch >= Math.max(floorOf(key), floorOf(ALL_KEYS));',
+    'return epoch >= Math.max(this.#floorOf(caller, key), this.#floorOf(caller, ALL_KEYS));',
     'return true;',
     { test: 'test/cluster/forwarding.test.ts' },
   ),
