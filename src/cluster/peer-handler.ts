@@ -68,13 +68,13 @@ export class PeerHandler implements PeerAnswers {
     const isShare = method === 'share';
     const [called, only, ...rest] = (isShare ? args : [method, null, ...args]) as readonly [string, Only, ...unknown[]];
     if (!isPeerMethod(called)) throw new QueueError('not-found');
-    // A call that waits, and a bulk call, must end when the calling peer disconnects.
-    const run = (args: readonly unknown[]) =>
-      this.#router[isShare ? 'share' : 'here'](called, swapSignal(called, args, signal)[0], only);
-    if (!PEER_METHODS[called].bulk) {
-      const subject = typeof rest[0] === 'string' ? `${called}/${rest[0]}` : called;
-      return isWrite(called) ? this.#self.peers.fence.run(stamp, subject, () => run(rest)) : run(rest);
-    }
+    const run = (args: readonly unknown[]) => {
+      // A call that waits, and a bulk call, must end when the calling peer disconnects.
+      const call = () => this.#router[isShare ? 'share' : 'here'](called, swapSignal(called, args, signal)[0], only);
+      const subject = typeof args[0] === 'string' ? `${called}/${args[0]}` : called;
+      return isWrite(called) ? this.#self.peers.fence.run(stamp, subject, call) : call();
+    };
+    if (!PEER_METHODS[called].bulk) return run(rest);
     const callId = rest[0] as string;
     this.#bulkCalls.add(callId);
     return run(rest.slice(1)).finally(() => this.#bulkCalls.delete(callId));
