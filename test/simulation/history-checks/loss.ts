@@ -118,8 +118,10 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
   const unanswered = facts.attempts.filter(
     (other) => other.outcome === 'doubtful' && other.topic === task.topic && other.messageId === messageId,
   );
+  // After the database's clock has jumped, the owner's clock can be ahead, and end a retention early.
+  const retainedSince = clock + facts.history.momentErrorMs - retentionMs;
   const settled =
-    endings(task, 'ack').some(({ call }) => call.began.clock <= clock - retentionMs) ||
+    endings(task, 'ack').some(({ call }) => call.began.clock <= retainedSince) ||
     task.cancels.some(({ began }) => began.clock <= clock) ||
     facts.calls('purge').some(({ args, began }) => args.topic === task.topic && began.clock <= clock) ||
     [...task.attempts, ...unanswered].some(
