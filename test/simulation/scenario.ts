@@ -212,7 +212,8 @@ export function drawScenario(
     crashBefore: rate(hasCrashes, hours ? 0.0004 : 0.0015),
     crashAfter: rate(hasCrashes || has('zombies'), hours ? 0.0008 : 0.003),
   };
-  const limits = random.chance(0.3);
+  // Most limits depend on the clock.
+  const limits = random.chance(has('clocks') ? 0.7 : 0.3);
   const names = random.pick([['a'], ['a', 'b'], ['a/x', 'a/y', 'b'], ['a/x', 'a/y', 'b/x', 'b/y', 'c']]);
   return {
     store,
@@ -249,7 +250,7 @@ export function drawScenario(
     jumpEveryMs: has('clocks') ? 4000 : 0,
     drift: has('clocks') ? random.pick([0, 0.0005, -0.0005, 0.01]) : 0,
     // Servers on Cassandra use the database's clock, so their own clocks may be far off.
-    aheadMs: isShared ? random.pick([0, 3_600_000]) : has('clocks') ? random.pick([0, 300, 1500]) : 0,
+    aheadMs: isShared ? random.pick([0, 3_600_000]) : has('clocks') ? random.pick([300, 1500, 5000]) : 0,
     limits,
     saturated: random.chance(0.25),
     schedule: random.chance(0.5) || profile === 'schedules' ? drawSchedule(random, hours) : null,

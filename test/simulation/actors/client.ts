@@ -96,6 +96,10 @@ export class Client<W extends ActorWorld = ActorWorld> {
     return this.call('cursors', { topic }, (queue) => queue.cursors(topic));
   }
 
+  why(topic: string) {
+    return this.call('why', { topic }, async (queue) => (await queue.why(topic)).blockers);
+  }
+
   drained(topic: string, timeoutMs: number) {
     return this.call('drained', { topic, timeoutMs }, (queue, signal) =>
       queue.drained(topic, { timeoutMs, ...abortedBy(signal) }),

@@ -90,7 +90,7 @@ export class Operator extends Client {
         await this.configure(topic, drawLimits(random));
         return;
       case 'why':
-        await this.call('why', { topic }, async (queue) => (await queue.why(topic)).blockers);
+        await this.why(topic);
         return;
       case 'purge': {
         const target = this.#topicOrPrefix(topic);

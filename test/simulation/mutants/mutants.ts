@@ -352,7 +352,7 @@ export const MUTANTS: readonly Mutant[] = [
     'limits stay shut after a clock that was ahead has been corrected',
     'Math.min(0, Math.max(...times',
     'Math.min(1e15, Math.max(...times',
-    { seeds: 1_000 },
+    { seeds: 300 },
   ),
   // ── caught by tests ───────────────────────────────────────────────────────────────────────────────────────────
   one(
