@@ -71,8 +71,7 @@ export class PeerHandler implements PeerAnswers {
     const run = (args: readonly unknown[]) => {
       // A call that waits, and a bulk call, must end when the calling peer disconnects.
       const call = () => this.#router[isShare ? 'share' : 'here'](called, swapSignal(called, args, signal)[0], only);
-      const subject = typeof args[0] === 'string' ? `${called}/${args[0]}` : called;
-      return isWrite(called) ? this.#self.peers.fence.run(stamp, subject, call) : call();
+      return isWrite(called) ? this.#self.peers.fence.run(stamp, [called, args[0]], call) : call();
     };
     if (!PEER_METHODS[called].bulk) return run(rest);
     const callId = rest[0] as string;

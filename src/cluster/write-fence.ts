@@ -10,6 +10,7 @@
  * A write that arrived in time may still wait for a read when its retry arrives. The retry then waits for it. Otherwise the
  * first try could overwrite a later write.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { LRUCache } from 'lru-cache';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
@@ -21,6 +22,12 @@ const ALL_KEYS = '*';
 /** `key` is the id of the call's API key, and empty for a call without one. */
 export type Stamp = readonly [caller: string, key: string, epoch: number, floors: readonly Floor[]];
 type Floor = readonly [key: string, epoch: number];
+
+interface RunningWrite {
+  readonly epoch: number;
+  readonly subject: unknown;
+  readonly answer: Promise<unknown>;
+}
 
 export class WriteFence {
   /**
@@ -38,8 +45,8 @@ export class WriteFence {
     },
   });
   readonly #received = new LRUCache<string, number>({ max: RECEIVED_FLOORS });
-  /** The running writes with their epochs, by caller, key and subject. */
-  readonly #running = new Map<string, Map<Promise<unknown>, number>>();
+  /** The running writes by caller and key. */
+  readonly #running = new Map<string, Set<RunningWrite>>();
 
   /** @param id unique among all processes */
   constructor(id: string) {
@@ -66,20 +73,21 @@ export class WriteFence {
 
   /**
    * Runs a write that `receive` has admitted, after its earlier tries have ended.
-   * @param subject is the same for all tries of a write
+   * @param subject is deeply equal for all tries of a write
    * @throws QueueError `not-owner` if the caller gives up on this try meanwhile
    */
-  async run<T>([caller, key, epoch]: Stamp, subject: string, write: () => Promise<T>): Promise<T> {
-    const name = `${caller}/${key}/${subject}`;
-    const fenced = [...(this.#running.get(name) ?? [])].filter(
-      ([, other]) => other < epoch && !this.#admits(caller, key, other),
-    );
-    if (fenced.length > 0) await Promise.allSettled(fenced.map(([writing]) => writing));
+  async run<T>([caller, key, epoch]: Stamp, subject: unknown, write: () => Promise<T>): Promise<T> {
+    const name = `${caller}/${key}`;
+    const isEarlierTry = (other: RunningWrite): boolean =>
+      other.epoch < epoch && !this.#admits(caller, key, other.epoch) && isDeepStrictEqual(other.subject, subject);
+    const earlier = [...(this.#running.get(name) ?? [])].filter(isEarlierTry);
+    if (earlier.length > 0) await Promise.allSettled(earlier.map(({ answer }) => answer));
     if (!this.#admits(caller, key, epoch)) throw new QueueError('not-owner');
-    const [running, writing] = [this.#running.get(name) ?? new Map<Promise<unknown>, number>(), write()];
-    this.#running.set(name, running.set(writing, epoch));
-    return writing.finally(() => {
-      running.delete(writing);
+    const own = { epoch, subject, answer: write() };
+    const running = this.#running.get(name) ?? new Set<RunningWrite>();
+    this.#running.set(name, running.add(own));
+    return own.answer.finally(() => {
+      running.delete(own);
       if (running.size === 0) this.#running.delete(name);
     });
   }
