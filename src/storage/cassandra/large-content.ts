@@ -3,8 +3,8 @@
  * chunks, and the journal record holds only their name. So Cassandra stores the content once, and records stay small.
  *
  * The chunks are stored under their task's key. They are deleted with the task, or when their column gets a new value
- * (`chunk-deletions.ts`). Chunks that were written ahead are also deleted if no commit uses them. Only a crash or a
- * refused commit can leave orphaned chunks behind.
+ * (`chunk-deletions.ts`). Chunks that were written ahead are also deleted if no commit uses them. Only a crash, a
+ * refused commit or a time-out can leave orphaned chunks behind.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { LRUCache } from 'lru-cache';

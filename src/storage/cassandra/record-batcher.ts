@@ -25,7 +25,7 @@ import type { WriteBehind } from './write-behind.ts';
 const MAX_RECORD_BYTES = 12 * 1024 * 1024;
 /** How long an oversized record waits for writes to the tables, before its commits fail. */
 const TABLES_MS = 10_000;
-/** How long a record waits for the next chunk write to end. It then carries the remaining content itself, if it fits. */
+/** The least time that a record waits for the next chunk write to succeed. It then carries the remaining content itself, if it fits. */
 const CHUNKS_MS = 500;
 const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
 /**
@@ -52,6 +52,8 @@ export class RecordBatcher {
   readonly #writeBehind: WriteBehind;
   readonly #onDurable: () => void;
   readonly #waiters: Waiter[] = [];
+  /** How long the last record took. If the whole store is slow, chunk writes get more time too. */
+  #appendMs = 0;
 
   /** @param onDurable runs after each record */
   constructor(
@@ -117,7 +119,7 @@ export class RecordBatcher {
       const putOff = writes.filter(isPutOff);
       const failures = await this.#writeChunks(
         writes.filter((write) => !isPutOff(write)),
-        attempt === 1 ? CHUNKS_MS : TABLES_MS,
+        attempt === 1 ? Math.max(CHUNKS_MS, 2 * this.#appendMs) : TABLES_MS,
       );
       writes = [...putOff, ...failures.keys()];
       const draft = draftOf(commits);
@@ -127,7 +129,9 @@ export class RecordBatcher {
         recordBytes > KNOBS.carriedBytes && Buffer.byteLength(toRecord(draftOf([]).writes)) > KNOBS.carriedBytes;
       if (recordBytes <= MAX_RECORD_BYTES && !carriesTooMuch) {
         for (const write of writes) write.discard();
+        const sentAt = this.#runtime.monotonic();
         await this.#journal.append(record, time, this.#buffer.oldestRecord);
+        this.#appendMs = this.#runtime.monotonic() - sentAt;
         return draft;
       }
       const tooLarge = `failed to commit ${recordBytes} bytes; the limit is ${MAX_RECORD_BYTES}`;
