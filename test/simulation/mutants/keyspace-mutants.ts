@@ -357,8 +357,8 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'cut-not-noticed',
     'a server stays ready although it cannot reach a peer',
-    'link.isCut = true;',
-    'return;',
+    'link.isCut = link.failures >= CUT_PINGS &&',
+    'link.isCut = false &&',
   ),
   onKeyspace('nobody-withdraws', 'all servers keep their shards during a cut', '|| this.#mustWithdraw', '', {
     profile: 'links',

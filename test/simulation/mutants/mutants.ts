@@ -279,7 +279,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'later-ones-stay',
     'a failed task of an ordered topic does not recall the later tasks of its lease',
-    'if (ordered) releaseFollowers(engine, topic, row, byWorker, now);',
+    'if (keepsOrder) releaseFollowers(engine, topic, row, byWorker, now);',
     '',
     { seeds: 1_000 },
   ),
