@@ -3,7 +3,7 @@
  * back. A server may join when it has greeted all members. Until then it is a candidate.
  *
  * An unreachable server can become the only member, for example while the others restart. It must not lock them out. So a
- * server also joins if most servers, candidates included, can reach it but not the members that it failed to greet. These
+ * server also joins if most servers, candidates included, reach it and have failed to greet the same members. These
  * members then find themselves in the minority, and withdraw. A member that reaches both sides prevents such a join.
  */
 import type { Environment } from '../api/environment.ts';

@@ -2,7 +2,7 @@
  * The shard manager decides which shards this server owns. The cluster has no leader: once a second, each server polls the shard
  * table and the heartbeats, and acts on them.
  *
- * - **Join.** Only a server that all peers can call may own shards. So a new server asks each peer to call it, and then
+ * - **Join.** Only a server that its peers can call may own shards. So a new server asks each peer to call it, and then
  *   announces its address (`greeter.ts`).
  * - **Failover.** The live servers take the shards of a server that the failure detector presumes dead.
  * - **Rebalancing.** A server with more than an even share gives shards away (`shard-plan.ts`).
@@ -320,7 +320,7 @@ export class ShardManager {
   /** If all servers have withdrawn, one owner of shards joins first. Otherwise they would all join at once. */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;
-    // A command with `--store` can own shards too, but it never joins.
+    // A command with `--store` can own shards too. It is no candidate, and never joins.
     return this.#announcedPeers.length === 0 && first?.name !== this.name && first?.candidate !== null;
   }
 

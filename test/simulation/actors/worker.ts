@@ -9,7 +9,7 @@ export class Worker extends Client {
       const request = this.#request();
       const answer = await this.lease(request);
       if (answer.kind !== 'ok' || answer.value.length === 0) {
-        // A limit may have held the tasks back. The checker compares its end with its length.
+        // A limit may have held the tasks back. The checker verifies that the reported wait is no longer than the limit.
         const { limits, topics } = this.world.scenario;
         if (limits && answer.kind === 'ok') await this.why(this.random.pick(topics).name);
         await this.pause(answer.kind === 'refused' ? 200 : 20);
