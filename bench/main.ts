@@ -1,6 +1,7 @@
 /** `npm run bench`: runs the scenarios that options.ts lists, and prints their results. */
 import { cpus, loadavg, totalmem } from 'node:os';
 import { type BenchOptions, readOptions, type ScenarioOn } from './options.ts';
+import { clusterScale } from './scenarios/cluster-scale.ts';
 import { cpu } from './scenarios/cpu.ts';
 import { dashboard } from './scenarios/dashboard.ts';
 import { failover } from './scenarios/failover.ts';
@@ -39,6 +40,7 @@ const ON_CASSANDRA: Record<ScenarioOn<'cassandra'>, Scenario<CassandraStores>> =
   'hand-over': handOver,
   'fan-out': fanOut,
   failover,
+  scale: clusterScale,
   hostile,
   'each-attack': eachAttack,
 };

@@ -11,7 +11,10 @@ const SCENARIOS = {
   cpu: { on: ['sqlite'], about: 'processor time of a task from enqueue to ack' },
   http: { on: ['sqlite', 'cassandra'], about: 'throughput and latency, beside a route that only validates' },
   'large-payloads': { on: ['sqlite', 'cassandra'], about: 'how long a large payload delays small enqueues' },
-  scale: { on: ['sqlite'], about: 'start, memory and turns with 30,000,000 topics; needs 20 GB of disk' },
+  scale: {
+    on: ['sqlite', 'cassandra'],
+    about: '30,000,000 topics in 20 GB of disk; on Cassandra, 2,000,000 and a crawl',
+  },
   scanner: { on: ['sqlite'], about: 'processor time of the completion scanner, with 100,000 waiting topics' },
   dashboard: { on: ['sqlite'], about: 'page load and search with 1,000,000 topics; needs Chromium' },
   hostile: { on: ['sqlite', 'cassandra'], about: "a tenant's latency while another API key attacks the server" },
@@ -37,7 +40,7 @@ const DEFAULT_ROUNDS = { sqlite: 7, cassandra: 5 } as const;
 const ONLY_FOR = {
   topics: ['scale', 'dashboard', 'many-topics', 'failover'],
   slower: ['dashboard'],
-  seconds: ['soak', 'hostile', 'each-attack'],
+  seconds: ['scale', 'soak', 'hostile', 'each-attack'],
   attack: ['hostile', 'each-attack'],
   window: ['soak'],
   publishers: ['soak'],

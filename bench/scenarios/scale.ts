@@ -4,7 +4,7 @@ import type { LeaseRequest } from '../../src/api/queue.ts';
 import type { BenchOptions } from '../options.ts';
 import { cloneTopics } from '../support/cloned-store.ts';
 import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
-import { median } from '../support/rounds.ts';
+import { median, timed } from '../support/rounds.ts';
 import { type Server, until, withServer } from '../support/small-server.ts';
 import type { Stores } from '../support/stores.ts';
 
@@ -17,12 +17,6 @@ const LEASES: Readonly<Record<string, (call: number) => LeaseRequest>> = {
   'by a new prefix': (call) => ({ topics: [`crawl/www.00000${String(9_000 + call)}*`] }),
   'by three overlapping prefixes': (call) => ({ topics: [['crawl/*', 'crawl/w*', 'crawl/www.*'][call % 3]!] }),
 };
-
-async function timed(work: () => Promise<unknown>): Promise<number> {
-  const startedAt = performance.now();
-  await work();
-  return performance.now() - startedAt;
-}
 
 /** The time from the start of the process to the answer of its first lease. Each process ends by `kill -9`. */
 const startMs = (store: string): Promise<number> =>

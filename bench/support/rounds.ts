@@ -33,6 +33,13 @@ function shuffled<T>(items: readonly T[]): T[] {
 export const together = (callers: number, run: (index: number) => Promise<void>): Promise<unknown> =>
   Promise.all(Array.from({ length: callers }, (_, index) => run(index)));
 
+/** Returns how long `work` takes, in milliseconds. */
+export async function timed(work: () => Promise<unknown>): Promise<number> {
+  const startedAt = performance.now();
+  await work();
+  return performance.now() - startedAt;
+}
+
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
   const middle = sorted.length / 2;

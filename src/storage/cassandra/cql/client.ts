@@ -262,7 +262,10 @@ export class CqlClient {
     const run = this.#slots.run(() => withTimeout(systemRuntime, send(), ms, timedOut));
     this.#inFlight.add(run);
     try {
-      return await run;
+      const result = await run;
+      const warnings = (result as Partial<cassandra.types.ResultSet> | undefined)?.info?.warnings;
+      if (warnings) this.warn({ warnings }, 'Cassandra has sent a warning');
+      return result;
     } catch (error) {
       const coordinator = coordinatorOf(error);
       if (coordinator !== null && wasSilent(error)) this.#policy.suspect(coordinator);

@@ -1,0 +1,72 @@
+/**
+ * A paced crawl that leaves many deleted rows behind. Each round fetches pages, adds links, cancels delayed tasks and
+ * purges topics. It times the calls that would slow down if their reads walked over those rows.
+ */
+import { randomInt } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { HttpQueue } from '../../src/client/http-queue.ts';
+import { PAYLOAD } from './payload.ts';
+import { timed } from './rounds.ts';
+import { topicAt } from './three-servers.ts';
+
+const ROUND_MS = 1_000;
+const PER_ROUND = { pages: 30, delayed: 3, traps: 5 };
+/** The prefix `trap/*` is purged once in this many rounds. */
+const ROUNDS_PER_PURGE = 10;
+const DAY_MS = 86_400_000;
+
+/** The milliseconds of each timed read in one round. */
+export type RoundTimes = Readonly<Record<string, number>>;
+
+export interface Crawl {
+  readonly queues: readonly HttpQueue[];
+  readonly topics: number;
+  readonly seconds: number;
+  /** A read that the crawl cannot affect. It shows how fast the machine is. */
+  readonly control: () => Promise<unknown>;
+  readonly progress: (text: string) => void;
+}
+
+export async function runCrawl({ queues, topics, seconds, control, progress }: Crawl): Promise<readonly RoundTimes[]> {
+  const rounds: RoundTimes[] = [];
+  for (const endAt = performance.now() + seconds * 1_000; performance.now() < endAt; ) {
+    if (rounds.length % 60 === 0) progress(`crawl: ${Math.round((endAt - performance.now()) / 1_000)} s left`);
+    const queue = queues[rounds.length % queues.length]!;
+    const [times] = await Promise.all([runRound(queue, rounds.length, topics), sleep(ROUND_MS)]);
+    rounds.push({ ...times, control: await timed(control) });
+  }
+  return rounds;
+}
+
+async function runRound(queue: HttpQueue, round: number, topics: number): Promise<RoundTimes> {
+  const anyHost = (): string => topicAt(randomInt(topics));
+  const times = {
+    'lease and ack': await timed(() => fetchPages(queue)),
+    'a parked topic': await timed(() => queue.topic(anyHost())),
+    'tasks of a topic with cancelled ones': await timed(() => queue.tasks('recrawl', { state: 'delayed' })),
+    'topics of a purged prefix': await timed(() => queue.topics({ prefix: 'trap/' })),
+  };
+  const many = <T>(length: number, make: (id: string) => T) =>
+    Array.from({ length }, (_, index) => ({ payload: PAYLOAD, ...make(`${round}-${index}`) }));
+  await queue.enqueueMany([
+    ...many(PER_ROUND.pages, (messageId) => ({ topic: anyHost(), messageId })),
+    ...many(PER_ROUND.traps, (id) => ({ topic: `trap/${id}` })),
+  ]);
+  const delayed = await queue.enqueue(
+    'recrawl',
+    many(PER_ROUND.delayed, () => ({ delayMs: DAY_MS + randomInt(DAY_MS) })),
+  );
+  // The tasks of the first round stay, so that the list always has something to find.
+  if (round > 0) await Promise.all(delayed.map(({ id }) => queue.cancel('recrawl', id!)));
+  await queue.purge(round % ROUNDS_PER_PURGE === 0 ? 'trap/*' : anyHost());
+  return times;
+}
+
+async function fetchPages(queue: HttpQueue): Promise<void> {
+  for (let left = PER_ROUND.pages; left > 0; ) {
+    const tasks = await queue.lease({ topics: ['tenant/*'], max: left, waitMs: 20_000 });
+    if (tasks.length === 0) throw new Error('crawl: a lease has found no task');
+    await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    left -= tasks.length;
+  }
+}
