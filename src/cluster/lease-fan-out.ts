@@ -22,6 +22,8 @@ export interface Source extends WatchedPeer {
   lease(request: LeaseRequest): Promise<readonly LeasedTask[]>;
   /** The number of ready tasks in each tier. An empty list: the server did not answer in time. */
   readyNow(request: LeaseRequest): Promise<readonly number[]>;
+  /** See `Watch.backlogTier`. */
+  readonly backlogTier?: number | null;
 }
 
 /** The servers that own the requested topics: this server if `isHere`, and the peers in `others`. */
@@ -166,7 +168,7 @@ export class LeaseFanOut {
 
   /** Leases tier by tier across all servers, highest tier first. */
   async #takeByTier(round: Round, sources: readonly Source[], request: LeaseRequest): Promise<void> {
-    const ready = await Promise.all(sources.map((source) => source.readyNow(request)));
+    const ready = await Promise.all(sources.map((source) => readyAt(source, request)));
     const leasedFrom = new Set<Source>();
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       for (const [index, source] of sources.entries()) {
@@ -176,6 +178,11 @@ export class LeaseFanOut {
         const before = round.tasks.length;
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
         if (round.tasks.length > before) leasedFrom.add(source);
+      }
+      // A backlog has run out, and the lower tiers of its server are unknown. So only fresh reports can lead further.
+      if (sources.some(({ backlogTier }) => backlogTier === tier)) {
+        const unknown = sources.map((source) => ({ ...source, backlogTier: null }));
+        return round.tasks.length > 0 ? undefined : this.#takeByTier(round, unknown, request);
       }
     }
   }
@@ -250,6 +257,10 @@ export class LeaseFanOut {
   }
 }
 
+/** Whether a source has ready tasks, by tier. A source with a known backlog is not asked. */
+const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly number[]> =>
+  source.backlogTier == null ? source.readyNow(request) : Array<number>(TIERS).fill(0).with(source.backlogTier, 1);
+
 const countOf = ({ isHere, others }: Sources): number => Number(isHere) + others.length;
 
 /**
@@ -258,16 +269,22 @@ const countOf = ({ isHere, others }: Sources): number => Number(isHere) + others
 function unlessQuiet(source: Source, watch: Watch): readonly Source[] {
   if (watch.isQuiet) return [];
   const lease: Source['lease'] = async (request) => {
-    const tasks = await source.lease(request);
+    const tasks = await source.lease(request).catch((error: unknown) => {
+      watch.noteBacklog(null);
+      throw error;
+    });
     watch.noteLeased(tasks.length);
+    if (tasks.length < request.max!) watch.noteBacklog(null);
     return tasks;
   };
   const readyNow: Source['readyNow'] = async (request) => {
     const counts = await source.readyNow(request);
     if (counts.length === 0) watch.noteLeased(0);
+    const highest = counts.findLastIndex((count) => count > 0);
+    watch.noteBacklog((counts[highest] ?? 0) >= (request.max ?? 1) ? highest : null);
     return counts;
   };
-  return [{ ...source, lease, readyNow }];
+  return [{ ...source, lease, readyNow, backlogTier: watch.backlogTier }];
 }
 
 /** Serializes a task, to measure it. Binary values stay raw, because the engine does not count them as base64 either. */

@@ -8,7 +8,7 @@
  */
 import { type Environment, whenOver } from '../api/environment.ts';
 import type { LeaseRequest } from '../api/queue.ts';
-import { LEASE_TASKS } from '../core/bounds.ts';
+import { LEASE_TASKS, TIERS } from '../core/bounds.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { LOST, PEER_TIMEOUT_MS } from './peer-client.ts';
 import { retryMs } from './triggered-job.ts';
@@ -26,10 +26,12 @@ export interface WatchedPeer {
   ready(request: LeaseRequest): Promise<readonly number[]>;
 }
 
+type Watched = Pick<Selection, 'filter' | 'isInUse'>;
+
 export class Watch {
   peer: WatchedPeer;
   readonly #env: Env;
-  readonly #selection: Selection;
+  readonly #selection: Watched;
   /** Each function wakes one waiting call. */
   readonly #wakes = new Set<() => void>();
   readonly #closing = new AbortController();
@@ -39,10 +41,14 @@ export class Watch {
    * The number of tasks that the peer has reported, minus those that this server has leased since. Infinity: unknown.
    */
   #reported = Number.POSITIVE_INFINITY;
+  /** The peer's highest ready tier, if it had enough tasks to fill the last call by priority. */
+  #backlogTier: number | null = null;
+  /** The watch for the tiers above `#backlogTier`. It begins when two reports in a row have shown that backlog. */
+  #above: Watch | null = null;
   #failures = 0;
   #cancelRepoll = (): void => {};
 
-  constructor(env: Env, selection: Selection, peer: WatchedPeer) {
+  constructor(env: Env, selection: Watched, peer: WatchedPeer) {
     this.#env = env;
     this.#selection = selection;
     this.peer = peer;
@@ -54,6 +60,34 @@ export class Watch {
    */
   get isQuiet(): boolean {
     return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < overdueMs();
+  }
+
+  /** The tier in which the peer had a backlog, while it is known to have no higher task. Null: ask the peer. */
+  get backlogTier(): number | null {
+    const tier = this.#backlogTier;
+    return tier !== null && (this.#above?.isQuiet || this.#tiersAbove(tier).length === 0) ? tier : null;
+  }
+
+  /** Records the peer's highest ready tier. @param tier null: that tier cannot fill a call */
+  noteBacklog(tier: number | null): void {
+    if (tier !== this.#backlogTier) {
+      this.#above?.close();
+      [this.#backlogTier, this.#above] = [tier, null];
+      return;
+    }
+    const priorities = tier === null ? [] : this.#tiersAbove(tier);
+    if (priorities.length === 0 || this.#closing.signal.aborted) return;
+    // The watch does not renew itself. When it ends, the next call asks the peer, and comes here again.
+    this.#above ??= new Watch(
+      this.#env,
+      { filter: { ...this.#selection.filter, priorities }, isInUse: false },
+      this.peer,
+    );
+    void this.#above.#poll();
+  }
+
+  #tiersAbove(tier: number): readonly number[] {
+    return (this.#selection.filter.priorities ?? [...Array(TIERS).keys()]).filter((other) => other > tier);
   }
 
   /** Wakes a call once, when the peer has a task for it. @returns a function that unsubscribes the call */
@@ -75,6 +109,7 @@ export class Watch {
   close(): void {
     this.#cancelRepoll();
     this.#closing.abort();
+    this.#above?.close();
   }
 
   async #poll(): Promise<void> {
@@ -83,6 +118,7 @@ export class Watch {
     this.#cancelRepoll();
     const askedAt = this.#env.monotonic();
     this.#askedAt = askedAt;
+    this.noteBacklog(null);
     // Aborts an overdue long poll. A firewall may have dropped its connection, and then no waiting call would be woken.
     const overdue = new AbortController();
     const cancel = whenOver(this.#env, overdueMs(), signal, () => overdue.abort(signal.reason ?? LOST));

@@ -1,6 +1,6 @@
 /** A lease call over several servers. Each server is a real queue. */
 import { once } from 'node:events';
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import { Handouts } from '../../src/cluster/handouts.ts';
 import { LeaseFanOut, type Source } from '../../src/cluster/lease-fan-out.ts';
@@ -203,4 +203,21 @@ test('Q10: calls that wait for a slow peer hold a bounded amount of parsed paylo
   // This call begins at the peer, and the next one here.
   void lease({ max: 2, maxPerTopic: 1 });
   expect(await lease({ max: 2, maxPerTopic: 1 })).toHaveLength(1);
+});
+
+test('a lease by priority does not ask a peer with a backlog, and still follows its priorities', async () => {
+  const { env, here, peer, source, lease } = await twoServers();
+  await here.enqueue('a', { payload: 1, priority: 2 });
+  await peer.enqueue(
+    'b',
+    [5, 5, 5, 5, 5, 5, 5, 5, 3, 1].map((priority) => ({ payload: 1, priority })),
+  );
+  const take = async (calls: number): Promise<string> =>
+    calls === 0 ? '' : `${(await lease({ order: 'priority', waitMs: 10_000 }))[0]!.priority}${await take(calls - 1)}`;
+  const reports = vi.spyOn(source, 'readyNow');
+  expect(await take(5)).toBe('55555');
+  expect(reports).toHaveBeenCalledTimes(2);
+  await peer.enqueue('c', { payload: 1, priority: 8 });
+  await env.advance(1);
+  expect(await take(7)).toBe('8555321');
 });

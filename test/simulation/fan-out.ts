@@ -23,6 +23,8 @@ export interface FanOut {
    * workers are busy.
    */
   readonly pastBusyMs: number;
+  /** The mean number of calls for a lease by priority and its ack, while each server has a backlog. */
+  readonly byPriority: number;
 }
 
 export function measureFanOut(servers: number): Promise<FanOut> {
@@ -78,9 +80,29 @@ async function measure(loop: EventLoop, servers: Servers): Promise<FanOut> {
     return loop.now - startedAt;
   };
 
+  const byPriority = async (): Promise<number> => {
+    const topics = 4 * running.length;
+    await producer.enqueueMany(
+      Array.from({ length: 3 * topics }, (_, at) => ({ topic: `backlog/${at % topics}`, payload: 1 })),
+    );
+    const work = async (tasks: number): Promise<number> => {
+      const before = peerCalls();
+      for (let index = 0; index < tasks; index++) {
+        const [task] = await producer.lease({ topics: ['backlog/*'], order: 'priority', waitMs: KNOBS.peerPollMs });
+        await producer.settle({ ack: [{ leaseId: task!.leaseId }] });
+      }
+      return (peerCalls() - before) / tasks;
+    };
+    // The first two calls ask each server.
+    await work(2);
+    await loop.sleep(500);
+    return work(2 * running.length);
+  };
+
   return {
     everywhere: await callsForTask('all', running),
     atTwo: await callsForTask('two', running.slice(-2)),
     pastBusyMs: await pastBusyMs(),
+    byPriority: await byPriority(),
   };
 }

@@ -9,5 +9,6 @@ test.each([8, 32, 64])('among %i servers, a task causes few calls', async (serve
   expect(figures.everywhere).toBeLessThanOrEqual(1);
   // The enqueue, the answer of a watch, the lease and the ack. Some tasks cause a second report or an empty lease.
   expect(figures.atTwo).toBeLessThanOrEqual(4);
+  expect(figures.byPriority).toBeLessThanOrEqual(3);
   expect(figures.pastBusyMs).toBeLessThan(400);
 });
