@@ -3,6 +3,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
+import { fill, namesOf } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
 test('a task that its worker keeps releasing does not starve other retries (Q5)', async () => {
@@ -60,4 +61,15 @@ test('rare retries do not make a load read the settled tasks between them', asyn
   }
   const [log] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
   expect(openRangesOf(log!).reduce((sum, { from, to }) => sum + to - from, 0)).toBeLessThan(100);
+});
+
+test('in a full cache, few retries stay in their rows, because each load of the topic reads those', async () => {
+  const server = new Server();
+  const queue = await server.start({ topicBytes: 1_000_000 });
+  await fill(queue, namesOf('other/', 1_000));
+  await fill(queue, ['t'], 200);
+  const tasks = await queue.lease({ topics: ['t'], max: 200 });
+  await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 60_000 })) });
+  const [log] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
+  expect(log!.delayed).toBe(KNOBS.fewOpenTasks);
 });

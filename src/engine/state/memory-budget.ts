@@ -9,6 +9,7 @@
 import { mayUse } from '../../core/api-key.ts';
 import { PREFIX_DEPTH } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { roomInShare } from '../../core/quota.ts';
 import type { Residents } from './residents.ts';
 
@@ -62,11 +63,13 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether topics with leases take half of the budget or more. To save memory, retries then move to new rows. A retry
-   * that stays in its row is an open task, and each open task takes memory.
+   * How many retries of one topic may stay in their rows now. Further ones move to new rows. A retry in its row takes
+   * memory, and each load of its topic reads it. So the limit falls when leases fill the memory, or evictions are near.
    */
-  get isTight(): boolean {
-    return this.#residents.pinnedBytes >= this.#limitBytes / 2;
+  get retriesInPlace(): number {
+    const { pinnedBytes, bytes } = this.#residents;
+    if (pinnedBytes >= this.#limitBytes / 2) return 1;
+    return bytes < this.#limitBytes / 2 ? KNOBS.retriesInPlace : Math.min(KNOBS.retriesInPlace, KNOBS.fewOpenTasks);
   }
 
   /** Whether resident topics exceed their budget so far that a load should wait for an eviction. */
