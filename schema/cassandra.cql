@@ -227,11 +227,12 @@ CREATE TABLE IF NOT EXISTS ebbmark.prefix_walk (
 -- The feeder's place in the active index, for recent selections of topics. A restart goes on from there.
 CREATE TABLE IF NOT EXISTS ebbmark.round (
   shard bigint,                        -- Each shard has its own rounds.
-  slot bigint,                         -- A hash of the selection. A later selection with the same hash takes the row over.
+  slot bigint,                         -- A hash of the selection gives it a few slots to choose from.
   version bigint,                      -- 1 for a new row. Each change adds 1.
   selection text,                      -- The priorities and the prefix that leases ask for.
   next_topic text,                     -- The round goes on at this name.
   started_at bigint,                   -- When the round began.
+  stored_at bigint,                    -- When the row was written. A selection without a free slot replaces the oldest row.
   PRIMARY KEY ((shard), slot)
 ) WITH comment = 'Leveled compaction: rows are overwritten and read by key. Grace of ten days: a cleared value must not come back before a repair.'
   AND compaction = {'class': 'LeveledCompactionStrategy'}

@@ -204,11 +204,12 @@ CREATE TABLE prefix_walk (
 -- The feeder's place in the active index, for recent selections of topics. A restart goes on from there.
 CREATE TABLE round (
   shard INTEGER NOT NULL,              -- Each shard has its own rounds.
-  slot INTEGER NOT NULL,               -- A hash of the selection. A later selection with the same hash takes the row over.
+  slot INTEGER NOT NULL,               -- A hash of the selection gives it a few slots to choose from.
   version INTEGER NOT NULL,            -- 1 for a new row. Each change adds 1.
   selection TEXT NOT NULL,             -- The priorities and the prefix that leases ask for.
   next_topic TEXT NOT NULL,            -- The round goes on at this name.
   started_at INTEGER NOT NULL,         -- When the round began.
+  stored_at INTEGER NOT NULL,          -- When the row was written. A selection without a free slot replaces the oldest row.
   PRIMARY KEY (shard, slot)
 ) STRICT, WITHOUT ROWID;
 

@@ -110,11 +110,9 @@ export const KNOBS = {
   prioritySteps: 4,
   /** After this many empty steps of a feed in a row, a lease call stops waiting for the feed. */
   searchSteps: 8,
-  /**
-   * A feed stores how far its round has come, so that a new owner can resume it. Each shard has this many rows for
-   * that, and a hash of the feed's name selects one.
-   */
-  feedSlots: 1_000,
+  /** The size of the table `round` for each shard: its number of sets, and the rows in a set. */
+  roundSets: 1_000,
+  roundsPerSet: 8,
   /** While a feed finds no topics, it stores its position once in this many steps. */
   stepsPerPosition: 8,
   /** A new owner waits for the warm-up of at most this many topics. With more, the warm-up runs in the background. */

@@ -210,11 +210,12 @@ const DEFINITIONS = {
     within: 0,
     columns: {
       shard: ['integer', 'Each shard has its own rounds.'],
-      slot: ['integer', 'A hash of the selection. A later selection with the same hash takes the row over.'],
+      slot: ['integer', 'A hash of the selection gives it a few slots to choose from.'],
       version: VERSION,
       selection: ['text', 'The priorities and the prefix that leases ask for.'],
       nextTopic: ['text', 'The round goes on at this name.'],
       startedAt: ['integer', 'When the round began.'],
+      storedAt: ['integer', 'When the row was written. A selection without a free slot replaces the oldest row.'],
     },
   },
   scanner: {

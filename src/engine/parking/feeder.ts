@@ -39,11 +39,13 @@ export class Feeder {
   readonly #engine: ParkingContext;
   readonly #feeds = new FeedCache();
   readonly #onFailure: (error: unknown) => void;
-  /** For each set of feeds, whether the next call takes from their lines before the ready topics. */
-  readonly #isLineNext = new LRUCache<string, boolean>({
+  /** The number of lease calls for each selection. It decides whether parked or ready topics come first. */
+  readonly #calls = new LRUCache<string, number>({
     maxSize: KNOBS.selectionBytes,
     sizeCalculation: (_, name) => 100 + name.length,
   });
+  /** The first value of `#calls` for the next selection, so that calls alternate even if no selection recurs. */
+  #newSelections = 0;
   #turns = 0;
   #cancelRetry: (() => void) | null = null;
 
@@ -83,7 +85,7 @@ export class Feeder {
    * @param steps after this many empty steps in a row, a feed no longer counts
    */
   isSearching(request: Request, steps: number): boolean {
-    return this.#feedsOf(request).some((feed) => feed.line.size === 0 && feed.emptySteps < steps && !feed.isComplete);
+    return this.#feedsOf(request).some((feed) => feed.line.size === 0 && feed.isPromising(steps));
   }
 
   /**
@@ -92,7 +94,7 @@ export class Feeder {
    */
   expectsMore(selection: Selection): boolean {
     if (this.#engine.shards.areAllLoaded) return false;
-    return this.#feedsOfTiers(selection).some((feed) => feed.emptySteps < KNOBS.prioritySteps && !feed.isComplete);
+    return this.#feedsOfTiers(selection).some((feed) => feed.isPromising(KNOBS.prioritySteps));
   }
 
   /** Whether a selection may have more parked topics than `parked` returns for this count. */
@@ -114,20 +116,21 @@ export class Feeder {
   /** Returns the next `count` leasable topics of a selection, both ready and parked ones. @throws CacheMiss */
   first(selection: Selection, count: number): readonly Topic[] {
     const { state, scheduler, shards } = this.#engine;
-    let topics = scheduler.readyTopics.first(selection, count);
-    const named = this.#parkedByName(selection);
-    if (named.length > 0) topics = [...topics, ...named].sort((a, b) => a.leasedAt - b.leasedAt).slice(0, count);
+    const ready = scheduler.readyTopics.first(selection, count);
+    const named = this.#parkedByName(selection).toSorted(byLastLease);
     const feeds = shards.areAllLoaded ? [] : this.#feedsOfTiers(selection);
-    if (feeds.length === 0) return topics;
-    const isShort = topics.length < count;
-    const parked = this.#frontOfLines(feeds, selection, count);
-    const name = feeds.map((feed) => feed.name).join('\n');
-    const isLineNext = this.#isLineNext.get(name) ?? true;
+    if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
+    const inLine = this.#frontOfLines(feeds, selection, count);
+    const name = [...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
+    const call = this.#calls.get(name) ?? this.#newSelections;
     state.undo.afterDecision(() => {
-      this.#isLineNext.set(name, !isLineNext);
-      if (isShort) for (const feed of feeds) feed.room = KNOBS.admittedTopics;
+      if (!this.#calls.has(name)) this.#newSelections++;
+      this.#calls.set(name, call + 1);
+      if (ready.length + named.length < count) for (const feed of feeds) feed.room = KNOBS.admittedTopics;
     });
-    return interleave(isLineNext ? [parked, topics] : [topics, parked], count);
+    // Parked topics come first in every second call. The named ones and those in line take turns in these calls.
+    const parked = interleave(call % 4 < 2 ? [named, inLine] : [inLine, named], count);
+    return interleave(call % 2 === 0 ? [parked, ready] : [ready, parked], count);
   }
 
   /** Loads the topics that a selection names, and returns those that are parked and leasable. @throws CacheMiss */
@@ -152,7 +155,7 @@ export class Feeder {
       for (const feed of this.#feeds.of(topic.name)) {
         if (!feed.line.has(topic.name) || !selects(selection, feed)) continue;
         feed.countTurns(topic, turns);
-        feed.servedAt = ++this.#turns;
+        state.undo.afterDecision(() => (feed.servedAt = ++this.#turns));
       }
     }
     if (!topic.isParked) scheduler.readyTopics.countTurns(topic, selection.tiers, turns, state.undo);
@@ -167,7 +170,7 @@ export class Feeder {
    * - It has found all parked topics of the shard.
    */
   admits(topic: Topic): boolean {
-    const feeds = this.#feedsMissing(topic);
+    const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));
     const admitting = feeds.find((feed) => feed.room > 0 || feed.emptySteps > 0 || feed.isCompleteIn(topic.shard));
     if (admitting !== undefined) admitting.room--;
     else for (const feed of feeds) feed.invalidate(topic.shard);
@@ -270,7 +273,7 @@ export class Feeder {
       const topic = state.topics.get(name);
       if (topic === undefined && !scheduler.isBackingOff(name)) missing.push({ topic: name });
       else if (topic === undefined || !scheduler.isLeasable(topic, feed.tiers))
-        state.undo.afterDecision(() => feed.line.delete(name));
+        state.undo.afterDecision(() => feed.drop(name));
       else if (isUsableBy(topic, selection)) found.push(topic);
     }
     if (missing.length > 0) throw new CacheMiss(missing);
@@ -324,6 +327,8 @@ export class Feeder {
 
 /** Whether a call can use a topic. A call that only prefetches cannot use a topic with limits or `maxRunMs`. */
 const isUsableBy = ({ settings }: Topic, { ahead, max }: Selection): boolean => ahead < max || allowsPrefetch(settings);
+
+const byLastLease = (a: Topic, b: Topic): number => a.leasedAt - b.leasedAt;
 
 const nameOfTiers = (tiers: Selection['tiers']): string => (tiers === null ? '' : [...tiers].sort().join(''));
 

@@ -8,12 +8,12 @@
  */
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { bucketOf } from '../../core/message-keys.ts';
 import { afterName, afterPrefix } from '../../core/names.ts';
 import { lanesIn } from '../../storage/indexes.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopicsLoadingError, type TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
+import { readPosition, storePosition } from './round-positions.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /**
@@ -38,6 +38,9 @@ interface LineEntry {
   turns: number;
 }
 
+/** What a page of the index has yielded. `skipped`: only topics for the next round, which may well be leasable. */
+type PageOutcome = 'found' | 'skipped' | 'empty';
+
 export class Feed {
   readonly name: string;
   readonly prefix: string;
@@ -57,6 +60,10 @@ export class Feed {
   readonly #engine: ParkingContext;
   readonly #lanes: number;
   readonly #rounds = new Map<number, Round>();
+  /** The topics that have left the line before they had all their turns, because a limit held them back. */
+  readonly #interrupted = new WeakMap<Topic, LineEntry>();
+  /** Whether a page of the last step had the outcome `skipped`. */
+  #isSkipping = false;
 
   constructor(engine: ParkingContext, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
     this.#engine = engine;
@@ -77,6 +84,25 @@ export class Feed {
   get isComplete(): boolean {
     for (const shard of this.#engine.shards.served) if (!this.isCompleteIn(shard)) return false;
     return true;
+  }
+
+  /** Whether the feed is likely to find more topics soon. @param steps the number of empty steps that ends this hope */
+  isPromising(steps: number): boolean {
+    return (this.emptySteps < steps || this.#isSkipping) && !this.isComplete;
+  }
+
+  /** Takes a topic that is not leasable out of the line. */
+  drop(name: string): void {
+    const [entry, topic] = [this.line.get(name), this.#engine.state.topics.get(name)];
+    if (entry !== undefined && entry.turns > 0 && topic !== undefined) this.#interrupted.set(topic, entry);
+    this.line.delete(name);
+  }
+
+  /** Lets a topic that is leasable again rejoin the line, if it has turns left. @returns whether it has rejoined */
+  rejoin(topic: Topic): boolean {
+    const entry = this.#interrupted.get(topic);
+    if (entry !== undefined) this.line.set(topic.name, entry);
+    return this.#interrupted.delete(topic);
   }
 
   /** Notes that a shard may have a leasable parked topic that the feed has missed. Another round will follow. */
@@ -106,20 +132,12 @@ export class Feed {
       entry.turns += turns;
       if (isOver) this.line.delete(topic.name);
     });
-    if (isOver) this.#storePosition(entry.shard, afterName(topic.name), entry.startedAt);
+    if (entry.turns === 0) this.#storePosition(entry.shard, afterName(topic.name), entry.startedAt);
   }
 
   #storePosition(shard: number, nextTopic: string, startedAt: number): void {
-    const { state } = this.#engine;
-    const key = this.#keyOf(shard);
-    const stored = state.get('round', key);
-    state.put('round', stored, {
-      ...key,
-      version: (stored?.version ?? 0) + 1,
-      selection: this.name,
-      nextTopic,
-      startedAt,
-    });
+    const { state, env } = this.#engine;
+    storePosition(state, { shard, selection: this.name, nextTopic, startedAt, storedAt: env.now() });
   }
 
   /**
@@ -130,13 +148,14 @@ export class Feed {
     const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
     const limit = Math.ceil(Math.min(KNOBS.indexPageTopics, topics * 2 ** this.emptySteps) / shards.length);
     const results = await Promise.allSettled(shards.map((shard) => this.#readPage(shard, limit)));
-    const hasFound = results.some((result) => result.status === 'fulfilled' && result.value);
-    this.emptySteps = hasFound ? 0 : this.emptySteps + 1;
+    const outcomes = results.map((result) => (result.status === 'fulfilled' ? result.value : 'empty'));
+    this.emptySteps = outcomes.includes('found') ? 0 : this.emptySteps + 1;
+    this.#isSkipping = outcomes.includes('skipped');
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
-  /** Reads one index page, and adds its leasable topics to the line. @returns whether it had any */
-  async #readPage(shard: number, limit: number): Promise<boolean> {
+  /** Reads one index page, and adds its leasable topics to the line. */
+  async #readPage(shard: number, limit: number): Promise<PageOutcome> {
     const engine = this.#engine;
     const { state, store, env, scheduler, commits } = engine;
     const round = this.#rounds.get(shard) ?? (await this.#resume(shard));
@@ -145,18 +164,27 @@ export class Feed {
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
     const earlier = selected.filter(({ listedAt }) => !isLater(listedAt));
-    const names = earlier
+    // Skipping millions of later topics takes minutes. Meanwhile, a few of them keep idle workers busy.
+    const skipsAll = earlier.length === 0 && selected.length > 0;
+    const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
+    this.room -= admitted.length;
+    const names = [...earlier, ...admitted]
       .map(({ topic }) => topic)
       .filter((name) => state.prefixes.pausedPrefixOf(name) === null && !scheduler.isBackingOff(name));
-    let hasFound = false;
+    let outcome: PageOutcome = skipsAll && admitted.length === 0 ? 'skipped' : 'empty';
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
-      for (const topic of topics) if (this.#addToLine(topic, round)) hasFound = true;
+      for (const topic of topics) {
+        if (!scheduler.isLeasable(topic, this.tiers)) continue;
+        if (skipsAll) scheduler.admit(topic);
+        else this.#addToLine(topic, round);
+        outcome = skipsAll ? 'skipped' : 'found';
+      }
       round.isStale ||= earlier.length < selected.length;
       this.#advance(round, next);
     };
     const decide = (topics: readonly Topic[]): void => {
-      // The position is usually stored when a topic has had its turns. If the feed finds no topics, it is stored here
+      // The position is usually stored at a topic's first turn. If the feed finds no topics, it is stored here
       // every few steps. Otherwise each restart would scan the same fruitless range again.
       const isLongStretch =
         this.line.size === 0 && this.emptySteps % KNOBS.stepsPerPosition === KNOBS.stepsPerPosition - 1;
@@ -166,17 +194,15 @@ export class Feed {
     await withAvailableTopics(engine, names, decide, (error) => this.#onSkipped(error, round));
     // Eviction runs only after commits. So this waits for one, to make room before the next page is loaded.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
-    return hasFound;
+    return outcome;
   }
 
-  /** Adds a topic to the line, unless it is there already. @returns false if the topic is not leasable */
-  #addToLine(topic: Topic, { startedAt }: Round): boolean {
+  /** Adds a leasable topic to the line, unless it is there already. */
+  #addToLine(topic: Topic, { startedAt }: Round): void {
     const { scheduler } = this.#engine;
-    if (!scheduler.isLeasable(topic, this.tiers)) return false;
-    if (this.line.has(topic.name)) return true;
+    if (this.line.has(topic.name)) return;
     this.line.set(topic.name, { shard: topic.shard, startedAt, turns: 0 });
     if (scheduler.waiters.size > 0) scheduler.offer(topic);
-    return true;
   }
 
   /**
@@ -189,7 +215,8 @@ export class Feed {
     for (const [name, load] of error.loads) {
       void load.then(() => {
         const topic = this.#engine.state.topics.get(name);
-        if (topic !== undefined && this.#rounds.get(topic.shard) === round) this.#addToLine(topic, round);
+        if (topic === undefined || this.#rounds.get(topic.shard) !== round) return;
+        if (this.#engine.scheduler.isLeasable(topic, this.tiers)) this.#addToLine(topic, round);
       });
     }
   }
@@ -218,17 +245,12 @@ export class Feed {
   async #resume(shard: number): Promise<Round> {
     const { state, env, shards } = this.#engine;
     const stored = await this.#engine.execute(
-      () => state.get('round', this.#keyOf(shard)),
+      () => readPosition(state, shard, this.name),
       () => false,
     );
     const round = { from: this.prefix, startedAt: env.now(), isStale: false, isComplete: false };
-    if (stored?.selection === this.name)
-      Object.assign(round, { from: stored.nextTopic, startedAt: stored.startedAt, isStale: true });
+    if (stored !== null) Object.assign(round, { from: stored.nextTopic, startedAt: stored.startedAt, isStale: true });
     if (shards.served.has(shard)) this.#rounds.set(shard, round);
     return round;
-  }
-
-  #keyOf(shard: number) {
-    return { shard, slot: bucketOf(this.name, KNOBS.feedSlots) };
   }
 }

@@ -7,7 +7,7 @@
  * | group   | topics                                             | evicted                                     |
  * | ------- | -------------------------------------------------- | ------------------------------------------- |
  * | spare   | idle ones, and parked ones (see `Topic.isParked`)  | above `spareTopics`, or above `topicBytes`  |
- * | used    | other active ones                                  | above `topicBytes`, after all spare topics  |
+ * | used    | other active ones                                  | above `topicBytes`, after most spare topics |
  * | leaving | those whose index entries the next commit corrects | after that commit                           |
  * | pinned  | those with leases, and quarantined ones            | never                                       |
  */
@@ -17,6 +17,12 @@ import { NameIndex } from './name-index.ts';
 import { Prefixes } from './prefixes.ts';
 import { RowCache } from './row-cache.ts';
 import type { ResidentGroup, Topic } from './topic.ts';
+
+/**
+ * The share of `topicBytes` that spare topics keep in a full cache. Without it, each lease would load the empty topics
+ * that it names again, and the feeder's topics would be evicted before their turns.
+ */
+const SPARE_SHARE = 1 / 8;
 
 export interface ResidentLimits {
   readonly shards: number;
@@ -114,8 +120,11 @@ export class Residents {
     const durable = this.cache.commits - commitsInFlight;
     const upTo = Math.min(durable, this.cache.oldestPin?.commits ?? durable);
     this.#evictFrom(leaving, upTo, mayWrite, () => true);
-    this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget);
-    this.#evictFrom(used, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > this.limits.topicBytes);
+    const { spareTopics, topicBytes } = this.limits;
+    const hasSurplus = (): boolean => spare.size > spareTopics || spare.bytes > SPARE_SHARE * topicBytes;
+    this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget && hasSurplus());
+    for (const group of [used, spare])
+      this.#evictFrom(group, upTo, mayWrite, (kept) => kept < maxKept && this.bytes > topicBytes);
     this.cache.evict();
   }
 

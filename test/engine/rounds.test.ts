@@ -1,0 +1,91 @@
+/** The rounds of the feeder reach each parked topic (Q8), and keep workers busy. */
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { setKnobs } from '../simulation/world/knobs.ts';
+import { fill, MINUTE, NO_ROOM, namesOf, restart, work } from './support/parking.ts';
+import { started } from './support/server.ts';
+
+function useKnobs(knobs: Parameters<typeof setKnobs>[0]): void {
+  setKnobs(knobs);
+  onTestFinished(() => setKnobs({}));
+}
+
+test('a named topic gets turns beside a prefix that always has new topics', async () => {
+  const server = await started();
+  await fill(server.queue, ['mail'], 3);
+  await fill(server.queue, namesOf('orders/old/', 300));
+  await work(server.queue, 1, { topics: ['mail'] });
+  const queue = await restart(server, { topicBytes: 100_000 });
+  const served: string[] = [];
+  for (const topic of namesOf('orders/new/', 20)) {
+    await fill(queue, [topic]);
+    served.push(...(await work(queue, 1, { topics: ['mail', 'orders/*'] })));
+  }
+  expect(served).toContain('mail');
+});
+
+test('a named topic that is always parked leaves turns for a prefix', async () => {
+  const { queue } = await started(NO_ROOM);
+  await fill(queue, ['mail', 'orders/1'], 10);
+  expect(new Set(await work(queue, 4, { topics: ['mail', 'orders/*'] })).size).toBe(2);
+});
+
+test('selections with the same hash keep their places over restarts, and replace those of unused ones', async () => {
+  useKnobs({ roundSets: 1, roundsPerSet: 2 });
+  const server = await started(NO_ROOM);
+  for (const prefix of ['a/', 'b/', 'unused/']) await fill(server.queue, namesOf(prefix, 30), 5);
+  await work(server.queue, 1, { topics: ['unused/*'] });
+  const served: string[] = [];
+  for (let run = 0; run < 6; run++) {
+    await server.pass(1);
+    const queue = await restart(server);
+    for (const prefix of ['a/*', 'b/*']) served.push(...(await work(queue, 5, { topics: [prefix] })));
+  }
+  expect(new Set(served).size).toBe(60);
+});
+
+test('a worker gets tasks while an old round skips the topics that came after its start', async () => {
+  useKnobs({ indexPageTopics: 10 });
+  const server = await started(NO_ROOM);
+  await fill(server.queue, ['a']);
+  await work(server.queue, 1);
+  await server.pass(MINUTE);
+  await fill(server.queue, namesOf('b/', 500));
+  const queue = await restart(server, { topicBytes: 50_000 });
+  const reads = vi.spyOn(server.store, 'readActive');
+  expect(await queue.lease({ waitMs: 10_000 })).toHaveLength(1);
+  expect(reads.mock.calls.length).toBeLessThan(10);
+});
+
+test('a lease by priority stays at a high tier whose topics the round skips (Q7)', async () => {
+  useKnobs({ indexPageTopics: 10 });
+  const server = await started(NO_ROOM);
+  await fill(server.queue, ['a'], 1, { priority: 9 });
+  await work(server.queue, 1, { order: 'priority' });
+  await server.pass(MINUTE);
+  await fill(server.queue, namesOf('high/', 300), 1, { priority: 9 });
+  await fill(server.queue, ['low'], 100, { priority: 1 });
+  const queue = await restart(server, { topicBytes: 100_000 });
+  expect(await work(queue, 5, { order: 'priority', max: 30, waitMs: 10_000 })).not.toContain('low');
+});
+
+test('a parked topic gets all turns of its weight, although its limit interrupts them', async () => {
+  useKnobs({ indexPageTopics: 4, admittedTopics: 0 });
+  const { queue } = await started(NO_ROOM);
+  await queue.configure('heavy', { weight: 3, maxInFlight: 1 });
+  await fill(queue, ['heavy', ...namesOf('light/', 40)], 5);
+  const served: string[] = [];
+  for (let pair = 0; pair < 15; pair++) {
+    const tasks = [...(await queue.lease()), ...(await queue.lease())];
+    await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    served.push(...tasks.map(({ topic }) => topic));
+  }
+  expect(served.filter((topic) => topic === 'heavy')).toHaveLength(3);
+});
+
+test('a full cache remembers the empty topics that leases name', async () => {
+  const { queue } = await started({ topicBytes: 300_000 });
+  await fill(queue, namesOf('crawl/', 400));
+  const { loads } = queue.status();
+  await work(queue, 10, { topics: namesOf('empty/', 10) });
+  expect(queue.status().loads - loads).toBe(10);
+});
