@@ -59,3 +59,14 @@ test('the look-ahead skips the rest of a prefix whose topics are due together', 
   const pages = reads.mock.calls.filter(([, , limit]) => limit === KNOBS.lookaheadRows).map(([, from]) => from.topic);
   expect(pages.filter((topic) => topic.startsWith('evil/'))).toHaveLength(2);
 });
+
+test('the timer reader pauses when due topics overfill the memory, however few they are', async () => {
+  setKnobs({ indexPageTopics: 20, lookaheadTopics: 10 });
+  const server = await started();
+  await fill(server.queue, namesOf('slow/', BACKLOG), 1, { delayMs: MINUTE });
+  await restartSlowly(server, 'slow/');
+  await server.pass(MINUTE + 1_900);
+  expect(server.queue.status().residentTopics).toBeLessThan(BACKLOG / 2);
+  await server.pass(MINUTE);
+  expect(server.queue.status()).toMatchObject({ delayed: 0, timerLagMs: 0 });
+});

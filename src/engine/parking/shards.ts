@@ -76,10 +76,12 @@ export class Shards {
       if (isAwaited) await waitBriefly(warmUp);
     }
     scheduler.waiters.wakeAll();
+    // The shards share one budget. A page for each of a thousand shards would not fit into memory.
+    const maxTimers = Math.min(KNOBS.indexPageTopics, Math.ceil(KNOBS.serviceBacklog / entered.length));
     // Reads the first timers. A failure, such as a full disk, must not prevent a start: the service retries the step,
     // and logs its errors.
     const readFirstTimers = async (shard: number): Promise<void> => {
-      const isBehind = await timerReader.step(shard).catch(() => true);
+      const isBehind = await timerReader.step(shard, maxTimers).catch(() => true);
       if (this.#entering.get(shard) === entered) this.#entering.delete(shard);
       if (isBehind) onBehind(shard);
     };

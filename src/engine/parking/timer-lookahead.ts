@@ -9,6 +9,7 @@
  * of the due timers, and loads those topics early. It stores nothing, and the timer reader still passes every timer. So a
  * timer that the look-ahead drops is only late.
  */
+import pMap from 'p-map';
 import { inFairOrder } from '../../core/fair-line.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { afterPrefix, commonPrefixOf } from '../../core/names.ts';
@@ -20,6 +21,8 @@ import { withAvailableTopics } from './with-topics.ts';
 
 /** The number of pages that one step reads in each shard, before it loads topics. */
 const PAGES_PER_STEP = 10;
+/** The number of shards that are read at once. Each holds a page in memory. */
+const CONCURRENT_SHARDS = 32;
 
 interface Context extends ParkingContext {
   readonly timerReader: TimerReader;
@@ -50,7 +53,8 @@ export class TimerLookahead {
 
   /** Reads further pages of all shards, and loads some topics. @returns whether another step should follow at once */
   async step(): Promise<boolean> {
-    const areBehind = await Promise.all(Array.from(this.#engine.shards.served, (shard) => this.#readShard(shard)));
+    const shards = [...this.#engine.shards.served];
+    const areBehind = await pMap(shards, (shard) => this.#readShard(shard), { concurrency: CONCURRENT_SHARDS });
     const hasLoaded = await this.#loadSome();
     return hasLoaded || areBehind.includes(true);
   }

@@ -155,7 +155,7 @@ export class TimerReader {
   }
 
   /** Loads the topics of one page of due timers. @returns whether more timers are due */
-  async step(shard: number): Promise<boolean> {
+  async step(shard: number, maxTimers = KNOBS.indexPageTopics): Promise<boolean> {
     const { state, store, env } = this.#engine;
     this.#pausedAt = NEVER;
     const timers = this.#timersOf(shard);
@@ -167,7 +167,7 @@ export class TimerReader {
     const { position } = timers;
     const now = env.now();
     timers.firedUpTo = now;
-    const limit = timers.isBehind ? KNOBS.indexPageTopics : Math.min(KNOBS.timerPageRows, KNOBS.indexPageTopics);
+    const limit = timers.isBehind ? maxTimers : Math.min(KNOBS.timerPageRows, maxTimers);
     const { entries, next } = await store.readTimers(shard, position, limit);
     const due = entries.filter(({ timerAt }) => timerAt <= now);
     const absent = new Set<string>();

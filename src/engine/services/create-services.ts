@@ -41,7 +41,7 @@ export type Services = ReturnType<typeof createServices>;
 
 export function createServices(context: ServiceContext) {
   const { engine, log, warn, run } = context;
-  const { env, store } = engine;
+  const { env, store, memory, loader } = engine;
   // Only a remote store can be unavailable for some topics and work for the others.
   const isolates = (error: unknown): boolean =>
     engine.commits.isRemote && error instanceof QueueError && ISOLATED_ERRORS.includes(error.code);
@@ -74,7 +74,13 @@ export function createServices(context: ServiceContext) {
     Object.values(ofTopics).reduce((sum, job) => sum + job[count], 0);
   const topicsInMemory = engine.state.residents.limits.topicBytes / TYPICAL_TOPIC_BYTES;
   const maxIsolated = Math.max(KNOBS.serviceBacklog, ISOLATED_SHARE * topicsInMemory);
-  const lookahead = new TimerLookahead(engine, (topic) => Object.values(ofTopics).some((job) => job.has(topic)));
+  /** Whether the timer reader must pause. Its topics cannot be evicted until the services have done their work (Q10). */
+  const isBacklogged = (): boolean =>
+    sumOf('backlog') > (memory.isOverfull(true) ? 0 : KNOBS.serviceBacklog) ||
+    sumOf('isolatedBacklog') > maxIsolated ||
+    loader.budget.slowLoads.hasWaiters;
+  const isBusy = (topic: string): boolean => [loader.slowLoads, ...Object.values(ofTopics)].some((job) => job.has(topic));
+  const lookahead = new TimerLookahead(engine, isBusy);
   const stepOrPause = async () => (await run(() => lookahead.step())) || context.sleep(LOOKAHEAD_MS);
   const timerLookahead = new KeyedJob(
     { action: 'read ahead of the timers', concurrency: 1, step: stepOrPause },
@@ -83,7 +89,7 @@ export function createServices(context: ServiceContext) {
   );
   const lookAheadIfLate = (): void => timerLookahead.add(engine.timerReader.lagMs > LOOKAHEAD_MS ? ['all'] : []);
   const readTimers = async (shard: string): Promise<boolean> => {
-    while (sumOf('backlog') > KNOBS.serviceBacklog || sumOf('isolatedBacklog') > maxIsolated) {
+    while (isBacklogged()) {
       engine.timerReader.notePause();
       lookAheadIfLate();
       await context.sleep(BACKLOG_PAUSE_MS);
