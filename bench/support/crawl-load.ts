@@ -10,7 +10,7 @@ import { timed } from './rounds.ts';
 import { topicAt } from './three-servers.ts';
 
 const ROUND_MS = 1_000;
-const PER_ROUND = { pages: 30, delayed: 3, traps: 5 };
+const PER_ROUND = { pages: 30, traps: 5 };
 /** The prefix `trap/*` is purged once in this many rounds. */
 const ROUNDS_PER_PURGE = 10;
 const DAY_MS = 86_400_000;
@@ -29,6 +29,11 @@ export interface Crawl {
 
 export async function runCrawl({ queues, topics, seconds, control, progress }: Crawl): Promise<readonly RoundTimes[]> {
   const rounds: RoundTimes[] = [];
+  // These tasks are due before and after all cancelled ones, so a list must cross those.
+  await queues[0]!.enqueue(
+    'recrawl',
+    [DAY_MS, 3 * DAY_MS].map((delayMs) => ({ payload: PAYLOAD, delayMs })),
+  );
   for (const endAt = performance.now() + seconds * 1_000; performance.now() < endAt; ) {
     if (rounds.length % 60 === 0) progress(`crawl: ${Math.round((endAt - performance.now()) / 1_000)} s left`);
     const queue = queues[rounds.length % queues.length]!;
@@ -42,7 +47,7 @@ async function runRound(queue: HttpQueue, round: number, topics: number): Promis
   const anyHost = (): string => topicAt(randomInt(topics));
   const times = {
     'lease and ack': await timed(() => fetchPages(queue)),
-    'a parked topic': await timed(() => queue.topic(anyHost())),
+    'a parked topic': await timed(() => queue.topic(anyHost()).catch(ignoreEmpty)),
     'tasks of a topic with cancelled ones': await timed(() => queue.tasks('recrawl', { state: 'delayed' })),
     'topics of a purged prefix': await timed(() => queue.topics({ prefix: 'trap/' })),
   };
@@ -52,14 +57,17 @@ async function runRound(queue: HttpQueue, round: number, topics: number): Promis
     ...many(PER_ROUND.pages, (messageId) => ({ topic: anyHost(), messageId })),
     ...many(PER_ROUND.traps, (id) => ({ topic: `trap/${id}` })),
   ]);
-  const delayed = await queue.enqueue(
-    'recrawl',
-    many(PER_ROUND.delayed, () => ({ delayMs: DAY_MS + randomInt(DAY_MS) })),
-  );
-  // The tasks of the first round stay, so that the list always has something to find.
-  if (round > 0) await Promise.all(delayed.map(({ id }) => queue.cancel('recrawl', id!)));
-  await queue.purge(round % ROUNDS_PER_PURGE === 0 ? 'trap/*' : anyHost());
+  const delayAndCancel = async (topic: string): Promise<void> => {
+    const [task] = await queue.enqueue(topic, [{ payload: PAYLOAD, delayMs: DAY_MS + randomInt(DAY_MS) }]);
+    await queue.cancel(topic, task!.id!);
+  };
+  await Promise.all(['recrawl', anyHost(), anyHost()].map(delayAndCancel));
+  await queue.purge(round % ROUNDS_PER_PURGE === 0 ? 'trap/*' : anyHost()).catch(ignoreEmpty);
   return times;
+}
+
+function ignoreEmpty(error: { readonly code?: string }): void {
+  if (error.code !== 'topic-not-found') throw error;
 }
 
 async function fetchPages(queue: HttpQueue): Promise<void> {
