@@ -12,8 +12,8 @@ export interface Plan {
 }
 
 /**
- * Assigns ownerless shards round-robin. When all shards have an owner, a server with more than an even share gives
- * shards to the servers with the fewest.
+ * Assigns each ownerless shard to the server with the fewest. So a server that has taken its part does not compete for
+ * those of slower ones. When all shards have an owner, a server with more than an even share gives some away.
  * @param alive the live servers, including this one
  * @param mayGive whether this server can give a shard away now
  */
@@ -26,19 +26,25 @@ export function plan(
   const names = new Set(alive.map(({ name }) => name));
   const owners = eligibleOwners(alive, shards);
   const free = shards.filter(({ owner }) => owner === null || !names.has(owner));
+  const counts = new Map(owners.map((name) => [name, 0]));
+  for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
+  const leastLoaded = () => [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
   // A withdrawn server skips this branch, so it can give its shards away even while a failover is stuck.
   if (free.length > 0 && owners.includes(self)) {
-    const mine = free.filter((_, index) => owners[index % owners.length] === self);
+    const mine: Shard[] = [];
+    for (const shard of free) {
+      const [taker, least] = leastLoaded();
+      counts.set(taker, least + 1);
+      if (taker === self) mine.push(shard);
+    }
     const formerOwners = [...new Set(mine.map(({ owner }) => owner))];
     return { take: formerOwners.map((former) => mine.filter(({ owner }) => owner === former)), give: new Map() };
   }
-  const counts = new Map(owners.map((name) => [name, 0]));
-  for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
   const give = new Map<string, number[]>();
   // Shard 0 goes last, because its move also interrupts schedules, API keys and the settings of prefixes.
   for (const { shard, owner } of shards.toReversed()) {
     if (owner !== self) continue;
-    const [recipient, least] = [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
+    const [recipient, least] = leastLoaded();
     // A server without an address is not in `counts`. It counts as overloaded, and so gives all its shards away.
     const own = counts.get(self) ?? Number.POSITIVE_INFINITY;
     if (own <= least + 1) break;

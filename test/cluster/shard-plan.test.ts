@@ -27,9 +27,15 @@ const countsOf = (owners: readonly (string | null)[]) =>
 
 describe('shard plans', () => {
   it('assign shards that have no live owner', () => {
-    const { take, give } = plan('a', held(null, null, 'dead', 'b'), [server('a'), server('b')]);
-    expect(take.map((shards) => shards.map(({ shard }) => shard))).toEqual([[0], [2]]);
+    const { take, give } = plan('a', held(null, 'dead', null, 'b'), [server('a'), server('b')]);
+    expect(take.map((shards) => shards.map(({ shard }) => shard))).toEqual([[0], [1]]);
     expect(give.size).toBe(0);
+  });
+
+  it('leave a slower server its part of a failover', () => {
+    const [shards, alive] = [held('a', 'a', 'a', 'b', 'dead', 'dead'), [server('a'), server('b')]];
+    expect(plan('a', shards, alive).take).toEqual([]);
+    expect(plan('b', shards, alive).take.flat()).toHaveLength(2);
   });
 
   it('reach even shares, and then move nothing', () => {

@@ -79,7 +79,8 @@ export function createServices(context: ServiceContext) {
     sumOf('backlog') > (memory.isOverfull(true) ? 0 : KNOBS.serviceBacklog) ||
     sumOf('isolatedBacklog') > maxIsolated ||
     loader.budget.slowLoads.hasWaiters;
-  const isBusy = (topic: string): boolean => [loader.slowLoads, ...Object.values(ofTopics)].some((job) => job.has(topic));
+  const isBusy = (topic: string): boolean =>
+    [loader.slowLoads, ...Object.values(ofTopics)].some((job) => job.has(topic));
   const lookahead = new TimerLookahead(engine, isBusy);
   const stepOrPause = async () => (await run(() => lookahead.step())) || context.sleep(LOOKAHEAD_MS);
   const timerLookahead = new KeyedJob(
