@@ -1,4 +1,4 @@
-/** The work of a take-over does not depend on the number of topics. */
+/** The reads of the indexes with which a take-over begins are bounded. */
 import { afterEach, expect, test, vi } from 'vitest';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
@@ -15,4 +15,18 @@ test('the first reads of timers share one budget among all shards (Q10)', async 
   await inCalmCluster({ servers: 1, shards: 32, timeScale: 1_000 }, async () => {});
   const limits = reads.mock.calls.slice(0, 32).map(([_shard, _from, limit]) => limit);
   expect(limits).toEqual(Array(32).fill(2));
+});
+
+test('a page of the active index ends after a bounded number of deleted entries', async () => {
+  setKnobs({ deletionsPerMarker: 3 });
+  const reads = vi.spyOn(CassandraStore.prototype, 'readTimers');
+  const page = await inCalmCluster({ servers: 1, shards: 2, timeScale: 1_000 }, async (loop, { running }) => {
+    const { queue } = running[0]!;
+    await queue.enqueueMany(Array.from({ length: 100 }, (_, index) => ({ topic: `t/${index}`, payload: 1 })));
+    await loop.sleep(3_000);
+    await queue.purge('t/*');
+    await loop.sleep(3_000);
+    return (reads.mock.contexts[0] as CassandraStore).readActive(0, [5], '', 5);
+  });
+  expect(page.next).not.toBeNull();
 });

@@ -80,8 +80,8 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
   one(
     'round-from-the-start',
     'each restart begins the round at the first name',
-    'stored?.selection === this.name',
-    'false',
+    'row?.selection === selection ? row : null',
+    'null',
     BY_TEST,
   ),
   one(
@@ -94,8 +94,8 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
   one(
     'line-after-ready-topics',
     'parked topics get a turn only if no other topic is ready',
-    'isLineNext ? [parked, topics] : [topics, parked]',
-    '[topics, parked]',
+    'call % 2 === 0 ? [parked, ready] : [ready, parked]',
+    '[ready, parked]',
     BY_TEST,
   ),
   one(
@@ -118,6 +118,10 @@ export const PARKING_MUTANTS: readonly Mutant[] = [
     'this.#skip(',
     BY_SLOW_LOADS,
   ),
+  one('settled-tasks-loaded', 'a load reads all tasks that were completed behind an open one', '(this.open.ranges(this) ?? this.openRanges)', 'null', BY_TEST),
+  one('expiry-rereads-log', 'each expiry in an evicted topic reads its whole log', 'waitingDueAt(log) < now + log.ready * EXPIRY_MS_PER_TASK', 'false', BY_TEST),
+  one('due-topics-pile-up', 'the timer reader loads due topics faster than the services handle them', 'while (isBacklogged())', 'while (false)', { test: 'test/engine/timer-lookahead.test.ts' }),
+  one('no-markers', 'a page of the active index passes any number of tombstones', 'KNOBS.deletionsPerMarker) > 0', 'KNOBS.deletionsPerMarker) >= 0', { test: 'test/simulation/take-over.test.ts' }),
   one(
     'timers-dropped-early',
     'a partition of timers is dropped while the reader is still in it',
