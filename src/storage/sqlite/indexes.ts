@@ -9,14 +9,13 @@ import {
   type TimerPage,
   timerPage,
 } from '../indexes.ts';
-import type { CheckpointRow } from '../tables.ts';
+import type { KeyOf } from '../tables.ts';
 import { LIMIT } from './table-rows.ts';
 
 export class CheckpointIndexes {
   readonly #active: Statement<unknown[], ActiveEntry>;
   readonly #timers: Statement<unknown[], TimerEntry>;
-  readonly #hasActive: Statement;
-  readonly #hasTimer: Statement;
+  readonly #lacks: Statement;
 
   constructor(db: Database) {
     const [active, timers] = ['active', 'timer'].map((name) => `FROM checkpoint INDEXED BY checkpoint_${name} WHERE`);
@@ -27,8 +26,11 @@ export class CheckpointIndexes {
       `SELECT timer_at AS timerAt, topic ${timers} timer_at IS NOT NULL AND (timer_at, topic) >= (?, ?) ` +
         `ORDER BY timer_at, topic ${LIMIT}`,
     );
-    this.#hasActive = db.prepare(`SELECT 1 ${active} lane = ? AND topic = ? AND tier = ?`);
-    this.#hasTimer = db.prepare(`SELECT 1 ${timers} timer_at = ? AND topic = ? AND tier = ?`);
+    const lacks = (index: string | undefined, column: string): string =>
+      `log.${column} IS NOT NULL AND NOT EXISTS (SELECT 1 ${index} ${column} = log.${column} AND topic = log.topic AND tier = log.tier)`;
+    this.#lacks = db.prepare(
+      `SELECT 1 FROM checkpoint AS log WHERE topic = ? AND tier = ? AND (${lacks(active, 'lane')} OR ${lacks(timers, 'timer_at')})`,
+    );
   }
 
   active(lanes: readonly number[], from: string, limit: number): ActivePage {
@@ -39,9 +41,8 @@ export class CheckpointIndexes {
     return timerPage(this.#timers.all(timerAt, topic, limit), limit);
   }
 
-  /** Whether the indexes have the entries of a checkpoint. Only a corrupt file lacks one. */
-  has({ topic, tier, lane, timerAt }: CheckpointRow): boolean {
-    if (lane !== null && this.#hasActive.get(lane, topic, tier) === undefined) return false;
-    return timerAt === null || this.#hasTimer.get(timerAt, topic, tier) !== undefined;
+  /** Whether an index lacks the entry of a checkpoint. Only a corrupt file does. */
+  lacks({ topic, tier }: KeyOf<'checkpoint'>): boolean {
+    return this.#lacks.get(topic, tier) !== undefined;
   }
 }

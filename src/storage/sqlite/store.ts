@@ -254,7 +254,7 @@ export class SqliteStore implements AuditableStore, Writes {
     page: async (_slice, after, limit) => wholeTopics(await this.scan('checkpoint', afterTopic(after), limit), limit),
     unindexed: (logs) =>
       this.#read('checkpoint', (rows) =>
-        logs.flatMap((log) => rows.find(log) ?? []).filter((row) => !this.#indexes.has(row)),
+        logs.filter((log) => this.#indexes.lacks(log)).flatMap((log) => rows.find(log) ?? []),
       ),
     reindex: () =>
       this.#guarded(() => {
