@@ -1,8 +1,12 @@
 /** Measures a server with a heap of 512 MB on stores of growing size. Nothing should depend on the number of topics. */
+import { hash } from 'node:crypto';
+import { statSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { LeaseRequest } from '../../src/api/queue.ts';
 import type { BenchOptions } from '../options.ts';
+import { openBuiltQueue } from '../support/build.ts';
 import { cloneTopics } from '../support/cloned-store.ts';
+import { PAYLOAD } from '../support/payload.ts';
 import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
 import { median, timed } from '../support/rounds.ts';
 import { type Server, until, withServer } from '../support/small-server.ts';
@@ -10,6 +14,7 @@ import type { Stores } from '../support/stores.ts';
 
 /** The number of topics that a server with a heap of 512 MB keeps in memory, rounded down. */
 const RESIDENT_TOPICS = 80_000;
+const TASKS_PER_CALL = 500;
 
 /** The kinds of lease calls to time. Each function builds the request for the n-th call. */
 const LEASES: Readonly<Record<string, (call: number) => LeaseRequest>> = {
@@ -76,6 +81,19 @@ async function heldBackPercent(server: Server, seconds: number): Promise<number>
   return (after.cpuUs - before.cpuUs) / seconds / 10_000;
 }
 
+/** The bytes on disk for a task in a long log. A message id has 40 characters. */
+async function bytesPerTask(store: string, tasks: number, hasIds: boolean): Promise<number> {
+  const queue = await openBuiltQueue(store);
+  const taskAt = (at: number) => ({ payload: PAYLOAD, ...(hasIds && { messageId: hash('sha1', String(at)) }) });
+  for (let from = 0; from < tasks; from += TASKS_PER_CALL)
+    await queue.enqueue(
+      'crawl/www.000000000.example',
+      Array.from({ length: TASKS_PER_CALL }, (_, at) => taskAt(from + at)),
+    );
+  await queue.stop();
+  return statSync(store.slice('sqlite:'.length)).size / tasks;
+}
+
 export async function scale(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
   const { quick, rounds, progress } = options;
   const topics = Math.max(10_000, options.topics ?? 30_000_000);
@@ -110,6 +128,8 @@ export async function scale(stores: Stores, options: BenchOptions): Promise<read
   const due = await filled(million, { delayMs: 1_000 });
   progress('topics that are due together');
   const herd = await withServer(due.store, (server) => until(server, ({ status }) => status.delayed === 0));
+  const taskBytes = await bytesPerTask(stores.fresh(), turns, false);
+  const idBytes = (await bytesPerTask(stores.fresh(), turns, true)) - taskBytes;
 
   const [many, fewer] = [topics, million].map((count) => `${count.toLocaleString('en')} topics`) as [string, string];
   const ratio = (metric: string, unit: string, value: number, name: string, baseline: number, bound: number): Row =>
@@ -124,6 +144,8 @@ export async function scale(stores: Stores, options: BenchOptions): Promise<read
     valueRow('scale', metric, value, unit, atMost(bound));
   return [
     valueRow('scale', `disk for a topic with one task, ${many}`, large.bytes / topics, 'bytes'),
+    valueRow('scale', 'disk for each further task', taskBytes, 'bytes'),
+    valueRow('scale', 'disk for a message id', idBytes, 'bytes'),
     ratio(
       'start after kill -9, to the first lease',
       'ms',
