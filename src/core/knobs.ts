@@ -45,6 +45,8 @@ export const KNOBS = {
   prefixesPerStep: 64,
   /** When a lease call finds too few ready topics, the feeder may add this many parked topics for each of its feeds. */
   admittedTopics: 20,
+  /** The size of a feed's sample of newcomers. */
+  newcomers: 50,
   /** The maximum number of selections for which the feeder keeps its place in memory. */
   selections: 2_000,
   /**

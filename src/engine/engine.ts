@@ -185,6 +185,7 @@ export class Engine {
       woken: () => void this.commits.join(),
       admits: (topic) => this.feeder.admits(topic),
       admitted: (topic) => residents.update(topic),
+      joined: (topic) => this.feeder.onNewcomer(topic),
       backoffsEnded: (topics) => this.feeder.onBackoffsEnded(topics),
     });
     this.loader = new Loader({

@@ -1,5 +1,6 @@
 /** The rounds of the feeder reach each parked topic (Q8), and keep workers busy. */
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { pause } from '../../src/core/runtime.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart, work } from './support/parking.ts';
 import { started } from './support/server.ts';
@@ -88,4 +89,46 @@ test('a full cache remembers the empty topics that leases name', async () => {
   const { loads } = queue.status();
   await work(queue, 10, { topics: namesOf('empty/', 10) });
   expect(queue.status().loads - loads).toBe(10);
+});
+
+test('a lease goes on to the next prefix if the topics in line for the first have run empty', async () => {
+  useKnobs({ admittedTopics: 0 });
+  const server = await started(NO_ROOM);
+  await fill(server.queue, [...namesOf('a/', 3), ...namesOf('b/', 100)]);
+  const topics = ['a/*', 'b/*'];
+  await work(server.queue, 2, { topics });
+  await work(server.queue, 2, { topics: namesOf('a/', 3) });
+  expect(await work(server.queue, 4, { topics })).toHaveLength(4);
+});
+
+test('a new topic that has had its turn causes no further round', async () => {
+  useKnobs({ indexPageTopics: 10 });
+  const server = await started();
+  await server.queue.configure('held/*', { blockedUntil: server.clock.now + 60 * MINUTE });
+  await server.queue.configure('new', { minIntervalMs: 60 * MINUTE });
+  await fill(server.queue, namesOf('held/', 50));
+  const queue = await restart(server, { topicBytes: 40_000 });
+  const readActive = server.store.readActive.bind(server.store);
+  vi.spyOn(server.store, 'readActive').mockImplementation((...args) =>
+    pause(server.clock.environment, 3_000).then(() => readActive(...args)),
+  );
+  const working = work(queue, 4, { waitMs: 20_000 });
+  await server.pass(11_000);
+  await fill(queue, ['new'], 2);
+  await server.pass(2 * MINUTE);
+  expect(await working).toEqual(['new']);
+  expect(queue.status().rounds).toBe(1);
+});
+
+test("a small tenant's task overtakes a crawler that adds more topics than are served (Q10)", async () => {
+  useKnobs({ indexPageTopics: 20, newcomers: 5 });
+  const { queue } = await started({ topicBytes: 200_000 });
+  await fill(queue, namesOf('crawl/', 400));
+  const served: string[] = [];
+  for (let call = 0; call < 12; call++) {
+    if (call === 4) await fill(queue, ['shop/mail']);
+    await fill(queue, namesOf(`crawl/${call}-`, 30));
+    served.push(...(await work(queue, 1, { max: 10 })));
+  }
+  expect(served).toContain('shop/mail');
 });

@@ -153,6 +153,7 @@ export class Feeder {
     const { state, scheduler, shards } = this.#engine;
     if (!shards.areAllLoaded) {
       for (const feed of this.#feeds.of(topic.name)) {
+        state.undo.afterDecision(() => feed.newcomers.delete(topic.name));
         if (!feed.line.has(topic.name) || !selects(selection, feed)) continue;
         feed.countTurns(topic, turns);
         state.undo.afterDecision(() => (feed.servedAt = ++this.#turns));
@@ -186,6 +187,11 @@ export class Feeder {
     const { state, scheduler } = this.#engine;
     if (topic.readyRows <= SMALL_TOPIC.readyRows || topic.commits >= SMALL_TOPIC.commits)
       state.undo.afterDecision(() => scheduler.admit(topic));
+  }
+
+  /** Tells the feeds about a topic that goes to the back of the ready topics for its first turn. */
+  onNewcomer(topic: Topic): void {
+    if (!this.#engine.shards.areAllLoaded) for (const feed of this.#feedsMissing(topic)) feed.newcomers.add(topic.name);
   }
 
   /** Tells the feeds and the waiting calls about an evicted topic that is still leasable. */
@@ -255,10 +261,13 @@ export class Feeder {
   #frontOfLines(feeds: readonly Feed[], selection: Selection, count: number): readonly Topic[] {
     const waiting = feeds.filter(({ line }) => line.size > 0).sort((a, b) => a.servedAt - b.servedAt);
     const share = Math.ceil(count / waiting.length);
-    return interleave(
-      forAll(waiting.slice(0, count), (feed) => this.#frontOf(feed, selection, share)),
-      count,
-    );
+    const fronts: (readonly Topic[])[] = [];
+    // A line may hold only topics that are no longer leasable. The next feed then takes its place.
+    while (waiting.length > 0 && fronts.length < count) {
+      const found = forAll(waiting.splice(0, count - fronts.length), (feed) => this.#frontOf(feed, selection, share));
+      fronts.push(...found.filter(({ length }) => length > 0));
+    }
+    return interleave(fronts, count);
   }
 
   /**

@@ -8,19 +8,23 @@
  */
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { shardOf } from '../../core/message-keys.ts';
 import { afterName, afterPrefix } from '../../core/names.ts';
 import { lanesIn } from '../../storage/indexes.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopicsLoadingError, type TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
+import { Newcomers } from './newcomers.ts';
 import { readPosition, storePosition } from './round-positions.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /**
- * A round skips topics that entered the index more than this long after the round began, and leaves them to the next
- * round. Otherwise new topics with ascending names could prolong a round for ever.
+ * If another round must follow, a round leaves to it the topics that entered the index more than this long after its
+ * start. Otherwise new topics with ascending names could prolong a round for ever.
  */
 const LISTED_LATER_MS = 10_000;
+/** The number of newcomers that join the line in a step, as a share of the step's topics. */
+const NEWCOMER_SHARE = 0.1;
 
 interface Round {
   /** The first name that was not read yet. */
@@ -33,7 +37,8 @@ interface Round {
 
 interface LineEntry {
   readonly shard: number;
-  readonly startedAt: number;
+  /** The start of the round that has found the topic. Null: it is a newcomer. */
+  readonly startedAt: number | null;
   /** How many of its `weight` turns the topic has used. */
   turns: number;
 }
@@ -47,6 +52,7 @@ export class Feed {
   readonly tiers: ReadonlySet<number> | null;
   /** The names of the topics that wait for their turn. They may have been evicted since. */
   readonly line = new Map<string, LineEntry>();
+  readonly newcomers = new Newcomers();
   /** How many more parked topics the feed may admit to the ready topics. See `Feeder.admits`. */
   room = 0;
   /** When a topic of this line last had a turn, as a value of the feeder's turn counter. */
@@ -132,7 +138,8 @@ export class Feed {
       entry.turns += turns;
       if (isOver) this.line.delete(topic.name);
     });
-    if (entry.turns === 0) this.#storePosition(entry.shard, afterName(topic.name), entry.startedAt);
+    if (entry.turns === 0 && entry.startedAt !== null)
+      this.#storePosition(entry.shard, afterName(topic.name), entry.startedAt);
   }
 
   #storePosition(shard: number, nextTopic: string, startedAt: number): void {
@@ -145,6 +152,7 @@ export class Feed {
    * @param topics the number of topics to load. The feed doubles it for each empty step
    */
   async step(topics: number): Promise<void> {
+    if (this.emptySteps === 0) this.#addNewcomers(Math.ceil(topics * NEWCOMER_SHARE));
     const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
     const limit = Math.ceil(Math.min(KNOBS.indexPageTopics, topics * 2 ** this.emptySteps) / shards.length);
     const results = await Promise.allSettled(shards.map((shard) => this.#readPage(shard, limit)));
@@ -163,7 +171,7 @@ export class Feed {
     const { entries, next } = await store.readActive(shard, lanes, round.from, limit);
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
-    const earlier = selected.filter(({ listedAt }) => !isLater(listedAt));
+    const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
     // Skipping millions of later topics takes minutes. Meanwhile, a few of them keep idle workers busy.
     const skipsAll = earlier.length === 0 && selected.length > 0;
     const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
@@ -180,7 +188,6 @@ export class Feed {
         else this.#addToLine(topic, round);
         outcome = skipsAll ? 'skipped' : 'found';
       }
-      round.isStale ||= earlier.length < selected.length;
       this.#advance(round, next);
     };
     const decide = (topics: readonly Topic[]): void => {
@@ -195,6 +202,16 @@ export class Feed {
     // Eviction runs only after commits. So this waits for one, to make room before the next page is loaded.
     if (state.residents.isOverBudget && this.line.size === 0) await commits.join();
     return outcome;
+  }
+
+  #addNewcomers(count: number): void {
+    const { store, shards, scheduler } = this.#engine;
+    for (const name of this.newcomers.take(count)) {
+      const shard = shardOf(name, store.shards);
+      if (this.line.has(name) || !shards.served.has(shard)) continue;
+      this.line.set(name, { shard, startedAt: null, turns: 0 });
+      scheduler.waiters.wakeFor(name);
+    }
   }
 
   /** Adds a leasable topic to the line, unless it is there already. */

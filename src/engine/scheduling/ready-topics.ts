@@ -54,10 +54,12 @@ export class ReadyTopics {
     this.#topics = topics;
   }
 
-  /** Adds a topic at the back, or updates its tiers. A topic keeps its position until `delete`. */
-  add(topic: Topic): void {
-    if (topic.rank === NO_RANK) topic.rank = ++this.#additions;
+  /** Adds a topic at the back, or updates its tiers. A topic keeps its position until `delete`. @returns whether it is new */
+  add(topic: Topic): boolean {
+    const isNew = topic.rank === NO_RANK;
+    if (isNew) topic.rank = ++this.#additions;
     this.#setTrees(topic, treesOf(topic));
+    return isNew;
   }
 
   /** Whether a topic is in the tree of each tier in which it has ready tasks. */

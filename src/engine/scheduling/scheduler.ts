@@ -85,6 +85,8 @@ interface SchedulerHooks extends Listeners {
   admits(topic: Topic): boolean;
   /** A topic is no longer parked. */
   admitted(topic: Topic): void;
+  /** A topic has joined the ready topics. */
+  joined(topic: Topic): void;
   /** The back-off of these topics is over, and they are not resident. */
   backoffsEnded(topics: readonly string[]): void;
 }
@@ -180,7 +182,7 @@ export class Scheduler {
     const { allowed, nextAt } = topic.allowance(this.#env);
     if (allowed >= 1 && !this.isBackingOff(topic.name)) {
       if (topic.isParked && this.#on.admits(topic)) this.#unpark(topic);
-      if (!topic.isParked) this.readyTopics.add(topic);
+      if (!topic.isParked && this.readyTopics.add(topic)) this.#on.joined(topic);
       if (this.waiters.size > 0) this.waiters.offer(topic, Math.min(allowed, topic.readyRows));
       return;
     }

@@ -75,7 +75,7 @@ export const MUTANTS: readonly Mutant[] = [
   one(
     'topics-never-evicted',
     'an idle topic is never evicted',
-    'this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget);',
+    'this.#evictFrom(spare, upTo, mayWrite, (kept) => kept < maxKept && this.isOverBudget && hasSurplus());',
     '',
   ),
   // ── leases ────────────────────────────────────────────────────────────────────────────────────────────────────

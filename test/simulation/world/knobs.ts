@@ -38,6 +38,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   selectionBytes: [2_000],
   prioritySteps: [2],
   searchSteps: [2, 4],
+  newcomers: [1, 3],
   roundSets: [1, 3],
   roundsPerSet: [1, 3],
   stepsPerPosition: [1, 2],
