@@ -257,7 +257,7 @@ export class Engine {
           else if (state.hasChanges || (loads > 1 && state.residents.isOverBudget)) void commits.join(writtenBytes);
           return answer;
         }
-        if (commits.isFailing) this.#checkRoomForTopics(answer);
+        this.#checkRoomForTopics(answer);
         if (commits.isRemote) checkClock ??= watchForJump(this.env);
         const hasLostTopics = pin?.isBroken && answer.requests.filter((request) => 'topic' in request).length > 1;
         if (hasLostTopics && ++brokenPins > MAX_BROKEN_PINS) throw new QueueError('busy', DOES_NOT_FIT);
@@ -429,10 +429,13 @@ export class Engine {
   /**
    * Refuses to load more topics into a full memory. The eviction of a topic with a due timer needs a commit, so such topics
    * would fill the heap while commits fail (Q10).
-   * @throws StoreUnavailableError
+   * @throws StoreUnavailableError, or QueueError `busy` if leases fill the memory
    */
   #checkRoomForTopics({ requests }: CacheMiss): void {
-    if (!requests.some((request) => 'topic' in request && this.memory.isOverfull(request.maySkip))) return;
+    const load = requests.find((request) => 'topic' in request);
+    if (load === undefined) return;
+    this.memory.checkRoomForLoad(load.maySkip);
+    if (!this.commits.isFailing || !this.memory.isOverfull(load.maySkip)) return;
     // Retries the eviction, which runs only after commits.
     if (this.commits.inFlight === 0) void this.commits.join();
     throw new StoreUnavailableError(

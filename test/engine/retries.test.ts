@@ -3,7 +3,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
-import { fill, namesOf } from './support/parking.ts';
+import { fill, MINUTE, namesOf, restart } from './support/parking.ts';
 import { Server } from './support/server.ts';
 
 test('a task that its worker keeps releasing does not starve other retries (Q5)', async () => {
@@ -63,7 +63,7 @@ test('rare retries do not make a load read the settled tasks between them', asyn
   expect(openRangesOf(log!).reduce((sum, { from, to }) => sum + to - from, 0)).toBeLessThan(100);
 });
 
-test('in a full cache, few retries stay in their rows, because each load of the topic reads those', async () => {
+test('in a full cache, retries leave their rows, because each load of the topic would read those', async () => {
   const server = new Server();
   const queue = await server.start({ topicBytes: 1_000_000 });
   await fill(queue, namesOf('other/', 1_000));
@@ -71,5 +71,18 @@ test('in a full cache, few retries stay in their rows, because each load of the 
   const tasks = await queue.lease({ topics: ['t'], max: 200 });
   await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 60_000 })) });
   const [log] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
-  expect(log!.delayed).toBe(KNOBS.fewOpenTasks);
+  expect(log!.delayed).toBe(1);
+});
+
+test('a server that inherits more leases than fit loads them as others end (Q10)', async () => {
+  setKnobs({ stepBytes: 10_000, indexPageTopics: 20 });
+  onTestFinished(() => setKnobs());
+  const server = new Server();
+  await fill(await server.start(), namesOf('t/', 600));
+  await server.queue.lease({ max: 600, leaseMs: MINUTE });
+  const queue = await restart(server);
+  await server.pass(5_000);
+  expect(queue.status().residentTopics).toBeLessThan(400);
+  await server.pass(2 * MINUTE);
+  expect(queue.status()).toMatchObject({ leased: 0, ready: 600, repairs: 0 });
 });

@@ -132,3 +132,20 @@ test("a small tenant's task overtakes a crawler that adds more topics than are s
   }
   expect(served).toContain('shop/mail');
 });
+
+test('the prefixes of a lease keep their order of turns over restarts', async () => {
+  useKnobs({ admittedTopics: 0 });
+  const server = await started(NO_ROOM);
+  const prefixes = namesOf('p', 6);
+  await fill(
+    server.queue,
+    prefixes.map((prefix) => `${prefix}/t`),
+    5,
+  );
+  const served: string[] = [];
+  for (let run = 0; run < 3; run++) {
+    await server.pass(1);
+    served.push(...(await work(await restart(server), 2, { topics: prefixes.map((prefix) => `${prefix}/*`) })));
+  }
+  expect(new Set(served).size).toBe(6);
+});

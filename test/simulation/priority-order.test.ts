@@ -1,12 +1,14 @@
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
 import { setKnobs } from './world/knobs.ts';
+
+const tasksIn = (prefix: string, count: number, priority: number) =>
+  Array.from({ length: count }, (_, index) => ({ topic: `${prefix}${index}`, payload: 1, priority }));
 
 test("`order: 'priority'` finds a parked topic behind several pages of stale index entries, on any server", async () => {
   setKnobs({ indexPageTopics: 2, deletionsPerMarker: 1, prioritySteps: 20, searchSteps: 2 });
   onTestFinished(() => setKnobs());
-  const tasksIn = (prefix: string, count: number, priority: number) =>
-    Array.from({ length: count }, (_, index) => ({ topic: `${prefix}${index}`, payload: 1, priority }));
   const budgets = { cacheBytes: 0, spareTopics: 0 };
   const [task] = await inCalmCluster({ servers: 2, shards: 2, topicBytes: 0, budgets }, async (loop, servers) => {
     await servers.direct((queue) => queue.enqueueMany(tasksIn('a/', 20, 9)));
@@ -18,4 +20,23 @@ test("`order: 'priority'` finds a parked topic behind several pages of stale ind
     return servers.direct((queue) => queue.lease({ order: 'priority' }));
   });
   expect(task?.topic).toBe('b/0');
+});
+
+test("`order: 'priority'` does not wait while the shards skip topics that are held back", async () => {
+  setKnobs({ indexPageTopics: 4, admittedTopics: 2 });
+  const reads = vi.spyOn(CassandraStore.prototype, 'readActive');
+  onTestFinished(() => reads.mockRestore());
+  onTestFinished(() => setKnobs());
+  await inCalmCluster({ servers: 1, shards: 2, topicBytes: 0, timeScale: 1_000 }, async (loop, { running }) => {
+    const { queue } = running[0]!;
+    const lease = (max: number) => queue.lease({ order: 'priority', max, waitMs: 10_000, leaseMs: 600_000 });
+    await queue.enqueueMany(tasksIn('a/', 20, 9));
+    await lease(1);
+    await loop.sleep(15_000);
+    await queue.configure('b/*', { blockedUntil: 4e12 });
+    await queue.enqueueMany([...tasksIn('b/', 400, 9), ...tasksIn('c/', 1, 0)]);
+    reads.mockClear();
+    while (!(await lease(10)).some(({ topic }) => topic === 'c/0'));
+    expect(reads.mock.calls.length).toBeLessThan(100);
+  });
 });

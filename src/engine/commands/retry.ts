@@ -109,7 +109,7 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const keepsOrder = topic.settings.ordered && retries < Math.max(KNOBS.retriesInPlace, ORDERED_RETRIES);
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
-  const isCrowded = retries >= memory.retriesInPlace;
+  const isCrowded = retries >= (memory.isTight ? 1 : KNOBS.retriesInPlace);
   // A load reads the settled tasks between retries too, unless each retry has a range of its own in `openRanges`.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;

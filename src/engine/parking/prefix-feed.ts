@@ -26,6 +26,9 @@ const LISTED_LATER_MS = 10_000;
 /** The number of newcomers that join the line in a step, as a share of the step's topics. */
 const NEWCOMER_SHARE = 0.1;
 
+/** The `servedAt` of a feed without a turn. Turns before this server's start count from here, by their stored times. */
+const LONG_AGO = Number.MIN_SAFE_INTEGER;
+
 interface Round {
   /** The first name that was not read yet. */
   from: string;
@@ -43,7 +46,7 @@ interface LineEntry {
   turns: number;
 }
 
-/** What a page of the index has yielded. `skipped`: only topics for the next round, which may well be leasable. */
+/** What a page of the index has yielded. `skipped`: only topics for the next round. */
 type PageOutcome = 'found' | 'skipped' | 'empty';
 
 export class Feed {
@@ -56,7 +59,7 @@ export class Feed {
   /** How many more parked topics the feed may admit to the ready topics. See `Feeder.admits`. */
   room = 0;
   /** When a topic of this line last had a turn, as a value of the feeder's turn counter. */
-  servedAt = 0;
+  servedAt = LONG_AGO;
   /** When a call last needed more topics, in monotonic time. */
   wantedAt = 0;
   /** The number of steps in a row that have found no topic. */
@@ -70,6 +73,8 @@ export class Feed {
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
   /** Whether a page of the last step had the outcome `skipped`. */
   #isSkipping = false;
+  /** Whether the last sample of skipped topics had a leasable one. */
+  #areSkippedLeasable = true;
 
   constructor(engine: ParkingContext, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
     this.#engine = engine;
@@ -94,7 +99,7 @@ export class Feed {
 
   /** Whether the feed is likely to find more topics soon. @param steps the number of empty steps that ends this hope */
   isPromising(steps: number): boolean {
-    return (this.emptySteps < steps || this.#isSkipping) && !this.isComplete;
+    return (this.emptySteps < steps || (this.#isSkipping && this.#areSkippedLeasable)) && !this.isComplete;
   }
 
   /** Takes a topic that is not leasable out of the line. */
@@ -179,15 +184,16 @@ export class Feed {
     const names = [...earlier, ...admitted]
       .map(({ topic }) => topic)
       .filter((name) => state.prefixes.pausedPrefixOf(name) === null && !scheduler.isBackingOff(name));
-    let outcome: PageOutcome = skipsAll && admitted.length === 0 ? 'skipped' : 'empty';
+    let outcome: PageOutcome = skipsAll ? 'skipped' : 'empty';
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
-      for (const topic of topics) {
-        if (!scheduler.isLeasable(topic, this.tiers)) continue;
+      const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
+      for (const topic of leasable) {
         if (skipsAll) scheduler.admit(topic);
         else this.#addToLine(topic, round);
-        outcome = skipsAll ? 'skipped' : 'found';
       }
+      if (admitted.length > 0) this.#areSkippedLeasable = leasable.length > 0;
+      else if (leasable.length > 0) outcome = 'found';
       this.#advance(round, next);
     };
     const decide = (topics: readonly Topic[]): void => {
@@ -267,6 +273,7 @@ export class Feed {
     );
     const round = { from: this.prefix, startedAt: env.now(), isStale: false, isComplete: false };
     if (stored !== null) Object.assign(round, { from: stored.nextTopic, startedAt: stored.startedAt, isStale: true });
+    this.servedAt = Math.max(this.servedAt, LONG_AGO + (stored?.storedAt ?? 0));
     if (shards.served.has(shard)) this.#rounds.set(shard, round);
     return round;
   }

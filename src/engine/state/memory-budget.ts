@@ -31,7 +31,7 @@ const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
  */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /**
- * The share of the topic budget at which no more topics are loaded while commits fail. Loads that can be skipped stop first,
+ * The share of the topic budget at which no more topics are loaded if none can be evicted. Loads that can be skipped stop first,
  * so that background jobs leave room for calls.
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
@@ -63,19 +63,17 @@ export class MemoryBudget {
   }
 
   /**
-   * How many retries of one topic may stay in their rows now. Further ones move to new rows. A retry in its row takes
-   * memory, and each load of its topic reads it. So the limit falls when leases fill the memory, or evictions are near.
+   * Whether resident topics take half of the budget or more. Retries then move to new rows. A retry that stays in its
+   * row takes memory, and after an eviction each load of its topic would read it.
    */
-  get retriesInPlace(): number {
-    const { pinnedBytes, bytes } = this.#residents;
-    if (pinnedBytes >= this.#limitBytes / 2) return 1;
-    return bytes < this.#limitBytes / 2 ? KNOBS.retriesInPlace : Math.min(KNOBS.retriesInPlace, KNOBS.fewOpenTasks);
+  get isTight(): boolean {
+    return this.#residents.bytes >= this.#limitBytes / 2;
   }
 
   /** Whether resident topics exceed their budget so far that a load should wait for an eviction. */
   isOverfull(maySkip = false): boolean {
     const { bytes, leavingBytes } = this.#residents;
-    return bytes + leavingBytes > this.#limitBytes * OVERFULL_SHARE[maySkip ? 'skippable' : 'needed'];
+    return bytes + leavingBytes > this.#overfullBytes(maySkip);
   }
 
   /**
@@ -83,11 +81,28 @@ export class MemoryBudget {
    * @throws QueueError `busy`
    */
   checkRoomForLeases(): void {
+    this.#checkPinned('more leases', this.#limitBytes);
+  }
+
+  /**
+   * Checks that the topics with leases leave room for a load. They exceed the budget if this server has taken over the
+   * leases of several others.
+   * @throws QueueError `busy`
+   */
+  checkRoomForLoad(maySkip = false): void {
+    // The last lease call that fits may overshoot the budget by a step.
+    this.#checkPinned('more topics', this.#overfullBytes(maySkip) + KNOBS.stepBytes);
+  }
+
+  #overfullBytes(maySkip: boolean): number {
+    return this.#limitBytes * OVERFULL_SHARE[maySkip ? 'skippable' : 'needed'];
+  }
+
+  #checkPinned(what: string, maxBytes: number): void {
     const { pinnedBytes, prefixes } = this.#residents;
     // A topic with leases also keeps its prefixes in memory. They can take several times as much as the topic itself.
     const bytes = pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
-    if (bytes < this.#limitBytes) return;
-    throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);
+    if (bytes >= maxBytes) throw new QueueError('busy', `${this.#describe(what, bytes)}, or settle some leases`);
   }
 
   /**

@@ -127,7 +127,7 @@ export class OpenTasks extends Deadlines {
   ranges({ completionCursor, scanCursor }: Pick<CheckpointRow, 'completionCursor' | 'scanCursor'>): string | null {
     // The scan cursor also passes tasks that were never open, such as expired ones.
     const passed = scanCursor - Math.max(completionCursor, this.#rangesEnd) - this.size;
-    if (Math.max(this.#deletions, passed) < Math.max(this.size, KNOBS.openRanges * KNOBS.openRangeGap) / 4) return null;
+    if (Math.max(this.#deletions, passed) < Math.max(this.size, KNOBS.openRangeGap) / 4) return null;
     [this.#deletions, this.#rangesEnd] = [0, scanCursor];
     const ids = Float64Array.from([...this, scanCursor]).sort();
     const gaps: [from: number, to: number][] = [];
