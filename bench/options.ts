@@ -102,7 +102,7 @@ Options:
   --quick          a small load that only shows whether a scenario works: 3 rounds, 1,000 topics, 10 seconds
   --topics N       for ${ONLY_FOR.topics.join(', ')}: the number of topics
   --slower N       for dashboard: throttles the browser by this factor (default: 4)
-  --seconds N      for ${ONLY_FOR.seconds.join(', ')}: the duration, after a warm-up of 2 s (default: 60)
+  --seconds N      for ${ONLY_FOR.seconds.join(', ')}: the duration, after a warm-up (default: 60)
   --attack NAME    for ${ONLY_FOR.attack.join(', ')}: an attack of bench/support/attacks.ts; may be repeated (default: all)
   --json           prints JSON instead of a table
 

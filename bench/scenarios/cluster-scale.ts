@@ -9,9 +9,10 @@ import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
 import { fill, killFirst, replace, withThreeServers } from '../support/three-servers.ts';
 
 const FEW_TOPICS = 1_000;
-/** The time for the last rows of the fill to reach their tables. The history of a minute is stored when it ends. */
+/** The time for the last rows of the fill to reach their tables. It includes the rows of the history. */
 const SETTLE_S = 70;
 const IDLE_S = 60;
+const WARM_UP_ROUNDS = 30;
 /** The tables that an idle server may write: its heartbeats, and the place of the completion scanner. */
 const IDLE_TABLES = ['journal', 'scanner'];
 
@@ -33,7 +34,12 @@ export async function clusterScale(stores: CassandraStores, options: BenchOption
     await replace(servers, 0, store);
     const control = () => client.rows(`SELECT * FROM ${client.keyspace}.meta WHERE name = ?`, ['schema']);
     const queues = servers.map(({ queue }) => queue);
-    const rounds = await runCrawl({ queues, topics, seconds: options.soak.seconds, control, progress });
+    const crawl = { queues, topics, control, progress };
+    const rounds = await runCrawl({
+      ...crawl,
+      seconds: options.soak.seconds,
+      warmUpRounds: quick ? 1 : WARM_UP_ROUNDS,
+    });
     const warnings = [killed, ...servers].flatMap(({ out }) => out().match(/Cassandra has sent a warning/g) ?? []);
     return [
       ratioRow(
@@ -43,7 +49,9 @@ export async function clusterScale(stores: CassandraStores, options: BenchOption
         { name: '1,000 topics', values: [few.leased] },
         atMost(10),
       ),
+      valueRow('scale', 'kill -9 until all topics are counted', many.counted, 's', atMost(10)),
       idle,
+      valueRow('scale', 'rounds of the crawl', rounds.length, 'rounds'),
       valueRow('scale', 'warnings of Cassandra', warnings.length, 'log lines', atMost(0)),
       ...agingRows(rounds),
     ];

@@ -22,18 +22,28 @@ export interface Crawl {
   readonly queues: readonly HttpQueue[];
   readonly topics: number;
   readonly seconds: number;
+  /** The number of unmeasured rounds before the crawl. Cold servers would hide that reads get slower. */
+  readonly warmUpRounds: number;
   /** A read that the crawl cannot affect. It shows how fast the machine is. */
   readonly control: () => Promise<unknown>;
   readonly progress: (text: string) => void;
 }
 
-export async function runCrawl({ queues, topics, seconds, control, progress }: Crawl): Promise<readonly RoundTimes[]> {
+export async function runCrawl({
+  queues,
+  topics,
+  seconds,
+  warmUpRounds,
+  control,
+  progress,
+}: Crawl): Promise<readonly RoundTimes[]> {
   const rounds: RoundTimes[] = [];
   // These tasks are due before and after all cancelled ones, so a list must cross those.
   await queues[0]!.enqueue(
     'recrawl',
     [DAY_MS, 3 * DAY_MS].map((delayMs) => ({ payload: PAYLOAD, delayMs })),
   );
+  for (let round = 1; round <= warmUpRounds; round++) await runRound(queues[round % queues.length]!, -round, topics);
   for (const endAt = performance.now() + seconds * 1_000; performance.now() < endAt; ) {
     if (rounds.length % 60 === 0) progress(`crawl: ${Math.round((endAt - performance.now()) / 1_000)} s left`);
     const queue = queues[rounds.length % queues.length]!;

@@ -181,7 +181,9 @@ export class LeaseFanOut {
       }
       // A backlog has run out, and the lower tiers of its server are unknown. So only fresh reports can lead further.
       if (sources.some(({ backlogTier }) => backlogTier === tier)) {
-        const unknown = sources.map((source) => ({ ...source, backlogTier: null }));
+        const unknown = sources.flatMap((source) =>
+          round.errors.has(source.name) ? [] : { ...source, backlogTier: null },
+        );
         return round.tasks.length > 0 ? undefined : this.#takeByTier(round, unknown, request);
       }
     }
@@ -257,7 +259,7 @@ export class LeaseFanOut {
   }
 }
 
-/** Whether a source has ready tasks, by tier. A source with a known backlog is not asked. */
+/** A source's ready tasks by tier. A source with a known backlog is not asked, and that backlog counts as one task. */
 const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly number[]> =>
   source.backlogTier == null ? source.readyNow(request) : Array<number>(TIERS).fill(0).with(source.backlogTier, 1);
 

@@ -54,7 +54,7 @@ import { State } from './state/state.ts';
 import { withShrinking } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
-import { TopicsLoadingError, type TopicsUnavailableError } from './unavailable-topics.ts';
+import { TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
 import { KeyedMutex } from './util/keyed-mutex.ts';
 
 /**
@@ -66,6 +66,8 @@ const MAX_DECISION_BYTES = 128 * 1024 * 1024;
 const MAX_BROKEN_PINS = 2;
 const DOES_NOT_FIT =
   'The topics of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
+const FULL_OF_LEASES =
+  'failed to load a topic: leases fill the memory. Add servers, or give this one a larger heap (NODE_OPTIONS=--max-old-space-size=MIB)';
 const DEFAULT_SPARE_TOPICS = 10_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
@@ -428,13 +430,23 @@ export class Engine {
 
   /**
    * Refuses to load more topics into a full memory. The eviction of a topic with a due timer needs a commit, so such topics
-   * would fill the heap while commits fail (Q10).
-   * @throws StoreUnavailableError, or QueueError `busy` if leases fill the memory
+   * would fill the heap while commits fail (Q10). Topics with leases cannot be evicted at all.
+   * @throws StoreUnavailableError
    */
   #checkRoomForTopics({ requests }: CacheMiss): void {
-    const load = requests.find((request) => 'topic' in request);
+    const loads = requests.filter((request) => 'topic' in request);
+    const [load] = loads;
     if (load === undefined) return;
-    this.memory.checkRoomForLoad(load.maySkip);
+    if (this.memory.isOverfullOfLeases(load.maySkip)) {
+      const error = new StoreUnavailableError(FULL_OF_LEASES);
+      // A call learns which topics are affected, so that it can still settle the leases of resident ones.
+      throw load.maySkip
+        ? error
+        : new TopicsUnavailableError(
+            loads.map(({ topic }) => topic),
+            error,
+          );
+    }
     if (!this.commits.isFailing || !this.memory.isOverfull(load.maySkip)) return;
     // Retries the eviction, which runs only after commits.
     if (this.commits.inFlight === 0) void this.commits.join();

@@ -13,6 +13,7 @@ interface SlowLoad {
   readonly done: Promise<boolean>;
   /** Resolves when the load has run for `KNOBS.slowLoadMs`. */
   readonly overdue: Promise<void>;
+  hasEnded: boolean;
 }
 
 export interface SlowLoadContext extends Pick<Environment, 'timer'> {
@@ -32,9 +33,15 @@ export class SlowLoads {
     return this.#loads.has(topic);
   }
 
+  /** Unlike `has`, it is false for a load that has found damage. */
+  isRunning(topic: string): boolean {
+    return this.#loads.get(topic)?.hasEnded === false;
+  }
+
   /** @param load resolves to false if it has discarded its rows */
   start(topic: string, load: Promise<boolean>): void {
     const overdue = deferred<void>();
+    const slowLoad = { done: load, overdue: overdue.promise, hasEnded: false };
     let isOverdue = false;
     const cancelTimer = this.#context.timer(KNOBS.slowLoadMs, () => {
       isOverdue = true;
@@ -42,6 +49,7 @@ export class SlowLoads {
     });
     const end = (failure: Error | null): void => {
       cancelTimer();
+      slowLoad.hasEnded = true;
       // Keeps the failed load, so that later callers get its error at once. Otherwise a service would start a new load
       // each time, skip it as overdue, and never see the damage.
       if (failure instanceof StoreDamagedError && isOverdue) return;
@@ -49,7 +57,7 @@ export class SlowLoads {
       if (failure !== null && isOverdue) this.#context.onSlowLoadFailed(new TopicsUnavailableError([topic], failure));
     };
     load.then((isLoaded) => end(isLoaded ? null : new Error('the load of a topic was interrupted')), end);
-    this.#loads.set(topic, { done: load, overdue: overdue.promise });
+    this.#loads.set(topic, slowLoad);
   }
 
   /**

@@ -63,26 +63,32 @@ test('rare retries do not make a load read the settled tasks between them', asyn
   expect(openRangesOf(log!).reduce((sum, { from, to }) => sum + to - from, 0)).toBeLessThan(100);
 });
 
-test('in a full cache, retries leave their rows, because each load of the topic would read those', async () => {
-  const server = new Server();
-  const queue = await server.start({ topicBytes: 1_000_000 });
-  await fill(queue, namesOf('other/', 1_000));
-  await fill(queue, ['t'], 200);
-  const tasks = await queue.lease({ topics: ['t'], max: 200 });
-  await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 60_000 })) });
-  const [log] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
-  expect(log!.delayed).toBe(1);
-});
+test.each(['in a full cache', 'after a restart'])(
+  'beside parked topics, retries leave their rows, %s',
+  async (when) => {
+    const server = new Server();
+    const memory = { topicBytes: 500_000 };
+    await fill(await server.start(memory), namesOf('other/', 600));
+    const queue = when === 'after a restart' ? await restart(server, memory) : server.queue;
+    await fill(queue, ['t'], 200);
+    const tasks = await queue.lease({ topics: ['t'], max: 200 });
+    await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 60_000 })) });
+    const [log] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
+    expect(log!.delayed).toBe(1);
+  },
+);
 
 test('a server that inherits more leases than fit loads them as others end (Q10)', async () => {
   setKnobs({ stepBytes: 10_000, indexPageTopics: 20 });
   onTestFinished(() => setKnobs());
   const server = new Server();
   await fill(await server.start(), namesOf('t/', 600));
-  await server.queue.lease({ max: 600, leaseMs: MINUTE });
+  const tasks = await server.queue.lease({ max: 600, leaseMs: MINUTE });
   const queue = await restart(server);
   await server.pass(5_000);
   expect(queue.status().residentTopics).toBeLessThan(400);
+  const { extend } = await queue.settle({ extend: tasks.map(({ leaseId }) => ({ leaseId, leaseMs: MINUTE })) });
+  expect([extend[0]!.ok, extend[599]!.ok]).toEqual([true, false]);
   await server.pass(2 * MINUTE);
   expect(queue.status()).toMatchObject({ leased: 0, ready: 600, repairs: 0 });
 });

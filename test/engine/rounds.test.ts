@@ -149,3 +149,16 @@ test('the prefixes of a lease keep their order of turns over restarts', async ()
   }
   expect(new Set(served).size).toBe(6);
 });
+
+test("a peer's report shows a high tier whose topics the round skips (Q7)", async () => {
+  useKnobs({ indexPageTopics: 10 });
+  const server = await started(NO_ROOM);
+  await fill(server.queue, ['a'], 1, { priority: 9 });
+  await work(server.queue, 1, { order: 'priority' });
+  await server.pass(MINUTE);
+  await fill(server.queue, namesOf('high/', 300), 1, { priority: 9 });
+  await restart(server, { topicBytes: 100_000 });
+  const reads = vi.spyOn(server.store, 'readActive');
+  expect((await server.queue.ready({ order: 'priority' }))[9]).toBe(1);
+  expect(reads.mock.calls.length).toBeLessThan(10);
+});

@@ -314,8 +314,10 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
     // If the tier has more parked topics than were counted, reports enough tasks to fill the request. Otherwise the
     // peer would move on to a lower tier.
     if (isByTier && ready > 0 && feeder.hasMore(selection, KNOBS.reportedTopics)) ready = left;
+    if (isByTier && ready === 0) feeder.noteShortage(selection);
     counts[tier] = Math.min(left, ready);
     left = Math.max(0, left - ready);
   }
+  if (!isByTier && left === request.max) feeder.noteShortage(request);
   return left < request.max ? counts : [];
 }

@@ -103,13 +103,13 @@ const dueAfter = (row: TaskRow, waitMs: number, now: number): number | null =>
   waitMs > 0 ? Math.min(now + waitMs, row.expiresAt ?? Number.POSITIVE_INFINITY) : null;
 
 function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: number | null, now: number): void {
-  const { state, memory } = engine;
+  const { state, memory, shards } = engine;
   const topic = state.topic(row.topic);
   const retries = topic.logs.reduce((sum, { open, leased }) => sum + (open?.size ?? 0) - leased, 0);
   const keepsOrder = topic.settings.ordered && retries < Math.max(KNOBS.retriesInPlace, ORDERED_RETRIES);
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
-  const isCrowded = retries >= (memory.isTight ? 1 : KNOBS.retriesInPlace);
+  const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
   // A load reads the settled tasks between retries too, unless each retry has a range of its own in `openRanges`.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;

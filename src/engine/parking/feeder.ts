@@ -14,7 +14,7 @@ import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
 import { TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
-import { shardOf } from '../../core/message-keys.ts';
+import { fnv1a, shardOf } from '../../core/message-keys.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Log, Topic } from '../state/topic.ts';
@@ -44,8 +44,6 @@ export class Feeder {
     maxSize: KNOBS.selectionBytes,
     sizeCalculation: (_, name) => 100 + name.length,
   });
-  /** The first value of `#calls` for the next selection, so that calls alternate even if no selection recurs. */
-  #newSelections = 0;
   #turns = 0;
   #cancelRetry: (() => void) | null = null;
 
@@ -82,7 +80,7 @@ export class Feeder {
 
   /**
    * Whether a feed of a request may soon find a topic, although its line is empty.
-   * @param steps after this many empty steps in a row, a feed no longer counts
+   * @param steps see `Feed.isPromising`
    */
   isSearching(request: Request, steps: number): boolean {
     return this.#feedsOf(request).some((feed) => feed.line.size === 0 && feed.isPromising(steps));
@@ -122,15 +120,22 @@ export class Feeder {
     if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
     const inLine = this.#frontOfLines(feeds, selection, count);
     const name = [...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
-    const call = this.#calls.get(name) ?? this.#newSelections;
-    state.undo.afterDecision(() => {
-      if (!this.#calls.has(name)) this.#newSelections++;
-      this.#calls.set(name, call + 1);
-      if (ready.length + named.length < count) for (const feed of feeds) feed.room = KNOBS.admittedTopics;
-    });
+    // The hash varies the first call, in case a worker names other topics each time.
+    const call = this.#calls.get(name) ?? (selection.names?.length ? fnv1a(name) : 0);
+    state.undo.afterDecision(() => this.#calls.set(name, call + 1));
+    if (ready.length + named.length < count) this.noteShortage(selection);
     // Parked topics come first in every second call. The named ones and those in line take turns in these calls.
     const parked = interleave(call % 4 < 2 ? [named, inLine] : [inLine, named], count);
     return interleave(call % 2 === 0 ? [parked, ready] : [ready, parked], count);
+  }
+
+  /** Lets a selection's feeds admit parked topics, because a call has found too few ready ones. Call it inside the decision. */
+  noteShortage(selection: Selection): void {
+    const { state, shards } = this.#engine;
+    if (shards.areAllLoaded) return;
+    state.undo.afterDecision(() => {
+      for (const feed of this.#feedsOfTiers(selection)) feed.room = KNOBS.admittedTopics;
+    });
   }
 
   /** Loads the topics that a selection names, and returns those that are parked and leasable. @throws CacheMiss */
@@ -169,6 +174,8 @@ export class Feeder {
    * - Its lease calls have found too few ready topics (`Feed.room`).
    * - Its last step has found nothing.
    * - It has found all parked topics of the shard.
+   *
+   * A topic with turns left in a feed's line rejoins that line instead.
    */
   admits(topic: Topic): boolean {
     const feeds = this.#feedsMissing(topic).filter((feed) => !feed.rejoin(topic));

@@ -26,7 +26,7 @@ const LISTED_LATER_MS = 10_000;
 /** The number of newcomers that join the line in a step, as a share of the step's topics. */
 const NEWCOMER_SHARE = 0.1;
 
-/** The `servedAt` of a feed without a turn. Turns before this server's start count from here, by their stored times. */
+/** The `servedAt` of a feed without a turn. A stored time is added to it, so turns before the start sort first. */
 const LONG_AGO = Number.MIN_SAFE_INTEGER;
 
 interface Round {
@@ -69,7 +69,7 @@ export class Feed {
   readonly #engine: ParkingContext;
   readonly #lanes: number;
   readonly #rounds = new Map<number, Round>();
-  /** The topics that have left the line before they had all their turns, because a limit held them back. */
+  /** The topics that have left the line before they had all their turns, usually because of a limit. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
   /** Whether a page of the last step had the outcome `skipped`. */
   #isSkipping = false;
@@ -97,7 +97,7 @@ export class Feed {
     return true;
   }
 
-  /** Whether the feed is likely to find more topics soon. @param steps the number of empty steps that ends this hope */
+  /** Whether the feed is likely to find more topics soon: it had fewer empty steps than this, or skips leasable topics. */
   isPromising(steps: number): boolean {
     return (this.emptySteps < steps || (this.#isSkipping && this.#areSkippedLeasable)) && !this.isComplete;
   }

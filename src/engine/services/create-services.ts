@@ -80,7 +80,7 @@ export function createServices(context: ServiceContext) {
     sumOf('isolatedBacklog') > maxIsolated ||
     loader.budget.slowLoads.hasWaiters;
   const isBusy = (topic: string): boolean =>
-    [loader.slowLoads, ...Object.values(ofTopics)].some((job) => job.has(topic));
+    loader.slowLoads.isRunning(topic) || Object.values(ofTopics).some((job) => job.has(topic));
   const lookahead = new TimerLookahead(engine, isBusy);
   const stepOrPause = async () => (await run(() => lookahead.step())) || context.sleep(LOOKAHEAD_MS);
   const timerLookahead = new KeyedJob(

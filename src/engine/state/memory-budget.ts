@@ -1,7 +1,6 @@
 /**
  * The memory budget limits the state that cannot be evicted (Q10): topics with leases, the settings of prefixes, and
- * the timers of schedules. Other topics and cached rows need no check here, because they are evicted when memory is
- * short.
+ * the timers of schedules. Other topics and cached rows are evicted when memory is short.
  *
  * Memory use is estimated by counting objects, not by asking V8. So the estimate excludes garbage and the program that
  * embeds the queue, and it is the same after a restart.
@@ -63,8 +62,8 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether resident topics take half of the budget or more. Retries then move to new rows. A retry that stays in its
-   * row takes memory, and after an eviction each load of its topic would read it.
+   * Whether resident topics take half of the budget or more. A topic then keeps only one retry in its row, and
+   * moves the others. A retry in its row takes memory, and after an eviction each load of its topic would read it.
    */
   get isTight(): boolean {
     return this.#residents.bytes >= this.#limitBytes / 2;
@@ -81,28 +80,25 @@ export class MemoryBudget {
    * @throws QueueError `busy`
    */
   checkRoomForLeases(): void {
-    this.#checkPinned('more leases', this.#limitBytes);
+    const bytes = this.#leaseBytes;
+    if (bytes < this.#limitBytes) return;
+    throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);
   }
 
-  /**
-   * Checks that the topics with leases leave room for a load. They exceed the budget if this server has taken over the
-   * leases of several others.
-   * @throws QueueError `busy`
-   */
-  checkRoomForLoad(maySkip = false): void {
+  /** Like `isOverfull`, for the topics with leases alone. A server can inherit that many from several others. */
+  isOverfullOfLeases(maySkip = false): boolean {
     // The last lease call that fits may overshoot the budget by a step.
-    this.#checkPinned('more topics', this.#overfullBytes(maySkip) + KNOBS.stepBytes);
+    return this.#leaseBytes > this.#overfullBytes(maySkip) + KNOBS.stepBytes;
   }
 
   #overfullBytes(maySkip: boolean): number {
     return this.#limitBytes * OVERFULL_SHARE[maySkip ? 'skippable' : 'needed'];
   }
 
-  #checkPinned(what: string, maxBytes: number): void {
+  get #leaseBytes(): number {
     const { pinnedBytes, prefixes } = this.#residents;
     // A topic with leases also keeps its prefixes in memory. They can take several times as much as the topic itself.
-    const bytes = pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
-    if (bytes >= maxBytes) throw new QueueError('busy', `${this.#describe(what, bytes)}, or settle some leases`);
+    return pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
   }
 
   /**
