@@ -63,20 +63,6 @@ test('a new task of a small tenant is served at once beside parked topics, which
   expect(parked.length).toBeGreaterThanOrEqual(50);
 });
 
-test('a round ends although topics with rising names arrive faster than they are served', async () => {
-  const server = await started(NO_ROOM);
-  const { queue } = server;
-  await fill(queue, ['a'], 2);
-  await fill(queue, namesOf('orders/0/', 300));
-  const served: string[] = [];
-  for (let minute = 1; minute < 9; minute++) {
-    served.push(...(await work(queue, 1, { max: 100, maxPerTopic: 1 })));
-    await server.pass(MINUTE);
-    await fill(queue, namesOf(`orders/${minute}/`, 150));
-  }
-  expect(served.filter((topic) => topic === 'a')).toHaveLength(2);
-});
-
 test('named topics take turns, although each is evicted after its turn (Q8)', async () => {
   const server = await started(NO_ROOM);
   const topics = ['a', 'b', 'c'];

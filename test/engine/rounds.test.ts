@@ -33,15 +33,30 @@ test('a named topic that is always parked leaves turns for a prefix', async () =
 test('selections with the same hash keep their places over restarts, and replace those of unused ones', async () => {
   useKnobs({ roundSets: 1, roundsPerSet: 2 });
   const server = await started(NO_ROOM);
-  for (const prefix of ['a/', 'b/', 'unused/']) await fill(server.queue, namesOf(prefix, 30), 5);
+  for (const prefix of ['tenant16/', 'tenant41/', 'unused/']) await fill(server.queue, namesOf(prefix, 30), 5);
   await work(server.queue, 1, { topics: ['unused/*'] });
   const served: string[] = [];
   for (let run = 0; run < 6; run++) {
     await server.pass(1);
     const queue = await restart(server);
-    for (const prefix of ['a/*', 'b/*']) served.push(...(await work(queue, 5, { topics: [prefix] })));
+    for (const prefix of ['tenant16/*', 'tenant41/*']) served.push(...(await work(queue, 5, { topics: [prefix] })));
   }
   expect(new Set(served).size).toBe(60);
+});
+
+test('a round ends although topics with rising names arrive faster than they are served', async () => {
+  useKnobs({ admittedTopics: 0 });
+  const server = await started(NO_ROOM);
+  const { queue } = server;
+  await fill(queue, ['a'], 2);
+  await fill(queue, namesOf('orders/0/', 300));
+  const served: string[] = [];
+  for (let minute = 1; minute < 9; minute++) {
+    served.push(...(await work(queue, 1, { max: 100, maxPerTopic: 1 })));
+    await server.pass(MINUTE);
+    await fill(queue, namesOf(`orders/${minute}/`, 150));
+  }
+  expect(served.filter((topic) => topic === 'a')).toHaveLength(2);
 });
 
 test('a worker gets tasks while an old round skips the topics that came after its start', async () => {
@@ -98,7 +113,7 @@ test('a lease goes on to the next prefix if the topics in line for the first hav
   const topics = ['a/*', 'b/*'];
   await work(server.queue, 2, { topics });
   await work(server.queue, 2, { topics: namesOf('a/', 3) });
-  expect(await work(server.queue, 4, { topics })).toHaveLength(4);
+  expect(await work(server.queue, 4, { topics, waitMs: 10_000 })).toHaveLength(4);
 });
 
 test('a new topic that has had its turn causes no further round', async () => {
@@ -106,16 +121,17 @@ test('a new topic that has had its turn causes no further round', async () => {
   const server = await started();
   await server.queue.configure('held/*', { blockedUntil: server.clock.now + 60 * MINUTE });
   await server.queue.configure('new', { minIntervalMs: 60 * MINUTE });
-  await fill(server.queue, namesOf('held/', 50));
+  await fill(server.queue, namesOf('held/', 100));
   const queue = await restart(server, { topicBytes: 40_000 });
   const readActive = server.store.readActive.bind(server.store);
   vi.spyOn(server.store, 'readActive').mockImplementation((...args) =>
     pause(server.clock.environment, 3_000).then(() => readActive(...args)),
   );
-  const working = work(queue, 4, { waitMs: 20_000 });
-  await server.pass(11_000);
+  const working = work(queue, 8, { waitMs: 20_000 });
+  await server.pass(1);
+  await server.pass(20_000);
   await fill(queue, ['new'], 2);
-  await server.pass(2 * MINUTE);
+  await server.pass(4 * MINUTE);
   expect(await working).toEqual(['new']);
   expect(queue.status().rounds).toBe(1);
 });

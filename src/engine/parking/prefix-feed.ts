@@ -157,13 +157,14 @@ export class Feed {
    * @param topics the number of topics to load. The feed doubles it for each empty step
    */
   async step(topics: number): Promise<void> {
-    if (this.emptySteps === 0) this.#addNewcomers(Math.ceil(topics * NEWCOMER_SHARE));
     const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
     const limit = Math.ceil(Math.min(KNOBS.indexPageTopics, topics * 2 ** this.emptySteps) / shards.length);
     const results = await Promise.allSettled(shards.map((shard) => this.#readPage(shard, limit)));
     const outcomes = results.map((result) => (result.status === 'fulfilled' ? result.value : 'empty'));
     this.emptySteps = outcomes.includes('found') ? 0 : this.emptySteps + 1;
     this.#isSkipping = outcomes.includes('skipped');
+    // Newcomers may no longer be leasable. Alone in the line, they would end the search.
+    if (this.emptySteps === 0) this.#addNewcomers(Math.ceil(topics * NEWCOMER_SHARE));
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
