@@ -440,12 +440,8 @@ export class Engine {
     if (this.memory.isOverfullOfLeases(load.maySkip)) {
       const error = new StoreUnavailableError(FULL_OF_LEASES);
       // A call learns which topics are affected, so that it can still settle the leases of resident ones.
-      throw load.maySkip
-        ? error
-        : new TopicsUnavailableError(
-            loads.map(({ topic }) => topic),
-            error,
-          );
+      const topics = loads.map(({ topic }) => topic);
+      throw load.maySkip ? error : new TopicsUnavailableError(topics, error);
     }
     if (!this.commits.isFailing || !this.memory.isOverfull(load.maySkip)) return;
     // Retries the eviction, which runs only after commits.

@@ -75,6 +75,8 @@ export class Feed {
   #isSkipping = false;
   /** Whether the last sample of skipped topics had a leasable one. */
   #areSkippedLeasable = true;
+  /** How many newcomers may still join the line in this step. */
+  #newcomerRoom = 0;
 
   constructor(engine: ParkingContext, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
     this.#engine = engine;
@@ -159,12 +161,11 @@ export class Feed {
   async step(topics: number): Promise<void> {
     const shards = [...this.#engine.shards.served].filter((shard) => !this.isCompleteIn(shard));
     const limit = Math.ceil(Math.min(KNOBS.indexPageTopics, topics * 2 ** this.emptySteps) / shards.length);
+    this.#newcomerRoom = Math.ceil(topics * NEWCOMER_SHARE);
     const results = await Promise.allSettled(shards.map((shard) => this.#readPage(shard, limit)));
     const outcomes = results.map((result) => (result.status === 'fulfilled' ? result.value : 'empty'));
     this.emptySteps = outcomes.includes('found') ? 0 : this.emptySteps + 1;
     this.#isSkipping = outcomes.includes('skipped');
-    // Newcomers may no longer be leasable. Alone in the line, they would end the search.
-    if (this.emptySteps === 0) this.#addNewcomers(Math.ceil(topics * NEWCOMER_SHARE));
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
@@ -189,6 +190,8 @@ export class Feed {
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
+      // Newcomers may no longer be leasable. Alone in the line, they would end the search.
+      if (!skipsAll && leasable.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
         if (skipsAll) scheduler.admit(topic);
         else this.#addToLine(topic, round);
@@ -211,14 +214,15 @@ export class Feed {
     return outcome;
   }
 
-  #addNewcomers(count: number): void {
+  #addNewcomers(): void {
     const { store, shards, scheduler } = this.#engine;
-    for (const name of this.newcomers.take(count)) {
+    for (const name of this.newcomers.take(this.#newcomerRoom)) {
       const shard = shardOf(name, store.shards);
       if (this.line.has(name) || !shards.served.has(shard)) continue;
       this.line.set(name, { shard, startedAt: null, turns: 0 });
       scheduler.waiters.wakeFor(name);
     }
+    this.#newcomerRoom = 0;
   }
 
   /** Adds a leasable topic to the line, unless it is there already. */
