@@ -67,9 +67,11 @@ export class HttpTransport implements PeerTransport {
       this.#admittedBy.add(address);
       return response;
     } catch (error) {
-      const code = String((error as NodeJS.ErrnoException).code ?? '');
-      this.#logTlsFault(address, code);
-      throw new PeerUnreachableError(`${address} gave no answer`, !NEVER_SENT.test(code), error);
+      const { code = '', syscall } = error as NodeJS.ErrnoException;
+      this.#logTlsFault(address, String(code));
+      // An open connection also fails with EHOSTUNREACH if its route vanishes. The request may have arrived by then.
+      const wasSent = syscall === 'read' || syscall === 'write' || !NEVER_SENT.test(code);
+      throw new PeerUnreachableError(`${address} gave no answer`, wasSent, error);
     }
   }
 

@@ -1,7 +1,8 @@
 /** Calls between servers over TLS, through real sockets, each showing a certificate to the other. */
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { createServer as createHttpServer } from 'node:http';
-import { type AddressInfo, createServer as listen } from 'node:net';
+import { type AddressInfo, createServer as listen, type Socket } from 'node:net';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
@@ -71,6 +72,23 @@ test('a call to a peer that never answers ends at its time-out, with an unknown 
   await once(silent, 'connection');
   await env.advance(2_000);
   expect(await ended).toMatchObject({ name: 'PeerUnreachableError', wasSent: true });
+});
+
+test('a call whose route vanishes after the request has an unknown outcome', async () => {
+  const lostRoute = Object.assign(new Error('read EHOSTUNREACH'), { code: 'EHOSTUNREACH', syscall: 'read' });
+  let outgoing: Socket;
+  const onSend = (message: unknown) => (outgoing = (message as { socket: Socket }).socket);
+  subscribe('undici:client:sendHeaders', onSend);
+  const server = createHttpServer(() => outgoing.destroy(lostRoute));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const calls = new Peers(manualEnvironment(), new HttpTransport({}, silentLogger));
+  onTestFinished(async () => {
+    unsubscribe('undici:client:sendHeaders', onSend);
+    await calls.close();
+    server.close();
+  });
+  const peer = { name: 'cut', address: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, secret: '' };
+  await expect(calls.call(peer, 'enqueue', [], 2_000)).rejects.toMatchObject({ wasSent: true });
 });
 
 test('closing ends a call that is still connecting, and refuses later calls', async () => {
