@@ -3,6 +3,7 @@
  *
  * - **Order.** A topic is in at most one call at a time, so the queue gets its tasks in order. Topics take turns.
  * - **Exactly once.** Each call in flight has its own producer, which numbers the tasks. So a retry stores nothing twice.
+ * - **Pipelining.** The next call leaves before the callers get their results. So the server works while they do.
  * - **Splitting.** If a proxy or the server refuses a whole call for its size or for one task, the batcher sends the halves.
  */
 import { randomUUID } from 'node:crypto';
@@ -98,22 +99,27 @@ export class PublishBatcher {
     this.#isScheduled = true;
     setImmediate(() => {
       this.#isScheduled = false;
-      while (this.#calls.size < CALLS && this.#turns.first !== undefined) void this.#call();
+      this.#startCalls();
     });
+  }
+
+  #startCalls(): void {
+    while (this.#calls.size < CALLS && this.#turns.first !== undefined) void this.#call();
   }
 
   async #call(): Promise<void> {
     const { batch, backlogs } = this.#nextBatch();
     const producer = this.#idle.pop() ?? { id: randomUUID(), sequence: 0 };
     let { id } = producer;
+    const results = new Map<Waiting, EnqueueResult>();
     this.#calls.add(batch);
     try {
-      if (batch.length > 0) await this.#send(batch, producer);
+      await this.#send(batch, producer, results);
     } catch (error) {
       // `sequence-reused` means that a copy of this process, such as a restored snapshot, has used the same producer
       // id. So the batcher switches to a new id.
       if (isInstance(error, QueueError) && error.code === 'sequence-reused') id = randomUUID();
-      for (const { reject } of batch) reject(error);
+      for (const task of batch) if (!results.has(task)) task.reject(error);
       if (isTransient(error)) this.#rejectOverdue(error);
     }
     this.#calls.delete(batch);
@@ -123,7 +129,11 @@ export class PublishBatcher {
       if (backlog.tasks.first === undefined) this.#backlogs.delete(backlog.topic);
       else this.#turns.push(backlog);
     }
-    if (this.#turns.first !== undefined) this.#schedule();
+    this.#startCalls();
+    // Node writes a request in the next tick.
+    process.nextTick(() => {
+      for (const [task, result] of results) task.resolve(result);
+    });
   }
 
   /** Takes tasks from the topics whose turn it is. A task above the size limit gets a call of its own. */
@@ -149,11 +159,11 @@ export class PublishBatcher {
     return { batch, backlogs };
   }
 
-  /** Sends tasks, and gives each its result. @throws an error that applies to all tasks that have no result yet */
-  async #send(batch: readonly Waiting[], producer: Producer): Promise<void> {
+  /** Sends tasks, and adds to `results`. @throws an error that applies to all tasks that have no result yet */
+  async #send(batch: readonly Waiting[], producer: Producer, results: Map<Waiting, EnqueueResult>): Promise<void> {
+    if (batch.length === 0) return;
     try {
-      const results = await this.#enqueue(batch, producer);
-      for (const [at, { resolve }] of batch.entries()) resolve(results[at]!);
+      for (const [at, result] of (await this.#enqueue(batch, producer)).entries()) results.set(batch[at]!, result);
     } catch (error) {
       const code = isInstance(error, QueueError) ? error.code : null;
       if (code !== 'body-too-large' && code !== 'invalid-input') throw error;
@@ -162,8 +172,8 @@ export class PublishBatcher {
         this.#maxBytes = Math.min(this.#maxBytes, batch.reduce((sum, { bytes }) => sum + bytes, 0) / 2);
       }
       const half = batch.length >> 1;
-      await this.#send(batch.slice(0, half), producer);
-      await this.#send(batch.slice(half), { id: producer.id, sequence: producer.sequence + half });
+      await this.#send(batch.slice(0, half), producer, results);
+      await this.#send(batch.slice(half), { id: producer.id, sequence: producer.sequence + half }, results);
     }
   }
 

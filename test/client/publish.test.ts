@@ -68,13 +68,13 @@ onBoth('publishing', (start) => {
         },
       }),
     ).publisher();
-    const handles = await Promise.all(Array.from({ length: 500 }, (_, n) => publisher.publish('many', n)));
-    expect(new Set(handles.map(({ id }) => id)).size).toBe(500);
-    expect(calls.reduce((sum, count) => sum + count)).toBe(500);
+    const handles = await Promise.all(Array.from({ length: 1_000 }, (_, n) => publisher.publish('many', n)));
+    expect(new Set(handles.map(({ id }) => id)).size).toBe(1_000);
+    expect(calls.reduce((sum, count) => sum + count)).toBe(1_000);
     expect(calls.length).toBeLessThanOrEqual(4);
-    expect(Math.max(...calls)).toBeLessThanOrEqual(200);
+    expect(Math.max(...calls)).toBeLessThanOrEqual(500);
     const tasks = await queue.lease({ topics: ['many'], max: 1_000 });
-    expect(tasks.map(({ payload }) => payload)).toEqual(Array.from({ length: 500 }, (_, n) => n));
+    expect(tasks.map(({ payload }) => payload)).toEqual(Array.from({ length: 1_000 }, (_, n) => n));
   });
 
   it('refuses an invalid task, and accepts the rest of its batch', async () => {
