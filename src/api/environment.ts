@@ -33,6 +33,8 @@ export interface Environment {
   readonly yieldToEventLoop?: () => Promise<void> | null;
   /** Whether a client in this process holds the lease, and a blocked event loop delays its extension. */
   readonly isExtensionLate?: (leaseId: string) => boolean;
+  /** Whether workers run in other processes, and so can outlive a restart. Their leases then get a grace period after it. */
+  readonly hasRemoteWorkers?: boolean;
   /** Whether an API key with prefixes has called lately. Long work then goes in smaller steps, and takes longer. */
   readonly isTenantActive?: () => boolean;
   /**

@@ -81,7 +81,15 @@ export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' |
 export interface EngineOptions
   extends Pick<
       Environment,
-      'now' | 'random' | 'token' | 'ulid' | 'yieldToEventLoop' | 'isExtensionLate' | 'isTenantActive' | 'checkQueryTime'
+      | 'now'
+      | 'random'
+      | 'token'
+      | 'ulid'
+      | 'yieldToEventLoop'
+      | 'isExtensionLate'
+      | 'hasRemoteWorkers'
+      | 'isTenantActive'
+      | 'checkQueryTime'
     >,
     CommitEnvironment,
     Partial<MemoryLimits> {

@@ -1,6 +1,6 @@
 /**
- * The lease grace is a period in which no lease runs out. Workers cannot extend their leases during an outage of the store
- * or a failover, so they get time to do it afterwards.
+ * The lease grace is a period in which no lease runs out. Workers cannot extend their leases during an outage of the store,
+ * a restart or a failover, so they get time to do it afterwards.
  */
 
 import { LRUCache } from 'lru-cache';
@@ -23,6 +23,8 @@ const NEVER = Number.NEGATIVE_INFINITY;
 export class LeaseGrace {
   readonly #env: Pick<Environment, 'now'>;
   readonly #commits: Pick<GroupCommit, 'isLate' | 'isRemote'>;
+  /** When this server started. `NEVER`: the workers of its earlier run have ended with that process. */
+  readonly #restartedAt: number;
   #outageAt = NEVER;
   /** When this server last took each shard over. */
   readonly #takenAt = new Map<number, number>();
@@ -34,9 +36,10 @@ export class LeaseGrace {
   /** The times of the last `WORKING_SECONDS` durable commits that were at least a second apart, the oldest first. */
   readonly #workedAt: number[] = Array(WORKING_SECONDS).fill(NEVER);
 
-  constructor(env: Pick<Environment, 'now'>, commits: Pick<GroupCommit, 'isLate' | 'isRemote'>) {
+  constructor(env: Pick<Environment, 'now' | 'hasRemoteWorkers'>, commits: Pick<GroupCommit, 'isLate' | 'isRemote'>) {
     this.#env = env;
     this.#commits = commits;
+    this.#restartedAt = env.hasRemoteWorkers ? env.now() : NEVER;
   }
 
   /** The time before which the lease of a task does not run out. */
@@ -45,7 +48,8 @@ export class LeaseGrace {
     const outageAt = this.#commits.isLate ? this.#env.now() : this.#outageAt;
     const couldExtend = Math.max(dueTime(row) ?? NEVER, takenAt) < this.#workedAt[0]!;
     const refusedAt = this.#refusedAt.get(`${row.leaseId}${row.topic}`) ?? NEVER;
-    return Math.max(takenAt, refusedAt, couldExtend ? NEVER : outageAt) + LEASE_GRACE_MS;
+    const restartedAt = row.leasedAt !== null && row.leasedAt < this.#restartedAt ? this.#restartedAt : NEVER;
+    return Math.max(restartedAt, takenAt, refusedAt, couldExtend ? NEVER : outageAt) + LEASE_GRACE_MS;
   }
 
   /** Starts a grace period for a lease whose report has failed at the store. The outage may affect only its topic. */

@@ -864,6 +864,18 @@ describe('topics', () => {
     expect(await leased('block')).toBe(10);
   });
 
+  test('a server keeps the leases of its earlier run for ten seconds, so a long stop costs no attempt', async () => {
+    const { queue, env, restart } = await testQueue({ path: tempFile(), hasRemoteWorkers: true });
+    await queue.enqueue('t', tasksOf(3));
+    const [finished, orphan] = await queue.lease({ max: 2 });
+    const restarted = await restart(600_000);
+    const [fresh] = await restarted.lease({ leaseMs: 1_000 });
+    await env.advance(9_000);
+    expect((await ackAll(restarted, [finished!, fresh!])).ack).toMatchObject([{ ok: true }, { code: 'lease-lost' }]);
+    await env.advance(1_500);
+    expect((await ackAll(restarted, [orphan!])).ack).toMatchObject([{ code: 'lease-lost' }]);
+  });
+
   test('everything is there after a restart', async () => {
     const { queue, env, restart } = await testQueue({ path: tempFile(), segmentSize: 10 });
     await queue.configure('t', { maxInFlight: 30 });

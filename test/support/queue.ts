@@ -11,8 +11,8 @@ export interface TestQueue {
   readonly env: ManualEnvironment;
   /** Leases tasks, after the timers that are due have run. */
   lease(request?: LeaseRequest): Promise<readonly LeasedTask[]>;
-  /** Stops the queue and starts another one on the same store. */
-  restart(): Promise<Queue>;
+  /** Stops the queue and starts another one on the same store, `downMs` later. */
+  restart(downMs?: number): Promise<Queue>;
 }
 
 /**
@@ -20,14 +20,23 @@ export interface TestQueue {
  * leave it, and stops the queue.
  */
 export async function testQueue(
-  options: { readonly segmentSize?: number; readonly path?: string; readonly maxBytes?: number } = {},
+  options: {
+    readonly segmentSize?: number;
+    readonly path?: string;
+    readonly maxBytes?: number;
+    readonly hasRemoteWorkers?: boolean;
+  } = {},
 ): Promise<TestQueue> {
-  const { path = ':memory:', ...settings } = options;
+  const { path = ':memory:', hasRemoteWorkers = false, ...settings } = options;
   const env = manualEnvironment();
   let store: SqliteStore;
   const start = () => {
     store = new SqliteStore(path, { now: env.now, ...settings });
-    return EngineQueue.start(store, { ...env, soon: (call) => setImmediate(call), scanner: false }, silentLogger);
+    return EngineQueue.start(
+      store,
+      { ...env, hasRemoteWorkers, soon: (call) => setImmediate(call), scanner: false },
+      silentLogger,
+    );
   };
   let queue = await start();
   onTestFinished(async () => {
@@ -42,8 +51,9 @@ export async function testQueue(
     },
     env,
     lease: (request) => queue.lease(request),
-    async restart() {
+    async restart(downMs = 0) {
       await queue.stop();
+      if (downMs > 0) await env.advance(downMs);
       queue = await start();
       return queue as Queue;
     },

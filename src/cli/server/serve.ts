@@ -85,6 +85,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
     ...options,
     environment: {
       ...systemEnvironment(log),
+      hasRemoteWorkers: true,
       isTenantActive: () => tenants.isTenantActive(),
       checkQueryTime: () => tenants.checkQueryTime(),
     },
