@@ -11,8 +11,15 @@ import { isError } from './nack.ts';
 /** The result or the error of a handler for one task. */
 type Outcome = { readonly result: unknown } | { readonly error: unknown };
 
-/** Calls a handler of either kind. @returns one outcome for each task */
-export type Work = (tasks: readonly Delivery[]) => Promise<readonly Outcome[]>;
+/**
+ * Calls a handler of either kind.
+ * @param settle settles one task before the others have their outcomes
+ * @returns one outcome for each task
+ */
+export type Work = (
+  tasks: readonly Delivery[],
+  settle: (index: number, outcome: Outcome) => void,
+) => Promise<readonly Outcome[]>;
 
 export const eachTask =
   (handler: (task: Delivery) => unknown): Work =>
@@ -20,16 +27,22 @@ export const eachTask =
 
 export const eachBatch =
   (handler: (tasks: readonly Delivery[]) => unknown): Work =>
-  async (tasks) => {
+  async (tasks, settle) => {
     // The array is frozen, because the outcomes belong to the tasks by position.
     const values = (await handler(Object.freeze(tasks))) ?? tasks.map(() => undefined);
     if (!Array.isArray(values) || values.length !== tasks.length) {
       const rule = `nothing, or an array with a result or an Error for each of the ${tasks.length} tasks`;
       throw finishedBadly(invalid('/outcomes', values, rule, 'tasks.map(() => null)'));
     }
-    // `tasks.map(async …)` returns promises, whose work is still under way.
-    return (await Promise.allSettled(values)).map((entry) =>
-      entry.status === 'rejected' ? { error: entry.reason } : outcomeOf(rejectionOf(entry.value) ?? entry.value),
+    if (!values.some((value) => value && typeof read(value, 'then') === 'function'))
+      return Array.from(values, entryOutcomeOf);
+    // `tasks.map(async …)` returns promises. A finished task must not wait for a slow one, and time out with it.
+    return Promise.all(
+      Array.from(values, async (value, index) => {
+        const outcome = await Promise.resolve(value).then(entryOutcomeOf, (error: unknown) => ({ error }));
+        settle(index, outcome);
+        return outcome;
+      }),
     );
   };
 
@@ -41,6 +54,8 @@ const finishedBadly = (error: unknown): Error =>
   new UnrecoverableError(`${textOfError(error)} (the handler had finished)`);
 
 const outcomeOf = (value: unknown): Outcome => (isError(value) ? { error: value } : { result: value });
+
+const entryOutcomeOf = (value: unknown): Outcome => outcomeOf(rejectionOf(value) ?? value);
 
 /** Returns the Error of an entry of `Promise.allSettled`, or null. As a result, the entry would complete a failed task. */
 function rejectionOf(value: unknown): unknown {
@@ -85,19 +100,25 @@ export class Runner {
     this.#host.beginWork();
     this.#running.add(tasks);
     const spans = tasks.map(processing);
-    // A batch has no single parent span.
-    const call = tasks.length === 1 ? () => spans[0]!.run(() => work(tasks)) : () => work(tasks);
-    const outcomes = await this.#untilHung(tasks, call);
-    this.#running.delete(tasks);
-    handlerEnded();
-    for (const [index, task] of tasks.entries()) {
-      const [span, outcome] = [spans[index]!, outcomes[index]!];
-      task.finish();
+    const hasOutcome = tasks.map(() => false);
+    const settle = (index: number, outcome: Outcome): void => {
+      if (hasOutcome[index]) return;
+      hasOutcome[index] = true;
+      const [task, span] = [tasks[index]!, spans[index]!];
       if ('error' in outcome) span.end(outcome.error);
       else span.end();
       this.#host.beginWork();
       this.settling++;
       void span.run(() => this.#settle(task, outcome)).then(this.#hasSettled);
+    };
+    const call = () => work(tasks, settle);
+    // A batch has no single parent span.
+    const outcomes = await this.#untilHung(tasks, tasks.length === 1 ? () => spans[0]!.run(call) : call);
+    this.#running.delete(tasks);
+    handlerEnded();
+    for (const [index, task] of tasks.entries()) {
+      task.finish();
+      settle(index, outcomes[index]!);
     }
     this.#host.endWork();
   }

@@ -169,3 +169,13 @@ it('awaits the promises that a batch handler returns for its tasks', async () =>
     ['done', 1, 'sent'],
   ]);
 });
+
+it('a slow promise does not hold back the finished tasks of its batch', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(3));
+  const client = connect();
+  void client.subscriber('t').runBatch(([slow]) => [once(slow!.signal, 'abort'), Promise.resolve(1), 2], { size: 3 });
+  await eventually(() => queue.status().succeeded === 2);
+  await client.drain({ timeoutMs: 0 });
+  expect((await queue.topic('t')).counts).toMatchObject({ ready: 1, leased: 0 });
+});
