@@ -2,6 +2,7 @@
 import { eventLoopYielder } from '../api/event-loop-yielder.ts';
 import { invalid, type QueueError } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
+import { abortedBy, untilAborted } from './abort.ts';
 import { isRefusal } from './errors.ts';
 
 export interface PublishManyOptions<Task> {
@@ -28,6 +29,7 @@ export async function publishAll<Task>(
   options: PublishManyOptions<Task>,
   publish: (task: Task) => Promise<{ readonly deduplicated: boolean }>,
   batcher: { readonly bytes: number },
+  closing: AbortSignal,
 ): Promise<PublishCounts> {
   checkFields(options, '', 'the options of publishMany', OPTIONS, '{ onRefused: console.error }');
   if (typeof tasks !== 'object' || tasks === null || !(Symbol.iterator in tasks || Symbol.asyncIterator in tasks))
@@ -47,27 +49,34 @@ export async function publishAll<Task>(
       await options.onRefused(error, task);
     }
   };
+  // An idle stream may never yield again, so a failure or a close must end the wait for it.
+  const { controller, unlink } = abortedBy(closing);
   const ended = (): void => {
     underWay--;
     wake();
+    // The delay lets a source that is not idle close first.
+    if (underWay === 0 && failures.length > 0) setImmediate(() => controller.abort(failures[0]));
   };
   const failed = (error: unknown): void => {
     if (failures.length === 0) failures.push(error);
     ended();
   };
-  try {
-    for await (const task of tasks) {
-      if (failures.length > 0) break;
-      underWay++;
-      publishOne(task).then(ended, failed);
-      // Otherwise a source that computes would starve the extensions of leases.
-      const turn = nextTurn();
-      if (turn !== null) await turn;
-      while (underWay >= AHEAD.tasks || (underWay > 0 && batcher.bytes >= AHEAD.bytes)) await nextResult();
+  const read = async (): Promise<void> => {
+    try {
+      for await (const task of tasks) {
+        if (failures.length > 0) break;
+        underWay++;
+        publishOne(task).then(ended, failed);
+        // Otherwise a source that computes would starve the extensions of leases.
+        const turn = nextTurn();
+        if (turn !== null) await turn;
+        while (underWay >= AHEAD.tasks || (underWay > 0 && batcher.bytes >= AHEAD.bytes)) await nextResult();
+      }
+    } finally {
+      while (underWay > 0) await nextResult();
     }
-  } finally {
-    while (underWay > 0) await nextResult();
-  }
+  };
+  await untilAborted(read(), controller.signal).finally(unlink);
   if (failures.length > 0) throw failures[0];
   return counts;
 }

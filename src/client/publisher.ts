@@ -129,7 +129,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
     const run = async (): Promise<PublishCounts> => {
       this.checkOpen();
       this.beginWork();
-      return publishAll(tasks, options, publish, this.#batcher).finally(() => this.endWork());
+      return publishAll(tasks, options, publish, this.#batcher, this.closing).finally(() => this.endWork());
     };
     return handled(run());
   }

@@ -1,4 +1,5 @@
 /** Publishers: what is sent, what comes back, what is refused. */
+import { PassThrough } from 'node:stream';
 import { describe, expect, it } from 'vitest';
 import { Client, QueueError, ResultTimeoutError, TaskFailedError } from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
@@ -320,5 +321,17 @@ onBoth('publishMany with a source that computes', (start) => {
       expect(hasTurned).toBe(true);
     }
     await publisher.publishMany(slowRows());
+  });
+});
+
+onBoth('publishMany on an idle stream', (start) => {
+  it('ends with a refusal, and with a close', async () => {
+    const client = (await start()).connect();
+    const stream = new PassThrough({ objectMode: true });
+    stream.write({ topic: 't', payload: 1, priority: 99 });
+    await expect(client.publisher().publishMany(stream)).rejects.toMatchObject({ code: 'invalid-input' });
+    const waiting = client.publisher().publishMany(new PassThrough());
+    client.close();
+    await expect(waiting).rejects.toMatchObject({ name: 'ClientClosedError' });
   });
 });
