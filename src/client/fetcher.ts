@@ -12,9 +12,10 @@ import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { LEASE_TASKS, LEASE_TOPICS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { callIn } from '../telemetry/spans.ts';
+import { AdaptiveLimit } from './adaptive-limit.ts';
 import type { ClientContext } from './context.ts';
 import type { Delivery } from './delivery.ts';
-import { isRefusal } from './errors.ts';
+import { ConnectionError, isRefusal } from './errors.ts';
 import { topicsAwaitedByDrains } from './handler-scope.ts';
 import { PrefetchEstimator } from './prefetch-estimator.ts';
 import { PrefetchWindow } from './prefetch-window.ts';
@@ -72,6 +73,7 @@ export class Fetcher {
   readonly #taken = new Set<Delivery>();
   readonly #takers = new Set<Taker>();
   readonly #stopped = new AbortController();
+  readonly #limit = new AdaptiveLimit(LEASE_TASKS);
   #isAborted = false;
   #isLeasing = false;
   /** Whether the last lease call returned a full batch, so that more tasks may be ready. */
@@ -266,12 +268,11 @@ export class Fetcher {
     try {
       const askedAt = performance.now();
       // The root context keeps the call out of the trace of the task that has just ended.
-      const tasks = await connection.call(() => callIn(ROOT_CONTEXT, () => this.#send(demand, backoffSignal)), {
+      const tasks = await connection.call(() => callIn(ROOT_CONTEXT, () => this.#sendLimited(demand, backoffSignal)), {
         forMs: Number.POSITIVE_INFINITY,
         signal: this.#host.closing,
         backoffSignal,
       });
-      this.#hasMore = tasks.length === demand.max;
       if (demand.ahead !== demand.max) this.#servedTakersAt = performance.now();
       for (const delivery of this.#deliver(tasks, askedAt)) this.#dispatch(delivery);
       this.#armStaleTimer();
@@ -284,6 +285,24 @@ export class Fetcher {
       this.#host.endWork();
       this.#cancelTakersIfStopped();
       this.#leaseSoon();
+    }
+  }
+
+  /** Asks for fewer tasks after a lost answer. On a slow link, each repeat of a large call would cost its tasks an attempt. */
+  async #sendLimited(demand: Demand, signal: AbortSignal): Promise<readonly LeasedTask[]> {
+    const { max: wanted = 1, ahead } = demand;
+    const max = Math.min(wanted, this.#limit.value);
+    const limited = { ...demand, max, ...(ahead !== undefined && { ahead: Math.max(0, ahead - (wanted - max)) }) };
+    const sentAt = performance.now();
+    try {
+      const tasks = await this.#send(limited, signal);
+      const tookMs = performance.now() - sentAt;
+      if (tookMs < this.#context.requestTimeoutMs / 2) this.#limit.succeeded(tasks.length, tookMs);
+      this.#hasMore = tasks.length === max;
+      return tasks;
+    } catch (error) {
+      if (error instanceof ConnectionError && error.mayHaveArrived) this.#limit.failed(max);
+      throw error;
     }
   }
 

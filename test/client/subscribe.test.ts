@@ -1,6 +1,13 @@
 /** Subscribers: handlers, iterations, and the leases under which they work. */
 import { expect, it } from 'vitest';
-import { Client, QueueError, RetryAfterError, type Task, UnrecoverableError } from '../../src/client/index.ts';
+import {
+  Client,
+  ConnectionError,
+  QueueError,
+  RetryAfterError,
+  type Task,
+  UnrecoverableError,
+} from '../../src/client/index.ts';
 import { leadMsOf } from '../../src/client/lease-keeper.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import type { SettleRequest } from '../../src/index.ts';
@@ -507,4 +514,15 @@ it('slow handlers have none leased ahead', async () => {
   await over.promise;
   await client.drain();
   expect(new Set(asked)).toEqual(new Set([1]));
+});
+
+it('a worker asks for fewer tasks after a lease call without an answer', async () => {
+  const late = new ConnectionError('http://queue', 'gives no answer');
+  const { client, queue } = await startTapped(
+    (inner) => ({ lease: (request) => (request!.max! > 20 ? Promise.reject(late) : inner.lease(request)) }),
+    { onError: () => {} },
+  );
+  await queue.enqueue('t', tasksOf(10));
+  void client.subscriber('t').runBatch(() => {});
+  await eventually(() => queue.status().succeeded === 10);
 });
