@@ -61,8 +61,12 @@ type Result<D> = D extends { readonly result: infer R }
     ? Exclude<D['result'], undefined> | null
     : Untyped;
 
-/** The payload that a publisher gives for a topic. */
-export type PayloadOf<T, N> = Input<Definition<T, N>>;
+/** The payload that a publisher gives for a topic. For a union of topics, it must fit each of them. */
+export type PayloadOf<T, N> = (N extends unknown ? (payload: Input<Definition<T, N>>) => void : never) extends (
+  payload: infer P,
+) => void
+  ? P
+  : never;
 /** The payload that a handler gets. With a schema, it is the parsed one. */
 export type ParsedPayloadOf<T, N> = Output<Definition<T, N>>;
 /** The result of a topic's tasks. */
@@ -75,6 +79,6 @@ export type Selected<T, N> =
 
 /** A task as the queue has it, with the types of its topic. */
 export type TaskInfoOf<T, N> = Omit<TaskInfo, 'payload' | 'result'> & {
-  readonly payload: PayloadOf<T, N>;
+  readonly payload: Input<Definition<T, N>>;
   readonly result: ResultOf<T, N> | null;
 };

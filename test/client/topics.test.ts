@@ -119,6 +119,16 @@ onBoth('typed topics', (start) => {
     expect((await queue.topic('mail/new')).counts.ready).toBe(1);
   });
 
+  it('in a union need a payload that fits each', async () => {
+    const client = (await start()).connect<Types>();
+    for (const topic of ['mail/welcome', 'mail/bill'] as const) {
+      // @ts-expect-error not the payload of mail/bill
+      await client.publisher().publish(topic, { to: 'ada' });
+      const { id } = await client.publisher().publish(topic, { to: 'ada', cents: 1 });
+      expectTypeOf((await client.task(topic, id)).payload).toEqualTypeOf<Mail | { cents: number }>();
+    }
+  });
+
   it('need no schemas', async () => {
     const client = (await start()).connect<Types>();
     const publisher = client.publisher();
