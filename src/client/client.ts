@@ -18,6 +18,7 @@ import { LongPollPool } from './long-poll-pool.ts';
 import { ClientBase, Operations } from './operations.ts';
 import { PublishBatcher } from './publish-batcher.ts';
 import { Publisher, type ResultOptions } from './publisher.ts';
+import { standbysOf } from './standby.ts';
 import { type Health, Subscriber } from './subscriber.ts';
 import type { PlainSubscriberOptions, SubscriberOptions } from './subscriber-options.ts';
 import type { TaskOf } from './task.ts';
@@ -136,6 +137,7 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
       enqueueJson: (tasks, producer) =>
         remote?.enqueueJson(tasks, producer) ?? backend.enqueueMany(tasks.map(parseTask), { producer }),
       connection,
+      standbyFor: standbysOf(backend, this.#closing.signal, (error) => report(error, { during: 'extend' })),
       topics: new SchemaRegistry((options.topics as TopicSchemas | undefined) ?? null),
       polls: new LongPollPool(isRemote ? RESULT_CONNECTIONS : Number.POSITIVE_INFINITY, RESULT_WAIT_MS),
       requestTimeoutMs,

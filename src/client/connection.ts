@@ -1,7 +1,7 @@
 import { backoffMs } from '../core/backoff.ts';
 import { QueueError } from '../core/errors.ts';
 import { sleep, untilAborted } from './abort.ts';
-import { ConnectionError, isTransient } from './errors.ts';
+import { ClientClosedError, ConnectionError, isTransient } from './errors.ts';
 
 /**
  * The first back-off takes 100–200 ms. It doubles with each failure, up to 1–2 s. That is less than the 3 s that a
@@ -61,6 +61,7 @@ export class Connection {
       while (this.#pause !== null && performance.now() < until)
         await waitForBackoff(until, this.#pause.over, backoffSignal);
       backoffSignal.throwIfAborted();
+      if (this.#closed) throw new ClientClosedError();
       const round = this.#round;
       try {
         const answer = await untilAborted(send(), signal);
@@ -94,7 +95,7 @@ export class Connection {
     return sleep(pauseMs(1), signal);
   }
 
-  /** Ends the current back-off, and prevents further ones. */
+  /** Ends the current back-off, and all retries. */
   close(): void {
     this.#closed = true;
     this.#pause?.end();

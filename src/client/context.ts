@@ -2,6 +2,7 @@ import type { EnqueueResult, Producer } from '../api/queue.ts';
 import type { Backend } from './backend.ts';
 import type { Connection } from './connection.ts';
 import type { LongPollPool } from './long-poll-pool.ts';
+import type { Standby } from './standby.ts';
 import type { SchemaRegistry } from './topic-schemas.ts';
 
 /** Describes where a background failure happened. */
@@ -25,6 +26,7 @@ export interface ClientContext {
   /** Calls `enqueueMany` with tasks that are JSON text. */
   readonly enqueueJson: (tasks: readonly string[], producer: Producer) => Promise<readonly EnqueueResult[]>;
   readonly connection: Connection;
+  readonly standbyFor: (leaseMs: number) => Standby;
   readonly topics: SchemaRegistry;
   readonly polls: LongPollPool;
   readonly requestTimeoutMs: number;

@@ -45,8 +45,8 @@ export interface Parent {
 /**
  * The common part of publishers and subscribers. It counts their work, for their own drain and for that of their client.
  *
- * The client holds a reference to a publisher only while that publisher has work. So a program can make one for each
- * request without a leak. An idle publisher adopts the client's phase at its next use.
+ * The client holds a reference to a part only while that part is in use. So a program can make one for each request
+ * without a leak. An idle part adopts the client's phase at its next use.
  *
  *     open ──startDraining()──▶ draining ──drain()──▶ winding down ──(the drain ends)──▶ closed
  *       └──────────────────────────┴──────────────────────┴──────────close()───────────▶ closed
@@ -160,8 +160,19 @@ export abstract class Drainable implements TwoPhase {
 
   protected endWork(): void {
     if (--this.#inFlight > 0) return;
-    if (!this.part.runsHandlers) this.#parent.parts.delete(this);
+    this.updateParent();
     this.#notifyIdle();
+  }
+
+  /** Whether the client must reach this part even while it has no work. */
+  protected get isInUse(): boolean {
+    return false;
+  }
+
+  /** Adds this part to its client, or removes it. Call this when `isInUse` may have changed. */
+  protected updateParent(): void {
+    if (!this.isClosed && (this.#inFlight > 0 || this.isInUse)) this.#parent.parts.add(this);
+    else this.#parent.parts.delete(this);
   }
 
   /** Makes a pending drain reject, once the other work is done. */

@@ -1,5 +1,5 @@
 /**
- * A standby keeps the leases of a subscriber while handlers block the event loop. The client cannot run between such
+ * A standby keeps the leases of a client while handlers block the event loop. The client cannot run between such
  * handlers: if they await the same event, Node resumes all of them before it serves a timer or a socket.
  *
  * The lease keeper gives each lease a cover, and moves it ahead with each extension. So a standby is normally idle. For
@@ -7,7 +7,7 @@
  */
 import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
 import { type Cover, localLeases } from '../core/local-leases.ts';
-import type { ClientContext } from './context.ts';
+import type { Backend } from './backend.ts';
 import { HttpQueue } from './http-queue.ts';
 
 export interface Standby {
@@ -54,7 +54,7 @@ require('node:worker_threads').parentPort.on('message', ({ port, leaseMs }) => {
   });
 });`;
 
-/** All subscribers of a process share one thread. It starts with the first lease, and ends when they are all closed. */
+/** All clients of a process share one thread. It starts with the first lease, and ends when they are all closed. */
 let thread: Worker | null = null;
 const ports = new Set<MessagePort>();
 
@@ -119,10 +119,18 @@ class ThreadStandby implements Standby {
   }
 }
 
-export function standbyFor({ backend, report }: ClientContext, leaseMs: number, closing: AbortSignal): Standby {
+/** Returns a function that gives the standby for a lease time. Subscribers share it, so an abandoned one leaves no port open. */
+export function standbysOf(
+  backend: Backend,
+  closing: AbortSignal,
+  report: (error: Error) => void,
+): (leaseMs: number) => Standby {
+  if (!(backend instanceof HttpQueue)) return () => localLeases;
   const onError = (cause: unknown): void =>
-    report(new Error('failed to run the standby thread; handlers that block can lose leases', { cause }), {
-      during: 'extend',
-    });
-  return backend instanceof HttpQueue ? new ThreadStandby(backend, leaseMs, closing, onError) : localLeases;
+    report(new Error('failed to run the standby thread; handlers that block can lose leases', { cause }));
+  const standbys = new Map<number, Standby>();
+  return (leaseMs) => {
+    if (!standbys.has(leaseMs)) standbys.set(leaseMs, new ThreadStandby(backend, leaseMs, closing, onError));
+    return standbys.get(leaseMs)!;
+  };
 }

@@ -12,7 +12,6 @@ import { Presence } from './presence.ts';
 import { eachBatch, eachTask, Runner, type Work } from './runner.ts';
 import { Settlements } from './settlements.ts';
 import { Slots } from './slots.ts';
-import { standbyFor } from './standby.ts';
 import {
   type BatchOptions,
   batchSettings,
@@ -81,7 +80,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     const settlements = new Settlements(context, closing, { leaseMs, leadMs });
     const extend = (leaseId: string) => settlements.extend(leaseId, leaseMs);
     const { maxRunMs } = settings;
-    const standby = standbyFor(context, leaseMs, closing);
+    const standby = context.standbyFor(leaseMs);
     const host: DeliveryHost = {
       settlements,
       leases: new LeaseKeeper({ leaseMs, leadMs, maxRunMs, extend, standby }, context.backend, closing),
@@ -115,7 +114,6 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       );
       for (const delivery of new Set([...this.#fetcher.abort(), ...this.#runner.tasks])) delivery.interrupt(reason);
     });
-    parent.parts.add(this);
     this.followParent();
   }
 
@@ -204,6 +202,10 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     return iterator;
   }
 
+  protected override get isInUse(): boolean {
+    return this.#consumers + this.#runs.size > 0 || this.#hasFailed || this.isDrainPending;
+  }
+
   protected override stopAccepting(): void {
     this.#fetcher.stop();
   }
@@ -239,9 +241,11 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   /** Registers a run or an iterator. @returns a function that unregisters it */
   #enter(): () => void {
     this.#consumers++;
+    this.updateParent();
     this.#updatePresence();
     return () => {
       this.#consumers--;
+      this.updateParent();
       if (this.#consumers === 0) this.#fetcher.releaseBuffer();
       this.#updatePresence();
     };

@@ -1,0 +1,29 @@
+/** Objects that a client must not keep. */
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { it } from 'vitest';
+import { eventually } from '../http/support/server.ts';
+import { tasksOf } from '../support/queue.ts';
+import { startWorld } from './support/queue.ts';
+
+setFlagsFromString('--expose-gc');
+const collect = runInNewContext('gc') as () => void;
+
+it('a client keeps no subscriber whose iteration has ended', async () => {
+  const { connect, queue } = await startWorld('over HTTP');
+  await queue.enqueue('t', tasksOf(3));
+  const client = connect();
+  const takeOne = async () => {
+    const subscriber = client.subscriber('t');
+    for await (const task of subscriber) {
+      await task.success();
+      break;
+    }
+    return new WeakRef(subscriber);
+  };
+  const used = [await takeOne(), await takeOne(), await takeOne()];
+  await eventually(() => {
+    collect();
+    return used.some((subscriber) => subscriber.deref() === undefined);
+  });
+});
