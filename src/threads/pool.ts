@@ -154,8 +154,8 @@ export class Pool {
     this.#jobs.get(member)?.resolve(reply);
     this.#jobs.delete(member);
     member.setBusy(false);
-    // Node caches a failed import, so all later tasks of this member would fail too.
-    if ('nack' in reply && !reply.isLoaded) this.#remove(member);
+    // After a crash, or a failed import, which Node caches, all later tasks of this member would fail too.
+    if ('nack' in reply && !reply.isReusable) this.#remove(member);
     else this.#dispatch();
   }
 

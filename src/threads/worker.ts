@@ -5,6 +5,7 @@
 import { parentPort, Worker } from 'node:worker_threads';
 import { isError, type Nack, nackOf } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
+import { describeFailure } from '../core/attempt-error.ts';
 import { textOfError } from '../core/errors.ts';
 import { jsonText } from '../core/json.ts';
 
@@ -32,7 +33,7 @@ export interface Request {
 export type Reply =
   | { readonly result: string | Uint8Array | undefined }
   | { readonly snooze: Snooze }
-  | { readonly nack: Nack; readonly isLoaded: boolean };
+  | { readonly nack: Nack; readonly isReusable: boolean };
 
 /**
  * Kills this process and its group when the parent has died. It runs in its own thread, because the handler may block
@@ -47,9 +48,19 @@ if (parentPort === null) {
   // then ends this process.
   for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => {});
   new Worker(WATCHDOG, { eval: true, execArgv: [], workerData: { parent: Number(process.argv[2]), group } });
-  process.on('message', async (request: Request) => process.send!({ ebbmark: await runTask(request) }));
+  process.on('message', async (request: Request) => {
+    process.on('uncaughtExceptionMonitor', reportCrash);
+    process.send!({ ebbmark: await runTask(request) });
+    process.off('uncaughtExceptionMonitor', reportCrash);
+  });
 } else {
   parentPort.on('message', async (request: Request) => parentPort!.postMessage({ ebbmark: await runTask(request) }));
+}
+
+/** Fails the running task with the exception that ends this process. The pool would otherwise see only the exit code. */
+function reportCrash(error: unknown): void {
+  const reply: Reply = { nack: describeFailure(error), isReusable: false };
+  if (process.listenerCount('uncaughtException') === 0) process.send!({ ebbmark: reply });
 }
 
 function replyWith(result: unknown): Reply {
@@ -57,12 +68,12 @@ function replyWith(result: unknown): Reply {
     return { result: result === undefined || result instanceof Uint8Array ? result : jsonText(result, '/result') };
   } catch (error) {
     // The result cannot be serialized. The task becomes a dead letter, because a retry would fail in the same way.
-    return { nack: { reason: `${textOfError(error)} (the handler had finished)`, dead: true }, isLoaded: true };
+    return { nack: { reason: `${textOfError(error)} (the handler had finished)`, dead: true }, isReusable: true };
   }
 }
 
 async function runTask({ url, task }: Request): Promise<Reply> {
-  let isLoaded = false;
+  let isReusable = false;
   try {
     const { default: exported } = await import(url);
     // TypeScript compiles a default export to `exports.default` in CommonJS.
@@ -72,7 +83,7 @@ async function runTask({ url, task }: Request): Promise<Reply> {
         `${url} exports no handler; for example: export default async (task) => resize(task.payload)`,
       );
     }
-    isLoaded = true;
+    isReusable = true;
     const snoozes: Snooze[] = [];
     const given: IsolatedTask = { ...task, snooze: (...args) => void snoozes.push(args) };
     const result: unknown = await handler(given);
@@ -82,6 +93,6 @@ async function runTask({ url, task }: Request): Promise<Reply> {
     // nack. Otherwise the pool's transport would throw.
     return snooze === undefined ? replyWith(result) : { snooze: structuredClone(snooze) };
   } catch (error) {
-    return { nack: nackOf(error), isLoaded };
+    return { nack: nackOf(error), isReusable };
   }
 }
