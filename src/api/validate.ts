@@ -78,7 +78,7 @@ export function checkTask(
     expiresAt: ttlMs === null ? null : now + ttlMs,
     maxAttempts: optionalInteger(input.maxAttempts, `${path}/maxAttempts`, MAX_ATTEMPTS.min, MAX_ATTEMPTS.max),
     maxRunMs: optionalInteger(input.maxRunMs, `${path}/maxRunMs`, RUN_MS.min, RUN_MS.max),
-    onDuplicate: checkOnDuplicate(input.onDuplicate, `${path}/onDuplicate`),
+    onDuplicate: checkOnDuplicate(input, `${path}/onDuplicate`),
     maxDelayMs,
   };
 }
@@ -91,10 +91,12 @@ export const dueWithin = (dueAt: number | null, enqueuedAt: number, maxDelayMs: 
 export const ttlTooShort = (path: string, ttlMs: number, delayMs: number): QueueError =>
   invalid(`${path}/ttlMs`, ttlMs, `longer than the delay (${delayMs} ms)`, String(delayMs + 60_000));
 
-function checkOnDuplicate(value: unknown, path: string): OnDuplicate {
-  if (value === undefined) return 'keep';
-  if (value === 'keep' || value === 'again' || value === 'replace' || value === 'debounce') return value;
-  throw invalid(path, value, 'one of "keep", "again", "replace", "debounce"', '"keep"');
+function checkOnDuplicate({ onDuplicate: value = 'keep', messageId }: TaskInput, path: string): OnDuplicate {
+  if (value === 'keep') return value;
+  if (value !== 'again' && value !== 'replace' && value !== 'debounce')
+    throw invalid(path, value, 'one of "keep", "again", "replace", "debounce"', '"keep"');
+  if (messageId !== undefined) return value;
+  throw refused(path, `"${value}" needs a message id; for example: {"messageId": "order-17"}`);
 }
 
 export function checkMessageId(value: unknown, path: string): string {

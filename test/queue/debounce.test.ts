@@ -157,3 +157,10 @@ test('a task that arrives during a purge with `forget`, and stays, keeps its mes
   const [, { id }] = await Promise.all([queue.purge('p/*', { forget: true }), enqueue()]);
   expect(await enqueue()).toMatchObject({ id, deduplicated: true, settled: false });
 });
+
+test.each(['again', 'replace', 'debounce'] as const)('%s is refused without a message id', async (onDuplicate) => {
+  const { queue } = await testQueue();
+  expect(await queue.enqueue('t', [{ payload: 1, onDuplicate }])).toMatchObject([
+    { code: 'invalid-input', detail: expect.stringContaining('needs a message id') },
+  ]);
+});

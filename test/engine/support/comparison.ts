@@ -66,7 +66,7 @@ export class Comparison {
         ...this.#maybe(0.4, 'ttlMs', [10_000, 60_000, 600_000].map(this.#inUnits)),
         ...this.#maybe(0.3, 'maxAttempts', [1, 2]),
       }),
-    );
+    ).map((input): TaskInput => (input.messageId === undefined ? { ...input, onDuplicate: 'keep' } : input));
     const results = await this.#target.ask((queue) => queue.enqueue(this.topic, inputs));
     for (const [index, result] of results.entries()) {
       const [outcome, task] = this.reference.enqueue(inputs[index]!);
