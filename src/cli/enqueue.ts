@@ -22,6 +22,7 @@ interface EnqueueFlags extends QueueOptions {
   readonly messageId?: string;
   readonly delay?: number;
   readonly maxDelay?: number;
+  readonly maxRun?: number;
   readonly ttl?: number;
   readonly metadata?: Readonly<Record<string, string>>;
   readonly runAt?: number;
@@ -55,6 +56,7 @@ export function addEnqueueCommand(program: Command, context: CliContext): void {
       "Attempts before it becomes a dead letter (default: the topic's maxAttempts).",
       positive,
     )
+    .option('--max-run <time>', "Time-out of each attempt (default: the topic's maxRunMs).", durationMs)
     .addOption(
       new Option(
         '--on-duplicate <what>',
@@ -109,6 +111,7 @@ function restOf(options: EnqueueFlags): Omit<TaskInput, 'payload'> {
     ...(options.messageId === undefined ? {} : { messageId: options.messageId }),
     ...(options.delay === undefined ? {} : { delayMs: options.delay }),
     ...(options.maxDelay === undefined ? {} : { maxDelayMs: options.maxDelay }),
+    ...(options.maxRun === undefined ? {} : { maxRunMs: options.maxRun }),
     ...(options.runAt === undefined ? {} : { runAt: options.runAt }),
     ...(options.maxAttempts === undefined ? {} : { maxAttempts: options.maxAttempts }),
     ...(options.onDuplicate === undefined ? {} : { onDuplicate: options.onDuplicate }),

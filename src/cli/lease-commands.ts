@@ -85,7 +85,8 @@ export function addLeaseCommands(program: Command, context: CliContext): void {
   const release = program
     .command('release')
     .description('Give leased tasks back without counting an attempt.')
-    .argument('<lease-id...>', LEASE);
+    .argument('<lease-id...>', LEASE)
+    .option('--delay <time>', 'Snooze the tasks for this time (default: none).', durationMs);
   withQueue(withChange(release), context, async ({ queue }, options: ChangeOptions, ids: readonly string[]) => {
     const items = ids.map((leaseId) => ({ leaseId, ...changeOf(options) }));
     settled(options, (await queue.settle({ release: items })).release);
@@ -136,25 +137,29 @@ async function whyNothing(queue: Connection['queue'], topics: readonly string[])
   }
 }
 
-type ChangeOptions = QueueOptions & { readonly priority?: number; readonly payload?: JsonValue };
+type ChangeOptions = QueueOptions & {
+  readonly delay?: number;
+  readonly priority?: number;
+  readonly payload?: JsonValue;
+};
 
 const withChange = (command: Command): Command =>
   command
     .option('--priority <n>', 'Give the tasks another priority.', integer)
     .option('--payload <json>', 'Give the tasks another payload.', json);
 
-const changeOf = ({ priority, payload }: ChangeOptions): TaskChange => ({
+const changeOf = ({ delay, priority, payload }: ChangeOptions): TaskChange & { delayMs?: number } => ({
+  ...(delay === undefined ? {} : { delayMs: delay }),
   ...(priority === undefined ? {} : { priority }),
   ...(payload === undefined ? {} : { payload }),
 });
 
 async function nackTasks(
   { queue }: Connection,
-  options: ChangeOptions & { readonly delay?: number; readonly reason?: string; readonly dead?: boolean },
+  options: ChangeOptions & { readonly reason?: string; readonly dead?: boolean },
   ids: readonly string[],
 ): Promise<void> {
   const how = {
-    ...(options.delay === undefined ? {} : { delayMs: options.delay }),
     ...(options.reason === undefined ? {} : { reason: options.reason }),
     ...(options.dead ? { dead: true } : {}),
     ...changeOf(options),

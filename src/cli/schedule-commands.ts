@@ -1,9 +1,10 @@
 /** Commands on schedules: set, show, list, pause, resume, delete. */
 import type { Command } from 'commander';
-import type { JsonValue, ScheduleInfo, ScheduleInput, ScheduleSummary } from '../api/queue.ts';
+import type { JsonValue, ScheduleInfo, ScheduleSummary } from '../api/queue.ts';
 import { scheduleInputOf } from '../core/schedule.ts';
 import { safeText, time } from '../core/text.ts';
 import { durationText } from '../core/units.ts';
+import { addApiFlags } from './api-flags.ts';
 import { durationMs, integer, json, pair, positive, topicName } from './arguments.ts';
 import type { Connection } from './connect.ts';
 import { payloadOf } from './enqueue.ts';
@@ -49,7 +50,18 @@ export function addScheduleCommands(program: Command, context: CliContext): void
       'After downtime, make up for runs that are late by up to this time (default: 1m).',
       durationMs,
     );
-  withQueue(set, context, setSchedule);
+  const fields = addApiFlags(set, 'setSchedule', ['topic', 'pattern', 'payload']);
+  withQueue(
+    set,
+    context,
+    async ({ queue }, options: SetFlags, name: string, topic: string, pattern: string, given?: JsonValue) => {
+      if (given !== undefined && options.file !== undefined)
+        throw usage('Give one payload: as an argument or with --file, not both.');
+      const payload = options.file === undefined ? (given ?? null) : await payloadOf(options);
+      const info = await queue.setSchedule(name, { topic, pattern, payload, ...fields() });
+      print(options, info, () => scheduleText(info));
+    },
+  );
   examples(
     set,
     'ebbmark schedule set nightly-report reports \'30 8 * * MON-FRI\' \'{"kind": "daily"}\' --time-zone Europe/Berlin',
@@ -71,7 +83,8 @@ export function addScheduleCommands(program: Command, context: CliContext): void
     .description('List all schedules.')
     .option('--limit <n>', 'Most schedules to list.', positive, 100)
     .option('--after <name>', 'Continue the list behind this schedule.');
-  withQueue(withWide(list), context, listSchedules);
+  const filters = addApiFlags(list, 'schedules', ['limit', 'after']);
+  withQueue(withWide(list), context, (connection, options: ListFlags) => listSchedules(connection, options, filters()));
   examples(list, 'ebbmark schedule list');
 
   for (const verb of ['pause', 'resume'] as const) {
@@ -103,50 +116,18 @@ export function addScheduleCommands(program: Command, context: CliContext): void
 }
 
 interface SetFlags extends QueueOptions {
-  readonly timeZone?: string;
   readonly file?: string;
   readonly bytes?: boolean;
-  readonly priority?: number;
-  readonly ttl?: number;
-  readonly maxAttempts?: number;
-  readonly metadata?: Readonly<Record<string, string>>;
-  readonly catchUp?: number;
 }
 
-async function setSchedule(
-  { queue }: Connection,
-  options: SetFlags,
-  name: string,
-  topic: string,
-  pattern: string,
-  payload: JsonValue | undefined,
-): Promise<void> {
-  if (payload !== undefined && options.file !== undefined) {
-    throw usage('Give one payload: as an argument or with --file, not both.');
-  }
-  const schedule: ScheduleInput = {
-    topic,
-    pattern,
-    payload: options.file === undefined ? (payload ?? null) : await payloadOf(options),
-    ...(options.timeZone === undefined ? {} : { timeZone: options.timeZone }),
-    ...(options.priority === undefined ? {} : { priority: options.priority }),
-    ...(options.ttl === undefined ? {} : { ttlMs: options.ttl }),
-    ...(options.maxAttempts === undefined ? {} : { maxAttempts: options.maxAttempts }),
-    ...(options.metadata === undefined ? {} : { metadata: options.metadata }),
-    ...(options.catchUp === undefined ? {} : { catchUpMs: options.catchUp }),
-  };
-  const info = await queue.setSchedule(name, schedule);
-  print(options, info, () => scheduleText(info));
-}
+type ListFlags = QueueOptions & { readonly limit: number; readonly after?: string };
 
-async function listSchedules(
-  { queue }: Connection,
-  options: QueueOptions & { readonly limit: number; readonly after?: string },
-): Promise<void> {
+async function listSchedules({ queue }: Connection, options: ListFlags, filters: object): Promise<void> {
   const found: ScheduleSummary[] = [];
   let after = options.after;
   do {
     const page = await queue.schedules({
+      ...filters,
       limit: Math.min(options.limit - found.length, 1000),
       ...(after === undefined ? {} : { after }),
     });

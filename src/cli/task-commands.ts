@@ -2,6 +2,7 @@
 import type { Command } from 'commander';
 import { TASK_STATES, type TaskInfo, type TaskState } from '../api/queue.ts';
 import { duration, safeText, time } from '../core/text.ts';
+import { addApiFlags } from './api-flags.ts';
 import { durationMs, integer, positive, topicName } from './arguments.ts';
 import type { Connection } from './connect.ts';
 import { usage } from './failure.ts';
@@ -22,7 +23,10 @@ export function addTaskCommands(program: Command, context: CliContext): void {
     .option('--state <state>', `Only tasks in this state: ${TASK_STATES.join(', ')}.`, taskState)
     .option('--limit <n>', 'Most tasks to list.', positive, 100)
     .option('--after <cursor>', 'Continue an earlier list.');
-  withQueue(withWide(tasks), context, listTasks);
+  const filters = addApiFlags(tasks, 'tasks', ['limit', 'after']);
+  withQueue(withWide(tasks), context, (connection, options: ListFlags, topic: string) =>
+    listTasks(connection, options, topic, filters()),
+  );
   examples(tasks, 'ebbmark tasks mail/welcome', 'ebbmark tasks mail/welcome --state dead');
 
   const task = program
@@ -45,15 +49,11 @@ export function addTaskCommands(program: Command, context: CliContext): void {
     .argument('<topic>', TOPIC, topicName)
     .argument('<id>', TASK)
     .option('--reason <text>', 'Why you cancel it.');
-  withQueue(
-    cancel,
-    context,
-    async ({ queue }, options: QueueOptions & { reason?: string }, topic: string, id: string) => {
-      const { reason } = options;
-      const info = await queue.cancel(topic, await wholeId(queue, topic, id), reason === undefined ? {} : { reason });
-      print(options, info, () => `${shortId(info.id)} is ${info.state}.`);
-    },
-  );
+  const cancelFields = addApiFlags(cancel, 'cancel');
+  withQueue(cancel, context, async ({ queue }, options: QueueOptions, topic: string, id: string) => {
+    const info = await queue.cancel(topic, await wholeId(queue, topic, id), cancelFields());
+    print(options, info, () => `${shortId(info.id)} is ${info.state}.`);
+  });
   examples(cancel, 'ebbmark cancel mail/welcome 01JC3V5H8N6N3Q0QAZ0S9QF6YD');
 
   const reschedule = program
@@ -63,7 +63,13 @@ export function addTaskCommands(program: Command, context: CliContext): void {
     .argument('<id>', TASK)
     .option('--priority <n>', '0–9; 9 is the most urgent.', integer)
     .option('--delay <time>', 'Start after this time; 0s starts it now.', durationMs);
-  withQueue(reschedule, context, rescheduleTask);
+  const change = addApiFlags(reschedule, 'reschedule');
+  withQueue(reschedule, context, async ({ queue }, options: QueueOptions, topic: string, id: string) => {
+    if (!['priority', 'delay', 'runAt'].some((flag) => flag in options))
+      throw usage('Give --priority or --delay or --run-at; for example: --priority 9');
+    const info = await queue.reschedule(topic, await wholeId(queue, topic, id), change());
+    print(options, info, () => taskText(info, options));
+  });
   examples(reschedule, 'ebbmark reschedule mail/welcome 01JC3V5H8N6N3Q0QAZ0S9QF6YD --priority 9 --delay 0s');
 }
 
@@ -87,17 +93,15 @@ function taskState(text: string): TaskState {
   throw usage(`--state: ${JSON.stringify(text)} is not one of ${TASK_STATES.join(', ')}; for example: --state dead`);
 }
 
-async function listTasks(
-  { queue }: Connection,
-  options: QueueOptions & { readonly state?: TaskState; readonly limit: number; readonly after?: string },
-  topic: string,
-): Promise<void> {
+type ListFlags = QueueOptions & { readonly state?: TaskState; readonly limit: number; readonly after?: string };
+
+async function listTasks({ queue }: Connection, options: ListFlags, topic: string, filters: object): Promise<void> {
   const found: TaskInfo[] = [];
   let after = options.after;
   do {
     const page = await queue.tasks(topic, {
       limit: Math.min(options.limit - found.length, 1000),
-      ...(options.state === undefined ? {} : { state: options.state }),
+      ...filters,
       ...(after === undefined ? {} : { after }),
     });
     found.push(...page.tasks);
@@ -106,7 +110,12 @@ async function listTasks(
   print(options, after === undefined ? { tasks: found } : { tasks: found, after }, () =>
     table(
       {
-        nothing: options.state === undefined ? 'The topic has no tasks.' : `The topic has no ${options.state} tasks.`,
+        nothing:
+          'contains' in filters || 'reason' in filters
+            ? 'No task matches.'
+            : options.state === undefined
+              ? 'The topic has no tasks.'
+              : `The topic has no ${options.state} tasks.`,
         heads: ['id', 'state', 'priority', 'attempt', 'age', 'payload', 'message id', 'reason'],
         cut: ['payload', 'message id', 'reason'],
         rows: found.map((task) => [
@@ -124,22 +133,6 @@ async function listTasks(
     ),
   );
   if (after !== undefined && !options.json) note(`There are more tasks: --limit N, or --after ${word(after)}`);
-}
-
-async function rescheduleTask(
-  { queue }: Connection,
-  options: QueueOptions & { readonly priority?: number; readonly delay?: number },
-  topic: string,
-  id: string,
-): Promise<void> {
-  if (options.priority === undefined && options.delay === undefined) {
-    throw usage('Give --priority or --delay, or both; for example: --priority 9');
-  }
-  const info = await queue.reschedule(topic, await wholeId(queue, topic, id), {
-    ...(options.priority === undefined ? {} : { priority: options.priority }),
-    ...(options.delay === undefined ? {} : { delayMs: options.delay }),
-  });
-  print(options, info, () => taskText(info, options));
 }
 
 function taskText(task: TaskInfo, options: QueueOptions): string {

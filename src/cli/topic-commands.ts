@@ -3,9 +3,10 @@ import type { Command } from 'commander';
 import type { Blocker, Explanation, TopicCursors, TopicInfo, TopicSummary } from '../api/queue.ts';
 import { prioritiesOf } from '../core/priority.ts';
 import { scannerText } from '../core/scanner-text.ts';
-import type { TopicSettings } from '../core/settings.ts';
+import { SETTING_NAMES, type TopicSettings } from '../core/settings.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
+import { addApiFlags } from './api-flags.ts';
 import { positive, prefixFilter, several, topicName, topicSelector } from './arguments.ts';
 import type { Connection } from './connect.ts';
 import { facts, note, print, shortTime, table, word } from './output.ts';
@@ -45,8 +46,9 @@ export function addTopicCommands(program: Command, context: CliContext): void {
       '<setting=value...>',
       'Durations take a unit (500ms, 30s, 5m, 2h, 1d); a plain number is milliseconds. null removes a limit. default takes a setting back.',
     );
+  const precondition = addApiFlags(set, 'configure', [...SETTING_NAMES, 'unset', 'purgedAt']);
   withQueue(set, context, async ({ queue }, options: QueueOptions, name: string, changes: readonly string[]) => {
-    const info = await queue.configure(name, parseChanges(changes)).catch((error) => {
+    const info = await queue.configure(name, { ...parseChanges(changes), ...precondition() }).catch((error) => {
       throw withUnit(error, changes);
     });
     print(options, info, () => topicText(info));

@@ -3,6 +3,7 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it, vi } from 'vitest';
 import { createProgram } from '../../src/cli/command-tree.ts';
+import { TASK_FIELDS } from '../../src/core/fields.ts';
 import { serverForFile } from '../http/support/server.ts';
 import { tempDir } from '../support/temp.ts';
 
@@ -39,4 +40,25 @@ it('refuses a day that its month does not have', async () => {
 it.each(['topics', 'top-topics'])('%s takes a prefix with a *, as other commands do', async (command) => {
   await server.queue.enqueue('mail/a', { payload: 1 });
   for (const prefix of ['mail/*', '*']) expect(await ebbmark(command, '--prefix', prefix)).toContain('mail/a');
+});
+
+it('enqueue has a flag for each option of a task', () => {
+  const { options } = createProgram({}).commands.find((command) => command.name() === 'enqueue')!;
+  const flags = options.map((option) => option.attributeName());
+  expect([...TASK_FIELDS].filter((field) => !flags.includes(field.replace(/Ms$/, '')))).toEqual(['payload']);
+});
+
+it('passes on time-outs, snoozes, filters and preconditions', async () => {
+  const line = (text: string) => ebbmark(...text.split(' '));
+  await line('enqueue flags "needle" --max-run 5m');
+  const { id, leaseId, maxRunMs } = (await server.queue.lease({ topics: ['flags'] }))[0]!;
+  expect(maxRunMs).toBe(300_000);
+  await line(`release ${leaseId} --delay 1h`);
+  await expect(line(`cancel flags ${id} --if-state ready`)).rejects.toThrow('task-changed');
+  await line(`reschedule flags ${id} --if-state delayed --run-at 2020-01-31T08:00:00Z`);
+  expect(await line('tasks flags --state ready --contains needle')).toContain('needle');
+  expect(await line('tasks flags --contains hay')).toContain('No task matches');
+  await expect(line('set flags maxInFlight=2 --if-own {"maxInFlight":1}')).rejects.toThrow('settings-conflict');
+  expect(await ebbmark('schedule', 'set', 'daily', 'flags', '0 8 * * *', '--paused')).toMatch(/paused +yes/);
+  expect(await line('schedule list --prefix other')).not.toContain('daily');
 });
