@@ -20,6 +20,8 @@ from typing import Any
 import pytest
 from support import PATIENCE, REPOSITORY, Server, eventually, programs_of
 
+from ebbmark import Client
+
 PROGRAMS = programs_of(REPOSITORY / "docs/celery.md")
 TASKS = """
 import asyncio, json, os, time
@@ -255,6 +257,50 @@ def test_a_task_and_its_lease_end_together(server: Server, topic: str, pool: str
         if pool == "prefork" and sys.platform == "linux":
             # If a second thread took SIGTERM, the process could die with a lock of the pool.
             assert threads_that_take_sigterm(notes()[-1][1]) == 1
+
+
+OUTAGE = """
+from ebbmark import QueueError
+from ebbmark._core import Core
+
+app.conf.result_backend = "file://."
+send = Core.request
+
+async def send_in_outage(core, method, path, body=None, *others):
+    if os.path.exists("outage") and path.startswith("/v1/leases/"):
+        raise QueueError("store-unavailable", "no quorum")
+    if path.endswith("/watch"):
+        await asyncio.Event().wait()
+    # The long lease stands for the server's grace period.
+    return await send(core, method, path, body and body.replace(b'"leaseMs":2000', b'"leaseMs":600000'), *others)
+
+Core.request = send_in_outage
+"""
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_a_last_attempt_is_revoked_only_if_the_server_has_not_kept_its_lease(
+    client: Client, topic: str, monkeypatch: pytest.MonkeyPatch, is_kept: bool
+) -> None:
+    def states() -> list[str]:
+        result = Path("celery-task-meta-last")
+        return re.findall(r'"status": "(\w+)"', result.read_text()) if result.exists() else []
+
+    monkeypatch.setenv("LEASE_TIME", "2")
+    Path("tasks.py").write_text(TASKS + OUTAGE)
+    Path("hang").touch()
+    client.configure(topic, max_attempts=1)
+    publish(f"hang.apply_async([1], task_id='last', queue='{topic}')")
+    with working("tasks", topic, "--concurrency", "1"):
+        eventually(notes)
+        Path("outage").touch()
+        assert eventually(states) == ["RETRY"]
+        if not is_kept:
+            client.end_attempt(topic, client.tasks(topic).tasks[0].id)
+        eventually(lambda: not is_running(notes()[0][1]))
+        Path("hang").unlink()
+        Path("outage").unlink()
+        eventually(lambda: states() == ["SUCCESS" if is_kept else "REVOKED"])
 
 
 def noted() -> list[str]:

@@ -75,6 +75,8 @@ class Lease:
         """Ends the attempt at `times_out_at`."""
         self.saves: set[concurrent.futures.Future[None]] = set()
         """The pending answers of `save_progress`."""
+        self.release_refused: concurrent.futures.Future[None] | None = None
+        """None unless an abort has released the task. Done if the release came too late to save the attempt."""
         self.is_extending = False
         self.is_settled = False
         """Whether a settlement is on its way, or was accepted."""

@@ -99,6 +99,8 @@ class LeaseKeeper:
         """
         if not lease.is_open:
             return
+        if kind == "release":
+            lease.release_refused = Future()
         if kind is None:
             self._end(lease)
         else:
@@ -220,6 +222,8 @@ class LeaseKeeper:
         error = settled.exception()
         if error is None and not settled.result()["ok"]:
             error = _refusal(settled.result())
+        if isinstance(error, AttemptEndedError) and settlement.kind == "release" and settlement.lease.release_refused:
+            settlement.lease.release_refused.set_result(None)
         if is_of_store(error) and self._loop.time() < settlement.retry_until:
             self._postpone(settlement)
             return

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
-from threading import Timer
+from threading import Thread, Timer
 from typing import Any
 
 from .._errors import EbbmarkError
@@ -201,7 +201,8 @@ class _Attempt:
         request, reason = self._request, self._lease.signal.reason
         if reason is None or request not in self._state.active_requests:
             return
-        is_final = reason.code in ("cancelled", "purged") or self._lease.is_last_attempt
+        is_last, release_refused = self._lease.is_last_attempt, self._lease.release_refused
+        is_final = reason.code in ("cancelled", "purged") or (is_last and release_refused is None)
         try:
             # `terminate` stores the state REVOKED, which ends each wait for the result. `cancel` stores RETRY.
             (request.terminate if is_final else request.cancel)(self._pool)
@@ -209,6 +210,10 @@ class _Attempt:
             log.warning("failed to stop task %s, because its pool cannot: %s", request.humaninfo(), reason)
         else:
             log.warning("stopped task %s: %s", request.humaninfo(), reason)
+            if is_last and release_refused is not None:
+                # A released task runs again. Only the server knows whether the release came in time.
+                revoke = partial(request._announce_revoked, "terminated", True, None, False)
+                release_refused.add_done_callback(lambda _: Thread(target=revoke).start())
 
     def _discard(self) -> None:
         """Frees the slot of a task that was skipped or stopped. Celery would take its outcome for a real one."""
