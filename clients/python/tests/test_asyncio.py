@@ -315,6 +315,26 @@ def test_any_exception_fails_the_attempt_and_only_an_exit_ends_the_worker(server
     assert names == {"panics": "Panic", "exits": "SystemExit"}
 
 
+def test_an_exit_in_a_subtask_fails_only_the_attempt_of_its_handler(server: Server, topic: str) -> None:
+    began = asyncio.Event()
+
+    async def step(payload: str) -> None:
+        if payload == "exits":
+            await began.wait()
+            raise SystemExit(2)
+        began.set()
+        await asyncio.Event().wait()
+
+    async def body(client: AsyncClient) -> None:
+        await client.publisher().publish_many(NewTask(topic, name, max_attempts=1) for name in ("waits", "exits"))
+        await client.subscriber(topic).run(lambda task: asyncio.gather(step(task.payload)), 2)
+
+    with pytest.raises(SystemExit):
+        run(server, body)
+    ends = {task["payload"]: (task["state"], task["reason"]) for task in server.tasks(topic)}
+    assert ends == {"waits": ("ready", None), "exits": ("dead", "2")}
+
+
 def test_a_handler_can_return_its_snooze(server: Server, topic: str) -> None:
     async def body(client: AsyncClient) -> None:
         async def handle(task: AsyncTask) -> object:

@@ -10,6 +10,7 @@ from typing import Any, TypeAlias
 from ._engine import awaited
 from ._errors import ClientClosedError, ClientDrainingError
 from ._outcomes import fail_unreadable, outcomes_of, settle_all
+from ._subtasks import on_subtask_exit, watch_subtasks
 from ._task import AsyncTask
 from ._worker import GRACE_SECONDS, TICK_SECONDS, Slot, Worker, is_abandoned
 
@@ -19,6 +20,7 @@ BatchHandler: TypeAlias = Callable[[Sequence[AsyncTask[Any]]], Awaitable[object]
 async def run_in_tasks(worker: Worker, handler: BatchHandler) -> None:
     """Supervises the slots until the client drains. If it is cancelled, it gives the running tasks back."""
     running: set[asyncio.Task[None]] = set()
+    watch_subtasks(asyncio.get_running_loop())
 
     async def run(slot: Slot) -> None:
         with contextlib.suppress(ClientDrainingError, ClientClosedError):
@@ -69,6 +71,7 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
                 core.engine.submit(worker.leasing.release, lease)
             raise asyncio.CancelledError  # A cancelled handler has no outcomes to settle.
         worker.enter_handler()
+        on_subtask_exit(fail)
         try:
             return outcomes_of(await handler(tuple(tasks)), len(tasks))
         except (KeyboardInterrupt, GeneratorExit):
@@ -77,6 +80,9 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
             # The attempt fails before the worker exits. Otherwise the task would end one worker after the other.
             fatal = error if isinstance(error, SystemExit) else None
             return [error] * len(tasks)
+
+    def fail(error: SystemExit) -> None:
+        settle_all(tasks, [error] * len(tasks))
 
     def cancel_if_abandoned() -> None:
         nonlocal is_cancelled
