@@ -6,6 +6,7 @@ import multiprocessing
 import os
 import subprocess
 import sys
+import threading
 import time
 from contextlib import suppress
 
@@ -33,6 +34,9 @@ def handle(task: Task[str]) -> int:
             kept[0].success("of the kept task")
     if task.payload == "crashes":
         os._exit(7)
+    if task.payload == "exits":
+        threading.Thread(target=threading.Event().wait).start()
+        sys.exit("bad input")
     if task.payload == "raises":
         raise KeyError("to")
     return os.getpid()

@@ -6,11 +6,12 @@ import asyncio
 import os
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 from child_handlers import handle
-from support import Server, eventually, in_background, running
+from support import PATIENCE, Server, eventually, in_background, running
 
 from ebbmark import AsyncClient, Client, QueueError, TaskFailedError
 
@@ -88,3 +89,57 @@ def test_an_asyncio_program_has_child_processes_too(server: Server, topic: str) 
             await worker
 
     asyncio.run(main())
+
+
+def test_an_exit_fails_its_task_and_ends_a_child_that_has_threads(client: Client, topic: str) -> None:
+    with in_background(client, client.subscriber(topic).run_in_processes, handle):
+        first = client.publisher().publish(topic, "works").result()
+        with pytest.raises(TaskFailedError, match="SystemExit: bad input"):
+            client.publisher().publish(topic, "exits", max_attempts=1).result(PATIENCE)
+        assert client.publisher().publish(topic, "works").result(PATIENCE) != first
+
+
+SCRIPT = """
+import os, sys, threading
+from ebbmark import Client
+
+url, topic, case = sys.argv[1:]
+if __name__ != "__main__" and case == "the first child dies" and not os.path.exists("died"):
+    os.mkdir("died")
+    os._exit(1)
+
+def handle(task):
+    if case == "the program ends":
+        task.save_progress(1)
+        threading.Event().wait()
+
+def run():
+    if case == "the main thread ends":
+        threading.main_thread().join()
+    client.subscriber(topic).run_in_processes(handle)
+
+if __name__ == "__main__":
+    client = Client(url)
+    threading.Thread(target=lambda: client.drained(topic) and client.start_draining(), daemon=True).start()
+    worker = threading.Thread(target=run, daemon=case == "the program ends")
+    worker.start()
+    if case == "the first child dies":
+        worker.join()
+    while worker.daemon and not client.tasks(topic).tasks[0].progress:
+        worker.join(0.02)
+"""
+
+
+@pytest.mark.parametrize(
+    ("case", "state"),
+    [("the first child dies", "done"), ("the main thread ends", "done"), ("the program ends", "ready")],
+)
+def test_a_worker_starts_children_until_its_program_ends(
+    server: Server, topic: str, tmp_path: Path, case: str, state: str
+) -> None:
+    with Client(server.url) as client:
+        id = client.publisher().publish(topic, 1, max_attempts=1).id
+        (tmp_path / "worker.py").write_text(SCRIPT)
+        command = [sys.executable, "worker.py", server.url, topic, case]
+        subprocess.run(command, cwd=tmp_path, check=True, timeout=PATIENCE)
+        assert client.task(topic, id).state == state

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import inspect
 import os
 import ssl
@@ -242,7 +243,12 @@ class BaseSubscriber(Generic[Payload, Result]):
     def _run_in_processes(self, worker: Worker, handler: Callable[[Task[Any]], object]) -> None:
         check_plain(handler)
         check_importable(handler)
-        run_in_threads(worker, lambda: ChildProcess(handler, lambda: worker.leasing.is_stopped))
+        # When the program ends, multiprocessing waits for the children. The slots of a stopped worker end them.
+        atexit.register(worker.stop)
+        try:
+            run_in_threads(worker, lambda: ChildProcess(handler, lambda: worker.leasing.is_stopped))
+        finally:
+            atexit.unregister(worker.stop)
 
     def _begin(self, leasing: Leasing, lease: Lease) -> tuple[wire.LeasedTask, object, LocalSettler]:
         """Starts the time-out of a task. Returns the arguments of its constructor."""

@@ -10,10 +10,12 @@ The parent holds the lease. It sends the child a task, and relays each settlemen
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import contextvars
 import multiprocessing
+
+# Registers its exit hook now, so that the hooks of workers run before it.
+import multiprocessing.util  # pyright: ignore[reportUnusedImport]
 import os
 import pickle
 import signal
@@ -26,6 +28,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from ._batcher import answer_to_come
 from ._errors import ClientDrainingError, EbbmarkError, QueueError, invalid
 from ._lease import AbortSignal
+from ._log import log
 from ._outcomes import settle_all
 from ._task import Task
 
@@ -36,6 +39,8 @@ if TYPE_CHECKING:
 
 _POLL_SECONDS = 0.1
 _EXIT_SECONDS = 1.0
+_START_RETRIES = 2
+"""The system may kill a process during its imports. Only repeated failures mean that the handler cannot be imported."""
 
 
 class _Pipe(Protocol):
@@ -73,6 +78,15 @@ class ChildProcess:
 
     def _prepare(self) -> BatchHandler:
         """Starts the process before the slot takes a task, so that its imports do not count against a time-out."""
+        for _ in range(_START_RETRIES):
+            try:
+                return self._start()
+            except EbbmarkError as error:
+                if not self._is_stopped():
+                    log.warning("failed to start a child process: %s; will retry", error)
+        return self._start()
+
+    def _start(self) -> BatchHandler:
         if self._is_stopped():
             raise ClientDrainingError
         if self._child is None:
@@ -80,11 +94,10 @@ class ChildProcess:
             context = multiprocessing.get_context("spawn")
             pipe, childs_end = context.Pipe()
             process = context.Process(target=_serve, args=(self._handler, childs_end), name="ebbmark-handler")
+            _restore_main_file()
             process.start()
             childs_end.close()
             self._child = (process, pipe)
-            # Otherwise multiprocessing would wait for the child when the program ends.
-            atexit.register(self._kill)
             self._receive(lambda: ClientDrainingError() if self._is_stopped() else None)
         return self._handle
 
@@ -124,12 +137,18 @@ class ChildProcess:
     def _kill(self) -> None:
         child, self._child = self._child, None
         if child is not None:
-            atexit.unregister(self._kill)
             process, pipe = child
             _kill_group(process.pid)
             process.kill()
             process.join(_EXIT_SECONDS)
             pipe.close()
+
+
+def _restore_main_file() -> None:
+    """Python deletes `__file__` when the main script ends, while other threads go on. A child imports that file."""
+    main = sys.modules["__main__"]
+    if path := getattr(main.__loader__, "path", None):
+        vars(main).setdefault("__file__", path)
 
 
 def _kill_group(leader: int | None) -> None:
@@ -180,18 +199,29 @@ def _serve(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
         # A `multiprocessing.Pool` of the handler ends its processes with SIGTERM.
         os.register_at_fork(after_in_child=lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
     _die_with_parent()
-    with contextlib.suppress(EOFError, ConnectionError):
+    # A thread of the handler can keep this process from exiting. The parent kills it once the pipe is closed.
+    with contextlib.suppress(EOFError, ConnectionError), contextlib.closing(pipe):
         while True:
             pipe.send(None)
-            wire, payload_type = pipe.recv()
-            settler = _RemoteSettler(pipe)
-            task = Task[Any](wire, payload_type, settler)
-            try:
-                outcome = contextvars.copy_context().run(handler, task)
-            except Exception as error:
-                outcome = error
-            settle_all([task], [outcome])
-            settler.close()
+            _serve_task(handler, pipe)
+
+
+def _serve_task(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
+    pid = os.getpid()
+    wire, payload_type = pipe.recv()
+    settler = _RemoteSettler(pipe)
+    task = Task[Any](wire, payload_type, settler)
+    try:
+        result = contextvars.copy_context().run(handler, task)
+    except BaseException as error:
+        if os.getpid() != pid:
+            raise  # The end of a process that the handler has forked is no outcome.
+        settle_all([task], [error])
+        if isinstance(error, SystemExit):
+            raise
+    else:
+        settle_all([task], [result])
+    settler.close()
 
 
 def _die_with_parent() -> None:
