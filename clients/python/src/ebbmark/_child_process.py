@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from ._batcher import answer_to_come
 from ._errors import ClientDrainingError, EbbmarkError, QueueError, invalid
+from ._forks import reset_sigterm_in_forks
 from ._lease import AbortSignal
 from ._log import log
 from ._outcomes import settle_all
@@ -195,9 +196,7 @@ def _serve(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
     # A terminal or systemd signals all processes of a worker. The parent decides when this one ends.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda _number, _frame: None)
-    if sys.platform != "win32":
-        # A `multiprocessing.Pool` of the handler ends its processes with SIGTERM.
-        os.register_at_fork(after_in_child=lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
+    reset_sigterm_in_forks(lambda: True)
     _die_with_parent()
     # A thread of the handler can keep this process from exiting. The parent kills it once the pipe is closed.
     with contextlib.suppress(EOFError, ConnectionError), contextlib.closing(pipe):

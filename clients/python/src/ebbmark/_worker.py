@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ._batcher import answer_to_come
 from ._errors import AttemptEndedError, count_in
+from ._forks import reset_sigterm_in_forks
 from ._json import Duration, seconds
 from ._lease import Lease
 from ._lease_keeper import MOST_TASKS
@@ -30,6 +31,7 @@ _SPARE_SLOTS = 100
 
 handling: ContextVar[tuple[object, ...]] = ContextVar("ebbmark_handling", default=())
 """The clients whose handlers have called the running code."""
+reset_sigterm_in_forks(handling.get)
 
 
 class Health(NamedTuple):
