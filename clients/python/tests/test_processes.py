@@ -11,6 +11,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
+import pytest
 from support import PATIENCE, Proxy, Server, eventually, running, server_of_its_own
 
 from ebbmark import Client, NewTask
@@ -307,3 +308,36 @@ def test_sigterm_ends_a_process_that_a_handler_has_forked(client: Client, server
         assert client.publisher().publish(topic, 1).result() == -signal.SIGTERM
         worker.process.terminate()
         assert worker.end() == 0
+
+
+WORKER_WITHOUT_COLLECTOR = """
+import asyncio, gc, sys, weakref
+import ebbmark
+
+gc.disable()
+client = getattr(ebbmark, sys.argv[3])(sys.argv[1])
+leases = weakref.WeakSet()
+
+def handle(task):
+    if task.payload == "counts":
+        return len(leases)
+    leases.add(task._settler._lease)
+    if task.payload == "raises":
+        raise ValueError
+    if task.payload == "times out":
+        task.signal.wait()
+        task.signal.raise_if_aborted()
+
+asyncio.run(client.subscriber(sys.argv[2]).run(handle))
+"""
+
+
+@pytest.mark.parametrize("kind", ["Client", "AsyncClient"])
+def test_ended_tasks_are_freed_without_the_cycle_collector(
+    client: Client, server: Server, topic: str, kind: str
+) -> None:
+    for payload in ("works", "raises", "times out"):
+        client.publisher().publish(topic, payload, max_attempts=1, max_run=0.5)
+    with running(WORKER_WITHOUT_COLLECTOR, server.url, topic, kind):
+        assert client.drained(topic)
+        eventually(lambda: client.publisher().publish(topic, "counts").result() == 0)

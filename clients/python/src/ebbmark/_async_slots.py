@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import weakref
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeAlias
 
@@ -90,9 +91,13 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
         if not is_cancelled and is_abandoned(tasks):
             is_cancelled = handling.cancel()
 
+    # A cycle through the signals would keep the payloads and outcomes in memory.
+    weak_cancel = weakref.ref(cancel_if_abandoned)
+
     def on_abort() -> None:
-        with contextlib.suppress(RuntimeError):  # The loop is closed.
-            loop.call_soon_threadsafe(cancel_if_abandoned)
+        if cancel := weak_cancel():
+            with contextlib.suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(cancel)
 
     loop = asyncio.get_running_loop()
     slot.tasks, slot.leases = tasks, leases

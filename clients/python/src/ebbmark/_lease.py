@@ -39,7 +39,8 @@ class AbortSignal:
     def raise_if_aborted(self) -> None:
         """Raises the reason. Call this between the steps of long work."""
         if reason := self.reason:
-            raise reason
+            # A copy, because the traceback would tie the handler's variables to this signal.
+            raise AttemptEndedError(reason.code, reason.detail)
 
     def wait(self, timeout: Duration | None = None) -> bool:
         """Blocks until the signal aborts, at most so many seconds. Returns `aborted`. Use it in place of a sleep."""

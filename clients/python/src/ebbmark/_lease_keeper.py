@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from concurrent.futures import Future
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from ._batcher import Item, answer_to_come
@@ -210,7 +211,7 @@ class LeaseKeeper:
 
     def _send(self, settlement: _Settlement) -> None:
         settled: Future[wire.Settled] = answer_to_come()
-        settled.add_done_callback(lambda _: self._answered(settlement, settled))
+        settled.add_done_callback(partial(self._answered, settlement))
         self.core.settlements.add(Item(settlement.kind, settlement.text, settled))
 
     def _send_postponed(self) -> None:
@@ -270,7 +271,7 @@ class LeaseKeeper:
         answer: Future[None] = answer_to_come()
         done: Future[None] = answer_to_come()
 
-        def report(_: object) -> None:
+        def report(answer: Future[None]) -> None:
             if (error := answer.exception()) and not isinstance(error, LeaseLostError):
                 log.warning(
                     "failed to give back task %s: %s; it returns when its lease ends", safe_id(lease.task), error

@@ -315,6 +315,7 @@ def take_batch(leasing: Leasing, size: int, wait: float, batch: Future[list[Leas
             batch.set_exception(error)
         else:
             batch.set_result([taker.result() for taker in takers if not taker.cancelled() and not taker.exception()])
+        takers.clear()  # Their callbacks refer to this list. The cycle would keep the payloads in memory.
 
     def limit_wait(taker: Future[Lease]) -> None:
         if is_finished:

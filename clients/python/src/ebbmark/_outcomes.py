@@ -89,4 +89,4 @@ def _settle(task: BaseTask[Any], outcome: object, done: Future[None], is_retry: 
         # An encoder can fail in any way. That must fail the task, not the worker.
         finish(invalid("result", f"a value that raises {type(error).__name__}", "a JSON value", '{"n": 1}'))
     else:
-        answer.add_done_callback(lambda _: finish(answer.exception()))
+        answer.add_done_callback(lambda answered: finish(answered.exception()))

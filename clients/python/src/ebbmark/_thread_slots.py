@@ -79,5 +79,6 @@ def _run_once(worker: Worker, slot: Slot, handler: BatchHandler, context: contex
     worker.leave_handler(slot)
     for answer in settle_all(tasks, outcomes):
         answer.result()
+    del outcomes  # A traceback refers to this frame. The cycle would keep the handler's variables in memory.
     if fatal is not None:
         raise fatal
