@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Iterable, MutableMapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
-from typing import Generic, Literal, NamedTuple, NewType, TypeVar
+from typing import Annotated, Final, Generic, Literal, NamedTuple, NewType, TypeVar
 from uuid import UUID, uuid4
 
 import pydantic
 import pytest
 from support import Proxy, Server, eventually
+from typing_extensions import TypeAliasType
 
 from ebbmark import Client, ClientClosedError, QueueError, ServerUnreachableError, Topic, UnrecoverableError
 from ebbmark.models import Rate
@@ -286,6 +288,25 @@ def test_generic_classes_and_enum_tags_arrive_unchanged(client: Client, topic: s
     typed = Topic(topic, payload=Envelope[Thumbnail])
     client.publisher().publish(typed, Envelope(thumbnail, [thumbnail]))
     assert client.subscriber(typed).next_task().payload == Envelope(thumbnail, [thumbnail])
+
+
+Money = TypeAliasType("Money", Annotated[Decimal, "euros"])
+Many = TypeAliasType("Many", Iterable[Body], type_params=(Body,))
+Removal = TypeAliasType("Removal", Delete | Refund)
+
+
+@dataclass
+class Ledger(Envelope[Money]):
+    events: Many[Removal | Rename]
+    totals: Final[MutableMapping[str, Money]]
+    due: datetime | float
+
+
+def test_aliases_and_inherited_type_variables_arrive_unchanged(client: Client, topic: str) -> None:
+    sent = Ledger(Decimal("1.5"), [], [Rename(1, "a"), Delete(1)], {"net": Decimal(2)}, 20.0)
+    typed = Topic(topic, payload=Ledger)
+    client.publisher().publish(typed, sent)
+    assert client.subscriber(typed).next_task().payload == sent
 
 
 def test_a_topic_that_never_had_a_task_is_drained(client: Client, topic: str) -> None:

@@ -8,12 +8,12 @@ import json
 import re
 import sys
 import types
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, MutableMapping, MutableSequence, Sequence
 from contextlib import suppress
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal, InvalidOperation
 from functools import lru_cache
-from typing import Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from ._errors import EbbmarkError, invalid
@@ -22,6 +22,8 @@ from ._json import decode_content, encode, encode_content
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _LAST_MS = 253_402_300_799_999
 """The end of the year 9999, where `datetime` ends."""
+_LISTS = (list, Sequence, MutableSequence, Collection, Iterable)
+_DICTS = (dict, Mapping, MutableMapping)
 _MASKED = b'"**********"'
 """Pydantic writes this in place of a secret."""
 
@@ -41,15 +43,15 @@ def from_json(hint: Any, value: Any) -> Any:
     """
     if value is None or hint is None:
         return value
-    hint = _without_new_type(hint)
+    hint = _unwrapped(hint)
     origin, arguments = get_origin(hint), get_args(hint)
     if origin in (Union, types.UnionType):
-        return _first_that_fits([one for one in arguments if one is not type(None)], value)
-    if origin in (list, Sequence) and arguments and isinstance(value, list):
+        return _first_that_fits(_members(hint), value)
+    if origin in _LISTS and arguments and isinstance(value, list):
         return _items([arguments[0]], value)
     if origin is tuple and isinstance(value, list):
         return tuple(_items([one for one in arguments if one is not ...], value))
-    if origin in (dict, Mapping) and arguments and isinstance(value, dict):
+    if origin in _DICTS and arguments and isinstance(value, dict):
         return _entries(arguments[0], arguments[1], value)
     if origin is Literal:
         return next((tag for tag in arguments if isinstance(tag, enum.Enum) and tag.value == value), value)
@@ -64,7 +66,7 @@ def encode_payload(hint: Any, value: object) -> bytes:
     """The field that carries a payload. Raises QueueError `invalid-input` if `from_json` would change its data."""
     field = encode_content("payload", value)
     # A plain dict may stand in for a class, and leave fields to their defaults.
-    is_stand_in = type(value) is dict and get_origin(hint) not in (dict, Mapping)
+    is_stand_in = type(value) is dict and get_origin(_unwrapped(hint)) not in _DICTS
     if hint is None or is_stand_in or field.startswith(b'"payloadBase64"'):
         return field
     sent = json.loads(b"{%s}" % field)["payload"]
@@ -89,7 +91,7 @@ def _items(hints: list[Any], values: list[Any]) -> list[Any]:
 
 def _entries(key_hint: Any, hint: Any, values: dict[str, Any]) -> dict[Any, Any]:
     # JSON writes the key 17 as "17".
-    key_hint = _without_new_type(key_hint)
+    key_hint = _unwrapped(key_hint)
     is_number = get_origin(key_hint) is None and isinstance(key_hint, type) and issubclass(key_hint, (int, float))
     return {
         from_json(key_hint, json.loads(key) if is_number else key): from_json(hint, value)
@@ -97,13 +99,29 @@ def _entries(key_hint: Any, hint: Any, values: dict[str, Any]) -> dict[Any, Any]
     }
 
 
-def _without_new_type(hint: Any) -> Any:
-    return _without_new_type(hint.__supertype__) if hasattr(hint, "__supertype__") else hint
+def _unwrapped(hint: Any) -> Any:
+    """The type behind `NewType`, `Annotated`, `Final`, or the alias of a `type` statement."""
+    origin: Any = get_origin(hint)
+    if origin in (Annotated, Final):
+        return _unwrapped(get_args(hint)[0])
+    if type(origin or hint).__name__ == "TypeAliasType":
+        return _unwrapped(_bound(hint.__value__, _variables(hint)))
+    return _unwrapped(hint.__supertype__) if hasattr(hint, "__supertype__") else hint
+
+
+def _members(hint: Any) -> list[Any]:
+    """The types of a union and of the unions in it, without None."""
+    hint = _unwrapped(hint)
+    if get_origin(hint) in (Union, types.UnionType):
+        return [member for one in get_args(hint) for member in _members(one)]
+    return [] if hint is type(None) else [hint]
 
 
 def _first_that_fits(hints: list[Any], value: Any) -> Any:
     if type(value) in hints:
         return value
+    if type(value) is int and float in hints:
+        return float(value)
     if type(value) is dict and len(hints) > 1:
         # A class can be built from the JSON of another one that has more fields, or only another tag.
         hints = sorted(hints, key=lambda hint: _distance(hint, value))
@@ -173,8 +191,7 @@ def _dataclass(hint: Any, value: Any) -> Any:
     kind: Any = get_origin(hint) or hint
     if type(value) is not dict:
         raise TypeError(f"{kind.__name__} needs a JSON object, not {type(value).__name__}")
-    variables = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))
-    instance = kind(**_arguments(kind, variables, value))
+    instance = kind(**_arguments(kind, _variables(hint), value))
     # The constructor may have given another value to a field that it does not take, such as a new random id.
     for name in [field.name for field in dataclasses.fields(kind) if not field.init and field.name in value]:
         with suppress(EbbmarkError):
@@ -190,6 +207,15 @@ def _arguments(kind: Any, variables: dict[Any, Any], value: dict[str, Any]) -> d
         for name, key, hint in fields_of(kind)
         if key in value or (is_answer and f"{key}Base64" in value)
     }
+
+
+def _variables(hint: Any) -> dict[Any, Any]:
+    """The values of the type variables of a generic type, and of its base classes."""
+    kind: Any = get_origin(hint) or hint
+    parameters = getattr(kind, "__parameters__", ())
+    own = dict.fromkeys(parameters, object) | dict(zip(parameters, get_args(hint), strict=False))
+    bases = map(_variables, getattr(kind, "__orig_bases__", ()))
+    return {variable: _bound(value, own) for base in bases for variable, value in base.items()} | own
 
 
 def _bound(hint: Any, variables: dict[Any, Any]) -> Any:
