@@ -369,3 +369,22 @@ def test_a_bad_payload_fails_only_its_own_task_of_a_batch(
     else:
         work(client)
     assert {(task.state, task.result) for task in client.tasks(topic).tasks} == {("dead", None), ("done", "ada")}
+
+
+def test_a_cancelled_worker_gives_its_task_back_before_the_client_closes(server: Server, topic: str) -> None:
+    began = asyncio.Event()
+
+    async def handle(task: AsyncTask) -> None:
+        began.set()
+        await asyncio.Event().wait()
+
+    async def body(client: AsyncClient) -> None:
+        await client.publisher().publish(topic, 1, max_attempts=1)
+        worker = asyncio.create_task(client.subscriber(topic).run(handle))
+        await began.wait()
+        # The client's thread wins the race if the event loop is slow.
+        asyncio.get_running_loop().call_soon(eventually, lambda: not client.draining or client._use().is_closed)
+        worker.cancel()
+
+    run(server, body)
+    assert [task["state"] for task in server.tasks(topic)] == ["ready"]

@@ -73,7 +73,12 @@ class AsyncClient(base.BaseClient, AsyncOperations):
 
     async def close(self) -> None:
         """See `Client.close`."""
-        if (future := self._begin_close()) is not None:
+        try:
+            # A cancelled `run` needs one turn to give its tasks back. Closing would fail them.
+            await asyncio.sleep(0)
+        finally:
+            future = self._begin_close()
+        if future is not None:
             await awaited(future)
 
     async def _call(self, call: Call, output: type[T]) -> T:
