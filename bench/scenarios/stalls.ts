@@ -1,5 +1,6 @@
 /** Tests Q10 with honest but heavy loads: a server with a heap of 512 MB must finish each, and keep answering. */
 import type { TopicTask } from '../../src/api/queue.ts';
+import { BATCH_ENTRIES } from '../../src/core/bounds.ts';
 import type { BenchOptions } from '../options.ts';
 import { cloneTopics } from '../support/cloned-store.ts';
 import { PAYLOAD } from '../support/payload.ts';
@@ -7,7 +8,6 @@ import { atMost, type Row, valueRow } from '../support/report.ts';
 import { type Server, withServer } from '../support/small-server.ts';
 import type { Stores } from '../support/stores.ts';
 
-const CALL_TASKS = 200;
 const LONGEST_STALL_MS = 250;
 /** The number of concurrent calls. Each has a full batch of the client. */
 const CALLERS = 4;
@@ -69,8 +69,8 @@ async function inBatches(count: number, call: (from: number, length: number) => 
   let next = 0;
   const caller = async (): Promise<void> => {
     for (let from = next; from < count; from = next) {
-      next += CALL_TASKS;
-      await call(from, Math.min(CALL_TASKS, count - from));
+      next += BATCH_ENTRIES;
+      await call(from, Math.min(BATCH_ENTRIES, count - from));
     }
   };
   await Promise.all(Array.from({ length: CALLERS }, caller));

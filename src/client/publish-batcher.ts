@@ -18,6 +18,8 @@ import { Fifo } from './fifo.ts';
 
 /** The maximum number of concurrent calls, and so of connections. More would add load to a server that is already slow. */
 const CALLS = 4;
+/** The maximum number of tasks in one call. A topic gets one call for each commit, so this bounds its speed on a slow disk. */
+const CALL_TASKS = 500;
 /** The maximum size of the tasks in one call. With its envelope, the call stays below the 1 MiB that nginx allows by default. */
 const CALL_BYTES = 1_000_000;
 
@@ -142,10 +144,10 @@ export class PublishBatcher {
     const backlogs: Backlog[] = [];
     let bytes = 0;
     const fits = (task: Waiting): boolean =>
-      batch.length === 0 || (batch.length < BATCH_ENTRIES && bytes + task.bytes <= this.#maxBytes);
+      batch.length === 0 || (batch.length < CALL_TASKS && bytes + task.bytes <= this.#maxBytes);
     for (let backlog = this.#turns.first; backlog !== undefined; backlog = this.#turns.first) {
       const { tasks } = backlog;
-      if (tasks.first !== undefined && !fits(tasks.first)) break;
+      if (backlogs.length >= BATCH_ENTRIES || (tasks.first !== undefined && !fits(tasks.first))) break;
       backlogs.push(this.#turns.shift());
       while (tasks.first !== undefined && fits(tasks.first)) {
         const task = tasks.shift();

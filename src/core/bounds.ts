@@ -7,8 +7,8 @@ export const SEGMENT_SIZE = 10_000;
  * shards mean smaller batches of index writes. A store with a single shard belongs to one process.
  */
 export const KEYSPACE_SHARDS = { min: 2, default: 32, max: 1_024 } as const;
-/** The maximum number of items that the client sends in one call. */
-export const BATCH_ENTRIES = 500;
+/** The maximum number of settlements in one call of the client, or of topics that it publishes to in one call. */
+export const BATCH_ENTRIES = 200;
 /** The maximum bytes that the client sends in one call. It sends a larger task in a call of its own. */
 export const BATCH_BYTES = 1024 * 1024;
 /** The maximum bytes of tasks in the answer to a lease call. A larger task gets an answer of its own. */
