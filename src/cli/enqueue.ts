@@ -34,6 +34,7 @@ interface EnqueueFlags extends QueueOptions {
 /** The limits of one call, in lines and bytes. They are below the usual limit of a proxy. */
 const CALL_LINES = 200;
 const CALL_BYTES = 512 * 1024;
+const IDLE_MS = 5;
 /** The command lists at most this many refused lines, and counts the others. */
 const MAX_LISTED_REFUSALS = 20;
 
@@ -99,6 +100,8 @@ async function enqueue(
     await enqueueLines(queue, options, topic, rest);
     return;
   }
+  if (options.bytes && options.file === undefined)
+    throw usage('--bytes needs --file; for example: --file cat.png --bytes');
   const task = { ...rest, payload: payload !== undefined ? payload : await payloadOf(options) };
   const result = (await queue.enqueue(topic, [task], keyOf(options)))[0]!;
   print(options, result, () => resultText(result));
@@ -123,10 +126,12 @@ function restOf(options: EnqueueFlags): Omit<TaskInput, 'payload'> {
 const keyOf = ({ idempotencyKey }: EnqueueFlags): EnqueueOptions =>
   idempotencyKey === undefined ? {} : { idempotencyKey };
 
-const resultText = (result: EnqueueResult): string =>
-  result.id === null
-    ? `Refused: ${result.code}: ${safeText(result.detail, 500)}`
-    : `${result.id}${result.deduplicated ? `  (already there${result.settled ? ', and settled' : ''}: the task with this message id)` : ''}`;
+function resultText(result: EnqueueResult): string {
+  if (result.id === null) return `Refused: ${result.code}: ${safeText(result.detail, 500)}`;
+  if (!result.deduplicated) return result.id;
+  const what = result.replaced ? 'replaced' : `already there${result.settled ? ', and settled' : ''}`;
+  return `${result.id}  (${what}: the task with this message id)`;
+}
 
 /** Reads the payload from the file that `--file` names. */
 export async function payloadOf(options: Pick<EnqueueFlags, 'file' | 'bytes'>): Promise<TaskPayload> {
@@ -184,7 +189,7 @@ async function enqueueLines(
 
   let line = 0;
   try {
-    for await (const text of await linesOf(options.file ?? '-')) {
+    for await (const text of flushingWhenIdle(await linesOf(options.file ?? '-'), flush)) {
       line++;
       if (text.trim() === '') continue;
       waiting.push({ line, task: { ...rest, payload: lineJson(Buffer.from(text, 'latin1'), line, totals) } });
@@ -201,6 +206,25 @@ async function enqueueLines(
     () => `${totals.enqueued} enqueued, ${totals.deduplicated} already there, ${totals.refused} refused`,
   );
   if (totals.refused > 0) partlyRefused();
+}
+
+/** Passes lines on, and calls `flush` when none has arrived for a moment. Otherwise `tail -f` would wait for a full call. */
+async function* flushingWhenIdle(lines: AsyncIterable<string>, flush: () => Promise<void>): AsyncIterable<string> {
+  const iterator = lines[Symbol.asyncIterator]();
+  try {
+    for (;;) {
+      const next = iterator.next();
+      let timer: NodeJS.Timeout | undefined;
+      const idle = new Promise<'idle'>((resolve) => (timer = setTimeout(resolve, IDLE_MS, 'idle')));
+      if ((await Promise.race([next, idle])) === 'idle') await flush();
+      clearTimeout(timer);
+      const { done, value } = await next;
+      if (done) return;
+      yield value;
+    }
+  } finally {
+    await iterator.return?.();
+  }
 }
 
 /** Reads lines as Latin-1, which keeps each byte for `textOf`. */

@@ -1,5 +1,6 @@
 /** Input that the command line must not misread. The commands run in this process. */
-import { writeFile } from 'node:fs/promises';
+import { execFileSync } from 'node:child_process';
+import { open, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it, vi } from 'vitest';
 import { createProgram } from '../../src/cli/command-tree.ts';
@@ -30,6 +31,17 @@ it.each([
   await writeFile(path, '\uFEFF"Müller 日本"\r\n');
   await ebbmark('enqueue', topic, '--file', path, ...flags);
   expect((await server.queue.tasks(topic)).tasks).toMatchObject([{ payload: 'Müller 日本' }]);
+});
+
+it('enqueue --lines sends a line while its pipe stays open', async () => {
+  const path = join(tempDir(), 'pipe');
+  execFileSync('mkfifo', [path]);
+  const output = ebbmark('enqueue', 'piped', '--lines', '--file', path);
+  const pipe = await open(path, 'w');
+  await pipe.write('1\n');
+  const tasks = await server.queue.lease({ topics: ['piped'], waitMs: 5_000 });
+  await pipe.close();
+  expect([tasks.length, await output]).toEqual([1, expect.stringContaining('1 enqueued')]);
 });
 
 it('refuses a day that its month does not have', async () => {
