@@ -8,7 +8,7 @@ import { LEASE_TASKS } from '../core/bounds.ts';
 import { callIn } from '../telemetry/spans.ts';
 import type { Backend } from './backend.ts';
 import { halvesOf } from './batcher.ts';
-import { isRefusal } from './errors.ts';
+import { ConnectionError, isRefusal } from './errors.ts';
 
 /** How often the watcher looks for new leases. It starts at most one watch in this time. */
 const TICK_MS = 500;
@@ -88,7 +88,9 @@ export class LeaseWatcher {
         return;
       }
       // The error needs no report. The next extension also detects an ended lease, and reports an outage.
-      if (this.#watch === watch) this.#pausedUntil = performance.now() + PAUSE_AFTER_ERROR_MS;
+      // A server that is down needs no pause, and may cancel a task as soon as it is back.
+      if (this.#watch === watch && !(error instanceof ConnectionError))
+        this.#pausedUntil = performance.now() + PAUSE_AFTER_ERROR_MS;
     }
     if (this.#watch === watch) this.#endWatch();
   }

@@ -1,8 +1,11 @@
 import { Semaphore } from '../core/semaphore.ts';
 import type { Connection } from './connection.ts';
+import { ConnectionError } from './errors.ts';
 
 const LONGEST_SHORT_MS = 1_000;
 const SHORTEST_MS = 100;
+/** How long a failed poll is retried beyond the time that its wait had left. */
+const LAST_RETRY_MS = 2_000;
 
 /**
  * Shares a limited number of connections among the waits of a client, such as `result()`. Each poll occupies one connection.
@@ -72,8 +75,15 @@ export async function pollUntil<T>(
   for (let isFirst = true; ; isFirst = false) {
     const { answer, isEarly } = await polls.take(signal, isFirst, async (longestMs) => {
       const askedAt = performance.now();
-      const ms = Math.min(longestMs, Math.max(0, Math.ceil(deadline - askedAt)));
-      const answer = await connection.call(() => ask(ms), { forMs: retryMs, signal });
+      const leftMs = (): number => Math.max(0, Math.ceil(deadline - performance.now()));
+      let ms = Math.min(longestMs, leftMs());
+      const send = () =>
+        ask(Math.min(ms, leftMs())).catch((error: unknown) => {
+          // The retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
+          if (error instanceof ConnectionError) ms = 0;
+          throw error;
+        });
+      const answer = await connection.call(send, { forMs: Math.min(retryMs, leftMs() + LAST_RETRY_MS), signal });
       return { answer, isEarly: performance.now() - askedAt < ms / 2 };
     });
     if (isOver(answer) || performance.now() >= deadline) return answer;
