@@ -24,6 +24,8 @@ import { admitSuspect, runsSuspect } from './suspects.ts';
 
 /** If a long poll returns no tasks within this time, the fetcher pauses before the next one. That prevents a busy loop. */
 const MIN_POLL_MS = 100;
+/** A timer can fire this much too early. */
+const TIMER_ERROR_MS = 2;
 /** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
 const STALE_MS = 500;
 /**
@@ -38,6 +40,8 @@ const REFILL_MS = 250;
 const BATCH_WAIT_SHARE = 0.1;
 
 export interface Taker {
+  /** When the taker stops waiting, by `performance.now()`. Only a taker that fills a batch has a finite time. */
+  leavesAt: number;
   readonly resolve: (delivery: Delivery | null) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -117,6 +121,7 @@ export class Fetcher {
   takeNext(pending: Set<Taker> | null): Promise<Delivery | null> {
     return new Promise<Delivery | null>((resolve, reject) => {
       const taker: Taker = {
+        leavesAt: Number.POSITIVE_INFINITY,
         resolve: (delivery) => {
           pending?.delete(taker);
           resolve(delivery);
@@ -150,7 +155,11 @@ export class Fetcher {
       () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
     );
     const delivery = await first;
-    const endWaitIn = (ms: number) => setTimeout(() => this.cancel(takers), ms);
+    const endWaitIn = (ms: number) => {
+      const at = performance.now() + ms;
+      for (const taker of takers) taker.leavesAt = Math.min(taker.leavesAt, at);
+      return setTimeout(() => this.cancel(takers), ms);
+    };
     const timers = [endWaitIn(waitMs)];
     const limitWait = (task: Delivery | null): Delivery | null => {
       const ms = (task?.maxRunMs ?? Number.POSITIVE_INFINITY) * BATCH_WAIT_SHARE;
@@ -252,11 +261,21 @@ export class Fetcher {
     const target = this.#window?.size(this.#taken.size) ?? Math.min(this.estimator.ahead, LEASE_TASKS);
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
-    if (takers > 0) return max > takers ? { max, ahead: max - takers } : { max };
+    // A poll must end with its last taker. Otherwise it would use up a topic's limit for a task that no handler can start.
+    const leftMs = this.#longestWaitMs();
+    const wait = leftMs < this.#settings.request.waitMs && { waitMs: leftMs };
+    if (leftMs > 0) return { max, ...(max > takers && { ahead: max - takers }), ...wait };
     if (performance.now() - this.#servedTakersAt > REFILL_MS) return null;
     // A prefetch-only call must not long-poll. It cannot lease from topics with limits, and would delay the next
     // regular call, which can.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
+  }
+
+  /** The time until the last taker stops waiting. It is not positive if no taker waits. */
+  #longestWaitMs(): number {
+    let last = 0;
+    for (const { leavesAt } of this.#takers) last = Math.max(last, leavesAt);
+    return Math.ceil(last - performance.now());
   }
 
   /** Makes one lease call, and dispatches its tasks. Never rejects. */
@@ -276,8 +295,9 @@ export class Fetcher {
       if (demand.ahead !== demand.max) this.#servedTakersAt = performance.now();
       for (const delivery of this.#deliver(tasks, askedAt)) this.#dispatch(delivery);
       this.#armStaleTimer();
-      const isEarly = performance.now() - askedAt < Math.max(this.#settings.request.waitMs / 2, MIN_POLL_MS);
-      if (tasks.length === 0 && isEarly && demand.waitMs !== 0) await connection.pauseBriefly(backoffSignal);
+      const pollMs = demand.waitMs ?? Math.max(this.#settings.request.waitMs, 2 * MIN_POLL_MS);
+      const isEarly = performance.now() - askedAt + TIMER_ERROR_MS < pollMs / 2;
+      if (tasks.length === 0 && isEarly) await connection.pauseBriefly(backoffSignal);
     } catch (error) {
       if (!backoffSignal.aborted) await this.#onError(error);
     } finally {

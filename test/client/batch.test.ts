@@ -5,7 +5,7 @@ import { type Task, UnrecoverableError } from '../../src/client/index.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { onBoth, startWorld } from './support/queue.ts';
+import { onBoth, startTapped, startWorld } from './support/queue.ts';
 
 async function outcomesIn(queue: Queue) {
   await queue.drained('t');
@@ -149,13 +149,31 @@ it.each([
   ['has its last attempt', { maxAttempts: 1 }, 10],
   ['exceeds the prefetch', {}, 0],
 ])('a task that comes too late for its batch goes back if it %s', async (_, options, prefetch) => {
-  const { connect, queue } = await startWorld('in process');
+  // The longer poll stands for a call that the network has delayed.
+  const { client, queue } = await startTapped((inner) => ({
+    lease: (request) => inner.lease({ ...request, waitMs: 20_000 }),
+  }));
   await queue.enqueue('t', { payload: 0 });
-  const subscriber = connect().subscriber('t', { prefetch });
+  const subscriber = client.subscriber('t', { prefetch });
   void subscriber.runBatch(() => new Promise(() => {}), { waitMs: 200 });
   await eventually(() => subscriber.health().running === 1 && queue.status().waiting === 1);
   const [late] = await queue.enqueue('t', [{ payload: 1, ...options }]);
   await eventually(async () => (await queue.task('t', late!.id!)).attempts[0]?.outcome === 'released');
+});
+
+it('the poll that fills a batch ends when the batch starts', async () => {
+  const waits: number[] = [];
+  const { client, queue } = await startTapped((inner) => ({
+    lease: (request) => {
+      waits.push(request!.waitMs!);
+      return inner.lease(request);
+    },
+  }));
+  await queue.enqueue('t', { payload: 0 });
+  void client.subscriber('t').runBatch(() => new Promise(() => {}), { waitMs: 200 });
+  await eventually(() => client.health().running === 1);
+  expect(waits.filter((ms) => ms > 200)).toEqual([20_000]);
+  await eventually(() => queue.status().waiting === 0);
 });
 
 it('awaits the promises that a batch handler returns for its tasks', async () => {
