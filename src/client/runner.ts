@@ -111,7 +111,11 @@ export class Runner {
       this.settling++;
       void span.run(() => this.#settle(task, outcome)).then(this.#hasSettled);
     };
-    const call = () => work(tasks, settle);
+    const call = () =>
+      work(tasks, (index, outcome) => {
+        settle(index, outcome);
+        tasks[index]!.finish();
+      });
     // A batch has no single parent span.
     const outcomes = await this.#untilHung(tasks, tasks.length === 1 ? () => spans[0]!.run(call) : call);
     this.#running.delete(tasks);

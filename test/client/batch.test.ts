@@ -197,3 +197,17 @@ it('a slow promise does not hold back the finished tasks of its batch', async ()
   await client.drain({ timeoutMs: 0 });
   expect((await queue.topic('t')).counts).toMatchObject({ ready: 1, leased: 0 });
 });
+
+it('the signal of a finished promise does not abort with the rest of its batch', async () => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', tasksOf(2));
+  const client = connect();
+  const signals: AbortSignal[] = [];
+  void client.subscriber('t').runBatch((tasks) => {
+    signals.push(...tasks.map(({ signal }) => signal));
+    return [once(signals[0]!, 'abort'), 'sent'];
+  });
+  await eventually(() => queue.status().succeeded === 1);
+  await client.drain({ timeoutMs: 0 });
+  expect(signals.map(({ aborted }) => aborted)).toEqual([true, false]);
+});
