@@ -2,6 +2,7 @@
  * The entry point of a pool's threads and processes. It reports a handler's error as a nack, because a cloned error
  * loses its class and code.
  */
+import { setImmediate } from 'node:timers/promises';
 import { parentPort, Worker } from 'node:worker_threads';
 import { isError, type Nack, nackOf } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
@@ -94,5 +95,8 @@ async function runTask({ url, task }: Request): Promise<Reply> {
     return snooze === undefined ? replyWith(result) : { snooze: structuredClone(snooze) };
   } catch (error) {
     return { nack: nackOf(error), isReusable };
+  } finally {
+    // Lets Node raise the handler's unhandled rejections before the reply. Otherwise they would fail the next task.
+    await setImmediate();
   }
 }

@@ -41,6 +41,7 @@ it.each(['thread', 'process'] as const)('a handler in a %s fails alone, and a ti
   expect(await run({ payload: 'map', maxAttempts: 9 })).toMatchObject({ state: 'dead', attempt: 1 });
   expect(await run({ payload: 'error' })).toMatchObject({ state: 'dead', reason: 'returned' });
   expect(await run({ payload: 'stray' })).toMatchObject({ state: 'dead', reason: 'stray' });
+  expect(await run({ payload: 'unawaited' })).toMatchObject({ state: 'dead', reason: 'unawaited' });
   expect(await run({ payload: 'exit' })).toMatchObject({ state: 'dead' });
   if (runtime === 'process') {
     expect(await run({ payload: 'kill' })).toMatchObject({ state: 'dead' });

@@ -9,6 +9,7 @@ export default function handle({ payload, isLastAttempt, snooze }) {
   if (payload === 'error') return new Error('returned');
   if (payload === 'map') return new Map();
   if (payload === 'stray') return new Promise(() => void Promise.reject(new Error('stray')));
+  if (payload === 'unawaited') return void Promise.reject(new Error('unawaited'));
   if (payload === 'block') {
     writeSync(1, String(process.pid));
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 120_000);
