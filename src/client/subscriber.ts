@@ -183,7 +183,12 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
         leave = this.#enter();
       }
       const askedAt = Date.now();
-      last = await this.#takeOne(takers);
+      last = await this.#takeOne(takers).catch((error: unknown) => {
+        // `for await` does not call `return` after an error. A further `next` registers the iterator again.
+        leave?.();
+        leave = null;
+        throw error;
+      });
       const by = tracer();
       if (by !== null && last !== null) received(by, [last], askedAt);
       // The cast is safe, because the topic's schema has validated the payload.

@@ -1,7 +1,7 @@
 /** Objects that a client must not keep. */
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { it } from 'vitest';
+import { expect, it } from 'vitest';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
 import { startWorld } from './support/queue.ts';
@@ -22,6 +22,21 @@ it('a client keeps no subscriber whose iteration has ended', async () => {
     return new WeakRef(subscriber);
   };
   const used = [await takeOne(), await takeOne(), await takeOne()];
+  await eventually(() => {
+    collect();
+    return used.some((subscriber) => subscriber.deref() === undefined);
+  });
+});
+
+it('a client keeps no subscriber whose iteration has failed', async () => {
+  const client = (await startWorld('in process')).connect({ onError: () => {} });
+  const fail = async () => {
+    const subscriber = client.subscriber('t', { priorities: [77] });
+    const next = subscriber[Symbol.asyncIterator]().next();
+    expect(await next.catch(({ code }) => code)).toBe('invalid-input');
+    return new WeakRef(subscriber);
+  };
+  const used = [await fail(), await fail(), await fail()];
   await eventually(() => {
     collect();
     return used.some((subscriber) => subscriber.deref() === undefined);
