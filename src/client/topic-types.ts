@@ -62,7 +62,8 @@ type Result<D> = D extends { readonly result: infer R }
     : Untyped;
 
 /** The payload that a publisher gives for a topic. For a union of topics, it must fit each of them. */
-export type PayloadOf<T, N> = (N extends unknown ? (payload: Input<Definition<T, N>>) => void : never) extends (
+export type PayloadOf<T, N> = PayloadOfEach<T, keyof T extends '*' ? '*' : N>;
+type PayloadOfEach<T, N> = (N extends unknown ? (payload: Input<Definition<T, N>>) => void : never) extends (
   payload: infer P,
 ) => void
   ? P

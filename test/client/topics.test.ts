@@ -129,6 +129,12 @@ onBoth('typed topics', (start) => {
     }
   });
 
+  it('are optional, also for a generic name', async () => {
+    const publisher = (await start()).connect().publisher();
+    const send = <N extends string>(topic: N, payload: unknown) => publisher.publish(topic, payload);
+    expect(await send('t', 1)).toMatchObject({ topic: 't' });
+  });
+
   it('need no schemas', async () => {
     const client = (await start()).connect<Types>();
     const publisher = client.publisher();
