@@ -93,7 +93,8 @@ export class Drain {
       if (this.#pace.changes !== changes) continue;
       const isLeased = this.#running > 0 || leased > 0;
       if (!isLeased && ready === 0 && delayed === 0) return this.#report(before, began);
-      const hasNoWorker = this.#handler === null && ready > 0 && this.#queue.status().waiting === 0;
+      const hasNoWorker =
+        this.#handler === null && ready > 0 && this.#queue.status().waiting + this.#pace.sleeping === 0;
       if (!isLeased && !hasNoWorker && this.#pace.clock.now < latest) {
         await this.#pace.step(latest);
       } else if (!this.#patience.isOver) {

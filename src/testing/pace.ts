@@ -32,6 +32,11 @@ export class Pace {
     return this.#changes;
   }
 
+  /** The number of workers that wait for a task without a long poll. */
+  get sleeping(): number {
+    return this.#sleepers.size;
+  }
+
   changed(): void {
     this.#changes++;
     for (const wake of [...this.#waiting]) wake();

@@ -31,3 +31,13 @@ test('an idle subscriber does not poll through a whole week, even if another top
   await queue.advance(7 * DELAY_MS);
   expect(lease).toHaveBeenCalledOnce();
 });
+
+test.each(['run', 'runBatch'] as const)('drain lets %s wait for a limit that outlasts a long poll', async (method) => {
+  const queue = await started();
+  const client = new Client(queue);
+  onTestFinished(() => client.close());
+  await queue.configure('a', { minIntervalMs: 60_000 });
+  await queue.enqueue('a', [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
+  void client.subscriber('a')[method](() => {});
+  expect(await queue.drain()).toMatchObject({ succeeded: 3, tookMs: 120_000 });
+});
