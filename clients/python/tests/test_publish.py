@@ -130,6 +130,8 @@ def test_bad_options_are_refused(client: Client, topic: str) -> None:
         publisher.publish(topic, 1, run_at=5)  # type: ignore[arg-type]
     with pytest.raises(QueueError, match="priority: 99 is not"):
         publisher.publish(topic, 1, priority=99)
+    with pytest.raises(QueueError, match="needs a message id"):
+        publisher.publish(topic, 1, on_duplicate="debounce")
     with pytest.raises(TypeError, match="'priorty' is no option of a task"):
         publisher.publish(topic, 1, priorty=9)  # type: ignore[call-arg]
     for name in ("", "mail/*", 5):

@@ -82,7 +82,7 @@ def _encode(topic: AnyTopic, payload: object, options: PublishOptions) -> Item[w
         ttlMs=milliseconds(options.get("ttl"), "ttl"),
         maxAttempts=options.get("max_attempts"),
         maxRunMs=milliseconds(options.get("max_run"), "max_run"),
-        onDuplicate=None if options.get("message_id") is None else options.get("on_duplicate"),
+        onDuplicate=options.get("on_duplicate"),
     )
     content = encode_payload(topic.payload if isinstance(topic, Topic) else None, payload)
     return Item(name, b"{%s%s}" % (fields, content), answer_to_come())
