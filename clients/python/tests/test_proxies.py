@@ -6,6 +6,7 @@ import select
 import socket
 import ssl
 import threading
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from http.client import HTTPConnection
@@ -15,7 +16,7 @@ from urllib.parse import urlsplit
 
 import pytest
 import trustme
-from support import Server, eventually, in_background, server_of_its_own
+from support import Proxy, Server, eventually, in_background, server_of_its_own
 
 from ebbmark import Client, NewTask, QueueError, ServerUnreachableError, Task
 from ebbmark._address import parse_address, proxy_for
@@ -64,6 +65,7 @@ def http_proxy(
 
         def tunnel(self) -> None:
             self.send_response(200)
+            self.send_header("transfer-encoding", "chunked")  # A client must ignore this header here.
             self.end_headers()
             with socket.create_connection(("127.0.0.1", port)) as far, suppress(OSError):
                 while True:
@@ -206,3 +208,19 @@ def test_watches_that_a_proxy_finds_too_large_are_split(client: Client, server: 
         tasks = [subscriber.next_task() for _ in range(10)]
         client.purge(topic)
         eventually(lambda: all(task.signal.aborted for task in tasks))
+
+
+def test_a_drain_does_not_half_close_a_new_lease_call_through_a_proxy(
+    client: Client, proxy: Proxy, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HTTP_PROXY", proxy.url)
+    monkeypatch.setattr("ebbmark._address._is_loopback", lambda _: False)
+    client.publisher().publish(topic, 1)
+    proxy.hold()
+    started_at = time.monotonic()
+    with Client(proxy.url) as worker, in_background(worker, worker.subscriber(topic).run, print):
+        eventually(lambda: client.topic(topic).counts.leased)
+        worker.start_draining()
+        eventually(lambda: proxy.half_closes)
+        proxy.release()
+        assert time.monotonic() - started_at >= 1

@@ -104,8 +104,7 @@ class Connection(asyncio.Protocol):
 
     def _enter_tunnel(self, data: bytes) -> None:
         self._received += data
-        # The answer to CONNECT ends with its head.
-        if (answer := read_answer(self._received, has_ended=True)) is None:
+        if (answer := read_answer(self._received, has_ended=False, has_body=False)) is None:
             return
         if answer.status >= 300:
             raise ValueError(f"the proxy answered {answer.status}")

@@ -26,7 +26,7 @@ _SURPLUS_SECONDS = 0.1
 _IDLE_SECONDS = 30.0
 """A connection that was idle for longer is not used again, because a load balancer may have dropped it silently."""
 _PROXIED_POLL_SECONDS = 1.0
-"""A reverse proxy takes a half-close for an abort, and drops an answer that is on its way.
+"""A proxy may take a half-close for an abort, and drop an answer that is on its way.
 
 Behind a proxy, a long poll is half-closed only at this age. On a busy queue it is answered before.
 """
@@ -45,7 +45,7 @@ class Http:
         self.address = address
         self._tls = (tls or ssl.create_default_context()) if address.is_tls else None
         self._timeout = timeout
-        self._is_proxied = False
+        self._is_proxied = proxy is not None
         self._idle: dict[Connection, float] = {}
         """Each with the time of its last use, the oldest first."""
         self._busy: set[Connection] = set()

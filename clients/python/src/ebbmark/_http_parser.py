@@ -21,8 +21,11 @@ class Answer(NamedTuple):
     """Whether it has a header that only a proxy adds."""
 
 
-def read_answer(data: bytearray, has_ended: bool) -> Answer | None:
-    """The answer that the data holds; None while some of it is missing. Raises ValueError if it is not HTTP."""
+def read_answer(data: bytearray, has_ended: bool, has_body: bool = True) -> Answer | None:
+    """The answer that the data holds; None while some of it is missing. Raises ValueError if it is not HTTP.
+
+    has_body: false for CONNECT, whose answer ends with its head, whatever its headers say (RFC 9110, 9.3.6).
+    """
     end = data.find(b"\r\n\r\n")
     if end < 0:
         if len(data) > _HEAD_BYTES or (data and not data.startswith(b"HTTP/"[: len(data)])):
@@ -32,11 +35,11 @@ def read_answer(data: bytearray, has_ended: bool) -> Answer | None:
     status = int(head[9:12])
     if status < 200:
         del data[: end + 4]
-        return read_answer(data, has_ended)
+        return read_answer(data, has_ended, has_body)
     start = end + 4
     keeps = head.startswith(b"http/1.1") and _CLOSE.search(head) is None
     is_proxied = _PROXY.search(head) is not None
-    if status in (204, 304):
+    if status in (204, 304) or not has_body:
         return Answer(status, b"", keeps, is_proxied)
     if _CHUNKED.search(head):
         body = _read_chunks(data, start)
