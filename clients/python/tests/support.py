@@ -182,6 +182,7 @@ class Proxy:
         self._port = port
         self.half_closes = 0
         """How often a client has closed its sending half."""
+        self.bytes_per_second: float | None = None
         self._sockets: set[socket.socket] = set()
         self._silent: set[socket.socket] = set()
         self._answers = threading.Event()
@@ -238,6 +239,8 @@ class Proxy:
             while data := source.recv(65536):
                 if gate is not None:
                     gate.wait()
+                if self.bytes_per_second is not None:
+                    time.sleep(len(data) / self.bytes_per_second)
                 if source not in self._silent:
                     target.sendall(data)
             self.half_closes += gate is None

@@ -362,8 +362,8 @@ def test_an_outage_that_outlasts_the_lease_and_the_retries_costs_no_attempt(
 
     client.publisher().publish(topic, 1, max_attempts=1)
     with Client(server.url, retry_for=0) as worker:
-        request = worker._use().request
-        monkeypatch.setattr(worker._use(), "request", request_in_outage)
+        request = worker._use()._http.call
+        monkeypatch.setattr(worker._use()._http, "call", request_in_outage)
         subscriber = worker.subscriber(topic, lease_time=0.3 if outcome == "released" else 60)
         task = subscriber.next_task()
         worker._use().settle_for = 0
@@ -375,3 +375,27 @@ def test_an_outage_that_outlasts_the_lease_and_the_retries_costs_no_attempt(
         eventually(lambda: not subscriber._use().leases)
         monkeypatch.undo()
         assert eventually(lambda: client.task(topic, task.id).attempts[0].outcome) == outcome
+
+
+def test_a_worker_leases_fewer_tasks_after_a_lost_answer(client: Client, proxy: Proxy, topic: str) -> None:
+    client.publisher().publish_many(NewTask(topic, number) for number in range(23))
+    sizes: list[int] = []
+    proxy.hold()
+    with Client(proxy.url) as worker:
+        run_batch = worker.subscriber(topic, lease_time=3600).run_batch
+        with in_background(worker, lambda: run_batch(lambda tasks: sizes.append(len(tasks)), size=8)):
+            eventually(lambda: client.topic(topic).counts.leased)
+            proxy.cut()
+            proxy.release()
+            eventually(lambda: sum(sizes) == 15)
+    assert sizes == [1, 2, 4, 8]
+
+
+def test_a_slow_download_counts_against_the_lease(client: Client, proxy: Proxy, topic: str) -> None:
+    published = client.publisher().publish(topic, "x" * 900_000, max_attempts=1)
+    proxy.bytes_per_second = 250_000
+    with Client(proxy.url) as worker:
+        task = worker.subscriber(topic, lease_time=6).next_task()
+        assert not task.signal.wait(5)
+        task.success("done")
+    assert published.result() == "done"

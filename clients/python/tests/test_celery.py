@@ -261,20 +261,20 @@ def test_a_task_and_its_lease_end_together(server: Server, topic: str, pool: str
 
 OUTAGE = """
 from ebbmark import QueueError
-from ebbmark._core import Core
+from ebbmark._http import Http
 
 app.conf.result_backend = "file://."
-send = Core.request
+send = Http.call
 
-async def send_in_outage(core, method, path, body=None, *others):
+async def send_in_outage(http, method, path, body=None, **options):
     if os.path.exists("outage") and path.startswith("/v1/leases/"):
         raise QueueError("store-unavailable", "no quorum")
     if path.endswith("/watch"):
         await asyncio.Event().wait()
     # The long lease stands for the server's grace period.
-    return await send(core, method, path, body and body.replace(b'"leaseMs":2000', b'"leaseMs":600000'), *others)
+    return await send(http, method, path, body and body.replace(b'"leaseMs":2000', b'"leaseMs":600000'), **options)
 
-Core.request = send_in_outage
+Http.call = send_in_outage
 """
 
 

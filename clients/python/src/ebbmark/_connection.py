@@ -23,6 +23,7 @@ class Connection(asyncio.Protocol):
         self._tunnel = tunnel
         """None once the proxy has accepted the request."""
         self._received = bytearray()
+        self._first_byte_at: float | None = None
         self._answer: asyncio.Future[Answer] | None = None
         self._transport: asyncio.Transport | None = None
         self.is_open = False
@@ -72,6 +73,7 @@ class Connection(asyncio.Protocol):
         if not self.is_open or self._transport is None:
             raise self._error
         self._received.clear()
+        self._first_byte_at = None
         self._answer = self._loop.create_future()
         if self._tls is None:
             self._transport.write(request)
@@ -128,8 +130,9 @@ class Connection(asyncio.Protocol):
                 self._received += plain
 
     def _look(self, has_ended: bool) -> None:
-        if self._answer is None or self._answer.done():
+        if self._answer is None or self._answer.done() or not self._received:
             return
+        self._first_byte_at = self._first_byte_at or self._loop.time()
         answer = read_answer(self._received, has_ended)
         if answer is not None:
-            self._answer.set_result(answer)
+            self._answer.set_result(answer._replace(download_seconds=self._loop.time() - self._first_byte_at))

@@ -76,17 +76,19 @@ class Core:
 
     # ── calls ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def request(
-        self,
-        method: str,
-        path: str,
-        body: bytes | None = None,
-        waits: float = 0,
-        stop: asyncio.Future[None] | None = None,
-    ) -> Any:
-        """Returns what the answer holds; None if the server had nothing more to say after `stop`."""
-        answer = await self._http.call(method, path, body, waits=waits, stop=stop)
+    async def request(self, method: str, path: str, body: bytes | None = None, waits: float = 0) -> Any:
+        """Returns what the answer holds."""
+        answer = await self._http.call(method, path, body, waits=waits)
         return None if answer is None else content_of(answer, self._http.address, path)
+
+    async def lease(
+        self, body: bytes, waits: float, stop: asyncio.Future[None] | None
+    ) -> tuple[list[wire.LeasedTask], float]:
+        """Returns the tasks, and the seconds that their download took."""
+        answer = await self._http.call("POST", "/v1/leases", body, waits=waits, stop=stop)
+        if answer is None:
+            return [], 0
+        return content_of(answer, self._http.address, "/v1/leases")["tasks"], answer.download_seconds
 
     async def ask(self, method: str, path: str, body: object = None, waits: float = 0) -> Any:
         """Makes a call that is safe to repeat, and repeats it while the server cannot be reached or is busy."""

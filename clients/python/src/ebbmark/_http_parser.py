@@ -19,6 +19,8 @@ class Answer(NamedTuple):
     """Whether the connection can carry another call."""
     is_proxied: bool = False
     """Whether it has a header that only a proxy adds."""
+    download_seconds: float = 0
+    """The time from its first byte to its last."""
 
 
 def read_answer(data: bytearray, has_ended: bool, has_body: bool = True) -> Answer | None:

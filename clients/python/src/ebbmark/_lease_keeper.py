@@ -67,19 +67,19 @@ class LeaseKeeper:
         self._times = times
         self._loop = core.loop
         core.settle_for = max(core.settle_for, times.lease)
-        self._beat: asyncio.TimerHandle | None = None
+        self._beat: asyncio.Handle | None = None
         self._extensions: set[asyncio.Task[None]] = set()
         self._postponed: list[_Settlement] = []
         """Settlements that wait for a retry. They are sent again together, which keeps their order."""
 
-    def _hold(self, task: wire.LeasedTask) -> Lease:
-        lease = Lease(task, self._loop.time(), self._times.lease)
+    def _hold(self, task: wire.LeasedTask, download_seconds: float) -> Lease:
+        lease = Lease(task, self._loop.time(), self._times.lease - download_seconds)
         self.leases.add(lease)
         self.core.hold()
         self.core.watcher.add(lease, self._lose)
         self._set_timer(lease)
         if self._beat is None:
-            self._extend_due()
+            self._beat = self._loop.call_soon(self._extend_due)
         return lease
 
     def _end(self, lease: Lease) -> None:

@@ -10,16 +10,23 @@ from collections.abc import Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ._errors import AttemptEndedError, ClientClosedError, ClientDrainingError, QueueError, is_refusal
+from ._errors import (
+    AttemptEndedError,
+    ClientClosedError,
+    ClientDrainingError,
+    QueueError,
+    is_refusal,
+    may_have_been_done,
+)
 from ._json import encode_fields
 from ._lease import Lease as Lease
 from ._lease_keeper import MOST_TASKS, LeaseKeeper, LeaseTimes
+from ._lease_limit import LeaseLimit
 from ._link import pause_after, rest
 from ._log import log
 from ._presence import Presence
 
 if TYPE_CHECKING:
-    from . import _wire as wire
     from ._core import Core
     from ._topic import Topic
 
@@ -62,6 +69,7 @@ class Leasing(LeaseKeeper):
         self._max_prefetch = options.prefetch
         self._prefetch = options.prefetch
         """Follows the number of tasks that the worker starts within `_PREFETCH_SECONDS`."""
+        self._limit = LeaseLimit(MOST_TASKS, options.times.lead / 3)
         self._handed_over_at = -math.inf
         self._takers: deque[Future[Lease]] = deque()
         self._ahead: deque[Lease] = deque()
@@ -105,9 +113,8 @@ class Leasing(LeaseKeeper):
         """Leases from `awaited_topics` although the client drains. Raises ClientDrainingError if it gets no task."""
         if not (topics := self.awaited_topics()):
             raise ClientDrainingError
-        body = b'{%s"max":%d,"waitMs":0}' % (encode_fields(topics=topics) + self._common_fields, most)
         try:
-            leases = [self._hold(task) for task in (await self.core.request("POST", "/v1/leases", body))["tasks"]]
+            leases = await self._request(encode_fields(topics=topics) + self._common_fields, most)
         except Exception as failure:
             log.warning("failed to lease tasks: %s; will retry", failure)
             raise ClientDrainingError from None
@@ -219,14 +226,12 @@ class Leasing(LeaseKeeper):
     async def _call(self, most: int, ahead: int, stop: asyncio.Future[None]) -> None:
         core = self.core
         fields = self._fields + (b'"runsSuspect":true,' if self._suspects() else b"")
-        body = b'{%s"max":%d,"ahead":%d,"waitMs":%d}' % (fields, most, ahead, _WAIT_SECONDS * 1000)
         asked_at = self._loop.time()
         error: Exception | None = None
         try:
-            answer: dict[str, list[wire.LeasedTask]] | None = await core.link.call(
-                lambda: core.request("POST", "/v1/leases", body, _WAIT_SECONDS, stop), retry_for=math.inf, stop=stop
+            leases = await core.link.call(
+                lambda: self._request(fields, most, ahead, stop), retry_for=math.inf, stop=stop
             )
-            leases = [self._hold(task) for task in answer["tasks"]] if answer else []
             await self._snooze_suspects(leases)
             for lease in leases:
                 self._hand_over(lease)
@@ -245,6 +250,23 @@ class Leasing(LeaseKeeper):
             core.let_go()
             self._end_takers(error)
             self._lease_soon()
+
+    async def _request(
+        self, fields: bytes, wanted: int, ahead: int | None = None, stop: asyncio.Future[None] | None = None
+    ) -> list[Lease]:
+        """Makes one lease call within the lease limit. With `stop`, the call is a long poll."""
+        most, waits = min(wanted, self._limit.value), 0 if stop is None else _WAIT_SECONDS
+        if ahead is not None:
+            fields += b'"ahead":%d,' % max(0, ahead - (wanted - most))
+        body = b'{%s"max":%d,"waitMs":%d}' % (fields, most, waits * 1000)
+        try:
+            tasks, download_seconds = await self.core.lease(body, waits, stop)
+        except Exception as error:
+            if may_have_been_done(error):
+                self._limit.failed(most)
+            raise
+        self._limit.succeeded(len(tasks), download_seconds)
+        return [self._hold(task, download_seconds) for task in tasks]
 
     async def _snooze_suspects(self, leases: list[Lease]) -> None:
         """Gives each suspect a head start, so that a task that kills this process costs the others no attempt."""
@@ -284,11 +306,10 @@ class Leasing(LeaseKeeper):
                 self._ahead.popleft()
             if not self._ahead and not self.is_stopped:
                 self.core.subscribers.add(self)
-                body = b'{%s"max":%d,"waitMs":0}' % (self._fields, most)
-                answer: dict[str, list[wire.LeasedTask]] = await self.core.link.call(
-                    lambda: self.core.request("POST", "/v1/leases", body), retry_for=self.core.retry_for
+                leases = await self.core.link.call(
+                    lambda: self._request(self._fields, most), retry_for=self.core.retry_for
                 )
-                self._ahead.extend([self._hold(task) for task in answer["tasks"]])
+                self._ahead.extend(leases)
             # The caller may stop polling while its process lives on.
             self._give_back_after(self._times.lead)
             return bool(self._ahead)
