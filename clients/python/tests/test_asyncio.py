@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from support import Server, eventually
+from support import PATIENCE, Server, eventually
 
 from ebbmark import (
     AsyncClient,
@@ -388,3 +388,22 @@ def test_a_cancelled_worker_gives_its_task_back_before_the_client_closes(server:
 
     run(server, body)
     assert [task["state"] for task in server.tasks(topic)] == ["ready"]
+
+
+@pytest.mark.parametrize("error", ["priority", "closed"])
+def test_publish_many_ends_while_its_stream_is_idle(server: Server, topic: str, error: str) -> None:
+    async def body(client: AsyncClient) -> None:
+        idle: asyncio.Future[None] = asyncio.Future()
+
+        async def stream() -> AsyncIterator[NewTask]:
+            if error == "closed":
+                await client.close()
+            else:
+                yield NewTask(topic, 1, priority=99)
+            await idle
+
+        with pytest.raises(EbbmarkError, match=error):
+            await asyncio.wait_for(client.publisher().publish_many(stream()), PATIENCE)
+        assert idle.cancelled()
+
+    run(server, body)

@@ -23,6 +23,7 @@ from ._json import Duration
 from ._publishing import BulkPublish, NewTask, PublishOptions, PublishSummary, publish
 from ._task import AsyncTask, Task
 from ._topic import AnyTopic, Payload, Result, Topic
+from ._worker import TICK_SECONDS
 from .models import TaskInfo
 
 if TYPE_CHECKING:
@@ -117,26 +118,41 @@ class AsyncPublisher:
         *,
         on_refused: Callable[[QueueError, NewTask], object] | None = None,
     ) -> PublishSummary:
-        """See `Publisher.publish_many`. `on_refused` may be a coroutine function."""
+        """See `Publisher.publish_many`. `on_refused` may be a coroutine function.
+
+        An error, or the end of the client, cancels an asynchronous iterable that waits for its next task.
+        """
+        core = self._client._use()
         refusals: deque[tuple[QueueError, NewTask]] = deque()
-        bulk = BulkPublish(self._client._use(), on_refused and (lambda error, task: refusals.append((error, task))))
+        bulk = BulkPublish(core, on_refused and (lambda error, task: refusals.append((error, task))))
+        catching_up = asyncio.Lock()
 
         async def catch_up(is_last: bool = False) -> None:
-            try:
-                while answer := bulk.blocker(is_last=is_last):
-                    await _until_done(answer)
-            finally:
-                while on_refused is not None and refusals:
-                    await _resolved(on_refused(*refusals.popleft()))
+            async with catching_up:
+                try:
+                    while answer := bulk.blocker(is_last=is_last):
+                        await _until_done(answer)
+                finally:
+                    while on_refused is not None and refusals:
+                        await _resolved(on_refused(*refusals.popleft()))
 
-        yielded_at = time.monotonic()
-        try:
-            async for task in tasks if isinstance(tasks, AsyncIterable) else _each(tasks):
+        async def read(source: AsyncIterable[NewTask]) -> None:
+            yielded_at = time.monotonic()
+            async for task in source:
                 bulk.add(task)
                 await catch_up()
                 if time.monotonic() - yielded_at >= _HOLD_SECONDS:
                     await asyncio.sleep(0)
                     yielded_at = time.monotonic()
+
+        async def check() -> None:
+            if not catching_up.locked():
+                await catch_up()
+                if core.is_closed:
+                    raise ClientClosedError
+
+        try:
+            await (_supervise(read(tasks), check) if isinstance(tasks, AsyncIterable) else read(_each(tasks)))
             await catch_up(is_last=True)
         except Exception:
             for answer in bulk.under_way():
@@ -217,6 +233,18 @@ async def _resolved(value: object) -> object:
     while inspect.isawaitable(value):
         value = await value
     return value
+
+
+async def _supervise(work: Awaitable[None], check: Callable[[], Awaitable[None]]) -> None:
+    """Awaits the work, and calls `check` in each tick. An error of `check` cancels the work."""
+    running = asyncio.ensure_future(work)
+    try:
+        while (await asyncio.wait({running}, timeout=TICK_SECONDS))[1]:
+            await check()
+        running.result()
+    finally:
+        if running.cancel():
+            await asyncio.wait({running})
 
 
 async def _until_done(answer: Future[Any]) -> None:
