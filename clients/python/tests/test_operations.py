@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import enum
+import typing
+from collections import OrderedDict
 from collections.abc import Iterable, MutableMapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -311,3 +313,16 @@ def test_aliases_and_inherited_type_variables_arrive_unchanged(client: Client, t
 
 def test_a_topic_that_never_had_a_task_is_drained(client: Client, topic: str) -> None:
     assert client.drained(topic)
+
+
+@dataclass
+class Page(Envelope[list[Body]]):
+    totals: OrderedDict[int, Body]
+    notes: typing.Dict  # type: ignore[type-arg]  # noqa: UP006
+
+
+def test_a_subclass_may_reuse_the_type_variable_of_its_base(client: Client, topic: str) -> None:
+    sent = Page([Decimal(1)], [], OrderedDict({7: Decimal(2)}), {})
+    typed = Topic(topic, payload=Page[Decimal])
+    client.publisher().publish(typed, sent)
+    assert client.subscriber(typed).next_task().payload == sent

@@ -8,6 +8,7 @@ import json
 import re
 import sys
 import types
+from collections import OrderedDict, defaultdict
 from collections.abc import Collection, Iterable, Mapping, MutableMapping, MutableSequence, Sequence
 from contextlib import suppress
 from datetime import date, datetime, timedelta, timezone
@@ -23,7 +24,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _LAST_MS = 253_402_300_799_999
 """The end of the year 9999, where `datetime` ends."""
 _LISTS = (list, Sequence, MutableSequence, Collection, Iterable)
-_DICTS = (dict, Mapping, MutableMapping)
+_DICTS = (dict, Mapping, MutableMapping, OrderedDict, defaultdict)
 _MASKED = b'"**********"'
 """Pydantic writes this in place of a secret."""
 
@@ -49,7 +50,7 @@ def from_json(hint: Any, value: Any) -> Any:
         return _first_that_fits(_members(hint), value)
     if origin in _LISTS and arguments and isinstance(value, list):
         return _items([arguments[0]], value)
-    if origin is tuple and isinstance(value, list):
+    if (origin or hint) is tuple and isinstance(value, list):
         return tuple(_items([one for one in arguments if one is not ...], value))
     if origin in _DICTS and arguments and isinstance(value, dict):
         return _entries(arguments[0], arguments[1], value)
@@ -191,7 +192,7 @@ def _dataclass(hint: Any, value: Any) -> Any:
     kind: Any = get_origin(hint) or hint
     if type(value) is not dict:
         raise TypeError(f"{kind.__name__} needs a JSON object, not {type(value).__name__}")
-    instance = kind(**_arguments(kind, _variables(hint), value))
+    instance = kind(**_arguments(hint, value))
     # The constructor may have given another value to a field that it does not take, such as a new random id.
     for name in [field.name for field in dataclasses.fields(kind) if not field.init and field.name in value]:
         with suppress(EbbmarkError):
@@ -200,27 +201,37 @@ def _dataclass(hint: Any, value: Any) -> Any:
     return instance
 
 
-def _arguments(kind: Any, variables: dict[Any, Any], value: dict[str, Any]) -> dict[str, Any]:
+def _arguments(owner: Any, value: dict[str, Any]) -> dict[str, Any]:
+    kind: Any = get_origin(owner) or owner
     is_answer = issubclass(kind, Model)
     return {
-        name: from_json(_bound(hint, variables), decode_content(key, value) if is_answer else value[key])
+        name: from_json(_field_type(owner, name, hint), decode_content(key, value) if is_answer else value[key])
         for name, key, hint in fields_of(kind)
         if key in value or (is_answer and f"{key}Base64" in value)
     }
 
 
+def _field_type(owner: Any, name: str, hint: Any) -> Any:
+    """Binds a field's type variables in the class that declares it. A subclass may give `T` another meaning."""
+    kind: Any = get_origin(owner) or owner
+    if not hasattr(kind, "__orig_bases__"):
+        return hint
+    for base in kind.__dict__.get("__orig_bases__", kind.__bases__):
+        if getattr(get_origin(base) or base, "__dataclass_fields__", {}).get(name) is kind.__dataclass_fields__[name]:
+            return _field_type(_bound(base, _variables(owner)), name, hint)
+    return _bound(hint, _variables(owner))
+
+
 def _variables(hint: Any) -> dict[Any, Any]:
-    """The values of the type variables of a generic type, and of its base classes."""
+    """The values of the type variables of a generic type."""
     kind: Any = get_origin(hint) or hint
     parameters = getattr(kind, "__parameters__", ())
-    own = dict.fromkeys(parameters, object) | dict(zip(parameters, get_args(hint), strict=False))
-    bases = map(_variables, getattr(kind, "__orig_bases__", ()))
-    return {variable: _bound(value, own) for base in bases for variable, value in base.items()} | own
+    return dict.fromkeys(parameters, object) | dict(zip(parameters, get_args(hint), strict=False))
 
 
 def _bound(hint: Any, variables: dict[Any, Any]) -> Any:
     """Replaces the type variables in the type of a generic class's field."""
-    if variables and get_origin(hint) is not None and hint.__parameters__:
+    if variables and get_origin(hint) is not None and getattr(hint, "__parameters__", None):
         return hint[tuple(variables.get(one, one) for one in hint.__parameters__)]
     return variables.get(hint) if isinstance(hint, TypeVar) else hint
 
