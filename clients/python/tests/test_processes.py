@@ -286,7 +286,7 @@ def test_a_task_that_kills_its_worker_takes_no_neighbour_along(client: Client, s
 
 
 FORKING_WORKER = """
-import multiprocessing, signal, sys, time
+import multiprocessing, signal, sys, threading, time
 from ebbmark import Client
 
 client = Client(sys.argv[1])
@@ -294,7 +294,12 @@ signal.signal(signal.SIGTERM, lambda *_: client.start_draining())
 
 def handle(task):
     process = multiprocessing.get_context("fork").Process(target=time.sleep, args=(20,))
-    process.start()
+    thread = threading.Thread(target=process.start)
+    if task.payload == "in a thread":
+        thread.start()
+        thread.join()
+    else:
+        process.start()
     process.terminate()
     process.join()
     return process.exitcode
@@ -306,6 +311,7 @@ client.subscriber(sys.argv[2]).run(handle)
 def test_sigterm_ends_a_process_that_a_handler_has_forked(client: Client, server: Server, topic: str) -> None:
     with running(FORKING_WORKER, server.url, topic) as worker:
         assert client.publisher().publish(topic, 1).result() == -signal.SIGTERM
+        assert client.publisher().publish(topic, "in a thread").result() == -signal.SIGTERM
         worker.process.terminate()
         assert worker.end() == 0
 

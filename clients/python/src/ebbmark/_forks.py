@@ -27,7 +27,7 @@ def reset_sigterm_in_forks(is_in_handler: Callable[[], object]) -> None:
             signal.pthread_sigmask(signal.SIG_SETMASK, forking.mask)
 
     def reset() -> None:
-        if is_in_handler():
+        if getattr(forking, "mask", None) is not None:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
         unblock()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+import weakref
 from collections.abc import Sequence
 from concurrent.futures import Future
 from contextvars import ContextVar
@@ -31,7 +32,9 @@ _SPARE_SLOTS = 100
 
 handling: ContextVar[tuple[object, ...]] = ContextVar("ebbmark_handling", default=())
 """The clients whose handlers have called the running code."""
-reset_sigterm_in_forks(handling.get)
+_workers: weakref.WeakSet[Worker] = weakref.WeakSet()
+# The threads of an executor or a pool fork on behalf of a handler, but lack its context.
+reset_sigterm_in_forks(lambda: handling.get() or (_workers and threading.current_thread() != threading.main_thread()))
 
 
 class Health(NamedTuple):
@@ -77,6 +80,7 @@ class Worker:
         self._lock = threading.Lock()
         self._error: BaseException | None = None
         self._supervised_at: float | None = None
+        _workers.add(self)
 
     def health(self) -> Health:
         slots = [slot for slot in self._slots if not slot.has_ended]
