@@ -109,8 +109,8 @@ if __name__ != "__main__" and case == "the first child dies" and not os.path.exi
     os._exit(1)
 
 def handle(task):
-    if case == "the program ends":
-        task.save_progress(1)
+    if case.startswith("the program ends"):
+        task.success(1) if case.endswith("a success") else task.save_progress(1)
         threading.Event().wait()
 
 def run():
@@ -121,24 +121,29 @@ def run():
 if __name__ == "__main__":
     client = Client(url)
     threading.Thread(target=lambda: client.drained(topic) and client.start_draining(), daemon=True).start()
-    worker = threading.Thread(target=run, daemon=case == "the program ends")
+    worker = threading.Thread(target=run, daemon=case.startswith("the program ends"))
     worker.start()
     if case == "the first child dies":
         worker.join()
-    while worker.daemon and not client.tasks(topic).tasks[0].progress:
+    while worker.daemon and not ((task := client.task_by_message_id(topic, "m")).progress or task.result):
         worker.join(0.02)
 """
 
 
 @pytest.mark.parametrize(
     ("case", "state"),
-    [("the first child dies", "done"), ("the main thread ends", "done"), ("the program ends", "ready")],
+    [
+        ("the first child dies", "done"),
+        ("the main thread ends", "done"),
+        ("the program ends", "ready"),
+        ("the program ends after a success", "done"),
+    ],
 )
 def test_a_worker_starts_children_until_its_program_ends(
     server: Server, topic: str, tmp_path: Path, case: str, state: str
 ) -> None:
     with Client(server.url) as client:
-        id = client.publisher().publish(topic, 1, max_attempts=1).id
+        id = client.publisher().publish(topic, 1, max_attempts=1, message_id="m").id
         (tmp_path / "worker.py").write_text(SCRIPT)
         command = [sys.executable, "worker.py", server.url, topic, case]
         subprocess.run(command, cwd=tmp_path, check=True, timeout=PATIENCE)

@@ -118,7 +118,7 @@ class AsyncPublisher:
         *,
         on_refused: Callable[[QueueError, NewTask], object] | None = None,
     ) -> PublishSummary:
-        """See `Publisher.publish_many`. `on_refused` may be a coroutine function.
+        """See `Publisher.publish_many`. `on_refused` may be a coroutine function. It can run while the iterable waits.
 
         An error, or the end of the client, cancels an asynchronous iterable that waits for its next task.
         """

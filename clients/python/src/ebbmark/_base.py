@@ -246,7 +246,7 @@ class BaseSubscriber(Generic[Payload, Result]):
         # When the program ends, multiprocessing waits for the children. The slots of a stopped worker end them.
         atexit.register(worker.stop)
         try:
-            run_in_threads(worker, lambda: ChildProcess(handler, lambda: worker.leasing.is_stopped))
+            run_in_threads(worker, lambda: ChildProcess(handler, worker.leasing))
         finally:
             atexit.unregister(worker.stop)
 

@@ -29,6 +29,7 @@ from ._batcher import answer_to_come
 from ._errors import ClientDrainingError, EbbmarkError, QueueError, invalid
 from ._forks import reset_sigterm_in_forks
 from ._lease import AbortSignal
+from ._leasing import Leasing
 from ._log import log
 from ._outcomes import settle_all
 from ._task import Task
@@ -62,9 +63,9 @@ def check_importable(handler: object) -> None:
 class ChildProcess:
     """The process of one slot. It serves one task after the other, and a new one replaces it when it has died."""
 
-    def __init__(self, handler: Callable[[Task[Any]], object], is_stopped: Callable[[], bool]) -> None:
+    def __init__(self, handler: Callable[[Task[Any]], object], leasing: Leasing) -> None:
         self._handler = handler
-        self._is_stopped = is_stopped
+        self._leasing = leasing
         self._child: tuple[BaseProcess, _Pipe] | None = None
 
     def __enter__(self) -> Callable[[], BatchHandler]:
@@ -83,12 +84,12 @@ class ChildProcess:
             try:
                 return self._start()
             except EbbmarkError as error:
-                if not self._is_stopped():
+                if not self._leasing.is_stopped:
                     log.warning("failed to start a child process: %s; will retry", error)
         return self._start()
 
     def _start(self) -> BatchHandler:
-        if self._is_stopped():
+        if self._leasing.is_stopped:
             raise ClientDrainingError
         if self._child is None:
             # A fork would copy the locks that other threads hold.
@@ -99,7 +100,7 @@ class ChildProcess:
             process.start()
             childs_end.close()
             self._child = (process, pipe)
-            self._receive(lambda: ClientDrainingError() if self._is_stopped() else None)
+            self._receive(lambda: ClientDrainingError() if self._leasing.is_stopped else None)
         return self._handle
 
     def _handle(self, tasks: Sequence[Task[Any]]) -> None:
@@ -109,8 +110,14 @@ class ChildProcess:
             self._kill()
             task.release()
             return
+
+        def reason_to_kill() -> Exception | None:
+            # A shutdown does not abort the signal of a settled task, whose handler may still run.
+            is_left_over = task.settled and self._leasing.is_shut_down
+            return task.signal.reason or (ClientDrainingError() if is_left_over else None)
+
         self._send((task._wire, task._payload_type))
-        while (settlement := self._receive(lambda: task.signal.reason)) is not None:
+        while (settlement := self._receive(reason_to_kill)) is not None:
             self._send(task._settler.settle(*settlement).exception())
         if not task.settled:
             raise EbbmarkError("the handler's process failed to settle the task")

@@ -76,7 +76,7 @@ class Leasing(LeaseKeeper):
         self._give_back_timer: asyncio.TimerHandle | None = None
         self._polling = asyncio.Lock()
         self._is_due = False
-        self._is_shut_down = False
+        self.is_shut_down = False
         self._stop: asyncio.Future[None] | None = None
         """Ends the lease call that is under way; None if there is none."""
         self._calling: asyncio.Task[None] | None = None
@@ -84,7 +84,7 @@ class Leasing(LeaseKeeper):
     @property
     def is_stopped(self) -> bool:
         """Whether no further task will be leased."""
-        return self._is_shut_down or self.core.is_draining
+        return self.is_shut_down or self.core.is_draining
 
     def is_idle(self) -> bool:
         """Whether this subscriber has neither a lease call nor a lease. Any thread may call this."""
@@ -106,7 +106,7 @@ class Leasing(LeaseKeeper):
 
     def awaited_topics(self) -> list[str]:
         """This subscriber's topics with a task whose result a handler waits for. Any thread may call this."""
-        names = set[str]() if self._is_shut_down else set(self.core.result_waits.copy().values())
+        names = set[str]() if self.is_shut_down else set(self.core.result_waits.copy().values())
         return [name for name in names if any(topic.matches(name) for topic in self._topics)][:_MOST_TOPICS]
 
     async def take_awaited(self, most: int) -> list[Lease]:
@@ -118,7 +118,7 @@ class Leasing(LeaseKeeper):
         except Exception as failure:
             log.warning("failed to lease tasks: %s; will retry", failure)
             raise ClientDrainingError from None
-        if leases and not (self._is_shut_down or self.core.is_closed):
+        if leases and not (self.is_shut_down or self.core.is_closed):
             return leases
         for lease in leases:
             self.release(lease)
@@ -167,7 +167,7 @@ class Leasing(LeaseKeeper):
 
     def shut_down(self) -> None:
         """Stops for good, and releases the tasks that handlers still work on. Their attempts do not count."""
-        self._is_shut_down = True
+        self.is_shut_down = True
         self.stop()
         self.presence.stop()
         for lease in list(self.leases):
