@@ -43,7 +43,7 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
 /**
- * The client cancels a long poll by half-closing its socket. A reverse proxy treats that as an abort, and drops an
+ * The client cancels a long poll by half-closing its socket. A proxy may treat that as an abort, and drop an
  * answer in transit. So behind a proxy, the client first waits until the poll is this old. By then, a queue with ready
  * tasks has normally answered.
  */
@@ -69,8 +69,8 @@ export class HttpTransport {
   readonly #secure: () => SecureOptions;
   /** The certificates of the latest request. */
   #tls: TlsCredentials = {};
-  /** Whether an answer had a header that only a proxy adds. */
-  #isProxied = false;
+  /** Whether the client uses a forward proxy, or an answer had a header that only a proxy adds. */
+  #isProxied: boolean;
 
   /**
    * Creates a transport. It connects at the first call.
@@ -86,6 +86,7 @@ export class HttpTransport {
     this.#secure = isTls ? secureOptionsOf(() => (this.#tls = currentTls(tls))) : () => ({});
     checkTls(this.#secure);
     const proxy = proxyFor(url);
+    this.#isProxied = proxy !== null;
     // Without TLS there is no tunnel. The request goes to the proxy, with the whole address as its path.
     const relay = isTls ? null : proxy;
     const peer = relay ?? url;

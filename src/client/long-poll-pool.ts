@@ -4,8 +4,6 @@ import { ConnectionError } from './errors.ts';
 
 const LONGEST_SHORT_MS = 1_000;
 const SHORTEST_MS = 100;
-/** How long a failed poll is retried beyond the time that its wait had left. */
-const LAST_RETRY_MS = 2_000;
 
 /**
  * Shares a limited number of connections among the waits of a client, such as `result()`. Each poll occupies one connection.
@@ -83,7 +81,7 @@ export async function pollUntil<T>(
           if (error instanceof ConnectionError) ms = 0;
           throw error;
         });
-      const answer = await connection.call(send, { forMs: Math.min(retryMs, leftMs() + LAST_RETRY_MS), signal });
+      const answer = await connection.call(send, { forMs: retryMs, signal });
       return { answer, isEarly: performance.now() - askedAt < ms / 2 };
     });
     if (isOver(answer) || performance.now() >= deadline) return answer;

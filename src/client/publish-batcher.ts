@@ -133,9 +133,7 @@ export class PublishBatcher {
     }
     this.#startCalls();
     // Node writes a request in the next tick.
-    process.nextTick(() => {
-      for (const [task, result] of results) task.resolve(result);
-    });
+    process.nextTick(resolveAll, results);
   }
 
   /** Takes tasks from the topics whose turn it is. A task above the size limit gets a call of its own. */
@@ -175,6 +173,7 @@ export class PublishBatcher {
       }
       const half = batch.length >> 1;
       await this.#send(batch.slice(0, half), producer, results);
+      resolveAll(results);
       await this.#send(batch.slice(half), { id: producer.id, sequence: producer.sequence + half }, results);
     }
   }
@@ -201,4 +200,8 @@ export class PublishBatcher {
       }
     }
   }
+}
+
+function resolveAll(results: ReadonlyMap<Waiting, EnqueueResult>): void {
+  for (const [task, result] of results) task.resolve(result);
 }

@@ -38,6 +38,7 @@ export async function publishAll<Task>(
   const failures: unknown[] = [];
   const nextTurn = eventLoopYielder();
   let underWay = 0;
+  let isSourceClosing = false;
   let wake = (): void => {};
   const nextResult = () => new Promise<void>((resolve) => (wake = resolve));
   const publishOne = async (task: Task): Promise<void> => {
@@ -55,7 +56,7 @@ export async function publishAll<Task>(
     underWay--;
     wake();
     // The delay lets a source that is not idle close first.
-    if (underWay === 0 && failures.length > 0) setImmediate(() => controller.abort(failures[0]));
+    if (underWay === 0 && failures.length > 0) setImmediate(() => isSourceClosing || controller.abort(failures[0]));
   };
   const failed = (error: unknown): void => {
     if (failures.length === 0) failures.push(error);
@@ -64,7 +65,8 @@ export async function publishAll<Task>(
   const read = async (): Promise<void> => {
     try {
       for await (const task of tasks) {
-        if (failures.length > 0) break;
+        isSourceClosing = failures.length > 0;
+        if (isSourceClosing) break;
         underWay++;
         publishOne(task).then(ended, failed);
         // Otherwise a source that computes would starve the extensions of leases.

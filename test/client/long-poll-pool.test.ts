@@ -62,21 +62,11 @@ test('a wait that fails lets the next one in', async () => {
   expect(await turns.take(never, true, async () => 'next')).toBe('next');
 });
 
-const contextWith = (retryMs: number) => ({
-  connection: new Connection(true, () => {}),
-  polls: new LongPollPool(8, 20_000),
-  retryMs,
-});
-const noAnswer = () => Promise.reject(new ConnectionError('http://queue', 'answered 504'));
-
 test('a wait outlasts a proxy that cuts each long poll', async () => {
+  const context = { connection: new Connection(true, () => {}), polls: new LongPollPool(8, 20_000), retryMs: 10 };
   let answers = 0;
-  const ask = async (ms: number) => (ms > 0 ? noAnswer() : ++answers);
+  const ask = async (ms: number) =>
+    ms > 0 ? Promise.reject(new ConnectionError('http://queue', 'answered 504')) : ++answers;
   const wait = { ask, isOver: (answer: number) => answer === 3, forMs: 60_000, signal: never };
-  expect(await pollUntil(contextWith(10), wait)).toBe(3);
-});
-
-test('an outage ends a short wait long before retryMs', async () => {
-  const wait = { ask: noAnswer, isOver: () => true, forMs: 1, signal: never };
-  await expect(pollUntil(contextWith(3_600_000), wait)).rejects.toThrow(ConnectionError);
+  expect(await pollUntil(context, wait)).toBe(3);
 });

@@ -334,4 +334,18 @@ onBoth('publishMany on an idle stream', (start) => {
     client.close();
     await expect(waiting).rejects.toMatchObject({ name: 'ClientClosedError' });
   });
+
+  it('waits for the cleanup of a source that is not idle', async () => {
+    const client = (await start()).connect();
+    let turns = 0;
+    async function* source() {
+      try {
+        for (;;) yield { topic: 't', payload: Number.NaN };
+      } finally {
+        for (; turns < 5; turns++) await new Promise(setImmediate);
+      }
+    }
+    await expect(client.publisher().publishMany(source())).rejects.toMatchObject({ code: 'invalid-input' });
+    expect(turns).toBe(5);
+  });
 });

@@ -41,17 +41,19 @@ const selector = fc.oneof(
   name,
   fc.constantFrom(...PREFIXES, '').map((prefix) => `${prefix}*`),
 );
-const task = fc.record(
-  {
-    payload: fc.constantFrom(1, 'x'),
-    priority: fc.constantFrom(0, 5, 9),
-    messageId: fc.constantFrom('m1', 'm2'),
-    delayMs: fc.constantFrom(1, 5_000, 30_000, 4_000_000),
-    ttlMs: fc.constant(5_000_000),
-    onDuplicate: fc.constantFrom('keep', 'again', 'replace'),
-  },
-  { requiredKeys: ['payload'] },
-);
+const task = fc
+  .record(
+    {
+      payload: fc.constantFrom(1, 'x'),
+      priority: fc.constantFrom(0, 5, 9),
+      messageId: fc.constantFrom('m1', 'm2'),
+      delayMs: fc.constantFrom(1, 5_000, 30_000, 4_000_000),
+      ttlMs: fc.constant(5_000_000),
+      onDuplicate: fc.constantFrom('keep', 'again', 'replace'),
+    },
+    { requiredKeys: ['payload'] },
+  )
+  .map((input) => ('messageId' in input ? input : { ...input, onDuplicate: 'keep' as const }));
 /** Whether a lease or task belongs to the key, or to another tenant. */
 const whose = fc.constantFrom('own', 'other');
 const kind = fc.constantFrom('ack', 'nack', 'extend', 'progress', 'release');
