@@ -17,6 +17,7 @@ import type { ClientContext } from './context.ts';
 import type { Delivery } from './delivery.ts';
 import { ConnectionError, isRefusal } from './errors.ts';
 import { topicsAwaitedByDrains } from './handler-scope.ts';
+import { HttpQueue } from './http-queue.ts';
 import { PrefetchEstimator } from './prefetch-estimator.ts';
 import { PrefetchWindow } from './prefetch-window.ts';
 import type { SubscriberSettings } from './subscriber-options.ts';
@@ -38,6 +39,8 @@ const REFILL_MS = 250;
  * The fraction of its time-out that a task may spend waiting for a full batch. The time-out starts with the lease.
  */
 const BATCH_WAIT_SHARE = 0.1;
+/** The fraction of its lease or time-out that a task may spend in the download. */
+const DOWNLOAD_SHARE = 0.5;
 
 export interface Taker {
   /** When the taker stops waiting, by `performance.now()`. Only a taker that fills a batch has a finite time. */
@@ -308,16 +311,22 @@ export class Fetcher {
     }
   }
 
-  /** Asks for fewer tasks after a lost answer. On a slow link, each repeat of a large call would cost its tasks an attempt. */
+  /** Asks for fewer tasks after a lost or slow answer. On a slow link, each repeat of a large call would cost its tasks an attempt. */
   async #sendLimited(demand: Demand, signal: AbortSignal): Promise<readonly LeasedTask[]> {
     const { max: wanted = 1, ahead } = demand;
     const max = Math.min(wanted, this.#limit.value);
     const limited = { ...demand, max, ...(ahead !== undefined && { ahead: Math.max(0, ahead - (wanted - max)) }) };
     const sentAt = performance.now();
     try {
-      const tasks = await this.#send(limited, signal);
+      let downloadMs = 0;
+      const tasks = await this.#send(limited, signal, (ms) => (downloadMs = ms));
       const tookMs = performance.now() - sentAt;
-      if (tookMs < this.#context.requestTimeoutMs / 2) this.#limit.succeeded(tasks.length, tookMs);
+      const { leaseMs } = this.#settings.request;
+      const hasUsed = (share: number) =>
+        tasks.some(({ maxRunMs = leaseMs }) => downloadMs > share * Math.min(leaseMs, maxRunMs));
+      if (hasUsed(DOWNLOAD_SHARE)) this.#limit.failed(tasks.length);
+      else if (tookMs < this.#context.requestTimeoutMs / 2 && !hasUsed(DOWNLOAD_SHARE / 2))
+        this.#limit.succeeded(tasks.length, tookMs);
       this.#hasMore = tasks.length === max;
       return tasks;
     } catch (error) {
@@ -326,10 +335,14 @@ export class Fetcher {
     }
   }
 
-  async #send(demand: Demand, signal: AbortSignal): Promise<readonly LeasedTask[]> {
+  async #send(
+    demand: Demand,
+    signal: AbortSignal,
+    onDownloaded?: (ms: number) => void,
+  ): Promise<readonly LeasedTask[]> {
     const { backend } = this.#context;
     const request = { ...this.#settings.request, ...demand, ...(runsSuspect() && { runsSuspect: true }), signal };
-    let tasks = await backend.lease(request);
+    let tasks = await (backend instanceof HttpQueue ? backend.lease(request, onDownloaded) : backend.lease(request));
     // A virtual clock would run far ahead during a pause between two polls.
     while (tasks.length === 0 && request.waitMs > 0 && (await backend.whenReady?.(request)))
       tasks = await backend.lease(request);

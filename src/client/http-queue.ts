@@ -125,11 +125,18 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     return results as readonly EnqueueResult[];
   }
 
-  /** Leases tasks. If the signal aborts, the call still returns the tasks that the server has already leased. */
-  async lease({ signal, ...request }: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
+  /**
+   * Leases tasks. If the signal aborts, the call still returns the tasks that the server has already leased.
+   * @param onDownloaded receives the duration of the answer's download, which has used up part of the leases
+   */
+  async lease(
+    { signal, ...request }: LeaseRequest = {},
+    onDownloaded?: (ms: number) => void,
+  ): Promise<readonly LeasedTask[]> {
     const route = ROUTES.lease;
     const timeoutMs = this.#timeoutMs + (request.waitMs ?? 0);
-    const answer = await this.#transport.send({ ...route.encode([request]), timeoutMs, signal, onAbort: 'half-close' });
+    const call = { ...route.encode([request]), timeoutMs, signal, onDownloaded };
+    const answer = await this.#transport.send({ ...call, onAbort: 'half-close' });
     return answer === null ? [] : (route.decode(this.#read(answer, route)) as Output<'lease'>).tasks;
   }
 

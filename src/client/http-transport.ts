@@ -24,6 +24,8 @@ export interface HttpCall {
    * arrives, so no leased task is lost. Without a response, the call returns null.
    */
   readonly onAbort?: 'destroy' | 'half-close';
+  /** Receives the time from the head of the answer to its end. */
+  readonly onDownloaded?: ((ms: number) => void) | undefined;
 }
 
 export interface HttpAnswer {
@@ -125,6 +127,7 @@ export class HttpTransport {
     timeoutMs,
     signal,
     onAbort = 'destroy',
+    onDownloaded,
   }: HttpCall): Promise<HttpAnswer | null> {
     return new Promise((resolve, reject) => {
       if (signal?.aborted) {
@@ -185,6 +188,7 @@ export class HttpTransport {
       request.on('error', fail);
       request.once('response', (response) => {
         this.#isProxied ||= 'server' in response.headers || 'via' in response.headers;
+        const headAt = performance.now();
         let text = '';
         response.setEncoding('utf8');
         response.on('data', (chunk: string) => {
@@ -193,6 +197,7 @@ export class HttpTransport {
         response.on('error', fail);
         response.once('end', () => {
           end();
+          onDownloaded?.(performance.now() - headAt);
           // The server has answered before the whole body was sent. Stops sending, because a failed write would now
           // cause an uncaught error.
           if (!request.writableFinished) request.destroy();

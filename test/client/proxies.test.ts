@@ -119,6 +119,29 @@ it('a drain lets a young lease call end by itself, because a proxy drops the ans
   expect(server.queue.status()).toMatchObject({ leased: 0 });
 });
 
+it('leases fewer tasks after a download that has used up much of their time', async () => {
+  const server = await serverForTest();
+  await server.queue.enqueue('mail', Array(16).fill({ payload: 1, maxRunMs: 200 }));
+  const sizes: number[] = [];
+  const link = net.createServer((socket) => {
+    const upstream = net.connect(server.port, '127.0.0.1');
+    for (const end of [socket, upstream]) end.on('error', () => {});
+    socket.pipe(upstream);
+    socket.on('data', (data) => sizes.push(...(String(data).match(/(?<="max":)\d+/) ?? []).map(Number)));
+    upstream.on('data', (data: Buffer) => {
+      upstream.pause();
+      socket.write(data.subarray(0, -1));
+      setTimeout(() => socket.write(data.subarray(-1), () => upstream.resume()), 800);
+    });
+  });
+  await once(link.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => void link.close());
+  const client = connect(`http://127.0.0.1:${(link.address() as net.AddressInfo).port}`, { onError: () => {} });
+  void client.subscriber('mail').runBatch(() => {}, { size: 16 });
+  await eventually(() => sizes.length > 1);
+  expect(sizes.slice(0, 2)).toEqual([16, 2]);
+});
+
 it('sends plain requests to HTTP_PROXY', async () => {
   const { host, seen } = await startProxy(await serverForTest());
   const client = connect('http://queue.test:8080', {}, { http_proxy: `ada:p%20w@${host}`, no_proxy: 'other.test' });
