@@ -14,6 +14,8 @@ const TUNNEL_MS = 10_000;
 /** No proxy can reach these addresses of this machine. */
 const LOOPBACK = ['localhost', '127.0.0.0/8', '::1'];
 
+export const isLoopback = (target: URL): boolean => LOOPBACK.some((entry) => matches(entry, target));
+
 /**
  * Returns the proxy for an address. Null: the client connects directly.
  * @throws QueueError `invalid-input` if the variable holds no address

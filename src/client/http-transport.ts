@@ -6,7 +6,7 @@ import { context, propagation } from '@opentelemetry/api';
 import { invalid } from '../core/errors.ts';
 import { currentTls, type TlsCredentials, type TlsSource } from '../core/tls.ts';
 import { ConnectionError } from './errors.ts';
-import { proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
+import { isLoopback, proxyAuthorization, proxyFor, TunnelAgent } from './forward-proxy.ts';
 
 export interface HttpCall {
   readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
@@ -71,8 +71,8 @@ export class HttpTransport {
   readonly #secure: () => SecureOptions;
   /** The certificates of the latest request. */
   #tls: TlsCredentials = {};
-  /** Whether the client uses a forward proxy, or an answer had a header that only a proxy adds. */
-  #isProxied: boolean;
+  /** Whether an answer had a proxy's header, or the server is on another machine. Many load balancers add no header. */
+  #mayBeProxied: boolean;
 
   /**
    * Creates a transport. It connects at the first call.
@@ -88,7 +88,7 @@ export class HttpTransport {
     this.#secure = isTls ? secureOptionsOf(() => (this.#tls = currentTls(tls))) : () => ({});
     checkTls(this.#secure);
     const proxy = proxyFor(url);
-    this.#isProxied = proxy !== null;
+    this.#mayBeProxied = !isLoopback(url);
     // Without TLS there is no tunnel. The request goes to the proxy, with the whole address as its path.
     const relay = isTls ? null : proxy;
     const peer = relay ?? url;
@@ -169,7 +169,8 @@ export class HttpTransport {
         if (!isHalfClosed || request.socket === null || !mayHaveArrived()) destroy(new Error('aborted'));
         else {
           clearTimeout(timer);
-          if (this.#isProxied) timer = setTimeout(halfClose, Math.max(0, sentAt + PROXIED_POLL_MS - performance.now()));
+          if (this.#mayBeProxied)
+            timer = setTimeout(halfClose, Math.max(0, sentAt + PROXIED_POLL_MS - performance.now()));
           else halfClose();
         }
       };
@@ -187,7 +188,7 @@ export class HttpTransport {
       // Uses `on` instead of `once`, because a connection that breaks during a response can emit several errors.
       request.on('error', fail);
       request.once('response', (response) => {
-        this.#isProxied ||= 'server' in response.headers || 'via' in response.headers;
+        this.#mayBeProxied ||= 'server' in response.headers || 'via' in response.headers;
         const headAt = performance.now();
         let text = '';
         response.setEncoding('utf8');

@@ -119,6 +119,16 @@ it('a drain lets a young lease call end by itself, because a proxy drops the ans
   expect(server.queue.status()).toMatchObject({ leased: 0 });
 });
 
+it('a drain expects a proxy without headers in front of any address but the loopback', async () => {
+  const server = await serverForTest({ anyHost: true });
+  const client = connect(`http://0.0.0.0:${server.port}`, {}, { no_proxy: '*' });
+  void client.subscriber('mail').run(() => {});
+  const startedAt = performance.now();
+  await eventually(() => server.queue.status().waiting === 1);
+  await client.drain();
+  expect(performance.now() - startedAt).toBeGreaterThan(900);
+});
+
 it('leases fewer tasks after a download that has used up much of their time', async () => {
   const server = await serverForTest();
   await server.queue.enqueue('mail', Array(16).fill({ payload: 1, maxRunMs: 200 }));
