@@ -137,6 +137,7 @@ export class HttpTransport {
       }
       const sentAt = performance.now();
       let isHalfClosed = false;
+      let isAnswering = false;
       let lastRead: NodeJS.Immediate | undefined;
       const sent: Record<string, string | number> = {
         accept: 'application/json',
@@ -167,7 +168,7 @@ export class HttpTransport {
         isHalfClosed = onAbort === 'half-close';
         // A half-close is pointless if the request was not sent yet.
         if (!isHalfClosed || request.socket === null || !mayHaveArrived()) destroy(new Error('aborted'));
-        else {
+        else if (!isAnswering) {
           clearTimeout(timer);
           if (this.#mayBeProxied)
             timer = setTimeout(halfClose, Math.max(0, sentAt + PROXIED_POLL_MS - performance.now()));
@@ -189,6 +190,12 @@ export class HttpTransport {
       request.on('error', fail);
       request.once('response', (response) => {
         this.#mayBeProxied ||= 'server' in response.headers || 'via' in response.headers;
+        isAnswering = true;
+        // The answer may hold leased tasks, so an abort must not cut its download short.
+        if (isHalfClosed) {
+          clearTimeout(timer);
+          timer = setTimeout(giveUp, Math.min(timeoutMs, LONGEST_TIMER_MS));
+        }
         const headAt = performance.now();
         let text = '';
         response.setEncoding('utf8');

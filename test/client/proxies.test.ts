@@ -1,10 +1,11 @@
 /** The client behind a reverse proxy that has limits of its own, and behind the forward proxy of a company network. */
+import { channel } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import http from 'node:http';
 import net from 'node:net';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { proxyAuthorization, proxyFor } from '../../src/client/forward-proxy.ts';
-import { Client, type ClientOptions } from '../../src/client/index.ts';
+import { Client, type ClientOptions, HttpQueue } from '../../src/client/index.ts';
 import { eventually, serverForTest, type TestServer } from '../http/support/server.ts';
 import { makeAuthority } from '../support/authority.ts';
 
@@ -127,6 +128,26 @@ it('a drain expects a proxy without headers in front of any address but the loop
   await eventually(() => server.queue.status().waiting === 1);
   await client.drain();
   expect(performance.now() - startedAt).toBeGreaterThan(900);
+});
+
+it('an aborted lease call still reads an answer that has begun', async () => {
+  const server = http.createServer();
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => server.close().closeAllConnections());
+  const queue = new HttpQueue(`http://127.0.0.1:${(server.address() as net.AddressInfo).port}`);
+  const controller = new AbortController();
+  const leased = queue.lease({ signal: controller.signal });
+  const [, response] = await once(server, 'request');
+  const heads = channel('http.client.response.finish');
+  const onHead = () =>
+    setImmediate(() => {
+      controller.abort();
+      setTimeout(() => response.end('[{"id":"a"}]}'), 100);
+    });
+  heads.subscribe(onHead);
+  onTestFinished(() => void heads.unsubscribe(onHead));
+  response.write('{"tasks":');
+  expect(await leased).toMatchObject([{ id: 'a' }]);
 });
 
 it('leases fewer tasks after a download that has used up much of their time', async () => {
