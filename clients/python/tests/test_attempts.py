@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextvars
+import json
 import smtplib
 import socket
 import threading
@@ -16,6 +17,7 @@ import pytest
 from support import PATIENCE, Proxy, Server, eventually, in_background
 
 from ebbmark import AttemptEndedError, Client, NewTask, QueueError, Task, TaskFailedError, UnrecoverableError
+from ebbmark._core import Core
 
 ENDINGS: dict[str, Callable[[Client, Task], object]] = {
     "cancelled": lambda client, task: client.cancel(task.topic, task.id),
@@ -285,7 +287,33 @@ def test_a_batch_handler_that_returns_an_unusable_value_does_not_run_again(clien
         published.result(PATIENCE)
 
 
-def test_a_task_with_a_time_out_goes_back_if_it_comes_too_late_for_its_batch(client: Client, topic: str) -> None:
+def test_the_poll_that_fills_a_batch_ends_when_the_batch_starts(
+    client: Client, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lease = Core.lease
+    polls: list[int] = []
+
+    def record(core: Core, body: bytes, *rest: Any) -> Any:
+        polls.append(json.loads(body)["waitMs"])
+        return lease(core, body, *rest)
+
+    monkeypatch.setattr(Core, "lease", record)
+    published = client.publisher().publish(topic, 1)
+    with in_background(client, lambda: client.subscriber(topic).run_batch(lambda _: [polls.copy()], wait=0.2)):
+        assert [ms for ms in published.result() if ms > 1000] == [20_000]
+        eventually(lambda: polls.count(20_000) > 1)
+
+
+def test_a_task_with_a_time_out_goes_back_if_it_comes_too_late_for_its_batch(
+    client: Client, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lease = Core.lease
+
+    def prolong(core: Core, body: bytes, _: float, stop: Any) -> Any:
+        """The longer poll stands for a call that the network has delayed."""
+        return lease(core, json.dumps(json.loads(body) | {"waitMs": 20_000}).encode(), 20, stop)
+
+    monkeypatch.setattr(Core, "lease", prolong)
     may_end = threading.Event()
     subscriber = client.subscriber(topic, prefetch=10)
     client.publisher().publish(topic, 1)

@@ -33,8 +33,6 @@ if TYPE_CHECKING:
 _WAIT_SECONDS = 20.0
 _MOST_TOPICS = 1000
 """In one lease call."""
-_EARLY_SECONDS = 10.0
-"""An empty answer that comes sooner is that of a server that stops."""
 _PREFETCH_SECONDS = 1.0
 """A prefetched task that waits for longer goes back, because other workers may be idle."""
 _HEAD_START_SECONDS = 30.0
@@ -72,6 +70,8 @@ class Leasing(LeaseKeeper):
         self._limit = LeaseLimit(MOST_TASKS, options.times.lead / 3)
         self._handed_over_at = -math.inf
         self._takers: deque[Future[Lease]] = deque()
+        self.batch_starts_at = math.inf
+        """When the takers of a partly filled batch leave. Takers are served in order, so only one batch fills."""
         self._ahead: deque[Lease] = deque()
         self._give_back_timer: asyncio.TimerHandle | None = None
         self._polling = asyncio.Lock()
@@ -227,17 +227,19 @@ class Leasing(LeaseKeeper):
         core = self.core
         fields = self._fields + (b'"runsSuspect":true,' if self._suspects() else b"")
         asked_at = self._loop.time()
+        # A poll that outlives its takers would use up a topic's limit for tasks that no handler can start.
+        waits = min(_WAIT_SECONDS, max(0, self.batch_starts_at - asked_at))
         error: Exception | None = None
         try:
             leases = await core.link.call(
-                lambda: self._request(fields, most, ahead, stop), retry_for=math.inf, stop=stop
+                lambda: self._request(fields, most, ahead, waits, stop), retry_for=math.inf, stop=stop
             )
             await self._snooze_suspects(leases)
             for lease in leases:
                 self._hand_over(lease)
             self._give_back_after(_PREFETCH_SECONDS)
-            if not leases and self._loop.time() - asked_at < _EARLY_SECONDS:
-                await rest(pause_after(1), stop)
+            if not leases and self._loop.time() - asked_at < waits / 2:
+                await rest(min(waits, pause_after(1)), stop)  # The server is about to stop.
         except Exception as failure:
             if is_refusal(failure) or not isinstance(failure, QueueError):
                 # The server would refuse the next call as well, so the callers have to know.
@@ -252,13 +254,18 @@ class Leasing(LeaseKeeper):
             self._lease_soon()
 
     async def _request(
-        self, fields: bytes, wanted: int, ahead: int | None = None, stop: asyncio.Future[None] | None = None
+        self,
+        fields: bytes,
+        wanted: int,
+        ahead: int | None = None,
+        waits: float = 0,
+        stop: asyncio.Future[None] | None = None,
     ) -> list[Lease]:
-        """Makes one lease call within the lease limit. With `stop`, the call is a long poll."""
-        most, waits = min(wanted, self._limit.value), 0 if stop is None else _WAIT_SECONDS
+        """Makes one lease call within the lease limit."""
+        most = min(wanted, self._limit.value)
         if ahead is not None:
             fields += b'"ahead":%d,' % max(0, ahead - (wanted - most))
-        body = b'{%s"max":%d,"waitMs":%d}' % (fields, most, waits * 1000)
+        body = b'{%s"max":%d,"waitMs":%d}' % (fields, most, math.ceil(waits * 1000))
         try:
             tasks, download_seconds = await self.core.lease(body, waits, stop)
         except Exception as error:
@@ -327,9 +334,10 @@ def take_batch(leasing: Leasing, size: int, wait: float, batch: Future[list[Leas
         if is_finished:
             return
         is_finished = True
+        leasing.batch_starts_at = math.inf
         for timer in timers:
             timer.cancel()
-        # The lease call goes on for the next batch. If it ended, a proxy would drop tasks that are on their way.
+        # The lease call ends by itself. After a half-close, a proxy would drop tasks that are on their way.
         if sum([taker.cancel() for taker in takers]):
             leasing.forget_cancelled()
         if error := takers[0].exception():
@@ -344,6 +352,7 @@ def take_batch(leasing: Leasing, size: int, wait: float, batch: Future[list[Leas
         max_run_ms = None if taker.exception() else taker.result().max_run_ms
         limit = min(wait, (max_run_ms or math.inf) / 1000 * _BATCH_WAIT_SHARE)
         if taker is takers[0] or limit < wait:
+            leasing.batch_starts_at = min(leasing.batch_starts_at, loop.time() + limit)
             timers.append(loop.call_later(limit, finish) if limit else loop.call_soon(finish))
 
     for taker in takers[:-1]:
