@@ -33,6 +33,7 @@ def http_proxy(
     login: str | None = None,
     blocks_once: tuple[str, ...] = (),
     page: tuple[int, bytes] = (403, b"<html>"),
+    cuts_waits: bool = False,
 ) -> Iterator[tuple[str, list[str]]]:
     """A forward and reverse proxy for one server. Yields its host and port, and the request lines that it has seen."""
     seen: list[str] = []
@@ -47,6 +48,8 @@ def http_proxy(
                 self.send_response(page[0])
                 self.end_headers()
                 self.wfile.write(page[1])
+            elif cuts_waits and "waitMs=" in self.path and not self.path.endswith("waitMs=0"):
+                self.send_error(504)
             elif len(body) > max_bytes:
                 self.send_error(413)
             elif self.command == "CONNECT":
@@ -140,6 +143,16 @@ def test_a_settlement_is_repeated_if_the_store_cannot_serve(
         worker.subscriber(topic).next_task().success("sent")
     assert sum("/settle" in line for line in seen) == 2
     assert published.result() == "sent"
+
+
+def test_a_wait_outlasts_a_proxy_that_cuts_each_long_poll(client: Client, server: Server, topic: str) -> None:
+    published = client.publisher().publish(topic, 1, delay=1)
+    with (
+        http_proxy(server.port, cuts_waits=True) as (address, _),
+        Client(f"http://{address}", retry_for=0.5) as waiter,
+        in_background(client, client.subscriber(topic).run, lambda _: "sent"),
+    ):
+        assert waiter.result(topic, published.id) == "sent"
 
 
 def test_http_proxy(server: Server, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import math
 from collections.abc import Coroutine, Sequence
 from contextlib import nullcontext
+from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._call import Call
@@ -84,12 +85,14 @@ class Calls:
             raise
         return answer is not None
 
-    async def _send(self, call: Call) -> Any:
-        core, target, content = self._core, call.target(), call.content()
+    async def _send(self, call: Call, retry: Call | None = None) -> Any:
+        """Retry: gives the path and query for each try after the first."""
+        core, content = self._core, call.content()
+        targets = chain([call.target()], repeat((retry or call).target()))
 
         async def send() -> Any:
             async with self._bulk_turns if call.is_bulk else nullcontext():
-                return await core.request(call.method, target, content, call.wait_seconds())
+                return await core.request(call.method, next(targets), content, call.wait_seconds())
 
         return await core.link.call(
             send,
@@ -109,17 +112,19 @@ class Calls:
         """
         loop = self._core.loop
         deadline = math.inf if timeout is None else loop.time() + timeout
+        check = Call("GET", path, params, {option: 0})
 
         async def poll() -> Any:
             # An answer that is ready must not wait for a turn.
-            if self._turns.locked() and (answer := await self._send(Call("GET", path, params, {option: 0})))[until]:
+            if self._turns.locked() and (answer := await self._send(check))[until]:
                 return answer
             while True:
                 async with self._turns:
                     asked_at = loop.time()
                     longest = _TURN_SECONDS if len(self._running) > _LONG_POLLS / 2 else _LONG_POLL_SECONDS
                     wait = max(0.0, min(longest, deadline - asked_at))
-                    answer = await self._send(Call("GET", path, params, {option: wait}, wait=wait))
+                    # A retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
+                    answer = await self._send(Call("GET", path, params, {option: wait}, wait=wait), retry=check)
                 if answer[until]:
                     return answer
                 if loop.time() >= deadline:
