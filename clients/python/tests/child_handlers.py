@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import signal
 import subprocess
 import sys
 import threading
 import time
 from contextlib import suppress
+from multiprocessing.connection import Connection
+from unittest.mock import patch
 
 from ebbmark import QueueError, Task
 
@@ -32,6 +35,10 @@ def handle(task: Task[str]) -> int:
             kept[0].save_progress("of the kept task")
         with suppress(QueueError):
             kept[0].success("of the kept task")
+    if task.payload == "is interrupted":
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        with patch.object(Connection, "recv", lambda _: signal.raise_signal(signal.SIGALRM)):
+            task.save_progress(1)
     if task.payload == "crashes":
         os._exit(7)
     if task.payload == "exits":

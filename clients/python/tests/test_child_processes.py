@@ -55,6 +55,16 @@ def test_a_late_call_for_a_task_does_not_reach_the_next_task(client: Client, top
         assert client.task(topic, second.id).progress is None
 
 
+def test_an_interrupted_call_does_not_fail_the_next_task(client: Client, topic: str) -> None:
+    first, interrupted, last = (
+        client.publisher().publish(topic, payload, max_attempts=1) for payload in ("works", "is interrupted", "works")
+    )
+    with in_background(client, client.subscriber(topic).run_in_processes, handle):
+        with pytest.raises(TaskFailedError, match="KeyboardInterrupt"):
+            interrupted.result()
+        assert last.result() == first.result()
+
+
 def test_a_child_has_no_terminal_that_could_stop_it(client: Client, topic: str) -> None:
     with in_background(client, client.subscriber(topic).run_in_processes, handle):
         pid = client.publisher().publish(topic, "works").result()

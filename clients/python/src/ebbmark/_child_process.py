@@ -2,10 +2,10 @@
 
 The parent holds the lease. It sends the child a task, and relays each settlement of the child:
 
-    parent ──(task, payload type)──▶ child
-           ◀────(kind, fields)─────        any number of times
-           ────(error or None)────▶
-           ◀─────────None──────────        the child is ready for the next task
+    parent ───(task, payload type)───▶ child
+           ◀──(number, kind, fields)──        any number of times
+           ──(number, error or None)─▶
+           ◀───────────None───────────        the child is ready for the next task
 """
 
 from __future__ import annotations
@@ -118,7 +118,8 @@ class ChildProcess:
 
         self._send((task._wire, task._payload_type))
         while (settlement := self._receive(reason_to_kill)) is not None:
-            self._send(task._settler.settle(*settlement).exception())
+            number, kind, fields = settlement
+            self._send((number, task._settler.settle(kind, fields).exception()))
         if not task.settled:
             raise EbbmarkError("the handler's process failed to settle the task")
 
@@ -175,6 +176,7 @@ class _RemoteSettler:
         self.is_settled = False
         self._pipe: _Pipe | None = pipe
         self._lock = threading.Lock()
+        self._calls = 0
 
     def close(self) -> None:
         """Gives up the pipe. Otherwise a thread that outlives the handler would settle the next task."""
@@ -185,8 +187,12 @@ class _RemoteSettler:
         with self._lock:
             if self._pipe is None:
                 raise QueueError("task-settled", "this worker has settled the task already")
-            self._pipe.send((kind, fields))
-            error = self._pipe.recv()
+            self._calls += 1
+            self._pipe.send((self._calls, kind, fields))
+            number, error = self._pipe.recv()
+            # A signal handler that raises, such as a soft time limit, leaves the answer of its call in the pipe.
+            while number != self._calls:
+                number, error = self._pipe.recv()
         answer: Future[None] = answer_to_come()
         if error is None:
             self.is_settled = self.is_settled or kind != "progress"
