@@ -407,3 +407,28 @@ def test_publish_many_ends_while_its_stream_is_idle(server: Server, topic: str, 
         assert idle.cancelled()
 
     run(server, body)
+
+
+def test_a_blocked_loop_neither_repeats_finished_work_nor_starts_ended_attempts(
+    client: Client, server: Server, topic: str
+) -> None:
+    client.publisher().publish_many(NewTask(topic, number) for number in range(3))
+    worker = AsyncClient(server.url)
+    started: list[int] = []
+
+    def handle(task: AsyncTask[int]) -> None:
+        started.append(task.payload)
+        if task.payload == 1:
+            worker.start_draining(timeout=0)
+            eventually(lambda: client.topic(topic).counts.leased == 0)
+
+    async def main() -> None:
+        run = asyncio.create_task(worker.subscriber(topic).run(handle, concurrency=3))
+        for _ in range(2):  # One turn starts the worker, and one its slots.
+            await asyncio.sleep(0)
+        eventually(lambda: len(worker._live_workers()[0].leasing.leases) == 3)
+        await run
+
+    asyncio.run(main())
+    assert started == [0, 1]
+    assert {task.payload: task.state for task in client.tasks(topic).tasks} == {0: "done", 1: "ready", 2: "ready"}

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import weakref
 from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import Future
 from typing import Any, TypeAlias
 
 from ._engine import awaited
@@ -63,24 +64,32 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
 
     is_cancelled = False
     fatal: SystemExit | None = None
+    answers: list[Future[None]] = []
 
-    async def handle() -> Sequence[object]:
+    async def handle() -> BaseException | None:
+        """Returns the handler's error. The slot settles it a few turns later, so that a shutdown can come first."""
         nonlocal fatal
         core = worker.leasing.core
-        if any(lease.has_waited_too_long(core.loop.time()) for lease in leases):
+        if is_abandoned(tasks) or any(lease.has_waited_too_long(core.loop.time()) for lease in leases):
             for lease in leases:
                 core.engine.submit(worker.leasing.release, lease)
-            raise asyncio.CancelledError  # A cancelled handler has no outcomes to settle.
+            return None
         worker.enter_handler()
         on_subtask_exit(fail)
         try:
-            return outcomes_of(await handler(tuple(tasks)), len(tasks))
+            outcomes = outcomes_of(await handler(tuple(tasks)), len(tasks))
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:
             # The attempt fails before the worker exits. Otherwise the task would end one worker after the other.
             fatal = error if isinstance(error, SystemExit) else None
-            return [error] * len(tasks)
+            return error
+        # Settles at once, because other handlers may block the loop beyond a time-out or a deadline.
+        # A loop that shuts down cancels both slot and handler. The handler may then return without its work done.
+        if not ended.cancelled():
+            worker.leave_handler(slot)
+            answers.extend(settle_all(tasks, outcomes))
+        return None
 
     def fail(error: SystemExit) -> None:
         settle_all(tasks, [error] * len(tasks))
@@ -104,14 +113,17 @@ async def _run_once(worker: Worker, slot: Slot, handler: BatchHandler) -> None:
     if not (tasks := fail_unreadable(tasks)):
         worker.leave_handler(slot)
         return
+    ended: asyncio.Future[None] = loop.create_future()
     # A task of its own gives the handler its own context, and its own cancellation.
     handling = loop.create_task(handle())
     for task in tasks:
         task.signal._on_abort(on_abort)
-    await asyncio.wait({handling})
+    handling.add_done_callback(lambda _: None if ended.cancelled() else ended.set_result(None))
+    await ended
     worker.leave_handler(slot)
-    if not handling.cancelled():
-        for answer in settle_all(tasks, handling.result()):
-            await awaited(answer)
+    if not handling.cancelled() and handling.result() is not None:
+        answers.extend(settle_all(tasks, [handling.result()] * len(tasks)))
+    for answer in answers:
+        await awaited(answer)
     if fatal is not None:
         raise fatal
