@@ -347,3 +347,45 @@ def test_ended_tasks_are_freed_without_the_cycle_collector(
     with running(WORKER_WITHOUT_COLLECTOR, server.url, topic, kind):
         assert client.drained(topic)
         eventually(lambda: client.publisher().publish(topic, "counts").result() == 0)
+
+
+def test_calls_after_the_exit_hook_do_not_hang(server: Server, topic: str) -> None:
+    text = """
+import atexit, sys
+
+@atexit.register  # Runs after the hook of ebbmark.
+def last_words():
+    for call in (lambda: publisher.publish(sys.argv[2], 2), lambda: publisher.publish_many([NewTask(sys.argv[2], 3)])):
+        try:
+            call()
+        except ClientClosedError:
+            print("refused")
+
+from ebbmark import Client, ClientClosedError, NewTask
+
+def publishers():
+    with Client(sys.argv[1]) as client:
+        yield client.publisher()
+
+suspended = publishers()
+publisher = next(suspended)
+publisher.publish(sys.argv[2], 1)
+"""
+    with running(text, server.url, topic) as program:
+        assert program.end() == 0
+        assert program.line() == program.line() == "refused"
+
+
+def test_a_finalizer_may_close_a_client_on_the_thread_of_the_engine(server: Server) -> None:
+    text = """
+import sys
+from ebbmark import Client
+
+client = Client(sys.argv[1])
+core = client._use()
+core.engine.submit(client.close)  # The garbage collector runs finalizers on any thread.
+Client(sys.argv[1]).topics()
+assert core.is_closed
+"""
+    with running(text, server.url) as program:
+        assert program.end() == 0

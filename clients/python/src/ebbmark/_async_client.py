@@ -123,6 +123,8 @@ class AsyncPublisher:
         An error, or the end of the client, cancels an asynchronous iterable that waits for its next task.
         """
         core = self._client._use()
+        if core.engine.has_stopped:
+            raise ClientClosedError
         refusals: deque[tuple[QueueError, NewTask]] = deque()
         bulk = BulkPublish(core, on_refused and (lambda error, task: refusals.append((error, task))))
         catching_up = asyncio.Lock()

@@ -146,6 +146,9 @@ class BaseClient:
     def _begin_close(self) -> Future[None] | None:
         self._is_draining = self._is_closed = True
         core = self._live_core()
+        if core is not None and not core.engine.can_answer():
+            core.engine.submit(core.close_soon)
+            return None
         return None if core is None else core.engine.start(core.close())
 
     def __del__(self) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _base as base
 from ._call import Call
-from ._engine import wait_for
+from ._engine import check_wait, wait_for
 from ._errors import ClientClosedError, ClientDrainingError, QueueError
 from ._json import Duration
 from ._operations import Operations
@@ -141,6 +141,7 @@ class Publisher:
 
         After an error, also one of the iterable, this waits for the tasks that it has read, and then raises the error.
         """
+        check_wait()
         bulk = BulkPublish(self._client._use(), on_refused)
         try:
             for task in tasks:

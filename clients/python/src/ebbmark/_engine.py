@@ -53,6 +53,7 @@ class Engine:
         self.loop.set_exception_handler(_report)
         self.is_of_parent = False
         """Whether this engine belongs to the process that forked this one."""
+        self.has_stopped = False
         self.at_exit: set[Callable[[], Coroutine[Any, Any, None]]] = set()
         self.suspects: list[Lease] = []
         """The running tasks that may kill this process, of all its clients."""
@@ -82,6 +83,10 @@ class Engine:
         """Runs a coroutine on the engine's thread. To cancel the future cancels the coroutine."""
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop)
 
+    def can_answer(self) -> bool:
+        """Whether the caller may wait for the engine. Finalizers and log handlers run on any thread, and at exit."""
+        return not self.has_stopped and threading.get_ident() != self._thread.ident
+
     def leave_to_parent(self) -> None:
         """In a child process: lets go of the parent's connections without a word to the server."""
         self.is_of_parent = True
@@ -106,6 +111,7 @@ class Engine:
                 self.start(finish()).result(_EXIT_SECONDS + 1)
             except Exception as error:
                 log.warning("failed to close the clients before the process ends: %s", error)
+        self.has_stopped = True
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join(1)
 
@@ -140,8 +146,16 @@ def start_thread(target: Callable[[], None], name: str) -> threading.Thread:
     return thread
 
 
+def check_wait() -> None:
+    """Raises an error if a wait for the engine would never end."""
+    if _engine is not None and not _engine.can_answer():
+        raise ClientClosedError if _engine.has_stopped else EbbmarkError("cannot wait on the client's own thread")
+
+
 async def awaited(future: concurrent.futures.Future[T]) -> T:
     """The outcome of a future, for a caller with an event loop of its own."""
+    if _engine is not None and _engine.has_stopped and not future.done():
+        raise ClientClosedError
     try:
         return await asyncio.wrap_future(future)
     except EbbmarkError as error:
@@ -154,6 +168,8 @@ def wait_for(future: concurrent.futures.Future[T], timeout: float | timedelta | 
 
     Raises concurrent.futures.TimeoutError if the future is not done after so many seconds.
     """
+    if timeout is None and not future.done():
+        check_wait()
     seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
     deadline = None if seconds is None else time.monotonic() + seconds
     while True:
