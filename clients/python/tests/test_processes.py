@@ -389,3 +389,20 @@ assert core.is_closed
 """
     with running(text, server.url) as program:
         assert program.end() == 0
+
+
+def test_a_process_that_a_handler_forks_may_publish_during_a_drain(client: Client, server: Server, topic: str) -> None:
+    text = """
+import multiprocessing
+
+def handle(task):
+    client.start_draining()
+    child = multiprocessing.get_context("fork").Process(target=client.publisher().publish, args=(topic, 2))
+    child.start()
+    child.join()
+    return child.exitcode
+
+client.subscriber(topic).run(handle)
+"""
+    with running(START + text, server.url, topic):
+        assert client.publisher().publish(topic, 1).result() == 0

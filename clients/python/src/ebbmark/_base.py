@@ -113,6 +113,9 @@ class BaseClient:
             with _engine.starting():
                 if (core := self._live_core()) is None:
                     core = self._core = Core(_engine.current(), self._options, self._is_draining, self._is_closed)
+                    if self in handling.get():
+                        # A handler has forked this process, which may therefore publish during a drain.
+                        core.engine.submit(core.count_slots, 1)
                     if self._is_draining:
                         # `start_draining` takes no lock, so it may have missed this core by a moment.
                         core.engine.submit(core.close_soon if self._is_closed else core.start_draining)
