@@ -406,3 +406,20 @@ client.subscriber(topic).run(handle)
 """
     with running(START + text, server.url, topic):
         assert client.publisher().publish(topic, 1).result() == 0
+
+
+def test_a_log_handler_that_publishes_or_raises_does_not_stop_a_time_out(server: Server, topic: str) -> None:
+    text = """
+import logging
+
+class Publishing(logging.Handler):
+    def emit(self, record):
+        client.publisher().publish(topic + "/logs", record.getMessage())
+
+logging.getLogger().addHandler(Publishing())
+client.publisher().publish(topic, 1)
+task = client.subscriber(topic, max_run=0.1).next_task()
+task.signal.wait()
+"""
+    with running(START + text, server.url, topic) as program:
+        assert program.end() == 0
