@@ -423,3 +423,22 @@ task.signal.wait()
 """
     with running(START + text, server.url, topic) as program:
         assert program.end() == 0
+
+
+def test_an_interrupted_publish_does_not_block_later_ones(server: Server, topic: str) -> None:
+    text = """
+from contextlib import suppress
+
+loop = client._use().loop
+
+def interrupt(*_):
+    del loop.call_soon_threadsafe
+    raise KeyboardInterrupt
+
+loop.call_soon_threadsafe = interrupt
+with suppress(KeyboardInterrupt):
+    client.publisher().publish(topic, 1)
+client.publisher().publish(topic, 2)
+"""
+    with running(START + text, server.url, topic) as program:
+        assert program.end() == 0

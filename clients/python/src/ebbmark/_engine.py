@@ -73,11 +73,15 @@ class Engine:
     def wake(self) -> None:
         """Makes a system call, in which the caller may lose the GIL and its core for milliseconds."""
         if not self._is_woken:
-            self._is_woken = True
             try:
+                self._is_woken = True
                 self.loop.call_soon_threadsafe(self._work_off)
-            except RuntimeError:
-                raise ClientClosedError from None  # The interpreter ends.
+            except BaseException:
+                if self.loop.is_closed():
+                    raise ClientClosedError from None  # The interpreter ends.
+                # A signal handler has raised, as Ctrl-C does. The flag is set, so no other call would wake the engine.
+                self.loop.call_soon_threadsafe(self._work_off)
+                raise
 
     def start(self, coroutine: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
         """Runs a coroutine on the engine's thread. To cancel the future cancels the coroutine."""
@@ -154,7 +158,7 @@ def check_wait() -> None:
 
 async def awaited(future: concurrent.futures.Future[T]) -> T:
     """The outcome of a future, for a caller with an event loop of its own."""
-    if _engine is not None and _engine.has_stopped and not future.done():
+    if _engine is not None and _engine.has_stopped:
         raise ClientClosedError
     try:
         return await asyncio.wrap_future(future)
@@ -168,7 +172,7 @@ def wait_for(future: concurrent.futures.Future[T], timeout: float | timedelta | 
 
     Raises concurrent.futures.TimeoutError if the future is not done after so many seconds.
     """
-    if timeout is None and not future.done():
+    if timeout is None:
         check_wait()
     seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
     deadline = None if seconds is None else time.monotonic() + seconds
