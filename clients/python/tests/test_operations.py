@@ -326,3 +326,27 @@ def test_a_subclass_may_reuse_the_type_variable_of_its_base(client: Client, topi
     typed = Topic(topic, payload=Page[Decimal])
     client.publisher().publish(typed, sent)
     assert client.subscriber(typed).next_task().payload == sent
+
+
+@dataclass
+class Paid:
+    at: Literal["now"] | datetime
+    kind: Literal["paid"] = field(default="paid", init=False)
+
+
+@dataclass
+class Refunded:
+    at: Literal["now"] | datetime
+    kind: Literal["refunded"] = field(default="refunded", init=False)
+
+
+@dataclass
+class Statement:
+    entries: list[Paid | Refunded]
+
+
+def test_a_union_has_literal_members_and_tags_outside_of_constructors(client: Client, topic: str) -> None:
+    typed = Topic(topic, payload=Statement)
+    statement = Statement([Paid("now"), Refunded(datetime.now(timezone.utc))])
+    client.publisher().publish(typed, statement)
+    assert client.subscriber(typed).next_task().payload == statement

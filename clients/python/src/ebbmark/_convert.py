@@ -123,6 +123,8 @@ def _first_that_fits(hints: list[Any], value: Any) -> Any:
         return value
     if type(value) is int and float in hints:
         return float(value)
+    if literals := [hint for hint in hints if value in _tags(hint)]:
+        return from_json(literals[0], value)
     if type(value) is dict and len(hints) > 1:
         # A class can be built from the JSON of another one that has more fields, or only another tag.
         hints = sorted(hints, key=lambda hint: _distance(hint, value))
@@ -144,12 +146,17 @@ def _distance(kind: Any, value: Any) -> tuple[int, int]:
     elif hasattr(kind, "__struct_fields__"):
         keys = set(kind.__struct_encode_fields__)
     elif hasattr(kind, "__dataclass_fields__"):
-        keys = {key for _, key, _ in fields_of(kind)}
-        literals = [(key, hint) for _, key, hint in fields_of(kind) if get_origin(hint) is Literal]
-        tags = {key: [getattr(tag, "value", tag) for tag in get_args(hint)] for key, hint in literals}
+        fields = fields_of(kind) + fields_of(kind, init=False)
+        keys = {key for _, key, _ in fields}
+        tags = {key: allowed for _, key, hint in fields if (allowed := _tags(_unwrapped(hint)))}
     else:
         return 0, 0
     return sum(key in value and value[key] not in allowed for key, allowed in tags.items()), len(keys ^ set(value))
+
+
+def _tags(hint: Any) -> list[Any]:
+    """The JSON values of a `Literal`. Other types have none."""
+    return [getattr(tag, "value", tag) for tag in get_args(hint)] if get_origin(hint) is Literal else []
 
 
 def _is_written_as_text(kind: Any, value: Any) -> bool:
@@ -237,10 +244,10 @@ def _bound(hint: Any, variables: dict[Any, Any]) -> Any:
 
 
 @lru_cache(maxsize=1024)
-def fields_of(kind: Any) -> list[tuple[str, str, Any]]:
-    """The fields of a dataclass: name, key in JSON, and type."""
+def fields_of(kind: Any, init: bool = True) -> list[tuple[str, str, Any]]:
+    """The fields of a dataclass: name, key in JSON, and type. Init: whether the constructor takes them."""
     hints = get_type_hints(kind)
-    names = [field.name for field in dataclasses.fields(kind) if field.init]
+    names = [field.name for field in dataclasses.fields(kind) if field.init == init]
     return [(name, _api_name(name, hints[name]) if issubclass(kind, Model) else name, hints[name]) for name in names]
 
 
