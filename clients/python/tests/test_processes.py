@@ -442,3 +442,24 @@ client.publisher().publish(topic, 2)
 """
     with running(START + text, server.url, topic) as program:
         assert program.end() == 0
+
+
+def test_an_interrupt_does_not_leave_the_lock_of_an_answer_taken() -> None:
+    text = """
+import sys, threading
+from contextlib import suppress
+from ebbmark._batcher import answer_to_come
+
+def interrupt(frame, *_):
+    if frame.f_code.co_name == "__exit__" and frame.f_globals is vars(threading):
+        raise KeyboardInterrupt
+
+answer = answer_to_come()
+sys.settrace(interrupt)
+with suppress(KeyboardInterrupt):
+    answer.done()
+sys.settrace(None)
+threading.Thread(target=answer.set_result, args=(1,)).start()
+"""
+    with running(text) as program:
+        assert program.end() == 0
