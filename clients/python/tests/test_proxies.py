@@ -226,8 +226,7 @@ def test_watches_that_a_proxy_finds_too_large_are_split(client: Client, server: 
 def test_a_drain_does_not_half_close_a_new_lease_call_through_a_proxy(
     client: Client, proxy: Proxy, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("HTTP_PROXY", proxy.url)
-    monkeypatch.setattr("ebbmark._address._is_loopback", lambda _: False)
+    monkeypatch.setattr("ebbmark._http.is_loopback", lambda _: False)
     client.publisher().publish(topic, 1)
     proxy.hold()
     started_at = time.monotonic()

@@ -49,7 +49,7 @@ def proxy_for(address: Address) -> Address | None:
     scheme = "https" if address.is_tls else "http"
     variables = getproxies_environment()
     text = variables.get(scheme)
-    if text is None or _is_loopback(address.host) or proxy_bypass(address.authority):
+    if text is None or is_loopback(address.host) or proxy_bypass(address.authority):
         return None
     if any(_is_in_range(address.host, entry.strip()) for entry in variables.get("no", "").split(",")):
         return None
@@ -60,7 +60,7 @@ def proxy_for(address: Address) -> Address | None:
     return proxy
 
 
-def _is_loopback(host: str) -> bool:
+def is_loopback(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:

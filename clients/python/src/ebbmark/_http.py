@@ -12,7 +12,7 @@ import os
 import ssl
 import time
 
-from ._address import Address
+from ._address import Address, is_loopback
 from ._connection import Connection
 from ._errors import ServerUnreachableError
 from ._http_parser import Answer
@@ -45,7 +45,8 @@ class Http:
         self.address = address
         self._tls = (tls or ssl.create_default_context()) if address.is_tls else None
         self._timeout = timeout
-        self._is_proxied = proxy is not None
+        self._may_be_proxied = not is_loopback(address.host)
+        """Many load balancers add no header, so any remote address counts."""
         self._idle: dict[Connection, float] = {}
         """Each with the time of its last use, the oldest first."""
         self._busy: set[Connection] = set()
@@ -109,7 +110,7 @@ class Http:
         sent_at = loop.time()
 
         def end_sending(_: object) -> None:
-            if self._is_proxied:
+            if self._may_be_proxied:
                 timers.append(loop.call_at(sent_at + _PROXIED_POLL_SECONDS, connection.end_sending))
             else:
                 connection.end_sending()
@@ -120,7 +121,7 @@ class Http:
         keeps = False
         try:
             answer = await connection.call(f"{request}\r\n".encode() + (body or b""))
-            self._is_proxied = self._is_proxied or answer.is_proxied
+            self._may_be_proxied = self._may_be_proxied or answer.is_proxied
             keeps = answer.keeps and connection.is_open and not (stop is not None and stop.done())
             return answer
         except (OSError, ValueError, ssl.SSLError) as error:
