@@ -11,6 +11,7 @@ import { eventLoopYielder } from '../api/event-loop-yielder.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { LEASE_TASKS, LEASE_TOPICS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
+import { aheadWithin } from '../core/quota.ts';
 import { callIn } from '../telemetry/spans.ts';
 import { AdaptiveLimit } from './adaptive-limit.ts';
 import type { ClientContext } from './context.ts';
@@ -315,7 +316,7 @@ export class Fetcher {
   async #sendLimited(demand: Demand, signal: AbortSignal): Promise<readonly LeasedTask[]> {
     const { max: wanted = 1, ahead } = demand;
     const max = Math.min(wanted, this.#limit.value);
-    const limited = { ...demand, max, ...(ahead !== undefined && { ahead: Math.max(0, ahead - (wanted - max)) }) };
+    const limited = { ...demand, max, ...(ahead !== undefined && { ahead: aheadWithin(max, wanted, ahead) }) };
     const sentAt = performance.now();
     try {
       let downloadMs = 0;
