@@ -1,8 +1,9 @@
 /** The chunks of large content, on the simulator's database in memory. */
 import { expect, test, vi } from 'vitest';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
-import type { DelayedRow } from '../../src/storage/tables.ts';
-import { delayed, put } from '../storage/rows.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
+import type { DelayedRow, TaskRow } from '../../src/storage/tables.ts';
+import { delayed, put, task } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
 async function start() {
@@ -81,4 +82,20 @@ test('chunks that were written ahead go if their commit brings another value', a
   expect(await stored()).toEqual([null, 4]);
   await change(delayed('t'));
   await vi.waitFor(async () => expect(await stored()).toEqual([delayed('t'), 0]));
+});
+
+test('an inline payload and an inline result reach the tables, although no single write can hold both', async () => {
+  const { keyspace, store } = await memoryKeyspace();
+  const write = vi.spyOn(keyspace.database, 'write').mockRejectedValue(new StoreUnavailableError('timed out'));
+  // While this row's write is retried, the later changes of its partition merge in the row buffer.
+  await store.commit([put('task', null, task('t', 1))], []);
+  await vi.waitUntil(() => write.mock.calls.length > 0, { timeout: 20_000 });
+  const content = `"${'a'.repeat(9_000_000)}"`;
+  const ready = { ...task('t', 0), payload: content };
+  const done = { ...ready, version: 2, result: content };
+  await Promise.all([store.commit([put('task', null, ready)], []), store.commit([put('task', ready, done)], [])]);
+  write.mockRestore();
+  await store.scan('apiKey', null, 1);
+  const [found] = (await keyspace.reader.find('task', [ready])) as TaskRow[];
+  expect([found?.version, found?.payload === content, found?.result === content]).toEqual([2, true, true]);
 });

@@ -20,7 +20,7 @@ import type { IndexTables } from './index-tables.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { hasParts, partitionName, placeOf, primaryKeyOf } from './layout.ts';
-import { type IndexWrite, isIndexWrite, shardOfWrite, type Write } from './record.ts';
+import { type IndexWrite, isIndexWrite, keyOf, shardOfWrite, type Write } from './record.ts';
 import type { Cells, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { GRACE_S, wideTableOf } from './wide-tables.ts';
 
@@ -101,7 +101,7 @@ export class TableWriter {
     const turn = slots.reserve(String(shardOfWrite(writes[0]!, this.#shards)), 1);
     if (turn !== null) await turn;
     try {
-      await this.#send(writes.flatMap((write) => this.#mutationsOf(write)));
+      for (const request of requestsOf(writes)) await this.#send(request.flatMap((write) => this.#mutationsOf(write)));
     } finally {
       slots.release(1);
     }
@@ -194,6 +194,19 @@ function batchesOf(writes: readonly RowWrite[]) {
     }
   }
   return batches;
+}
+
+/**
+ * Splits a batch into requests: a large inline result follows its row in a request of its own. The row may also have the
+ * inline payload of an earlier record, and both together can exceed Cassandra's 16 MiB for one write.
+ */
+function requestsOf(batch: readonly RowWrite[]): readonly (readonly RowWrite[])[] {
+  const write = batch[0]!;
+  // A row above `KNOBS.batchBytes` is alone in its batch.
+  if (batch.length > 1 || write.kind !== 'row') return [batch];
+  const { result, ...cells } = write.cells;
+  if (typeof result !== 'string' || result.length <= KNOBS.batchBytes) return [batch];
+  return [[{ ...write, cells }], [{ ...write, cells: { ...keyOf(write.table, cells), result } }]];
 }
 
 const partOf = (table: Table): Cells => (hasParts(table) ? { part: '' } : {});
