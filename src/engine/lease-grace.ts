@@ -16,8 +16,8 @@ const LEASE_GRACE_MS = 10_000;
  * store would otherwise renew the grace for ever, and a dead worker would keep its task.
  */
 const WORKING_SECONDS = 40;
-/** The memory for the leases whose reports have failed. */
-const REFUSAL_BYTES = 4 * 1024 * 1024;
+/** The memory for the leases whose reports have failed. Their topics get as much again. */
+const REFUSALS = { maxSize: 4 * 1024 * 1024, sizeCalculation: (_: unknown, key: string) => 100 + 2 * key.length };
 const NEVER = Number.NEGATIVE_INFINITY;
 
 export class LeaseGrace {
@@ -30,9 +30,16 @@ export class LeaseGrace {
   readonly #takenAt = new Map<number, number>();
   /** When a report last failed, by lease id and topic. */
   readonly #refusedAt = new LRUCache<string, number>({
-    maxSize: REFUSAL_BYTES,
-    sizeCalculation: (_, key) => 100 + 2 * key.length,
+    ...REFUSALS,
+    dispose: (at, key, reason) => {
+      if (reason === 'evict') this.#evictedAt.set(key.slice(key.indexOf('.') + 1), at);
+    },
   });
+  /**
+   * The latest time that `#refusedAt` has evicted, by topic. It counts for all leases of the topic. Otherwise forged lease
+   * ids, which the server cannot check without their rows, would end the grace of real leases (Q10).
+   */
+  readonly #evictedAt = new LRUCache<string, number>(REFUSALS);
   /** The times of the last `WORKING_SECONDS` durable commits that were at least a second apart, the oldest first. */
   readonly #workedAt: number[] = Array(WORKING_SECONDS).fill(NEVER);
 
@@ -47,14 +54,14 @@ export class LeaseGrace {
     const takenAt = this.#takenAt.get(shard) ?? NEVER;
     const outageAt = this.#commits.isLate ? this.#env.now() : this.#outageAt;
     const couldExtend = Math.max(dueTime(row) ?? NEVER, takenAt) < this.#workedAt[0]!;
-    const refusedAt = this.#refusedAt.get(`${row.leaseId}${row.topic}`) ?? NEVER;
+    const refusedAt = this.#refusedAt.peek(`${row.leaseId}.${row.topic}`) ?? this.#evictedAt.get(row.topic) ?? NEVER;
     const restartedAt = row.leasedAt !== null && row.leasedAt < this.#restartedAt ? this.#restartedAt : NEVER;
     return Math.max(restartedAt, takenAt, refusedAt, couldExtend ? NEVER : outageAt) + LEASE_GRACE_MS;
   }
 
   /** Starts a grace period for a lease whose report has failed at the store. The outage may affect only its topic. */
   afterRefusal({ leaseId, place }: LeaseToken): void {
-    this.#refusedAt.set(`${leaseId}${place.topic}`, this.#env.now());
+    this.#refusedAt.set(`${leaseId}.${place.topic}`, this.#env.now());
   }
 
   /** Starts a grace period for all shards. */

@@ -67,7 +67,10 @@ test('a lease runs out while large payloads go to silent partitions', async () =
   expect(isLeased).toBe(false);
 });
 
-test('a worker keeps its lease while the new owner cannot read the topic', () =>
+test.each([
+  ['no forged lease ids', 0],
+  ['forged lease ids', 30],
+])('a worker keeps its lease while the new owner cannot read the topic, with %s', (_, calls) =>
   inCalmCluster({ servers: 1, shards: SHARDS, timeScale: 1_000 }, async (loop, servers, { cassandra }) => {
     await servers.direct((queue) => queue.enqueue(TOPIC, { payload: 1 }));
     const [task] = await servers.direct((queue) => queue.lease({ topics: [TOPIC], leaseMs: 5_000 }));
@@ -78,8 +81,15 @@ test('a worker keeps its lease while the new owner cannot read the topic', () =>
     const ack = () => queue.settle({ ack: [{ leaseId: task!.leaseId }] });
     await loop.sleep(2 * LEASE_GRACE_MS);
     await expect(ack()).rejects.toMatchObject({ code: 'store-unavailable' });
+    for (let call = 0; call < calls; call++) {
+      const ids = Array.from({ length: 1_000 }, (_, index) => `${call}-${index}`.padEnd(22, 'x'));
+      await expect(
+        queue.settle({ ack: ids.map((id) => ({ leaseId: id + task!.leaseId.slice(22) })) }),
+      ).rejects.toThrow();
+    }
     cassandra.data.hasQuorum = () => true;
     await queue.topic(TOPIC);
     await loop.sleep(3_000);
     expect(await ack()).toMatchObject({ ack: [{ ok: true }] });
-  }));
+  }),
+);

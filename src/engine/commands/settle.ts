@@ -100,13 +100,17 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       const isStoreFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
       if (!engine.commits.isRemote && isStoreFault && !isUnreadable(error)) engine.leaseGrace.afterOutage();
       return settleApart(engine, items, results, error).finally(() => {
-        const failed = isStoreFault ? items.filter(({ kind, index }) => !results[kind][index]?.ok) : [];
+        const failed = isStoreFault ? items.filter(({ kind, index }) => mayNeedGrace(results[kind][index])) : [];
         for (const { token } of failed) engine.leaseGrace.afterRefusal(token);
       });
     }),
   );
   return results;
 }
+
+/** Whether a report has failed, and its lease may still exist. */
+const mayNeedGrace = (answer: SettleItem | undefined): boolean =>
+  answer === undefined || (!answer.ok && answer.code !== 'lease-lost');
 
 /** Applies reports, and writes the answers of each durable step into `results`. */
 async function settleInSteps(engine: Engine, items: readonly Item[], results: Results): Promise<void> {
