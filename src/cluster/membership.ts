@@ -16,7 +16,7 @@ import type { Keyspace } from '../storage/cassandra/keyspace.ts';
 import { joinKeyspace } from '../storage/cassandra/open-store.ts';
 import type { CassandraStore } from '../storage/cassandra/store.ts';
 import { StoreUnavailableError } from '../storage/store.ts';
-import { Peers, type PeerTransport } from './peer-client.ts';
+import { PEER_TIMEOUT_MS, Peers, type PeerTransport } from './peer-client.ts';
 import { ShardManager } from './shard-manager.ts';
 import { retryMs } from './triggered-job.ts';
 
@@ -221,7 +221,10 @@ export class Membership {
   async #leave(): Promise<void> {
     const { keyspace, queue, members, store } = this.joined;
     members.stop();
-    await queue.stop();
+    // The engine waits for its calls to peers, such as a schedule's enqueue. Nothing detects a peer's death any more, so
+    // such a call could last until its time-out. After a slow stop, the peers find the free shards by their next poll.
+    const cancel = this.env.timer(PEER_TIMEOUT_MS, () => void this.peers.close().catch(() => {}));
+    await queue.stop().finally(cancel);
     await store.shardTable.announce(null, '').catch(() => {});
     members.notifyPeers();
     await keyspace.close();

@@ -320,3 +320,17 @@ test('large enqueues to one topic do not each wait out a time-out of a silent st
     const calls = Array.from({ length: 6 }, () => queue.enqueue('t', { payload: 'x'.repeat(140_000) }));
     expect(await loop.within(36_000, Promise.allSettled(calls))).toBe(true);
   }));
+
+test('a server stops in time while a schedule fires into a topic of a frozen peer', () =>
+  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, { running }) => {
+    const all = await running[0]!.queue.servers();
+    const peer = all.find(({ shards }) => !shards.includes(0))!;
+    const frozen = running.find(({ queue }) => queue.status().startedAt === peer.status?.startedAt)!;
+    const { queue } = running.find((server) => server !== frozen)!;
+    await queue.setSchedule('s', { topic: topicIn(peer.shards[0]!, 't'), pattern: '* * * * * *', payload: 1 });
+    frozen.process.pause();
+    await loop.sleep(1_500);
+    const stoppedAt = loop.now;
+    await queue.stop();
+    expect(loop.now - stoppedAt).toBeLessThan(3_000);
+  }));
