@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { closeJournal } from '../../src/storage/cassandra/journal.ts';
+import { closeJournal, readJournal } from '../../src/storage/cassandra/journal.ts';
 import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import { joinKeyspace, takeIdleKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { serversOf } from '../../src/storage/cassandra/shard-table.ts';
@@ -72,4 +72,16 @@ test("the periodic clean-up reads no record of a dead server's journal", async (
   await store.shardTable.cleanUp();
   expect(records).toEqual([]);
   expect((await store.shardTable.view()).servers).toHaveLength(2);
+});
+
+test('a failover fetches only the records that the tables may lack', async () => {
+  const { keyspace, store } = await memoryKeyspace();
+  for (const slot of [1, 2, 3]) {
+    // A scan flushes the row buffer.
+    await store.scan('apiKey', null, 1);
+    await store.commit([{ table: 'prefix', before: null, after: { ...PREFIX, slot } }], []);
+  }
+  const read = vi.spyOn(keyspace.database, 'read');
+  expect((await readJournal(keyspace, store.shardTable.name)).writes).toMatchObject([{ cells: { slot: 3 } }]);
+  expect(read.mock.settledResults.flatMap(({ value }) => value).filter(({ record }) => record)).toHaveLength(1);
 });

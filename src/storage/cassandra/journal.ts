@@ -232,10 +232,19 @@ export async function readJournal(
   { database }: Connection,
   name: string,
 ): Promise<{ readonly revision: number; readonly writes: readonly Write[] }> {
-  const rows = await database.read({ table: JOURNAL, key: { server: name }, pageRows: KNOBS.journalPageRecords });
+  const pageRows = KNOBS.journalPageRecords;
+  // Reads the numbers first, because the records that the tables already have can take hundreds of megabytes.
+  const rows = await database.read({
+    table: JOURNAL,
+    key: { server: name },
+    columns: ['slot', 'number', 'revision'],
+    pageRows,
+  });
   const header = rows.find(({ slot }) => slot === HEADER);
   const needed = Number(header?.number ?? 0);
-  const records = rows.filter(({ number, record }) => record !== null && Number(number) >= needed);
+  const slots = rows.filter(({ slot, number }) => slot !== HEADER && Number(number) >= needed).map(({ slot }) => slot!);
+  const query = { table: JOURNAL, key: { server: name, slot: slots }, columns: ['record'], pageRows };
+  const records = slots.length === 0 ? [] : await database.read(query);
   return {
     revision: Number(header?.revision ?? 0),
     writes: records.flatMap(({ record }) => fromRecord(record as string)),

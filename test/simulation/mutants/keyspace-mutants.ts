@@ -115,8 +115,8 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'old-journal',
     'a failover replays records that are older than the tombstones of their rows',
-    'record !== null && Number(number) >= needed',
-    'record !== null',
+    'slot !== HEADER && Number(number) >= needed',
+    'slot !== HEADER',
     { edits: [{ find: 'byShard.get(shard) ?? []', replace: 'all' }] },
   ),
   onKeyspace(
