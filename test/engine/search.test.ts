@@ -271,3 +271,22 @@ test('does not advise more workers for a task of a paused topic', async () => {
   const { blockers } = await queue.why('mail', { task: second!.id! });
   expect(blockers.at(-1)!.remedy).toBe('A higher priority: reschedule the task.');
 });
+
+test('a redrive keeps the cached results of other tenants (Q10)', async () => {
+  const server = new Server();
+  let [ticks, tick] = [0, 1];
+  const queue = await server.start({ monotonic: () => (ticks += tick / 100) });
+  const kill = async (topic: string) => {
+    await queue.enqueue(topic, { payload: 1 });
+    await queue.settle({ nack: (await queue.lease({})).map(({ leaseId }) => ({ leaseId, dead: true })) });
+  };
+  const counts = () =>
+    Promise.all([['a/1'], ['a/2'], ['b/']].map(async (only) => (await queue.deadLetterSummary({}, only)).dead));
+  for (const topic of ['a/1', 'a/2', 'b/1']) await kill(topic);
+  expect(await counts()).toEqual([1, 1, 1]);
+  // Stops the clock, so that no result expires.
+  tick = 0;
+  await kill('b/1');
+  await queue.redrive('a/*');
+  expect(await counts()).toEqual([0, 0, 1]);
+});

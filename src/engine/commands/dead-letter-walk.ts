@@ -34,7 +34,11 @@ export async function walkDeadLetters(
   const isLetter = (task: TaskRow): boolean =>
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' && !isPastRetention(task, env.now());
   let changed = 0;
+  /** The common beginning of the names of the walked topics. */
+  let begin: string | undefined;
   const walk = async (topic: string): Promise<void> => {
+    begin ??= topic;
+    while (!topic.startsWith(begin)) begin = begin.slice(0, -1);
     for (const page of stepsOf(await engine.execute(() => state.topic(topic).log(DEAD_TIER)), engine.steps)) {
       const places = reason === undefined ? page : await withReason(engine, page, reason);
       stopIfAborted(signal);
@@ -51,7 +55,7 @@ export async function walkDeadLetters(
   try {
     await acrossTopics(walkAll, () => changed > 0);
   } finally {
-    if (changed > 0) engine.queryCache.clear();
+    if (changed > 0) engine.queryCache.clearBelow(begin!);
   }
   return changed;
 }

@@ -1,4 +1,5 @@
 import { LRUCache } from 'lru-cache';
+import { narrowPrefix } from '../../core/api-key.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { KeyedMutex } from '../util/keyed-mutex.ts';
 
@@ -15,6 +16,8 @@ const SLOW_MS = 50;
 const STALE_MS = 60_000;
 
 interface Entry {
+  /** See `share`. */
+  readonly only: readonly string[] | null | undefined;
   /** The result of the last scan. Null: no scan has finished yet. */
   last: { readonly found: unknown; readonly at: number; readonly tookMs: number } | null;
   /** The running scan. */
@@ -43,18 +46,18 @@ export class QueryCache {
 
   /**
    * Returns a query's cached result, or scans for it.
-   * @param only the prefixes of the caller's API key. Null: all topics
+   * @param only the prefixes of the caller's API key. Null: all topics. Absent: `clearBelow` keeps the result
    * @param countTopics counts the `Topic` objects that a result holds
    */
   async share<T>(
     query: string,
     scan: () => Promise<T>,
-    only: readonly string[] | null = null,
+    only?: readonly string[] | null,
     countTopics: (found: T) => number = () => 0,
   ): Promise<T> {
-    const tenant = JSON.stringify(only);
+    const tenant = JSON.stringify(only ?? null);
     const key = `${tenant}${query}`;
-    const entry = this.#entries.get(key) ?? { last: null, next: null, topics: 0 };
+    const entry = this.#entries.get(key) ?? { only, last: null, next: null, topics: 0 };
     this.#entries.set(key, entry);
     const { last } = entry;
     const age = last === null ? Number.POSITIVE_INFINITY : this.#monotonic() - last.at;
@@ -71,7 +74,14 @@ export class QueryCache {
     return (last !== null && last.tookMs > SLOW_MS && age < STALE_MS ? last.found : entry.next) as Promise<T>;
   }
 
-  /** Drops all results, after a large change, or when this server's shards have changed. */
+  /** Drops the results of the callers that may see topics whose names start with `begin`. Other tenants keep theirs (Q10). */
+  clearBelow(begin: string): void {
+    for (const [key, { only }] of [...this.#entries]) {
+      if (only === null || narrowPrefix(only ?? [], begin).length > 0) this.#entries.delete(key);
+    }
+  }
+
+  /** Drops all results, when this server's shards have changed. */
   clear(): void {
     this.#entries.clear();
   }
