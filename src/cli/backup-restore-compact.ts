@@ -18,12 +18,12 @@ import type { Environment, Flags } from './config/settings.ts';
 import { remoteQueue } from './connect.ts';
 import { CommandError, type Purpose, storeFailure } from './failure.ts';
 import { note, print } from './output.ts';
-import { ByteProgress } from './progress.ts';
+import { ProgressBar } from './progress.ts';
 
 export type FileFlags = Flags & { readonly force?: boolean; readonly json?: boolean };
 
 export async function backup(file: string, options: FileFlags, env: Environment): Promise<void> {
-  const progress = new ByteProgress();
+  const progress = new ProgressBar();
   const copy = { overwrite: options.force === true, progress: progress.show };
   try {
     const saved = await (options.store === undefined
@@ -52,7 +52,7 @@ async function backupOfServer(queue: HttpQueue, file: string, copy: CopyOptions)
 
 export async function restore(file: string, options: FileFlags, env: Environment): Promise<void> {
   const { address } = readStoreSettings(options, env);
-  const progress = new ByteProgress();
+  const progress = new ProgressBar();
   try {
     const staged = await stageRestore(file, address.text, {
       overwrite: options.force === true,

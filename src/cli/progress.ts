@@ -41,12 +41,21 @@ export class Progress extends Line {
 const BAR_CELLS = 30;
 
 /** Shows a bar and the remaining time, for work whose total is known. */
-export class ByteProgress extends Line {
+export class ProgressBar extends Line {
+  readonly #format: (amount: number) => string;
+
+  /** @param format writes an amount of work with its unit. Default: bytes */
+  constructor(format = size) {
+    super();
+    this.#format = format;
+  }
+
   readonly show = (done: number, of: number): void =>
     this.draw((ms) => {
       const cells = Math.floor((BAR_CELLS * done) / Math.max(1, of));
       const left = (ms * (of - done)) / Math.max(1, done);
       const bar = `${'█'.repeat(cells)}${'░'.repeat(BAR_CELLS - cells)}`;
-      return `${bar}  ${size(done)} of ${size(of)}, ${size((done * 1000) / ms)}/s, ${duration(left)} left`;
+      const format = this.#format;
+      return `${bar}  ${format(done)} of ${format(of)}, ${format((done * 1000) / ms)}/s, ${duration(left)} left`;
     });
 }

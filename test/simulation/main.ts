@@ -1,14 +1,15 @@
 #!/usr/bin/env node
 /** The command line of the simulator. A seed determines the whole run, so a failure can be replayed on any machine. */
-import { type ChildProcess, spawn } from 'node:child_process';
+import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
+import { ProgressBar } from '../../src/cli/progress.ts';
 import { oneOf, whole } from '../support/arguments.ts';
 import { PROFILES, STORES } from './scenario.ts';
 import { type SimulationOptions, simulate } from './simulate.ts';
-import { Summary, type SummaryNumbers } from './summary.ts';
+import { type Outcome, outcomeOf, Summary } from './summary.ts';
 
 const HELP = `Simulates servers, producers, workers and operators on a virtual clock, and checks the promises Q1 to Q10.
 Half of the seeds run one server on a SQLite-like store. The others run one to five servers on a simulated Cassandra.
@@ -20,7 +21,7 @@ Half of the seeds run one server on a SQLite-like store. The others run one to f
 
   --store NAME     only one kind of store: ${STORES.join(', ')}
   --profile NAME   only one kind of fault: ${PROFILES.join(', ')}
-  --seconds N      stop after N seconds of real time
+  --seconds N      start no seed after N seconds of real time
   --jobs N         parallel processes (default: one for each core)
   --keep-going     don't stop at the first seed that breaks a promise
   --json           print the summary and the violations as JSON
@@ -35,16 +36,22 @@ const { values: opt } = parseArgs({
     seed: { type: 'string' },
     store: { type: 'string' },
     profile: { type: 'string' },
-    seconds: { type: 'string', default: '3600' },
+    seconds: { type: 'string' },
     jobs: { type: 'string', default: String(availableParallelism()) },
-    /** The stride between seeds. The parent sets it to divide the seeds among its child processes. */
-    step: { type: 'string', default: '1' },
+    /** Set for the child processes of `--jobs`. They run the seeds that their parent sends. */
+    child: { type: 'boolean', default: false },
     trace: { type: 'boolean', default: false },
     'keep-going': { type: 'boolean', default: false },
     json: { type: 'boolean', default: false },
     help: { type: 'boolean', default: false },
   },
 });
+
+/** Runs one seed at a time. */
+interface Runner {
+  run(seed: number): Promise<Outcome>;
+  stop(): void;
+}
 
 async function main(): Promise<number> {
   // A seed creates thousands of errors, so collect their stack traces only with --trace.
@@ -58,61 +65,60 @@ async function main(): Promise<number> {
     ...(opt.profile !== undefined && { profile: oneOf('--profile', opt.profile, PROFILES) }),
     ...(opt.trace && { trace: console.log }),
   };
+  const run = async (seed: number): Promise<Outcome> => outcomeOf(await simulate(seed, options));
+  if (opt.child) {
+    process.on('message', async (seed: number) => process.send!(await run(seed)));
+    return 0;
+  }
   const first = whole('--seed', opt.seed ?? opt.from);
   const count = opt.seed === undefined ? whole('--seeds', opt.seeds, 1) : 1;
   const jobs = Math.min(whole('--jobs', opt.jobs), count);
-  const seconds = whole('--seconds', opt.seconds);
-  const summary =
-    jobs > 1 ? await runInParallel(jobs, first, count, seconds) : await runSeeds(first, count, seconds, options);
-  console.log(opt.json ? JSON.stringify(summary.numbers()) : summary.text());
-  return summary.failed === 0 ? 0 : 1;
-}
-
-async function runSeeds(first: number, count: number, seconds: number, options: SimulationOptions): Promise<Summary> {
-  const end = performance.now() + seconds * 1_000;
-  const step = whole('--step', opt.step, 1);
-  const summary = new Summary();
-  for (let seed = first; seed < first + count && performance.now() < end; seed += step) {
-    const report = await simulate(seed, options);
-    summary.add(report);
-    if (report.violations.length === 0) continue;
-    console.error(`seed ${seed} (${report.scenario.store}, ${report.scenario.profile}) breaks a promise:`);
-    for (const violation of report.violations.slice(0, 10)) console.error(`  ${violation}`);
-    if (!opt['keep-going']) break;
+  const seconds = opt.seconds === undefined ? Number.POSITIVE_INFINITY : whole('--seconds', opt.seconds, 1);
+  const runners = jobs > 1 ? Array.from({ length: jobs }, forkRunner) : [{ run, stop() {} }];
+  try {
+    const summary = await runSeeds(runners, first, count, seconds);
+    console.log(opt.json ? JSON.stringify(summary.numbers()) : summary.text());
+    return summary.broken.length === 0 ? 0 : 1;
+  } finally {
+    for (const runner of runners) runner.stop();
   }
+}
+
+/** Gives each free runner the next seed. So the seeds of a run that stops early have no gap. */
+async function runSeeds(runners: readonly Runner[], first: number, count: number, seconds: number): Promise<Summary> {
+  const end = performance.now() + seconds * 1_000;
+  const summary = new Summary();
+  const progress = new ProgressBar((seeds) => `${seeds.toLocaleString('en', { maximumFractionDigits: 1 })} seeds`);
+  let next = first;
+  const work = async (runner: Runner): Promise<void> => {
+    while (next < first + count && performance.now() < end && (opt['keep-going'] || summary.broken.length === 0)) {
+      const outcome = await runner.run(next++);
+      summary.add(outcome);
+      progress.show(summary.seeds, count);
+      if (outcome.violations.length === 0) continue;
+      progress.end();
+      console.error(`seed ${outcome.seed} (${outcome.profile}) breaks a promise:`);
+      for (const violation of outcome.violations.slice(0, 10)) console.error(`  ${violation}`);
+    }
+  };
+  await Promise.all(runners.map(work)).finally(() => progress.end());
   return summary;
 }
 
-/** Divides the seeds among child processes. The first violation stops all of them, unless --keep-going is set. */
-async function runInParallel(jobs: number, first: number, count: number, seconds: number): Promise<Summary> {
-  const summary = new Summary();
-  const children: ChildProcess[] = [];
-  await Promise.all(
-    Array.from({ length: jobs }, async (_, index) => {
-      const own = ['--from', String(first + index), '--seeds', String(count - index), '--seconds', String(seconds)];
-      const shared = ['--step', String(jobs), '--jobs', '1', '--json'];
-      const only = (['store', 'profile'] as const).flatMap((name) =>
-        opt[name] === undefined ? [] : [`--${name}`, opt[name]],
-      );
-      const keepGoing = opt['keep-going'] ? ['--keep-going'] : [];
-      const args = [...process.execArgv, fileURLToPath(import.meta.url), ...own, ...shared, ...only, ...keepGoing];
-      const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] });
-      children.push(child);
-      const [chunks, [code, signal]] = await Promise.all([child.stdout!.toArray(), once(child, 'exit')]);
-      const out = chunks.join('');
-      if (out === '' && child.killed) return;
-      if (out === '') {
-        for (const other of children) other.kill();
-        throw new Error(
-          `the process for the seeds from ${first + index} on ended with ${signal ?? code}, without a result`,
-        );
-      }
-      const numbers = JSON.parse(out) as SummaryNumbers;
-      summary.merge(numbers);
-      if (numbers.failed > 0 && !opt['keep-going']) for (const other of children) other.kill();
-    }),
-  );
-  return summary;
+function forkRunner(): Runner {
+  const child = fork(fileURLToPath(import.meta.url), [...process.argv.slice(2), '--child']);
+  const exited = new AbortController();
+  child.on('exit', (code, signal) => exited.abort(signal ?? code));
+  return {
+    async run(seed) {
+      child.send(seed);
+      const [outcome] = await once(child, 'message', { signal: exited.signal }).catch(() => {
+        throw new Error(`the process for seed ${seed} ended with ${exited.signal.reason}, without a result`);
+      });
+      return outcome;
+    },
+    stop: () => child.kill(),
+  };
 }
 
 process.exitCode = await main().catch((error: Error) => {
