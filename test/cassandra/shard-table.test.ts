@@ -7,6 +7,7 @@ import { SHARD } from '../../src/storage/cassandra/wide-tables.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
 const PREFIX = { slot: 1, incarnation: 1, prefix: 'a/*', version: 1, settings: '{}', generation: 0, revision: 1 };
+const ROUND = { shard: 0, slot: 0, version: 1, selection: '*', nextTopic: 'a', startedAt: 1, storedAt: 1 };
 
 test('a poll reads one row of the shard table, and all rows only after a change', async () => {
   const { keyspace, store } = await memoryKeyspace();
@@ -84,4 +85,29 @@ test('a failover fetches only the records that the tables may lack', async () =>
   const read = vi.spyOn(keyspace.database, 'read');
   expect((await readJournal(keyspace, store.shardTable.name)).writes).toMatchObject([{ cells: { slot: 3 } }]);
   expect(read.mock.settledResults.flatMap(({ value }) => value).filter(({ record }) => record)).toHaveLength(1);
+});
+
+test.each(['before', 'after'])('a hand-over %s a partial replay restores no deleted row (Q2)', async (when) => {
+  const { keyspace, store } = await memoryKeyspace();
+  const other = await joinKeyspace(keyspace);
+  onTestFinished(() => other.close());
+  // The write-behind skips this row, so only the journal has it.
+  await store.commit([{ table: 'round', before: null, after: ROUND }], []);
+  await store.commit([{ table: 'round', before: ROUND, after: null }], []);
+  const released = store.shardTable.release([0]);
+  await store.flushShards(released);
+  const give = () => store.shardTable.give(released, other.shardTable.name);
+  const { write } = keyspace.database;
+  keyspace.database.write = async (mutations) => {
+    await write(mutations.slice(0, 1));
+    throw new Error('the replay ends here');
+  };
+  if (when === 'before') await give();
+  await other.shardTable.take(released).catch(() => {});
+  if (when === 'after') await give();
+  keyspace.database.write = write;
+  const view = await other.shardTable.view();
+  if (other.shardTable.accept(view).length === 0) await other.shardTable.take([view.shards[0]!]);
+  expect(other.owns(0)).toBe(true);
+  expect(await other.read('round', [ROUND])).toEqual([null]);
 });

@@ -4,8 +4,8 @@
  *
  * A shard moves in one of two ways:
  *
- * - **Take** (failover). The new owner fences the former one by closing its journal. It replays the journal's records
- *   into the tables, and then enters its own name. Each step is idempotent.
+ * - **Take** (failover). The new owner fences the former one by closing its journal, and by raising `since`. It replays
+ *   the journal's records into the tables, and then enters its own name. Each step is idempotent.
  * - **Give** (hand-over). The owner stops all work on the shard, waits until the tables have all its rows, and enters
  *   the recipient's name.
  *
@@ -139,9 +139,10 @@ export class ShardTable {
     if (owner !== null) {
       await closeJournal(this.#keyspace, owner);
       const { revision, writes } = await readJournal(this.#keyspace, owner);
-      shards = await this.#replay(wanted, writes, waitMs);
-      if (shards.length === 0) return [];
       this.#journal.advancePast(revision);
+      if (writes.length > 0) shards = await this.#fenceHandOvers(shards, revision);
+      shards = await this.#replay(shards, writes, waitMs);
+      if (shards.length === 0) return [];
     }
     await prepare?.();
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
@@ -152,6 +153,19 @@ export class ShardTable {
     if (since === null) return [];
     for (const { shard } of shards) this.#owned.set(shard, since);
     return shards.map(({ shard }) => shard);
+  }
+
+  /**
+   * Raises `since` above the last revision of the owner's closed journal, so that a late `give` of that owner fails.
+   * Otherwise the recipient would serve a half-replayed shard, with row states that the write-behind has skipped.
+   * An owner commits before each `give`, so a higher `since` needs no change.
+   * @returns the new rows of the shards, or none if one of them has changed
+   */
+  async #fenceHandOvers(shards: readonly Shard[], revision: number): Promise<readonly Shard[]> {
+    const unfenced = new Set(shards.filter(({ since }) => since! <= revision));
+    if (unfenced.size === 0) return shards;
+    const since = await this.#setOwner(shards[0]!.owner!, [...unfenced]);
+    return since === null ? [] : shards.map((shard) => (unfenced.has(shard) ? { ...shard, since } : shard));
   }
 
   /**
