@@ -12,7 +12,8 @@
  *
  * - `StoreUnavailableError`: the store has not applied the commit, and never will. It also refuses the later commits
  *   that were already sent, and the engine rolls them all back.
- * - `OutcomeUnknownError`: the disk failed during the commit. The engine rolls it back, but a restart may find it.
+ * - `OutcomeUnknownError`: the disk failed during the commit, or its journal is gone. The engine rolls it back, but a
+ *   restart may find it.
  * - `FencedError`: another server has taken the shards. The engine drops all its state.
  *
  * After a time-out, a driver keeps the commit pending until it knows the outcome. A read fails with
@@ -157,7 +158,7 @@ export async function* pagesOf<T extends Paged>(
   }
 }
 
-/** The disk failed during a commit. The engine assumes that the commit is lost, but a restart may find it. */
+/** The store cannot tell whether it has a commit. The engine assumes that the commit is lost, but a restart may find it. */
 export class OutcomeUnknownError extends Error {
   override readonly name = 'OutcomeUnknownError';
 }

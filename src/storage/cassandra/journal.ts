@@ -13,7 +13,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';
-import { FencedError, PartitionUnavailableError } from '../store.ts';
+import { FencedError, OutcomeUnknownError, PartitionUnavailableError } from '../store.ts';
 import { writeIf } from './conditional.ts';
 import { fromRecord, type Write } from './record.ts';
 import type { Cells, Connection } from './wide-column.ts';
@@ -96,6 +96,7 @@ export class Journal {
    * @param needed the number of the oldest record with a change that the tables lack
    * @throws FencedError if the journal is closed
    * @throws StoreUnavailableError if the database has not applied the write, and never will
+   * @throws OutcomeUnknownError if the write got no answer, and a peer has deleted the journal since
    */
   async append(record: string | null, time: number, needed: number): Promise<void> {
     const [id, slot] = [this.#connection.runtime.token(), this.count % KNOBS.journalRecords];
@@ -169,7 +170,9 @@ export class Journal {
   }
 
   async #hasRecord(slot: number, id: string): Promise<boolean> {
-    return (await this.#read(slot))?.id === id;
+    if ((await this.#read(slot))?.id === id) return true;
+    if ((await this.#read(HEADER))?.revision != null) return false;
+    throw new OutcomeUnknownError('failed to learn the outcome of a commit, because a peer has deleted the journal');
   }
 
   async #read(slot: number): Promise<Cells | undefined> {
