@@ -168,8 +168,9 @@ export class Membership {
 
   /** Replaces the session after a peer has fenced this server. */
   async #rejoin(members: ShardManager): Promise<void> {
-    const { keyspace, queue, members: current } = this.joined;
-    if (members !== current || this.isStopped) return;
+    // If the session has not begun yet, its next heartbeat reports the fence again.
+    if (members !== this.session?.members || this.isStopped) return;
+    const { keyspace, queue } = this.session;
     this.#isRejoining = true;
     members.stop();
     this.#log.warn({}, 'other servers presumed this one dead and took its topics; joining again');
