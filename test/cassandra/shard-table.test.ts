@@ -3,7 +3,7 @@ import { closeJournal, readJournal } from '../../src/storage/cassandra/journal.t
 import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import { joinKeyspace, takeIdleKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { serversOf } from '../../src/storage/cassandra/shard-table.ts';
-import { SHARD } from '../../src/storage/cassandra/wide-tables.ts';
+import { SERVER, SHARD } from '../../src/storage/cassandra/wide-tables.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
 const PREFIX = { slot: 1, incarnation: 1, prefix: 'a/*', version: 1, settings: '{}', generation: 0, revision: 1 };
@@ -110,4 +110,23 @@ test.each(['before', 'after'])('a hand-over %s a partial replay restores no dele
   if (other.shardTable.accept(view).length === 0) await other.shardTable.take([view.shards[0]!]);
   expect(other.owns(0)).toBe(true);
   expect(await other.read('round', [ROUND])).toEqual([null]);
+});
+
+test('a slow clean-up keeps the journal of a server that has taken a shard meanwhile (Q1)', async () => {
+  const { keyspace, store } = await memoryKeyspace();
+  const other = await joinKeyspace(keyspace);
+  onTestFinished(() => other.close());
+  const { shards } = await other.shardTable.view();
+  const { read } = keyspace.database;
+  keyspace.database.read = async (query) => {
+    if (query.table !== SERVER) return read(query);
+    await other.shardTable.take(shards);
+    await other.commit([{ table: 'round', before: null, after: ROUND }], []);
+    await closeJournal(keyspace, other.shardTable.name);
+    await other.shardTable.announce(null, '');
+    return read(query);
+  };
+  keyspace.clock.now = () => Date.now() + 1_000;
+  await store.shardTable.cleanUp();
+  expect((await readJournal(keyspace, other.shardTable.name)).writes).toHaveLength(1);
 });

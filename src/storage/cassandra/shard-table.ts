@@ -230,7 +230,9 @@ export class ShardTable {
 
   /** Deletes the rows and journals of former servers that own no shard. */
   async cleanUp(): Promise<void> {
-    const { servers, shards } = await this.view();
+    const { servers } = await serversOf(this.#keyspace, this.#hadUnreadableJournal);
+    // Reads the owners last, because a server can take a shard and commit to it until its journal is closed.
+    const shards = await this.#readIfChanged();
     const { database, clock } = this.#keyspace;
     const owners = new Set(shards.map(({ owner }) => owner));
     for (const { name, secret, revision } of servers) {
