@@ -426,4 +426,11 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'stored?.incarnation === row.incarnation && stored.version === row.version',
     'stored === row',
   ),
+  onKeyspace(
+    'hand-over-not-fenced',
+    'a late hand-over succeeds during a replay, so its recipient serves a half-replayed shard',
+    'if (unfenced.size === 0) return shards;',
+    'if (unfenced.size >= 0) return shards;',
+    { test: 'test/cassandra/shard-table.test.ts' },
+  ),
 ];
