@@ -36,13 +36,13 @@ export interface EnqueueOptions {
    */
   readonly idempotencyKey?: string;
   /**
-   * Set by a server that has passed on this call before, and got no answer. The call then fails with `outcome-unknown`
-   * if a topic's `dedupWindowMs` is too short to tell whether it has had the task.
+   * When a server first tried this call. The server sets it on a retry, after a try that got no answer. The call then fails
+   * with `outcome-unknown` if a topic may have forgotten the tasks of that try.
    */
-  readonly isRetry?: boolean;
+  readonly firstTriedAt?: number;
 }
 
-export interface EnqueueManyOptions extends Pick<EnqueueOptions, 'isRetry'> {
+export interface EnqueueManyOptions extends Pick<EnqueueOptions, 'firstTriedAt'> {
   /**
    * The prefixes of the caller's API key, set by the HTTP server. They are the namespace of producer ids, so keys with
    * different prefixes can use the same id.

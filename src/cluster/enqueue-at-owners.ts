@@ -5,14 +5,14 @@ import { QueueError } from '../core/errors.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { Router } from './router.ts';
 
-export const enqueueAtOwner = (router: Router, topic: string, task: TaskInput, options: EnqueueOptions) =>
-  router.untilOwned('enqueue', [topic, task, options], ({ store }, isRetry) =>
-    router.once(shardOf(String(topic), store.shards), 'enqueue', [
-      topic,
-      task,
-      isRetry ? { ...options, isRetry } : options,
-    ]),
-  );
+export function enqueueAtOwner(router: Router, topic: string, task: TaskInput, given: EnqueueOptions) {
+  let { firstTriedAt } = given;
+  return router.untilOwned('enqueue', [topic, task, given], ({ store }, isRetry) => {
+    firstTriedAt ??= store.now();
+    const options = isRetry ? { ...given, firstTriedAt } : given;
+    return router.once(shardOf(String(topic), store.shards), 'enqueue', [topic, task, options]);
+  });
+}
 
 /**
  * Splits the tasks by the owners of their topics, and sends each owner its part.
@@ -23,8 +23,10 @@ export function enqueueAtOwners(
   tasks: readonly TopicTask[],
   given: EnqueueManyOptions,
 ): Promise<readonly EnqueueResult[]> {
+  let { firstTriedAt } = given;
   return router.untilOwned('enqueueMany', [tasks, given], ({ members, store }, isRetry) => {
-    const options = isRetry ? { ...given, isRetry } : given;
+    firstTriedAt ??= store.now();
+    const options = isRetry ? { ...given, firstTriedAt } : given;
     const ownerOf = (topic: string): string => members.ownerOf(shardOf(topic, store.shards))?.name ?? 'nobody';
     const owners = new Set(Array.isArray(tasks) ? tasks.map((task) => ownerOf(String(task?.topic))) : []);
     const [owner = members.name] = owners;

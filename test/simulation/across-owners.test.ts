@@ -160,3 +160,26 @@ test.each(['redrive', 'purge'] as const)('a stop does not wait for the end of a 
     expect(await running).toMatchObject({ code: 'outcome-unknown' });
   }),
 );
+
+test('a server that was frozen beyond the dedup window does not repeat an unanswered enqueue', () =>
+  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, { running: [frozen, other] }, { network }) => {
+    const [{ queue }, dedupWindowMs] = [other!, 120_000];
+    const index = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
+    const topic = (await topicsOf(queue))[index]!;
+    await queue.configure(topic, { dedupWindowMs });
+    network.lostAnswers = 1;
+    const calls = Promise.allSettled([
+      frozen!.queue.enqueue(topic, { payload: 1, messageId: 'a' }),
+      frozen!.queue.enqueueMany([{ topic, payload: 2, messageId: 'b' }]),
+    ]);
+    frozen!.process.pause();
+    await loop.sleep(100);
+    network.lostAnswers = 0;
+    const tasks = await queue.lease({ topics: [topic], max: 2 });
+    expect(tasks).toHaveLength(2);
+    await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    await loop.sleep(dedupWindowMs + 1_000);
+    frozen!.process.resume();
+    expect(await calls).toMatchObject(Array(2).fill({ reason: { code: 'outcome-unknown' } }));
+    expect((await queue.topic(topic)).counts.ready).toBe(0);
+  }));

@@ -14,7 +14,7 @@ import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { damageError } from '../state/state.ts';
 import { withCopiedBytes } from '../state/task-content.ts';
-import { type Checked, check, countResults, enqueueOne, hasNoRoom } from './enqueue.ts';
+import { type Checked, check, checkRetry, countResults, enqueueOne, hasNoRoom } from './enqueue.ts';
 import { checksumOf, Receipt, receiptName } from './receipts.ts';
 
 /** A task whose topic has a valid name. */
@@ -38,7 +38,7 @@ type Answer = ReturnType<Receipt['once']>;
 export async function enqueueMany(
   engine: Engine,
   tasks: readonly TopicTask[],
-  { producer, tenant, positions, isRetry = false }: EnqueueManyOptions,
+  { producer, tenant, positions, firstTriedAt }: EnqueueManyOptions,
 ): Promise<readonly EnqueueResult[]> {
   checkTaskList(tasks);
   const { state, store, env } = engine;
@@ -52,6 +52,7 @@ export async function enqueueMany(
   }
   // As in `enqueue`, these values must not change when the decision reruns.
   const now = env.now();
+  const isRetry = checkRetry(firstTriedAt, now);
   const uids: string[] = [];
   let isStoreFull: boolean | undefined;
   /** The topics in which this call has met an unreadable row. It refuses their tasks, and enqueues the others. */

@@ -71,6 +71,7 @@ export async function enqueue(
   // The time and the uids must not change when the decision reruns. A large payload is written between two runs, under
   // a key that contains the task's uid and due time.
   const now = env.now();
+  const isRetry = checkRetry(options.firstTriedAt, now);
   const copies = inputs.map(withCopiedBytes);
   const uids: string[] = [];
   let tasks: readonly Checked[] | undefined;
@@ -90,7 +91,7 @@ export async function enqueue(
       uids,
       isStoreFull,
       isTopicFull: earlier.some(hasNoRoom),
-      isRetry: options.isRetry === true,
+      isRetry,
     };
     return forAll(checked, (task, index) => {
       const result = task instanceof QueueError ? refusal(task) : enqueueOne(engine, call, task, offset + index);
@@ -295,6 +296,17 @@ function isDuplicate(
   if (settledAt === null) return true;
   const windowMs = dedupWindowOf(messageId, topic.settings);
   return onDuplicate !== 'again' && onDuplicate !== 'debounce' && (windowMs === null || now < settledAt + windowMs);
+}
+
+/**
+ * Refuses a retry that comes after `RETRY_SPAN_MS`, as from a server that was frozen. The message ids and the receipt of
+ * its first try may have expired.
+ * @returns whether the call is a retry
+ */
+export function checkRetry(firstTriedAt: number | undefined, now: number): boolean {
+  if (firstTriedAt === undefined) return false;
+  if (now - firstTriedAt < RETRY_SPAN_MS) return true;
+  throw new QueueError('outcome-unknown', 'A server has not confirmed the tasks in time. They may have run already.');
 }
 
 /** Refuses a retry if the dedup window is so short that the first try's task may have run and been forgotten. */
