@@ -408,6 +408,12 @@ describe('Q6: message ids', () => {
     expect(story(10_500).broken()).toEqual([]);
   });
 
+  test('a second one within the window, after a failed lease that has not settled the first', () => {
+    const story = two().call('lease', 5, {}, { kind: 'lost' });
+    story.calm = false;
+    expect(story.broken()).toEqual(['Q6']);
+  });
+
   test('a second one within the window', () => {
     expect(two().broken()).toEqual(['Q6']);
     expect(two({ onDuplicate: 'again' }).broken()).toEqual([]);

@@ -74,7 +74,26 @@ function aliveFrom(task: TaskFacts): number | null {
 }
 
 /** The earliest time at which the task may have been settled. */
-export function mayBeSettledAt(facts: Facts, task: TaskFacts): number {
+const mayBeSettledAt = (facts: Facts, task: TaskFacts): number =>
+  Math.max(firstCauseAt(facts, task), unsettledUntil(facts, task));
+
+/**
+ * A delivery, or an ack that succeeds, shows that the task was not settled before. That holds until the topic's first
+ * redrive, which can revive the task.
+ */
+function unsettledUntil(facts: Facts, task: TaskFacts): number {
+  const redrivenAt = facts.calls('redrive').find(({ args }) => args.topic === task.topic)?.began.at;
+  const times = task.deliveries
+    .filter(({ call }) => redrivenAt === undefined || call.ended!.at < redrivenAt)
+    .map(({ call, settlements }) => {
+      const acks = settlements.filter(({ kind }) => kind === 'ack');
+      return acks.some(({ ok }) => ok === true) ? Math.min(...acks.map((ack) => ack.call.began.at)) : call.began.at;
+    });
+  return Math.max(0, ...times);
+}
+
+/** The start of the first call that may have settled the task, then or later. */
+function firstCauseAt(facts: Facts, task: TaskFacts): number {
   const times: number[] = task.cancels.map(({ began }) => began.at);
   for (const call of facts.calls('purge')) if (call.args.topic === task.topic) times.push(call.began.at);
   // An unanswered enqueue has no task id, so find it by the token in the delivered payload.
