@@ -183,7 +183,8 @@ export class Phases {
     let stopped = false;
     const every = (meanMs: number, inject: () => unknown): void => {
       if (meanMs === 0) return;
-      loop.after(random.exponential(meanMs), () => {
+      // Skips the time in which all servers are frozen. Otherwise hardly any server would live to wake up.
+      loop.after(servers.frozenMs + random.exponential(meanMs), () => {
         if (stopped) return;
         injected.push(inject());
         every(meanMs, inject);

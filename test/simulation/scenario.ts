@@ -16,12 +16,14 @@ export const PROFILES = [
   'unknown',
   'crashes',
   'restarts',
+  'moves',
   'links',
   'zombies',
   'pauses',
   'clocks',
   'all',
   'hours',
+  'days',
   'schedules',
 ] as const;
 export type Profile = (typeof PROFILES)[number];
@@ -40,7 +42,9 @@ export type KeyspaceFault =
   | 'flap'
   | 'lost answers'
   | 'database clock'
-  | 'suspend';
+  | 'interrupt move'
+  | 'suspend'
+  | 'freeze for a day';
 
 export interface Scenario {
   readonly store: StoreKind;
@@ -130,16 +134,20 @@ export const topicsOf = ({ topics, schedule }: Scenario): readonly string[] => [
 ];
 
 /** The profiles that need several servers. */
-export const SHARED_PROFILES: readonly Profile[] = ['restarts', 'links', 'zombies'];
+export const SHARED_PROFILES: readonly Profile[] = ['restarts', 'moves', 'links', 'zombies', 'days'];
+/** The profiles in which deadlines pass while all servers are frozen. The profile `all` lacks their faults. */
+const LONG_PROFILES: readonly Profile[] = ['hours', 'days'];
 
 const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]>>> = {
   unavailable: ['isolate', 'isolate', 'outage', 'no quorum'],
   crashes: ['kill', 'power cut'],
   restarts: ['stop', 'stop', 'join'],
+  moves: ['interrupt move', 'interrupt move', 'join', 'kill'],
   links: ['link', 'partition', 'flap', 'lost answers'],
   unknown: ['lost answers'],
   clocks: ['database clock'],
-  hours: ['suspend', 'suspend', 'kill', 'stop'],
+  hours: ['suspend', 'suspend', 'lost answers', 'kill', 'stop'],
+  days: ['freeze for a day', 'lost answers', 'join'],
 };
 
 const PROFILE_WEIGHTS: Readonly<Record<Profile, number>> = {
@@ -149,12 +157,14 @@ const PROFILE_WEIGHTS: Readonly<Record<Profile, number>> = {
   unknown: 16,
   crashes: 16,
   restarts: 10,
+  moves: 10,
   links: 14,
   zombies: 8,
   pauses: 5,
   clocks: 4,
   all: 20,
   hours: 4,
+  days: 4,
   // Only `--profile schedules` selects this profile. It has a schedule and all kinds of faults.
   schedules: 0,
 };
@@ -221,9 +231,9 @@ export function drawScenario(
     servers: isShared ? random.pick([1, 2, 2, 2, 3, 3, 3, 4, 5]) : 1,
     shards: isShared ? random.pick([2, 3, 5, 8]) : 1,
     knobs: drawKnobs(random.fork()),
-    keyspaceFaults: PROFILES.filter((name) => isShared && (name === 'hours' ? hours : has(name))).flatMap(
-      (name) => KEYSPACE_FAULTS[name] ?? [],
-    ),
+    keyspaceFaults: PROFILES.filter(
+      (name) => isShared && (LONG_PROFILES.includes(name) ? name === profile : has(name)),
+    ).flatMap((name) => KEYSPACE_FAULTS[name] ?? []),
     keyspaceFaultEveryMs: random.pick([1_500, 4_000]),
     afterLoadMs: random.exponential(isShared && profile !== 'calm' ? 4_000 : 500),
     segmentSize: random.pick(SEGMENT_SIZES),
@@ -253,13 +263,15 @@ export function drawScenario(
     aheadMs: isShared ? random.pick([0, 3_600_000]) : has('clocks') ? random.pick([300, 1500, 5000]) : 0,
     limits,
     saturated: random.chance(0.25),
-    schedule: random.chance(0.5) || profile === 'schedules' ? drawSchedule(random, hours) : null,
+    // The checker demands each firing, but a schedule catches up on at most a day.
+    schedule:
+      (random.chance(0.5) && profile !== 'days') || profile === 'schedules' ? drawSchedule(random, hours) : null,
     batchFactor: random.pick(BATCH_FACTORS),
     priorities: random.pick(PRIORITIES),
     topicBytes: random.pick([0, 0, 3_000, 6_000, ALL_TOPICS_FIT, ALL_TOPICS_FIT]),
     hoarder: random.chance(0.25),
     // The reference queue needs clocks that do not jump.
-    comparesInFaults: random.chance(0.4) && profile !== 'calm' && !hours && !has('clocks'),
+    comparesInFaults: random.chance(0.4) && profile !== 'calm' && !LONG_PROFILES.includes(profile) && !has('clocks'),
   };
 }
 

@@ -127,7 +127,7 @@ async function run(seed: number, scenario: Scenario, random: Random, options: Si
 
 /** Checks the store at random intervals until a check fails. The returned array fills with the violations. */
 function watchStore(world: World, deployment: Deployment, random: Random, over: () => boolean): readonly string[] {
-  const { loop, scenario } = world;
+  const { loop, scenario, servers } = world;
   const found: string[] = [];
   const check = async (): Promise<void> => {
     // After faults have stopped, the final check is enough.
@@ -137,7 +137,7 @@ function watchStore(world: World, deployment: Deployment, random: Random, over: 
     scheduleCheck();
   };
   const scheduleCheck = (): void => {
-    loop.after(random.exponential(CHECK_EVERY_MS * scenario.timeScale), () => {
+    loop.after(servers.frozenMs + random.exponential(CHECK_EVERY_MS * scenario.timeScale), () => {
       check().catch((error: unknown) => found.push(`the audit failed: ${(error as Error).stack}`));
     });
   };

@@ -1,6 +1,9 @@
 /** Splits each call on several topics into one call for each topic, because the rules check only single-topic calls. */
 import type { AnyCall, Call, History } from '../history.ts';
 
+/** For this long, a retry of a batch gets the first results (docs/http.md). A later retry may also be a new call. */
+const RETRY_MS = 12 * 3_600_000;
+
 export function perTopicCalls({ calls, settings }: History): readonly AnyCall[] {
   const batches = new Map<string, Call<'enqueueMany'>[]>();
   for (const call of calls) {
@@ -9,7 +12,10 @@ export function perTopicCalls({ calls, settings }: History): readonly AnyCall[] 
   return calls.flatMap((call): readonly AnyCall[] => {
     if (call.kind === 'enqueueMany') {
       const tries = batches.get(call.args.batch)!;
-      return call === tries[0] ? enqueuesOf(call, tries.at(-1)!) : [];
+      const [first, last] = [tries[0]!, tries.at(-1)!];
+      if (call !== first) return [];
+      const isLate = last !== first && (last.ended?.at ?? 0) - first.began.at > RETRY_MS;
+      return [...(isLate ? enqueuesOf(first, { ...last, answer: null }) : []), ...enqueuesOf(first, last)];
     }
     if (!('topic' in call.args) || !call.args.topic.endsWith('*')) return [call];
     const prefix = call.args.topic;

@@ -80,6 +80,11 @@ export class Servers {
     return this.#all.every(({ alive, calls }) => !alive || calls === 0);
   }
 
+  /** The time until `freezeAll` ends. 0: it does not run. */
+  get frozenMs(): number {
+    return Math.max(0, Math.ceil(this.#frozenUntil - this.#loop.now));
+  }
+
   /** Starts servers, and waits until they are healthy. */
   async start(count: number): Promise<void> {
     for (let index = 0; index < count; index++) this.add();
@@ -195,8 +200,7 @@ export class Servers {
   }
 
   #boot(): void {
-    const frozenMs = this.#frozenUntil - this.#loop.now;
-    if (frozenMs > 0) return void this.#loop.after(Math.ceil(frozenMs), () => this.#boot());
+    if (this.frozenMs > 0) return void this.#loop.after(this.frozenMs, () => this.#boot());
     const process = this.spawn();
     this.#supervised.add(process);
     process.onExit((how) => {
@@ -264,8 +268,7 @@ export class Servers {
     await this.#loop.sleep(this.#random.exponential(0.3));
     const server = this.pick(this.#random);
     // No server starts during a freeze, so polling would only use up the simulation's steps.
-    if (server === null && this.#frozenUntil > this.#loop.now)
-      await this.#loop.sleep(this.#frozenUntil - this.#loop.now);
+    if (server === null && this.frozenMs > 0) await this.#loop.sleep(this.frozenMs);
     if (server === null) return null;
     const { process, queue } = server;
     const now = (): Moment => ({ at: this.#loop.now, clock: this.#deployment.clockOf(process) });

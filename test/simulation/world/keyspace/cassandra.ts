@@ -27,6 +27,8 @@ export class SimulatedCassandra {
   readonly outages = new Map<ServerProcess | null, Outage>();
   /** How requests for a partition without a quorum fail. They time out until the nodes notice that its replicas are gone. */
   noQuorum: Outage = 'refused';
+  /** These run just before a server sends a request. `proposal` has the mutations of a conditional write. */
+  readonly beforeRequest = new Set<(sender: ServerProcess, proposal?: readonly ConditionalMutation[]) => void>();
   readonly #onApplied: Options['onApplied'];
   /** Conditional writes that Paxos has accepted but not committed. The next serial request finishes them. */
   readonly #proposals = new Map<() => void, WideTable>();

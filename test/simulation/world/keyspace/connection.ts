@@ -117,7 +117,9 @@ export class SimulatedConnection implements WideColumnDatabase {
     const { loop, faults } = cassandra;
     return new Promise((resolve, reject) => {
       if (this.isClosed) throw new StoreUnavailableError(`${this.name} is closed`);
+      for (const listener of cassandra.beforeRequest) listener(process, proposal);
       if (!process.alive) return;
+      if (process.paused) return process.receive(() => resolve(this.#request(isWrite, run, proposal)));
       faults.calls++;
       const outage = cassandra.outageFor(process);
       const fault = outage === null ? faults.draw(isWrite) : outage === 'refused' ? 'unavailable' : this.#drawSilence();

@@ -1,8 +1,13 @@
 /** The nemesis injects the faults that only several servers on a shared database can have. The name is Jepsen's. */
+
+import type { ConditionalMutation } from '../../../../src/storage/cassandra/wide-column.ts';
+import { JOURNAL, SHARD } from '../../../../src/storage/cassandra/wide-tables.ts';
 import type { Random } from '../../random.ts';
 import type { KeyspaceFault } from '../../scenario.ts';
 import type { DeploymentContext } from '../context.ts';
-import type { Running, Servers } from '../servers.ts';
+import { DAY_MS } from '../deployment.ts';
+import type { ServerProcess } from '../server-process.ts';
+import { FAILOVER_MS, type Running, type Servers } from '../servers.ts';
 import type { SimulatedCassandra } from './cassandra.ts';
 import type { LinkFault, Network } from './network.ts';
 
@@ -109,7 +114,67 @@ export class Nemesis {
       }
       case 'suspend':
         return servers.freezeAll(random.between(100_000, 700_000), random.chance(0.5));
+      case 'interrupt move':
+        return this.#interruptMove(injection);
+      case 'freeze for a day':
+        return this.#freezeForADay(injection);
     }
+  }
+
+  /**
+   * Freezes a server in the middle of a hand-over or a failover, and then often the server that takes over from it.
+   * A move takes milliseconds, so faults at random times would hardly ever hit one.
+   */
+  async #interruptMove({ servers, random, target, ms }: Injection): Promise<void> {
+    if (servers.wanted < MAX_SERVERS && random.chance(0.6)) servers.add();
+    else target.process.exit('kill');
+    const frozen: ServerProcess[] = [];
+    for (let left = random.int(1, 2); left > 0; left--) {
+      const process = await this.#freezeAfter(movesShards, random.int(0, random.pick([0, 8, 30])));
+      if (process !== null) frozen.push(process);
+    }
+    for (const process of frozen) {
+      await this.#context.loop.sleep(random.between(0, Math.min(ms, FAILOVER_MS)));
+      if (random.chance(0.3)) process.exit('kill');
+      process.resume();
+    }
+  }
+
+  /** Freezes a server at or after a commit, until the others have forgotten its journal and the message ids of its calls. */
+  async #freezeForADay({ servers, random }: Injection): Promise<void> {
+    const { loop } = this.#context;
+    const process = await this.#freezeAfter(() => true, random.int(0, 3));
+    await loop.sleep(FAILOVER_MS);
+    await servers.freezeAll(DAY_MS, random.chance(0.5));
+    await loop.sleep(2 * FAILOVER_MS);
+    process?.resume();
+  }
+
+  /**
+   * Waits for a server to begin a matching conditional write, and freezes it when it has sent so many requests.
+   * @returns null if that has not happened within the time of a failover
+   */
+  async #freezeAfter(
+    matches: (first: ConditionalMutation) => boolean,
+    requests: number,
+  ): Promise<ServerProcess | null> {
+    const { beforeRequest, loop } = this.#cassandra;
+    let [victim, left] = [null as ServerProcess | null, requests];
+    return new Promise((resolve) => {
+      const end = (frozen: ServerProcess | null): void => {
+        beforeRequest.delete(listener);
+        resolve(frozen);
+      };
+      const listener = (sender: ServerProcess, proposal?: readonly ConditionalMutation[]): void => {
+        if (proposal !== undefined && !sender.paused && matches(proposal[0]!)) victim ??= sender;
+        if (sender !== victim || left-- > 0) return;
+        this.#context.trace(() => `server ${sender.id}: freezes`);
+        sender.pause();
+        end(sender);
+      };
+      beforeRequest.add(listener);
+      loop.after(FAILOVER_MS, () => end(null));
+    });
   }
 
   async #breakLinks(links: readonly Link[], { servers, random, ms }: Injection): Promise<void> {
@@ -159,6 +224,10 @@ interface Injection {
 
 /** A directed link: the calls from the first server to the second. */
 type Link = readonly [Running, Running];
+
+/** Whether a conditional write changes the shard table, or closes a journal. */
+const movesShards = (mutation: ConditionalMutation): boolean =>
+  mutation.table === SHARD || (mutation.table === JOURNAL && mutation.kind === 'put' && mutation.cells.open === false);
 
 const isReady = async ({ process, queue }: Running): Promise<boolean> =>
   (await process.ask(() => queue.readiness()))?.ready ?? false;
