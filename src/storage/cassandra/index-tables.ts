@@ -63,15 +63,15 @@ export class IndexTables {
   readonly #breaker: ReadBreaker;
   readonly #reads: ReadScheduler;
   readonly #shards: number;
-  /** One writer for each shard. Simultaneous writes to one partition share a batch. */
-  readonly #writers: readonly ((mutation: Mutation) => Promise<unknown>)[];
+  /** One writer for each shard. Simultaneous writes to one partition share a batch. It returns the batch of each partition. */
+  readonly #writers: readonly ((mutation: Mutation) => Promise<ReadonlyMap<string, Promise<void>>>)[];
 
   constructor({ database, runtime }: Connection, reads: ReadScheduler, breaker: ReadBreaker, shards: number) {
     this.#breaker = breaker;
     this.#reads = reads;
     this.#shards = shards;
-    const writeAll = (mutations: readonly Mutation[]) =>
-      Promise.all(Array.from(groupBy(mutations, partitionOf).values(), (batch) => database.write(batch)));
+    const writeAll = async (mutations: readonly Mutation[]) =>
+      new Map(Array.from(groupBy(mutations, partitionOf), ([partition, batch]) => [partition, database.write(batch)]));
     this.#writers = Array.from({ length: shards }, () => batched(runtime, KNOBS.batchRows, writeAll));
   }
 
@@ -119,9 +119,12 @@ export class IndexTables {
     return (await this.#breaker.read({ table: WAKE, key })).length > 0;
   }
 
-  write({ kind, cells, time }: IndexWrite): Promise<unknown> {
+  /** Writes one entry. It depends only on its own partition. */
+  async write({ kind, cells, time }: IndexWrite): Promise<void> {
     const shard = kind === 'passed' ? (cells.shard as number) : shardOf(cells.topic as string, this.#shards);
-    return this.#writers[shard]!(mutationOf(kind, { ...cells, shard }, time));
+    const mutation = mutationOf(kind, { ...cells, shard }, time);
+    const batches = await this.#writers[shard]!(mutation);
+    await batches.get(partitionOf(mutation));
   }
 }
 

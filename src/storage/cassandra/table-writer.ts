@@ -72,8 +72,13 @@ export class TableWriter {
       for (const write of some) unwritten.delete(write);
     };
     const rows = writes.filter((write): write is RowWrite => !isIndexWrite(write));
-    const entries = writes.filter(isIndexWrite).map((write) => this.#indexes.write(write).then(() => finish([write])));
-    await Promise.all([this.#writeRows(rows, isRetry, finish), ...entries]);
+    const entries = writes.filter(isIndexWrite);
+    const writeEntries = () =>
+      Promise.all(entries.map((write) => this.#indexes.write(write).then(() => finish([write]))));
+    await Promise.all([this.#writeRows(rows, isRetry, finish), isRetry ? null : writeEntries()]);
+    // First attempts share their requests to an index, but retries come one by one. Without a slot, the retries of
+    // thousands of topics would fill the connection, and commits would wait behind them.
+    if (isRetry && entries.length > 0) await this.#inSlot(entries[0]!, isRetry, writeEntries);
   }
 
   async #writeRows(
@@ -95,13 +100,23 @@ export class TableWriter {
     onWritten(writes);
   }
 
-  /** Sends one batch in a slot. Shards take turns, so that a shard with many rows does not delay the move of another. */
-  async #writeBatch(writes: readonly RowWrite[], isRetry = false): Promise<void> {
+  #writeBatch(writes: readonly RowWrite[], isRetry = false): Promise<void> {
+    return this.#inSlot(writes[0]!, isRetry, async () => {
+      for (const request of requestsOf(writes)) await this.#send(request.flatMap((write) => this.#mutationsOf(write)));
+    });
+  }
+
+  /**
+   * Runs `send` in a slot. Shards take turns, so that a shard with many rows does not delay the move of another. The
+   * indexes of a shard have a turn of their own.
+   */
+  async #inSlot(first: Write, isRetry: boolean, send: () => Promise<unknown>): Promise<void> {
     const slots = isRetry ? this.#retrySlots : this.#slots;
-    const turn = slots.reserve(String(shardOfWrite(writes[0]!, this.#shards)), 1);
+    const shard = shardOfWrite(first, this.#shards);
+    const turn = slots.reserve(isIndexWrite(first) ? `${shard} indexes` : `${shard}`, 1);
     if (turn !== null) await turn;
     try {
-      for (const request of requestsOf(writes)) await this.#send(request.flatMap((write) => this.#mutationsOf(write)));
+      await send();
     } finally {
       slots.release(1);
     }

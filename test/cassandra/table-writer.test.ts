@@ -1,0 +1,38 @@
+/** The table writer bounds its requests, because they share the connection with the commits. */
+import { setImmediate } from 'node:timers/promises';
+import { expect, test, vi } from 'vitest';
+import { KNOBS } from '../../src/core/knobs.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { entryWrites } from '../../src/storage/cassandra/index-tables.ts';
+import { Journal } from '../../src/storage/cassandra/journal.ts';
+import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
+import { WAKE } from '../../src/storage/cassandra/wide-tables.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { log } from '../storage/rows.ts';
+import { memoryKeyspace } from './memory-keyspace.ts';
+
+test('the retries of many topics do not pile up requests at a silent index', async () => {
+  const { keyspace } = await memoryKeyspace();
+  const writer = new TableWriter(keyspace, await Journal.open(keyspace, Date.now));
+  const answer = deferred<void>();
+  const write = vi.spyOn(keyspace.database, 'write').mockReturnValue(answer.promise);
+  const retries: Promise<number>[] = [];
+  for (let index = 0; index < 3 * KNOBS.concurrentBatches; index++) {
+    const unwritten = new Set(entryWrites(null, { ...log(`t${index}`, 5), timerAt: null }, 1));
+    retries.push(writer.write(unwritten, true).then(() => unwritten.size));
+    // The back-off is random, so retries rarely share a turn of the event loop.
+    await setImmediate();
+  }
+  expect(write.mock.calls.length).toBeLessThanOrEqual(KNOBS.concurrentBatches);
+  answer.resolve();
+  expect(new Set(await Promise.all(retries))).toEqual(new Set([0]));
+});
+
+test('an index write does not fail with another partition of its shard', async () => {
+  const { database, indexes } = (await memoryKeyspace()).keyspace;
+  vi.spyOn(database, 'write').mockImplementation(async ([first]) => {
+    if (first!.table === WAKE) throw new StoreUnavailableError('no quorum');
+  });
+  const outcomes = await Promise.allSettled(entryWrites(null, log('t', 5), 1).map((write) => indexes.write(write)));
+  expect(outcomes.map(({ status }) => status)).toEqual(['fulfilled', 'rejected']);
+});
