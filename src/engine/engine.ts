@@ -245,6 +245,7 @@ export class Engine {
     const { state, commits, loader } = this;
     let pin: Pin | null = null;
     let releaseMemory: (() => void) | null = null;
+    let releaseContent: (() => void) | null = null;
     let [reservedBytes, loadedBytes, brokenPins] = [0, 0, 0];
     let checkClock: (() => void) | undefined;
     try {
@@ -260,7 +261,7 @@ export class Engine {
         pacer?.onRun(answer instanceof CacheMiss ? 0 : writtenBytes);
         if (!(answer instanceof CacheMiss)) {
           pin?.end();
-          this.writeAhead.end(decide);
+          releaseContent = this.writeAhead.end(decide);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
           // Starts a commit without waiting for it. It is needed to store the changes, or to free memory: eviction runs
           // only after commits.
@@ -312,7 +313,8 @@ export class Engine {
     } finally {
       pin?.end();
       releaseMemory?.();
-      this.writeAhead.end(decide);
+      releaseContent ??= this.writeAhead.end(decide);
+      releaseContent?.();
     }
   }
 

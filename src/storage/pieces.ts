@@ -14,11 +14,3 @@ export function* piecesOf<C extends Content>(content: C, length: number): Genera
 }
 
 const isLowSurrogate = (code: number): boolean => code >= 0xdc00 && code < 0xe000;
-
-/** The `LRUCache` options for content that a driver has written ahead, and that no commit refers to yet. */
-export const WRITTEN_AHEAD_CACHE = {
-  maxSize: 256 * 1024 * 1024,
-  sizeCalculation: ({ content }: { readonly content: Content }): number => content.length,
-  ttl: 30_000,
-  ttlAutopurge: true,
-};

@@ -121,10 +121,17 @@ export interface Store extends Indexes {
 
   /**
    * Writes the large content of a decision before its commit, so that other commits need not wait for it.
-   * @returns null if the changes have no large content. Otherwise a promise: the engine rolls the decision back, awaits
-   * the promise, and runs the command again
+   * @returns null if the changes have no large content. Otherwise the engine rolls the decision back, awaits the
+   * write, and runs the command again
    */
-  readonly writeAhead?: ((changes: readonly Change[]) => Promise<unknown> | null) | undefined;
+  readonly writeAhead?: ((changes: readonly Change[]) => WriteAhead | null) | undefined;
+}
+
+/** The write of one decision's large content. */
+export interface WriteAhead {
+  readonly written: Promise<unknown>;
+  /** Drops the content that no commit has used. Until then, the store keeps it in memory. Call it after the write has ended. */
+  release(): void;
 }
 
 /** The first key after a delayed task. */

@@ -3,6 +3,7 @@ import { expect, test, vi } from 'vitest';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { DelayedRow, TaskRow } from '../../src/storage/tables.ts';
+import { inCalmCluster } from '../simulation/world/calm-cluster.ts';
 import { delayed, put, task } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
@@ -78,11 +79,23 @@ test('a value that comes back inline survives the deletion of its former chunks'
 
 test('chunks that were written ahead go if their commit brings another value', async () => {
   const { store, change, stored } = await start();
-  await store.writeAhead([put('delayed', null, { ...delayed('t'), payload: `"${'a'.repeat(200_000)}"` })]);
+  const ahead = store.writeAhead([put('delayed', null, { ...delayed('t'), payload: `"${'a'.repeat(200_000)}"` })]);
+  await ahead!.written;
   expect(await stored()).toEqual([null, 4]);
   await change(delayed('t'));
+  ahead!.release();
   await vi.waitFor(async () => expect(await stored()).toEqual([delayed('t'), 0]));
 });
+
+test('content that was written ahead for a duplicate goes when its call ends', () =>
+  inCalmCluster({ servers: 1, shards: 2 }, async (loop, { running }, { cassandra: { data } }) => {
+    const input = { messageId: 'm', payload: 'a'.repeat(200_000), delayMs: 60_000 };
+    await Promise.all([1, 2, 3].map(() => running[0]!.queue.enqueue('t', input)));
+    await loop.sleep(100);
+    expect(
+      data.rowsOf(wideTableOf('delayed')).filter(({ part, version }) => part !== '' && version !== 0),
+    ).toHaveLength(4);
+  }));
 
 test('an inline payload and an inline result reach the tables, although no single write can hold both', async () => {
   const { keyspace, store } = await memoryKeyspace();

@@ -128,7 +128,9 @@ test('a lease does not run out while its large result is being written, but othe
   let finish = (): void => {};
   class SlowStore extends MemoryStore {
     readonly writeAhead = (changes: readonly Change[]) =>
-      changes.some(({ table }) => table === 'content') ? new Promise<void>((resolve) => (finish = resolve)) : null;
+      changes.some(({ table }) => table === 'content')
+        ? { written: new Promise<void>((resolve) => (finish = resolve)), release() {} }
+        : null;
   }
   const server = new Server();
   const { environment } = server.clock;

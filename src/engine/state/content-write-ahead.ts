@@ -28,8 +28,8 @@ interface Pending {
   readonly ended: Deferred<void>;
   /** When the call began to wait, in monotonic time. */
   readonly since: number;
-  /** Whether the call has started its write. Each call writes ahead at most once, so it cannot loop. */
-  hasWritten: boolean;
+  /** Releases the call's write. Null: it has not started one. Each call writes ahead at most once, so it cannot loop. */
+  release: (() => void) | null;
 }
 
 export class ContentWriteAhead {
@@ -62,7 +62,7 @@ export class ContentWriteAhead {
    */
   #check(call: object, changes: readonly Change[]): Promise<unknown> | null {
     const pending = this.#pending.get(call);
-    if (changes.length === 0 || pending?.hasWritten) return null;
+    if (changes.length === 0 || pending?.release) return null;
     if (pending === undefined && this.#last.size > 0) {
       const before = [...logsWithNewTasks(changes)].flatMap((log) => this.#last.get(log)?.ended.promise ?? []);
       if (before.length > 0) {
@@ -76,17 +76,23 @@ export class ContentWriteAhead {
       throw new StoreUnavailableError(`a large value has waited for more than ${MAX_WAIT_MS} ms behind other ones`);
     const writing = this.#store.writeAhead?.(changes);
     if (writing == null) return null;
-    (pending ?? this.#register(call, changes)).hasWritten = true;
-    return writing.catch(() => {});
+    const written = writing.written.catch(() => {});
+    (pending ?? this.#register(call, changes)).release = () => void written.then(() => writing.release());
+    return written;
   }
 
-  /** Unregisters a call whose decision has succeeded or failed, and unblocks the calls that wait for it. */
-  end(call: object): void {
+  /**
+   * Unregisters a call whose decision has succeeded or failed, and unblocks the calls that wait for it.
+   * @returns a function to run when the call has ended, after its commit. It frees unused content, which no budget
+   * covers from then on (Q10). Null: the call has written nothing ahead
+   */
+  end(call: object): (() => void) | null {
     const pending = this.#pending.get(call);
-    if (pending === undefined) return;
+    if (pending === undefined) return null;
     this.#pending.delete(call);
     for (const log of pending.logs) if (this.#last.get(log) === pending) this.#last.delete(log);
     pending.ended.resolve();
+    return pending.release;
   }
 
   #register(call: object, changes: readonly Change[]): Pending {
@@ -94,7 +100,7 @@ export class ContentWriteAhead {
       logs: logsWithNewTasks(changes),
       ended: deferred(),
       since: this.#monotonic(),
-      hasWritten: false,
+      release: null,
     };
     this.#pending.set(call, pending);
     for (const log of pending.logs) this.#last.set(log, pending);

@@ -7,11 +7,9 @@
  * refused commit or a time-out can leave orphaned chunks behind.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { LRUCache } from 'lru-cache';
 import { KNOBS } from '../../core/knobs.ts';
 import type { Runtime } from '../../core/runtime.ts';
-import { WRITTEN_AHEAD_CACHE } from '../pieces.ts';
-import type { Change } from '../store.ts';
+import type { Change, WriteAhead } from '../store.ts';
 import type { Content, Table, Task } from '../tables.ts';
 import {
   CONTENTS,
@@ -32,8 +30,6 @@ interface WrittenAhead {
   chunks: Chunks | null;
   /** Whether a row refers to the chunks. */
   isUsed: boolean;
-  /** Runs when the entry leaves the cache. */
-  dispose(): void;
 }
 
 /** The write of one value's chunks. It is idempotent, so it can be repeated after a failure. */
@@ -52,11 +48,8 @@ const cellOf = (table: Table, key: object, column: string): string =>
 export class LargeContent {
   readonly #writer: TableWriter;
   readonly #runtime: Runtime;
-  readonly #ahead = new LRUCache<string, WrittenAhead>({
-    maxSize: WRITTEN_AHEAD_CACHE.maxSize,
-    sizeCalculation: WRITTEN_AHEAD_CACHE.sizeCalculation,
-    dispose: (ahead) => ahead.dispose(),
-  });
+  /** The latest content that was written ahead for each cell, until a record changes that cell. */
+  readonly #ahead = new Map<string, WrittenAhead>();
 
   constructor(writer: TableWriter, runtime: Runtime) {
     this.#runtime = runtime;
@@ -64,7 +57,7 @@ export class LargeContent {
   }
 
   /** See `Store.writeAhead`. @param nextTime returns a timestamp above those of all records so far */
-  writeAhead(changes: readonly Change[], nextTime: () => number): Promise<unknown> | null {
+  writeAhead(changes: readonly Change[], nextTime: () => number): WriteAhead | null {
     const writes = changes.flatMap(({ table, before, after }) => {
       if (after === null || !hasParts(table)) return [];
       const [old, task] = [before as Task | null, after as Task];
@@ -72,7 +65,13 @@ export class LargeContent {
         (task[column]?.length ?? 0) >= KNOBS.writeAheadBytes && task[column] !== old?.[column];
       return CONTENTS.filter(isNewAndLarge).map((column) => this.#writeAhead(table, task, column, nextTime()));
     });
-    return writes.length === 0 ? null : Promise.allSettled(writes);
+    if (writes.length === 0) return null;
+    return {
+      written: Promise.allSettled(writes.map(({ written }) => written)),
+      release: () => {
+        for (const write of writes) write.release();
+      },
+    };
   }
 
   /**
@@ -112,30 +111,23 @@ export class LargeContent {
     return writes;
   }
 
-  /** Forgets all content that was written ahead, and cancels its timers. */
-  clear(): void {
-    this.#ahead.clear();
-  }
-
-  async #writeAhead(table: Table, task: Task, column: ContentColumn, time: number): Promise<void> {
+  #writeAhead(table: Table, task: Task, column: ContentColumn, time: number): WriteAhead {
     const cell = cellOf(table, task, column);
-    const cancelTimer = this.#runtime.timer(WRITTEN_AHEAD_CACHE.ttl, () => this.#ahead.delete(cell));
     const written = this.#write(table, task, this.#newChunks(task, column, time));
-    const ahead: WrittenAhead = {
-      ...{ content: task[column]!, chunks: null, isUsed: false },
-      dispose: () => {
-        cancelTimer();
+    const ahead: WrittenAhead = { content: task[column]!, chunks: null, isUsed: false };
+    this.#ahead.set(cell, ahead);
+    return {
+      written: written.then((chunks) => {
+        ahead.chunks = chunks;
+      }),
+      release: () => {
+        if (this.#ahead.get(cell) === ahead) this.#ahead.delete(cell);
         if (!ahead.isUsed) this.#deleteUnused(table, task, written);
       },
     };
-    this.#ahead.set(cell, ahead);
-    ahead.chunks = await written;
   }
 
-  /**
-   * Claims the chunks that were written ahead for the new value of a column. Chunks that hold a different value are
-   * deleted.
-   */
+  /** Claims the chunks that were written ahead for the new value of a column. Chunks of a different value stay unused. */
   #takeAhead({ table, key }: Entry, column: ContentColumn, content: Content | null): Chunks | null {
     const cell = this.#ahead.size === 0 ? '' : cellOf(table, key, column);
     const ahead = this.#ahead.get(cell);

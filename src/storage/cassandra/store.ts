@@ -27,6 +27,7 @@ import {
   type Paged,
   StoreUnavailableError,
   type TrimmedRange,
+  type WriteAhead,
 } from '../store.ts';
 import { type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
 import type { Journal } from './journal.ts';
@@ -286,7 +287,7 @@ export class CassandraStore implements AuditableStore {
     return durable;
   }
 
-  readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null =>
+  readonly writeAhead = (changes: readonly Change[]): WriteAhead | null =>
     this.#large.writeAhead(changes, () => this.#journal.nextTime());
 
   /**
@@ -329,7 +330,6 @@ export class CassandraStore implements AuditableStore {
       this.#keyspace.log.warn({ err: error }, 'failed to close the journal; the next owner will recover it');
     }
     this.#writeBehind.stop();
-    this.#large.clear();
     await this.onClose();
   }
 }

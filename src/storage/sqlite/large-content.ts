@@ -8,9 +8,8 @@
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import type { Database, Statement } from 'better-sqlite3';
-import { LRUCache } from 'lru-cache';
-import { piecesOf, WRITTEN_AHEAD_CACHE } from '../pieces.ts';
-import type { Change } from '../store.ts';
+import { piecesOf } from '../pieces.ts';
+import type { Change, WriteAhead } from '../store.ts';
 import { type Content, type ContentRow, LOST_CONTENT } from '../tables.ts';
 import type { Writes } from './space.ts';
 
@@ -30,7 +29,7 @@ const isName = (value: Content): value is string => typeof value === 'string' &&
 export class LargeContent {
   readonly #writes: Writes;
   /** Pre-written content that a commit may still refer to, by the name of its chunks. */
-  readonly #ahead = new LRUCache<string, Ahead>(WRITTEN_AHEAD_CACHE);
+  readonly #ahead = new Map<string, Ahead>();
   readonly #addPiece: (name: string, index: number, piece: Content) => void;
   readonly #deletePieces: (name: string) => void;
   readonly #pieces: Statement<[string], Content>;
@@ -56,14 +55,21 @@ export class LargeContent {
   }
 
   /** See `Store.writeAhead`. */
-  writeAhead(changes: readonly Change[]): Promise<void> | null {
+  writeAhead(changes: readonly Change[]): WriteAhead | null {
     if (!changes.some(isLarge)) return null;
-    return this.#write(changes.filter(isLarge).map(({ after }) => (after as ContentRow).value));
+    const contents = changes.filter(isLarge).map(({ after }) => (after as ContentRow).value);
+    const byName = new Map(contents.map((content) => [`@${randomUUID()}.${content.length}`, content]));
+    return {
+      written: this.#write(byName),
+      release: () => {
+        for (const name of byName.keys()) this.#ahead.delete(name);
+      },
+    };
   }
 
-  async #write(contents: readonly Content[]): Promise<void> {
-    for (const content of contents) {
-      const [name, ahead] = [`@${randomUUID()}.${content.length}`, { content, isWritten: false }];
+  async #write(byName: ReadonlyMap<string, Content>): Promise<void> {
+    for (const [name, content] of byName) {
+      const ahead = { content, isWritten: false };
       this.#ahead.set(name, ahead);
       try {
         let index = 0;

@@ -14,6 +14,7 @@ import {
   type StoreFile,
   StoreUnavailableError,
   type TrimmedRange,
+  type WriteAhead,
 } from '../store.ts';
 import { type ContentRow, type KeyOf, type Rows, TABLES, type Table } from '../tables.ts';
 import { BulkDeletes } from './bulk-deletes.ts';
@@ -267,7 +268,7 @@ export class SqliteStore implements AuditableStore, Writes {
     return logsInOrder(async (table, after) => (await this.scan(table, after, 1))[0]);
   }
 
-  readonly writeAhead = (changes: readonly Change[]): Promise<void> | null => this.#large.writeAhead(changes);
+  readonly writeAhead = (changes: readonly Change[]): WriteAhead | null => this.#large.writeAhead(changes);
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused?: () => void): Promise<void> {
     return this.#guarded(() => {

@@ -76,7 +76,7 @@ test('pieces that no commit names are deleted after a restart, and all others st
     ({ topic, uid: common.uid, name: 'payload', version: 1, value: `"${topic.repeat(300_000)}"` }) as const;
   const [kept, lost] = [put('content', null, rowOf('a')), put('content', null, rowOf('b'))];
   const store = opened(path);
-  await store.writeAhead([kept, lost]);
+  await store.writeAhead([kept, lost])!.written;
   await store.file!.reclaim();
   await store.commit([kept], []);
   await store.close();
@@ -86,4 +86,16 @@ test('pieces that no commit names are deleted after a restart, and all others st
   expect((await again.read('content', [rowOf('a')]))[0]!.value === rowOf('a').value).toBe(true);
   await again.close();
   expect(piecesIn(path)).toBe(2);
+});
+
+test('pieces that no commit names are deleted once their write is released', async () => {
+  const path = tempFile();
+  const row = { topic: 't', uid: common.uid, name: 'payload', version: 1, value: randomBytes(MIB) };
+  const store = opened(path);
+  const ahead = store.writeAhead([put('content', null, row)])!;
+  await ahead.written;
+  ahead.release();
+  await store.file!.reclaim();
+  await store.close();
+  expect(piecesIn(path)).toBe(0);
 });

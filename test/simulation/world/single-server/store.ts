@@ -201,11 +201,11 @@ export class SimulatedStore implements Store {
   }
 
   /** Randomly treats a new row as large. The engine then rolls the decision back, and repeats it after a store call. */
-  readonly writeAhead = (changes: readonly Change[]): Promise<unknown> | null => {
+  readonly writeAhead = (changes: readonly Change[]) => {
     const isNew = ({ table, before }: Change): boolean =>
       before === null && ['task', 'delayed', 'content'].includes(table);
     const isLarge = !this.isInstant && changes.some(isNew) && this.#faults.random.chance(1 / AHEAD_EVERY);
-    return isLarge ? this.#read('writeAhead', () => null) : null;
+    return isLarge ? { written: this.#read('writeAhead', () => null), release() {} } : null;
   };
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[]): Promise<void> {
