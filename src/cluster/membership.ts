@@ -54,14 +54,15 @@ export class Membership {
   readonly #log: QueueLogger;
   readonly #cluster: () => ClusterCalls;
   readonly #onOwnersChanged: () => void;
+  /** The database's clock, which all servers use. The engine already reads it before the first session begins. */
+  #clock: Keyspace['clock'] | null = null;
   #openFailure = '';
   #address: string | null = null;
   #isRejoining = false;
 
   /** @param cluster returns the routing queue, through which schedules and the completion scanner reach peers */
   constructor({ env, log, transport }: ServerContext, cluster: () => ClusterCalls, onOwnersChanged: () => void) {
-    // All servers use the database's clock.
-    this.env = { ...env, now: () => this.session?.keyspace.clock.now() ?? env.now() };
+    this.env = { ...env, now: () => (this.#clock ?? env).now() };
     this.peers = new Peers(env, transport);
     this.warn = throttledWarnings(log, env.monotonic);
     this.#log = log;
@@ -130,6 +131,7 @@ export class Membership {
 
   async #openAndJoin(open: () => Promise<Keyspace>): Promise<void> {
     const keyspace = await open();
+    this.#clock = keyspace.clock;
     await this.#join(keyspace).catch(async (error: unknown) => {
       await keyspace.close();
       throw error;

@@ -35,6 +35,16 @@ test('a lease outlasts a long outage of the store', async () => {
   expect(isLeased).toBe(true);
 });
 
+test("a lease runs out on a server whose machine's clock is an hour ahead", () =>
+  inCalmCluster({ servers: 3, shards: SHARDS, timeScale: 1_000, aheadMs: -3_600_000 }, async (loop, servers) => {
+    expect(servers.running.some(({ process }) => process.environment.now() > servers.clock + 60_000)).toBe(true);
+    const { queue } = servers.running[0]!;
+    await queue.enqueueMany(TOPICS.map((topic) => ({ topic, payload: 1 })));
+    await queue.lease({ max: TOPICS.length, leaseMs: 5_000 });
+    await loop.sleep(2 * LEASE_GRACE_MS);
+    expect((await queue.topic('*')).counts.leased).toBe(0);
+  }));
+
 test('a lease runs out while other shards keep moving', async () => {
   const isLeased = await isLeasedAfter(async (loop, servers) => {
     for (let round = 0; round < 3; round++) {

@@ -82,7 +82,7 @@ export class KeyspaceDeployment implements Deployment {
   async boot(process: ServerProcess, log: QueueLogger): Promise<ClusterQueue> {
     const { faults, scenario } = this.#context;
     const { random } = faults;
-    const env = { ...process.environment, ...drawBudgets(random, scenario) };
+    const env = { ...process.environment, ...drawBudgets(random, scenario), hasRemoteWorkers: true };
     const context = { env, log, transport: this.network.transportOf(process) };
     const queue = await ClusterQueue.start(() => this.#open(process, log), context, random.pick([0, 5_000]));
     // A replacement often gets the address of a server that has died.
