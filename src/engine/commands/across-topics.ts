@@ -1,5 +1,6 @@
 /** The error handling of commands that change many topics, each with commits of its own. */
 import { StoreDamagedError } from '../../storage/store.ts';
+import type { Engine } from '../engine.ts';
 import { isDamageError } from '../state/state.ts';
 import { partlyDone } from '../store-errors.ts';
 
@@ -10,6 +11,7 @@ import { partlyDone } from '../store-errors.ts';
  * @throws QueueError `topic-damaged` at the end. `outcome-unknown` for any other failure after a change
  */
 export async function acrossTopics(
+  engine: Engine,
   run: (deferDamage: (error: unknown) => void) => Promise<void>,
   isPartlyDone: (error: unknown) => boolean,
 ): Promise<void> {
@@ -19,6 +21,8 @@ export async function acrossTopics(
       if (!isDamageError(error) && !(error instanceof StoreDamagedError)) throw error;
       damage ??= error;
     });
+    // The command may have found nothing to change. Only a commit proves that no other server has taken the topics over.
+    await engine.execute(() => null);
   } catch (error) {
     throw isPartlyDone(error) ? partlyDone(error) : error;
   }

@@ -53,7 +53,7 @@ export async function walkDeadLetters(
     }
   };
   try {
-    await acrossTopics(walkAll, () => changed > 0);
+    await acrossTopics(engine, walkAll, () => changed > 0);
   } finally {
     if (changed > 0) engine.queryCache.clearBelow(begin!);
   }

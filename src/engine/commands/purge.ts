@@ -63,7 +63,7 @@ export async function purgeTopics(
       await engine.purges.inBatches(names, selectActive, (topic) => purgeTopic(topic, false).catch(deferDamage));
   };
   // After `not-owner`, the cluster repeats the purge at the new owners.
-  await acrossTopics(purgeAll, (error) => hasBegun && !isNotOwner(error));
+  await acrossTopics(engine, purgeAll, (error) => hasBegun && !isNotOwner(error));
   // Frees the message ids last. If they were freed first, a new task could take one and then be purged, and that id
   // would stay taken.
   if (!forget) return;
