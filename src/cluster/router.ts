@@ -37,6 +37,9 @@ const ANSWER_MS = 30_000;
 /** The maximum number of attempts to tell a peer that a lease call was abandoned. */
 const ABANDON_ATTEMPTS = 8;
 
+/** The abort reason for a call whose answer nobody awaits. It gets no retry, because no budget would count that (Q10). */
+export const UNWANTED = new Error('the answer is no longer needed');
+
 /** One server's answer to a call that goes to all owners. */
 interface Share<A> {
   /** The shards that the answer covers. Null: shards moved during the call. */
@@ -173,7 +176,7 @@ export class Router {
   /**
    * Retries a call while shards move.
    * @param attempt returns null if a topic of the call has no owner. `mayHaveWritten`: an earlier attempt got no answer
-   * @throws QueueError `outcome-unknown` if the retries fail after a write got no answer
+   * @throws QueueError `outcome-unknown` if the retries fail after a write got no answer. `UNWANTED`
    */
   async untilOwned<T>(
     method: Method,
@@ -196,6 +199,7 @@ export class Router {
           mayHaveWritten = isWrite(method);
         }
       }
+      if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
       // The deadline counts from the first failure, because a long poll may have waited before it failed.
       // It begins anew if a new owner has served such a call for a while.

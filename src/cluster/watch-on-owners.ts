@@ -6,7 +6,7 @@ import { groupBy } from '../core/group-by.ts';
 import { parseLeaseToken } from '../core/lease-token.ts';
 import { shardOf } from '../core/message-keys.ts';
 import type { Session } from './membership.ts';
-import type { Router } from './router.ts';
+import { type Router, UNWANTED } from './router.ts';
 
 /**
  * Groups the leases by owner, and watches each group on its owner. The groups stay fixed during the call. If a shard
@@ -21,7 +21,7 @@ export async function watchOnOwners(
   const ownerOf = (leaseId: string) => members.ownerOf(shardOf(topicOf(leaseId), store.shards))?.name;
   const byOwner = groupBy(new Set(checkLeaseIds(request.leaseIds)), ownerOf);
   const over = new AbortController();
-  const end = (): void => over.abort();
+  const end = (): void => over.abort(UNWANTED);
   if (signal?.aborted) end();
   signal?.addEventListener('abort', end);
   const calls = [...byOwner.values()].map((leaseIds) =>
@@ -30,6 +30,9 @@ export async function watchOnOwners(
   try {
     if (request.waitMs) return await Promise.race(calls);
     return { ended: (await Promise.all(calls)).flatMap(({ ended }) => ended) };
+  } catch (error) {
+    if (error === UNWANTED) return { ended: [] };
+    throw error;
   } finally {
     signal?.removeEventListener('abort', end);
     end();
