@@ -69,6 +69,18 @@ describe.each([1, 2])('while server %d fails over', (victim) => {
       expect([length, (await queue.topic('p/*')).counts.leased]).toEqual([1, 1]);
     }));
 
+  test('Q10: an answered watch of leases leaves no retries behind', () =>
+    inCalmCluster(CLUSTER, async (loop, { running }) => {
+      const { queue, process } = running[0]!;
+      await fill(queue, await topicsOf(queue));
+      const leaseIds = (await queue.lease({ max: 3 })).map(({ leaseId }) => leaseId);
+      await queue.settle({ ack: leaseIds.map((leaseId) => ({ leaseId })) });
+      running[victim]!.process.exit('kill');
+      for (let call = 0; call < 50; call++) await queue.watchLeases({ leaseIds, waitMs: 20_000 });
+      await loop.sleep(500);
+      expect(process.timers).toBeLessThan(50);
+    }));
+
   test('a wait for a drain ends in time, and leaves no long poll behind', () =>
     inCalmCluster(CLUSTER, async (loop, { running }) => {
       const { queue } = running[0]!;
@@ -85,6 +97,24 @@ describe.each([1, 2])('while server %d fails over', (victim) => {
       expect(loop.now - startedAt).toBeLessThan(41_000);
     }));
 });
+
+test.each([
+  ['purge', (queue: Queue) => queue.purge('p/*')],
+  ['redrive', (queue: Queue) => queue.redrive('p/*')],
+  ['discard', (queue: Queue) => queue.discardDeadLetters({ reason: 'r' })],
+])('a %s reaches the new owners, through a server that does not know yet that it is fenced', (_, call) =>
+  inCalmCluster(CLUSTER, async (loop, { running: [fenced, other] }) => {
+    const { queue } = other!;
+    const topics = await topicsOf(queue);
+    fenced!.process.pause();
+    await loop.sleep(FAILOVER_MS);
+    await fill(queue, topics);
+    await failAll(queue);
+    fenced!.process.resume();
+    await call(fenced!.queue);
+    expect((await queue.topic('p/*')).counts.dead).toBe(0);
+  }),
+);
 
 test('Q8: leases by priority go round the owners', () =>
   inCalmCluster(CLUSTER, async (_, { running }) => {
