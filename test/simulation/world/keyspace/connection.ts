@@ -135,7 +135,12 @@ export class SimulatedConnection implements WideColumnDatabase {
         loop.after(thereMs, () => {
           try {
             const value = run(true);
-            process.after(backMs, () => resolve(value));
+            const deadline = loop.now + backMs + REQUEST_MS;
+            process.after(backMs, () => {
+              // A process that wakes from a freeze may run the driver's time-out before it reads the answer.
+              if (loop.now > deadline && faults.random.chance(0.5)) fail(0, new TimeoutError('time-out in a freeze'));
+              else resolve(value);
+            });
           } catch (error) {
             if (error instanceof PartitionUnavailableError && cassandra.noQuorum === 'silent')
               fail(...replicaTimeout(isWrite));

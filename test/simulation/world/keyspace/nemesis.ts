@@ -140,10 +140,10 @@ export class Nemesis {
     }
   }
 
-  /** Freezes a server at or after a commit, until the others have forgotten its journal and the message ids of its calls. */
+  /** Freezes a server during a commit of new tasks, until the others have forgotten its journal and the message ids of its calls. */
   async #freezeForADay({ servers, random }: Injection): Promise<void> {
     const { loop } = this.#context;
-    const process = await this.#freezeAfter(() => true, random.int(0, 3));
+    const process = await this.#freezeAfter(commitsTasks, random.int(0, 2));
     await loop.sleep(FAILOVER_MS);
     await servers.freezeAll(DAY_MS, random.chance(0.5));
     await loop.sleep(2 * FAILOVER_MS);
@@ -155,25 +155,30 @@ export class Nemesis {
    * @returns null if that has not happened within the time of a failover
    */
   async #freezeAfter(
-    matches: (first: ConditionalMutation) => boolean,
+    matches: (mutation: ConditionalMutation) => boolean,
     requests: number,
   ): Promise<ServerProcess | null> {
     const { beforeRequest, loop } = this.#cassandra;
     let [victim, left] = [null as ServerProcess | null, requests];
     return new Promise((resolve) => {
-      const end = (frozen: ServerProcess | null): void => {
-        beforeRequest.delete(listener);
-        resolve(frozen);
+      const freeze = (process: ServerProcess): void => {
+        this.#context.trace(() => `server ${process.id}: freezes`);
+        process.pause();
+        resolve(process);
       };
       const listener = (sender: ServerProcess, proposal?: readonly ConditionalMutation[]): void => {
-        if (proposal !== undefined && !sender.paused && matches(proposal[0]!)) victim ??= sender;
-        if (sender !== victim || left-- > 0) return;
-        this.#context.trace(() => `server ${sender.id}: freezes`);
-        sender.pause();
-        end(sender);
+        if (proposal !== undefined && !sender.paused && proposal.some(matches)) victim ??= sender;
+        if (sender !== victim || --left > 0) return;
+        beforeRequest.delete(listener);
+        cancel();
+        if (requests === 0) freeze(sender);
+        else loop.after(0, () => freeze(sender));
       };
       beforeRequest.add(listener);
-      loop.after(FAILOVER_MS, () => end(null));
+      const cancel = loop.after(FAILOVER_MS, () => {
+        beforeRequest.delete(listener);
+        resolve(null);
+      });
     });
   }
 
@@ -228,6 +233,9 @@ type Link = readonly [Running, Running];
 /** Whether a conditional write changes the shard table, or closes a journal. */
 const movesShards = (mutation: ConditionalMutation): boolean =>
   mutation.table === SHARD || (mutation.table === JOURNAL && mutation.kind === 'put' && mutation.cells.open === false);
+
+const commitsTasks = (mutation: ConditionalMutation): boolean =>
+  mutation.kind === 'put' && String(mutation.cells.record).includes('"payload"');
 
 const isReady = async ({ process, queue }: Running): Promise<boolean> =>
   (await process.ask(() => queue.readiness()))?.ready ?? false;
