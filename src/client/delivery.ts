@@ -14,7 +14,7 @@
  */
 import { setMaxListeners } from 'node:events';
 import type { LeasedTask, SettleItem, TaskPayload } from '../api/queue.ts';
-import { QueueError, textOfError } from '../core/errors.ts';
+import { invalid, QueueError, textOfError } from '../core/errors.ts';
 import { isFromKey } from '../core/message-keys.ts';
 import type { Duration } from '../core/units.ts';
 import { type SettleName, settling, tracer } from '../telemetry/spans.ts';
@@ -70,6 +70,8 @@ export class Delivery implements Task, LeaseListener {
    * error.
    */
   onRefused: ((error: QueueError) => void) | null = null;
+  /** Why the last `fail`, `release` or `snooze` was refused. The work is not done then, even if the handler returns. */
+  giveBackError: QueueError | null = null;
   /** When user code got the task, by `performance.now()`. Null: not yet. */
   #begunAt: number | null = null;
   #settledAt: number | null = null;
@@ -248,6 +250,7 @@ export class Delivery implements Task, LeaseListener {
   };
 
   readonly snooze = (ms: number | Duration, change: TaskChange = {}): Promise<void> => {
+    if (ms == null) throw invalid('/delayMs', ms, 'milliseconds, or a number with a unit', '"30s"');
     const { delayMs } = withoutUnits<{ delayMs: number }>({ delayMs: typeof ms === 'number' ? Math.max(0, ms) : ms });
     return handled(this.#settle('release', () => this.#host.settlements.release(this.#lease.leaseId, delayMs, change)));
   };
@@ -339,6 +342,7 @@ export class Delivery implements Task, LeaseListener {
     else {
       this.#isSettled = false;
       this.#lease.keep();
+      if (name !== 'ack') this.giveBackError = refusal;
       this.onRefused?.(refusal);
     }
     throw refusal;

@@ -187,17 +187,18 @@ export class Runner {
   async #settle(task: Delivery, outcome: Outcome): Promise<void> {
     // An aborted handler may have returned before its work was done, so its outcome says nothing.
     if (task.isAborted) return task.giveBack();
-    if (task.isSettled)
-      task.onRefused = (error) => {
-        task.onRefused = null;
-        this.#host.report(error, 'settle', task);
-        void this.fail(task, error);
-      };
+    const onRefused = (error: unknown): Promise<void> => {
+      task.onRefused = null;
+      this.#host.report(error, 'settle', task);
+      return this.fail(task, error);
+    };
+    if (task.isSettled) task.onRefused = onRefused;
     if ('error' in outcome) {
       this.#host.report(outcome.error, 'handler', task);
       return this.fail(task, outcome.error);
     }
     if (task.isSettled) return;
+    if (task.giveBackError !== null) return onRefused(task.giveBackError);
     try {
       await task.success(outcome.result);
     } catch (error) {

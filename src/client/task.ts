@@ -43,6 +43,8 @@ export interface Task<P = unknown, N extends string = string, R = unknown> {
    * Fails this attempt. The queue tries the task again after the topic's backoff. If no attempts are left, the task becomes a dead
    * letter. A handler need not call this: it can throw the reason.
    *
+   * If the queue refuses a `fail`, `release` or `snooze`, and the handler then just returns, the attempt fails with that refusal.
+   *
    * @param reason an error or a text. The queue keeps its message, class, code, causes and stack. An `UnrecoverableError` makes
    *   the task a dead letter at once, and a `RetryAfterError` chooses when it is tried again.
    * @param change a new payload or priority for the next attempt

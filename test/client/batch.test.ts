@@ -125,6 +125,18 @@ it('a task fails if the queue refuses a settlement that its handler did not awai
   expect(await outcomesIn(queue)).toEqual([['dead', 1, expect.stringContaining('delayMs')]]);
 });
 
+it.each([
+  ['too long', 1e15],
+  ['missing', undefined as never],
+])('a task fails if its handler returns after a snooze whose delay is %s', async (_, ms) => {
+  const { connect, queue } = await startWorld('in process');
+  await queue.enqueue('t', { payload: 0, maxAttempts: 1 });
+  void connect()
+    .subscriber('t')
+    .run((task) => task.snooze(ms).catch(() => {}));
+  expect(await outcomesIn(queue)).toEqual([['dead', 1, expect.stringContaining('delayMs')]]);
+});
+
 it('a task with a time-out does not spend it waiting for its batch to fill', async () => {
   const { connect, queue } = await startWorld('in process');
   await queue.enqueue('t', [{ payload: 0 }, { payload: 1, maxRunMs: 3_000, maxAttempts: 1 }]);
