@@ -212,7 +212,7 @@ export class Engine {
     });
     this.commits = new GroupCommit(timed, state, env, {
       beforeSend: () => this.#beforeSend(),
-      durable: (wasLate) => this.#onDurable(wasLate),
+      durable: (wasLate, hasWritten) => this.#onDurable(wasLate, hasWritten),
       rolledBack: (error, wasLate) => this.#onRolledBack(error, wasLate),
     });
     this.leaseGrace = new LeaseGrace(env, this.commits);
@@ -471,8 +471,8 @@ export class Engine {
     if (waiters.hasWoken) this.env.soon(() => this.commits.sendNow());
   }
 
-  #onDurable(wasLate: boolean): void {
-    this.leaseGrace.onDurable();
+  #onDurable(wasLate: boolean, hasWritten: boolean): void {
+    if (hasWritten) this.leaseGrace.onDurable();
     if (wasLate) {
       this.leaseGrace.afterOutage();
       // The engine gave no tasks to lease calls while the store was down, so they must try again.

@@ -36,8 +36,12 @@ export interface CommitEnvironment extends Pick<Environment, 'monotonic' | 'time
 interface CommitEvents {
   /** Runs right before a commit is sent. Decisions made here still join that commit. */
   beforeSend(): void;
-  /** Runs when a commit is durable. @param wasLate whether the store counted as down until now */
-  durable(wasLate: boolean): void;
+  /**
+   * Runs when a commit is durable.
+   * @param wasLate whether the store counted as down until now
+   * @param hasWritten false for an empty commit to a local store, which succeeds even on a full disk
+   */
+  durable(wasLate: boolean, hasWritten: boolean): void;
   rolledBack(error: unknown, wasLate: boolean): void;
 }
 
@@ -153,7 +157,7 @@ export class GroupCommit {
         const wasLate = this.isLate;
         assert(this.#sent.shift() === sent, 'the store has answered commits out of order');
         durable.resolve();
-        this.#on.durable(wasLate);
+        this.#on.durable(wasLate, this.isRemote || sent.commit.changes.length > 0);
       },
       (error: unknown) => {
         cancelTimer?.();

@@ -22,7 +22,7 @@ const NEVER = Number.NEGATIVE_INFINITY;
 
 export class LeaseGrace {
   readonly #env: Pick<Environment, 'now'>;
-  readonly #commits: Pick<GroupCommit, 'isLate' | 'isRemote'>;
+  readonly #commits: Pick<GroupCommit, 'isLate'>;
   /** When this server started. `NEVER`: the workers of its earlier run have ended with that process. */
   readonly #restartedAt: number;
   #outageAt = NEVER;
@@ -43,7 +43,7 @@ export class LeaseGrace {
   /** The times of the last `WORKING_SECONDS` durable commits that were at least a second apart, the oldest first. */
   readonly #workedAt: number[] = Array(WORKING_SECONDS).fill(NEVER);
 
-  constructor(env: Pick<Environment, 'now' | 'hasRemoteWorkers'>, commits: Pick<GroupCommit, 'isLate' | 'isRemote'>) {
+  constructor(env: Pick<Environment, 'now' | 'hasRemoteWorkers'>, commits: Pick<GroupCommit, 'isLate'>) {
     this.#env = env;
     this.#commits = commits;
     this.#restartedAt = env.hasRemoteWorkers ? env.now() : NEVER;
@@ -74,9 +74,8 @@ export class LeaseGrace {
     for (const shard of shards) this.#takenAt.set(shard, this.#env.now());
   }
 
-  /** Counts a durable commit. A local store does not count, because its empty commits succeed even on a full disk. */
+  /** Counts a commit that the store has written. */
   onDurable(): void {
-    if (!this.#commits.isRemote) return;
     const now = this.#env.now();
     if (Math.abs(now - this.#workedAt.at(-1)!) < 1_000) return;
     this.#workedAt.shift();

@@ -33,6 +33,22 @@ test('a decision that is rolled back during an outage of the store does not stop
   expect(await queue.enqueue('a', tasks)).toMatchObject([{ deduplicated: false }, { replaced: true }]);
 });
 
+test("a disk that fails now and then does not keep a dead worker's lease for ever", async () => {
+  const server = await started();
+  const { queue, store } = server;
+  await queue.enqueue('a', tasksOf(2));
+  const [orphan, held] = await queue.lease({ max: 2, leaseMs: 5_000 });
+  const extend = () => queue.settle({ extend: [{ leaseId: held!.leaseId, leaseMs: 5_000 }] });
+  for (let second = 0; second < 60; second++) {
+    await server.pass(1_000);
+    store.isFailing = true;
+    await expect(extend()).rejects.toEqual(unavailable);
+    store.isFailing = false;
+    expect((await extend()).extend).toMatchObject([{ ok: true }]);
+  }
+  expect((await queue.task('a', orphan!.id)).attempts).toMatchObject([{ outcome: 'lapsed' }]);
+});
+
 test('a long poll with a cache miss waits for the rows instead of spinning', async () => {
   const server = await started();
   await server.queue.enqueue('a', [
