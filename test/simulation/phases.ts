@@ -277,7 +277,10 @@ export class Phases {
   async #drain(): Promise<void> {
     const { loop, scenario } = this.#world;
     // After the database's clock has jumped back, a new server finds leases and delays that end late by the jump.
-    const idleMs = DRAIN_IDLE_MS + (scenario.store === 'cassandra' ? this.#deployment.clockErrorMs : 0);
+    // On SQLite, the server's clock then runs at half speed, so a wait takes at most twice as long.
+    const { clockErrorMs } = this.#deployment;
+    const idleMs =
+      DRAIN_IDLE_MS + (scenario.store === 'cassandra' ? clockErrorMs : Math.min(clockErrorMs, DRAIN_IDLE_MS));
     let lastAt = loop.now;
     const workers = ['last worker 1', 'last worker 2'].map(async (name) => {
       const client = new Client(name, this.#random.fork(), this.#world);

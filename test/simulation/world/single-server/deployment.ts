@@ -72,7 +72,8 @@ export class SingleServerDeployment implements Deployment {
       });
     };
     const budgets = drawBudgets(this.#faults.random, this.#scenario);
-    const queue = await EngineQueue.start(store, { ...process.environment, ...budgets, soon }, log);
+    const hasRemoteWorkers = this.#faults.random.chance(0.5);
+    const queue = await EngineQueue.start(store, { ...process.environment, ...budgets, hasRemoteWorkers, soon }, log);
     if (process.alive) this.#running = { process, queue, store };
     return queue;
   }
