@@ -31,8 +31,8 @@ export class PeerUnreachableError extends Error {
 /** The abort reason for an RPC whose answer is lost. Metrics count it as an error, unlike a normal cancellation. */
 export const LOST = new Error('the answer is lost');
 
-/** The fields of a server that an RPC needs. */
-export type Peer = Pick<Server, 'name' | 'address' | 'secret'>;
+/** The fields of a server that an RPC needs. Only a write needs the `term` (`write-fence.ts`). */
+export type Peer = Pick<Server, 'name' | 'address' | 'secret'> & { readonly term?: number };
 
 export interface PeerRequest {
   readonly peer: Peer & { readonly address: string };
@@ -87,11 +87,11 @@ export class Peers {
     signal?: AbortSignal,
     key: ForwardingKey | null = null,
   ): Promise<unknown> {
-    const { address } = peer;
+    const { address, term = 0 } = peer;
     if (address === null) throw new PeerUnreachableError('the server has no address', false);
     if (this.#isClosed) throw new PeerUnreachableError('this server has stopped', false);
     const [pool, stamp] = [targetOf(method, args), this.fence.stamp(key?.id ?? '', method === 'ping')];
-    const request = { peer: { ...peer, address }, method, pool, key, body: toWire([stamp, args]) };
+    const request = { peer: { ...peer, address }, method, pool, key, body: toWire([stamp, args, term]) };
     try {
       return await this.#exchange(request, timeoutMs, signal);
     } catch (error) {

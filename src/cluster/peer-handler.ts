@@ -38,9 +38,11 @@ export class PeerHandler implements PeerAnswers {
   };
 
   async answer(method: string, body: Uint8Array, signal: AbortSignal): ReturnType<PeerAnswers['answer']> {
-    const { members } = this.#self.joined;
-    const [stamp, args] = fromWire(body) as readonly [Stamp, readonly unknown[]];
-    if (!this.#self.peers.fence.receive(stamp) && isWrite(targetOf(method, args))) throw new QueueError('not-owner');
+    const { members, store } = this.#self.joined;
+    const [stamp, args, term] = fromWire(body) as readonly [Stamp, readonly unknown[], number];
+    const isGivenUp = !this.#self.peers.fence.receive(stamp);
+    if (isWrite(targetOf(method, args)) && (isGivenUp || store.shardTable.hasRegainedAfter(term)))
+      throw new QueueError('not-owner');
     const value = await this.#answer(method, args, stamp, signal);
     const unsent = (): void => {
       if (method === 'lease') this.#handouts.abandon(args[0] as string);

@@ -265,10 +265,11 @@ export class Router {
   ): Promise<unknown> {
     const { members, queue } = this.#self.joined;
     if (members.links.isCut(peer.name)) throw new PeerUnreachableError(`${peer.address} is cut off`, false);
+    const term = members.termOf(peer.name);
     return measured(
       queue.measures().peerCall(label),
       this.#self.env.monotonic,
-      () => this.#self.peers.call(peer, method, args, timeoutMs, signal, this.#key),
+      () => this.#self.peers.call({ ...peer, term }, method, args, timeoutMs, signal, this.#key),
       // Healthy servers cancel long polls all the time. Counting those as errors would raise a false alert.
       (error) => error instanceof PeerUnreachableError && (!signal?.aborted || signal.reason === LOST),
     );

@@ -64,8 +64,8 @@ export class ShardManager {
   readonly #services: Readonly<Record<string, Service>>;
   readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'accept' | 'rebalance', TriggeredJob>>;
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
-  /** The names of the owners in `#view`. Each lease call needs them. */
-  #ownerNames: ReadonlySet<string | null> = new Set();
+  /** The term of each owner in `#view`, by its name. */
+  readonly #terms = new Map<string | null, number>();
   #address: string | null = null;
   #state: JoinState = 'new';
   /** Whether `isComplete` has been true at least once since the server joined. */
@@ -150,7 +150,12 @@ export class ShardManager {
 
   /** The live servers that own shards. */
   get owners(): readonly Server[] {
-    return this.servers.filter(({ name }) => this.#ownerNames.has(name));
+    return this.servers.filter(({ name }) => this.#terms.has(name));
+  }
+
+  /** A server's term: the highest row version of its shards, as of the last poll (`write-fence.ts`). */
+  termOf(name: string | null): number {
+    return this.#terms.get(name) ?? 0;
   }
 
   /** How long some shard has been without a live owner. */
@@ -288,7 +293,8 @@ export class ShardManager {
     const stuck = view.shards.length - this.#availableShards.length;
     if (stuck > 0)
       this.#warn({ shards: stuck }, 'failed to read the journal of a server; its topics wait for a quorum');
-    this.#ownerNames = new Set(view.shards.map(({ owner }) => owner));
+    this.#terms.clear();
+    for (const { owner, since } of view.shards) this.#terms.set(owner, Math.max(this.termOf(owner), since ?? 0));
     this.links.watch(this.#announcedPeers);
     if (this.#isAllOwned && !this.isLoading) this.#allOwnedAt = env.monotonic();
     const isAnyOwnerless = view.shards.some(({ shard }) => this.ownerOf(shard) === null);

@@ -7,6 +7,9 @@
  * the floor from the retry, or from the next ping. With one floor for all keys, a key that aborts its calls could starve
  * the writes of the others (Q10).
  *
+ * If the retry goes to a new owner and the caller then ends, the former owner never learns the floor. So a write also
+ * carries the peer's *term*, the highest row version of its shards. The peer refuses the write if a shard has returned since.
+ *
  * A write that arrived in time may still wait for a read when its retry arrives. The retry then waits for it. Otherwise the
  * first try could overwrite a later write.
  */

@@ -1,5 +1,6 @@
-/** A shard goes to another server and returns, while a walk over the active index is under way. The walk misses no topic. */
+/** A shard goes to another server and returns, while a walk over the active index or a forwarded write is under way. */
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { shardOf } from '../../src/core/message-keys.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
@@ -72,3 +73,21 @@ test('a purge of a prefix', () => {
     expect((await queue.topic('t/*')).counts.ready).toBe(0);
   });
 });
+
+test('Q1: the late first try of a purge, whose caller has retried it at the next owner and stopped', () =>
+  inCalmCluster({ ...CLUSTER, servers: 3, shards: 3 }, async (loop, servers, { network }) => {
+    // The highest shard is the first to return.
+    const topics = TOPICS.filter((topic) => shardOf(topic, 3) === 2);
+    await fill(servers.running[0]!.queue, topics);
+    const owner = servers.running.find(({ queue }) => queue.status().ready > 0)!;
+    const [caller, other] = servers.running.filter((server) => server !== owner);
+    for (const { process } of [caller!, other!]) network.setFault(process, owner.process, 'silent');
+    await Promise.all(topics.map((topic) => caller!.queue.purge(topic)));
+    await fill(other!.queue, topics);
+    await servers.stop(caller!, { isReplaced: false });
+    network.setFault(other!.process, owner.process, null);
+    await servers.untilHealthy();
+    network.setFault(caller!.process, owner.process, null);
+    await loop.sleep(15_000);
+    expect(owner.queue.status().ready).toBe(topics.length);
+  }));

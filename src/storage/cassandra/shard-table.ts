@@ -103,6 +103,11 @@ export class ShardTable {
     return this.#releases.get(shard) ?? 0;
   }
 
+  /** Whether a released shard has returned to this server with a row version above `since`. */
+  hasRegainedAfter(since: number): boolean {
+    return [...this.#releases.keys()].some((shard) => (this.#owned.get(shard) ?? 0) > since);
+  }
+
   owns(shard: number): boolean {
     return this.#owned.has(shard);
   }
