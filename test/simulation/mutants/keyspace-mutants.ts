@@ -355,6 +355,13 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     { test: 'test/cluster/lease-fan-out.test.ts' },
   ),
   onKeyspace(
+    'write-of-former-term',
+    'an owner applies a late write that was sent before its shard left and returned',
+    'store.shardTable.hasRegainedAfter(term)',
+    'false',
+    { test: 'test/simulation/returning-shard.test.ts' },
+  ),
+  onKeyspace(
     'cut-not-noticed',
     'a server stays ready although it cannot reach a peer',
     'link.isCut = link.failures >= CUT_PINGS &&',
