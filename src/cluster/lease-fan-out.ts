@@ -54,6 +54,8 @@ type Env = Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random'>;
 
 /** One pass of a call over its sources. */
 interface Round {
+  /** The call's key in `#rotations`. */
+  readonly rotation: string;
   readonly tasks: LeasedTask[];
   /** The errors of sources, by their names. */
   readonly errors: Map<string, unknown>;
@@ -116,6 +118,8 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
+    // A call that only prefetches cannot take all tasks, so it must not use up an owner's turn for the other calls.
+    const rotation = request.ahead === (request.max ?? 1) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
       // A call that trusts the watches may return empty without asking every peer. `precedesWait` counts only with
@@ -124,8 +128,8 @@ export class LeaseFanOut {
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.flatMap((source) => unlessQuiet(source, selection.watchAt(source)));
-      const round: Round = { tasks: [], errors: new Map(), answerBy: null, bytes: 0, heapBytes: 0 };
-      if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate, selection.key);
+      const round: Round = { rotation, tasks: [], errors: new Map(), answerBy: null, bytes: 0, heapBytes: 0 };
+      if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate);
       const { tasks: found, errors } = round;
       if (found.length > 0 || isOver()) return found;
       const healthy = { isHere: isHere && !errors.has(HERE), others: others.filter(({ name }) => !errors.has(name)) };
@@ -152,15 +156,13 @@ export class LeaseFanOut {
     for (const wake of [...this.#waiting]) wake();
   }
 
-  async #take(round: Round, { isHere, others }: Sources, request: LeaseRequest, selection: string): Promise<void> {
+  async #take(round: Round, { isHere, others }: Sources, request: LeaseRequest): Promise<void> {
     const { ready } = this.#here;
     const readyNow: Source['readyNow'] = (request) => ready(request).catch(() => []);
     const here: Source = { name: HERE, lease: (request) => this.#here.lease(request), readyNow, ready };
     const sources = isHere ? [here, ...others] : others;
-    // A call that only prefetches cannot take all tasks, so it must not use up an owner's turn for the other calls.
-    const key = request.ahead === (request.max ?? 1) ? `${selection} ahead` : selection;
-    const first = this.#rotations.get(key) ?? this.#newRotations++;
-    this.#rotations.set(key, first + 1);
+    const first = this.#rotations.get(round.rotation) ?? this.#newRotations++;
+    this.#rotations.set(round.rotation, first + 1);
     const rotated = sources.map((_, index) => sources[(first + index) % sources.length]!);
     if (request.order === 'priority' && sources.length > 1) return this.#takeByTier(round, rotated, request);
     for (const source of rotated) if (await this.#takeFrom(round, source, request)) return;
@@ -210,7 +212,7 @@ export class LeaseFanOut {
       : within(env, round.answerBy - env.monotonic(), leasing, null));
     this.#heldBytes -= heapBytes;
     if (tasks === null) {
-      void leasing.then((late) => this.#here.release(late.map(({ leaseId }) => leaseId)));
+      void leasing.then((late) => this.#release(round, late));
       return true;
     }
     if (tasks.length === 0) return false;
@@ -225,7 +227,7 @@ export class LeaseFanOut {
         round.heapBytes += part.length + parsingBytes(part);
       }
       if (had > 0 && round.bytes > ANSWER_BYTES) {
-        this.#here.release(tasks.slice(index).map(({ leaseId }) => leaseId));
+        this.#release(round, tasks.slice(index));
         return true;
       }
       round.tasks.push(task);
@@ -234,6 +236,16 @@ export class LeaseFanOut {
     const answerBy = env.monotonic() + Math.min(PEER_TIMEOUT_MS, leaseMs * FAN_OUT_SHARE);
     round.answerBy = Math.min(round.answerBy ?? answerBy, answerBy);
     return round.tasks.length >= max || round.answerBy <= env.monotonic();
+  }
+
+  /**
+   * Releases tasks that a call cannot pass on, and restarts the rotation at a random source. These leases may have used up
+   * their topics' limits just before their owner's turn. A fixed rotation could repeat that for ever (Q8).
+   */
+  #release({ rotation }: Round, tasks: readonly LeasedTask[]): void {
+    if (tasks.length === 0) return;
+    this.#here.release(tasks.map(({ leaseId }) => leaseId));
+    this.#rotations.set(rotation, Math.floor(this.#env.random() * 2 ** 30));
   }
 
   /** Long-polls the local engine, if it is a source. Ends early when a peer reports ready tasks. */

@@ -126,6 +126,20 @@ test('Q8: leases by priority go round the owners', () =>
     expect(served.sort()).toEqual(topics.toSorted());
   }));
 
+test('Q8: an ordered topic behind a slow link does not starve', () =>
+  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, { running: [near, far] }, { network }) => {
+    const { queue, process } = near!;
+    await queue.configure('p/*', { ordered: true });
+    await fill(queue, await topicsOf(queue), 60);
+    network.setFault(process, far!.process, 'overloaded');
+    for (let call = 0; call < 50; call++) {
+      const tasks = await queue.lease({ max: 5 });
+      await loop.sleep(200);
+      await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    }
+    expect(far!.queue.status().ready).toBeLessThan(55);
+  }));
+
 test('a limited urgent topic does not hide the lower priorities of its owner', () =>
   inCalmCluster(CLUSTER, async (_, { running }) => {
     const { queue } = running[0]!;
