@@ -21,6 +21,8 @@ const REFUSED_MS = 2_500;
 const PROBE_MS = 50;
 /** The upper limit of `leaseTimeoutMs`. It allows for two commits and some reads on a very slow store. */
 const MAX_LEASE_TIMEOUT_MS = 8_000;
+/** How long the slowest lease call sets `leaseTimeoutMs`. Otherwise fast calls would make all slow ones time out (Q8). */
+const SLOWEST_KEPT_MS = 60_000;
 
 interface PeerState {
   revision: number;
@@ -31,8 +33,9 @@ interface PeerState {
   isUnreachable: boolean;
   /** The ids of the API keys whose lease calls have timed out since the peer's last heartbeat. Null stands for no key. */
   readonly suspectedBy: Set<string | null>;
-  /** The latency that `leaseTimeoutMs` is based on. A lease call that returns tasks sets it; a time-out raises it. */
+  /** The latency of the slowest recent lease call that returned tasks or failed, and when that call ended. */
   leaseLatencyMs: number;
+  leaseEndedAt: number;
 }
 
 export class FailureDetector {
@@ -70,7 +73,7 @@ export class FailureDetector {
     const state = this.#states.get(name);
     if (state === undefined) return;
     state.suspectedBy.add(key?.id ?? null);
-    state.leaseLatencyMs = Math.max(state.leaseLatencyMs, waitedMs);
+    this.noteLease(name, waitedMs);
   }
 
   isSuspect(name: string, key: KeyShare | null): boolean {
@@ -79,8 +82,10 @@ export class FailureDetector {
   }
 
   noteLease(name: string, tookMs: number): void {
-    const state = this.#states.get(name);
-    if (state !== undefined) state.leaseLatencyMs = tookMs;
+    const [state, now] = [this.#states.get(name), this.#env.monotonic()];
+    if (state === undefined || (tookMs < state.leaseLatencyMs && now - state.leaseEndedAt < SLOWEST_KEPT_MS)) return;
+    state.leaseLatencyMs = tookMs;
+    state.leaseEndedAt = now;
   }
 
   /**
@@ -141,5 +146,5 @@ export class FailureDetector {
 
 const newState = (): PeerState => ({
   ...{ revision: 0, unchangedMs: 0, isRefusing: false },
-  ...{ isUnreachable: false, suspectedBy: new Set(), leaseLatencyMs: 0 },
+  ...{ isUnreachable: false, suspectedBy: new Set(), leaseLatencyMs: 0, leaseEndedAt: 0 },
 });

@@ -127,8 +127,9 @@ test('a server is not ready while the load of a shard takes long', async () => {
   expect(manager.unreadyReason).toBeNull();
 });
 
-test('the time-out of lease calls doubles while a peer is slow, up to a limit, and falls when it is fast again', async () => {
-  const { manager, peer } = await start();
+test('the time-out of lease calls doubles while a peer is slow, up to a limit, and falls after a fast minute', async () => {
+  const { env, manager, peer } = await start();
+  manager.stop();
   const [{ detector }, { name }] = [manager, peer.shardTable];
   const timeOut = (): number => {
     const ms = detector.leaseTimeoutMs(name);
@@ -136,6 +137,9 @@ test('the time-out of lease calls doubles while a peer is slow, up to a limit, a
     return ms;
   };
   expect([timeOut(), timeOut(), timeOut(), timeOut()]).toEqual([2_000, 4_000, 8_000, 8_000]);
+  detector.noteLease(name, 20);
+  expect(detector.leaseTimeoutMs(name)).toBe(8_000);
+  await env.advance(60_000);
   detector.noteLease(name, 20);
   expect(detector.leaseTimeoutMs(name)).toBe(2_000);
 });

@@ -227,3 +227,25 @@ test('a server that was frozen beyond the dedup window does not repeat an unansw
     expect(await calls).toMatchObject(Array(2).fill({ reason: { code: 'outcome-unknown' } }));
     expect((await queue.topic(topic)).counts.ready).toBe(0);
   }));
+
+test("Q8: on a slow store, a peer's fast leases do not make those of its parked topics time out", () => {
+  const tight = { ...CLUSTER, servers: 2, topicBytes: 0, budgets: { ...CLUSTER.budgets, spareTopics: 0 } };
+  return inCalmCluster(tight, async (loop, { running }, { cassandra: { faults } }) => {
+    const { queue } = running[0]!;
+    const peer = (await queue.servers()).findIndex(({ status }) => status?.startedAt !== queue.status().startedAt);
+    const [busy, parked] = [(await topicsOf(queue))[peer]!, (await topicsOf(queue, 'parked/'))[peer]!];
+    await fill(queue, [busy, parked], 150);
+    const lease = (topic: string) => queue.lease({ topics: [topic], leaseMs: 600_000 });
+    await lease(busy);
+    await loop.sleep(3_000);
+    faults.delay = () => 300;
+    const end = loop.now + 40_000;
+    const work = async (topic: string, pauseMs: number): Promise<number> => {
+      let tasks = 0;
+      for (; loop.now < end; await loop.sleep(pauseMs)) tasks += (await lease(topic)).length;
+      return tasks;
+    };
+    const [served] = await Promise.all([work(parked, 5_000), work(busy, 100)]);
+    expect(served).toBeGreaterThan(0);
+  });
+});
