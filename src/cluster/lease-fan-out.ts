@@ -127,9 +127,9 @@ export class LeaseFanOut {
       // another.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
-      const asked = asksAll ? others : others.flatMap((source) => unlessQuiet(source, selection.watchAt(source)));
+      const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
       const round: Round = { rotation, tasks: [], errors: new Map(), answerBy: null, bytes: 0, heapBytes: 0 };
-      if (others.length > 0) await this.#take(round, { isHere, others: asked }, immediate);
+      if (others.length > 0) await this.#take(round, isHere, asked, immediate);
       const { tasks: found, errors } = round;
       if (found.length > 0 || isOver()) return found;
       const healthy = { isHere: isHere && !errors.has(HERE), others: others.filter(({ name }) => !errors.has(name)) };
@@ -156,16 +156,18 @@ export class LeaseFanOut {
     for (const wake of [...this.#waiting]) wake();
   }
 
-  async #take(round: Round, { isHere, others }: Sources, request: LeaseRequest): Promise<void> {
+  /** @param others has null for each quiet peer. In a list of changing length, the rotation could always miss one owner (Q8) */
+  async #take(round: Round, isHere: boolean, others: readonly (Source | null)[], request: LeaseRequest): Promise<void> {
     const { ready } = this.#here;
     const readyNow: Source['readyNow'] = (request) => ready(request).catch(() => []);
     const here: Source = { name: HERE, lease: (request) => this.#here.lease(request), readyNow, ready };
     const sources = isHere ? [here, ...others] : others;
     const first = this.#rotations.get(round.rotation) ?? this.#newRotations++;
-    this.#rotations.set(round.rotation, first + 1);
-    const rotated = sources.map((_, index) => sources[(first + index) % sources.length]!);
-    if (request.order === 'priority' && sources.length > 1) return this.#takeByTier(round, rotated, request);
-    for (const source of rotated) if (await this.#takeFrom(round, source, request)) return;
+    const rotated = sources.map((_, index) => sources[(first + index) % sources.length] ?? null);
+    this.#rotations.set(round.rotation, first + rotated.findIndex(Boolean) + 1);
+    const asked = rotated.filter((source) => source !== null);
+    if (request.order === 'priority' && asked.length > 1) return this.#takeByTier(round, asked, request);
+    for (const source of asked) if (await this.#takeFrom(round, source, request)) return;
   }
 
   /** Leases tier by tier across all servers, highest tier first. */
@@ -278,10 +280,10 @@ const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly 
 const countOf = ({ isHere, others }: Sources): number => Number(isHere) + others.length;
 
 /**
- * Omits a source whose watch reports no ready task. Otherwise wraps the source, so that its answers update the watch.
+ * Returns null if the watch reports no ready task. Otherwise wraps the source, so that its answers update the watch.
  */
-function unlessQuiet(source: Source, watch: Watch): readonly Source[] {
-  if (watch.isQuiet) return [];
+function unlessQuiet(source: Source, watch: Watch): Source | null {
+  if (watch.isQuiet) return null;
   const lease: Source['lease'] = async (request) => {
     const tasks = await source.lease(request).catch((error: unknown) => {
       watch.noteBacklog(null);
@@ -298,7 +300,7 @@ function unlessQuiet(source: Source, watch: Watch): readonly Source[] {
     watch.noteBacklog((counts[highest] ?? 0) >= (request.max ?? 1) ? highest : null);
     return counts;
   };
-  return [{ ...source, lease, readyNow, backlogTier: watch.backlogTier }];
+  return { ...source, lease, readyNow, backlogTier: watch.backlogTier };
 }
 
 /** Serializes a task, to measure it. Binary values stay raw, because the engine does not count them as base64 either. */

@@ -249,3 +249,22 @@ test("Q8: on a slow store, a peer's fast leases do not make those of its parked 
     expect(served).toBeGreaterThan(0);
   });
 });
+
+test('Q8: owners that are empty at regular intervals take no turn from an owner with a backlog', () =>
+  inCalmCluster({ ...CLUSTER, servers: 4 }, async (loop, { running }) => {
+    const { queue } = running[0]!;
+    const here = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
+    const topics = await topicsOf(queue);
+    const [often, backlog, seldom] = topics.toSpliced(here, 1);
+    await queue.lease({ waitMs: 1_000 });
+    await fill(queue, [topics[here]!, backlog!], 40);
+    await fill(queue, [often!, seldom!]);
+    const served: string[] = [];
+    while (served.length < 40) {
+      await loop.sleep(100);
+      served.push((await queue.lease({ waitMs: 1_000 }))[0]!.topic);
+      if (served.at(-2) === often) await fill(queue, [often!]);
+      if (served.at(-3) === seldom) await fill(queue, [seldom!]);
+    }
+    expect(served.slice(20).filter((topic) => topic === backlog)).toHaveLength(5);
+  }));

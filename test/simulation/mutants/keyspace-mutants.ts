@@ -336,7 +336,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'lease-asks-all',
     'each lease call asks every peer, also those that report no task',
-    'if (watch.isQuiet) return [];',
+    'if (watch.isQuiet) return null;',
     '',
     { test: 'test/simulation/fan-out.test.ts' },
   ),
