@@ -52,10 +52,15 @@ const HERE = '';
 
 type Env = Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random'>;
 
+/** Sources in a fixed order, with null for each one without tasks. If the length varied, a rotation could always miss one (Q8). */
+type Ring = readonly (Source | null)[];
+
 /** One pass of a call over its sources. */
 interface Round {
-  /** The call's key in `#rotations`. */
-  readonly rotation: string;
+  /** Calls with the same selection share a rotation. */
+  readonly selection: string;
+  /** The tier that a lease by priority has reached. Each tier has its own rotation (Q8). */
+  tier?: number;
   readonly tasks: LeasedTask[];
   /** The errors of sources, by their names. */
   readonly errors: Map<string, unknown>;
@@ -119,7 +124,7 @@ export class LeaseFanOut {
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
     // A call that only prefetches cannot take all tasks, so it must not use up an owner's turn for the other calls.
-    const rotation = request.ahead === (request.max ?? 1) ? `${selection.key} ahead` : selection.key;
+    const key = request.ahead === (request.max ?? 1) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
       // A call that trusts the watches may return empty without asking every peer. `precedesWait` counts only with
@@ -128,7 +133,7 @@ export class LeaseFanOut {
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
-      const round: Round = { rotation, tasks: [], errors: new Map(), answerBy: null, bytes: 0, heapBytes: 0 };
+      const round: Round = { selection: key, tasks: [], errors: new Map(), answerBy: null, bytes: 0, heapBytes: 0 };
       if (others.length > 0) await this.#take(round, isHere, asked, immediate);
       const { tasks: found, errors } = round;
       if (found.length > 0 || isOver()) return found;
@@ -156,27 +161,34 @@ export class LeaseFanOut {
     for (const wake of [...this.#waiting]) wake();
   }
 
-  /** @param others has null for each quiet peer. In a list of changing length, the rotation could always miss one owner (Q8) */
-  async #take(round: Round, isHere: boolean, others: readonly (Source | null)[], request: LeaseRequest): Promise<void> {
+  async #take(round: Round, isHere: boolean, others: Ring, request: LeaseRequest): Promise<void> {
     const { ready } = this.#here;
     const readyNow: Source['readyNow'] = (request) => ready(request).catch(() => []);
     const here: Source = { name: HERE, lease: (request) => this.#here.lease(request), readyNow, ready };
     const sources = isHere ? [here, ...others] : others;
-    const first = this.#rotations.get(round.rotation) ?? this.#newRotations++;
+    if (request.order === 'priority' && sources.filter(Boolean).length > 1)
+      return this.#takeByTier(round, sources, request);
+    for (const source of this.#rotate(round, sources)) if (await this.#takeFrom(round, source, request)) return;
+  }
+
+  /** Lists the sources from the one whose turn it is, and passes the turn on. */
+  #rotate(round: Round, sources: Ring): readonly Source[] {
+    if (!sources.some(Boolean)) return [];
+    const first = this.#rotations.get(rotationOf(round)) ?? this.#newRotations++;
     const rotated = sources.map((_, index) => sources[(first + index) % sources.length] ?? null);
-    this.#rotations.set(round.rotation, first + rotated.findIndex(Boolean) + 1);
-    const asked = rotated.filter((source) => source !== null);
-    if (request.order === 'priority' && asked.length > 1) return this.#takeByTier(round, asked, request);
-    for (const source of asked) if (await this.#takeFrom(round, source, request)) return;
+    this.#rotations.set(rotationOf(round), first + rotated.findIndex(Boolean) + 1);
+    return rotated.filter((source) => source !== null);
   }
 
   /** Leases tier by tier across all servers, highest tier first. */
-  async #takeByTier(round: Round, sources: readonly Source[], request: LeaseRequest): Promise<void> {
-    const ready = await Promise.all(sources.map((source) => readyAt(source, request)));
+  async #takeByTier(round: Round, sources: Ring, request: LeaseRequest): Promise<void> {
+    const ready = await Promise.all(sources.map((source) => (source === null ? [] : readyAt(source, request))));
     const leasedFrom = new Set<Source>();
     for (let tier = TIERS - 1; tier >= 0; tier--) {
-      for (const [index, source] of sources.entries()) {
-        if (!ready[index]![tier] || round.errors.has(source.name)) continue;
+      round.tier = tier;
+      const withTasks = sources.map((source, index) => (ready[index]![tier] ? source : null));
+      for (const source of this.#rotate(round, withTasks)) {
+        if (round.errors.has(source.name)) continue;
         // A server applies `maxPerTopic` to each call separately, so a second call could exceed it.
         if (request.maxPerTopic !== undefined && leasedFrom.has(source)) return;
         const before = round.tasks.length;
@@ -184,9 +196,9 @@ export class LeaseFanOut {
         if (round.tasks.length > before) leasedFrom.add(source);
       }
       // A backlog has run out, and the lower tiers of its server are unknown. So only fresh reports can lead further.
-      if (sources.some(({ backlogTier }) => backlogTier === tier)) {
-        const unknown = sources.flatMap((source) =>
-          round.errors.has(source.name) ? [] : { ...source, backlogTier: null },
+      if (sources.some((source) => source?.backlogTier === tier)) {
+        const unknown = sources.map((source) =>
+          source === null || round.errors.has(source.name) ? null : { ...source, backlogTier: null },
         );
         return round.tasks.length > 0 ? undefined : this.#takeByTier(round, unknown, request);
       }
@@ -244,10 +256,10 @@ export class LeaseFanOut {
    * Releases tasks that a call cannot pass on, and restarts the rotation at a random source. These leases may have used up
    * their topics' limits just before their owner's turn. A fixed rotation could repeat that for ever (Q8).
    */
-  #release({ rotation }: Round, tasks: readonly LeasedTask[]): void {
+  #release(round: Round, tasks: readonly LeasedTask[]): void {
     if (tasks.length === 0) return;
     this.#here.release(tasks.map(({ leaseId }) => leaseId));
-    this.#rotations.set(rotation, Math.floor(this.#env.random() * 2 ** 30));
+    this.#rotations.set(rotationOf(round), Math.floor(this.#env.random() * 2 ** 30));
   }
 
   /** Long-polls the local engine, if it is a source. Ends early when a peer reports ready tasks. */
@@ -276,6 +288,8 @@ export class LeaseFanOut {
 /** A source's ready tasks by tier. A source with a known backlog is not asked, and that backlog counts as one task. */
 const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly number[]> =>
   source.backlogTier == null ? source.readyNow(request) : Array<number>(TIERS).fill(0).with(source.backlogTier, 1);
+
+const rotationOf = ({ selection, tier }: Round): string => `${selection}${tier ?? ''}`;
 
 const countOf = ({ isHere, others }: Sources): number => Number(isHere) + others.length;
 

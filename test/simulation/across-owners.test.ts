@@ -268,3 +268,16 @@ test('Q8: owners that are empty at regular intervals take no turn from an owner 
     }
     expect(served.slice(20).filter((topic) => topic === backlog)).toHaveLength(5);
   }));
+
+test('Q8: leases by priority go round the owners, although each task has an urgent successor', () =>
+  inCalmCluster({ ...CLUSTER, servers: 2 }, async (_, { running }) => {
+    const { queue } = running[0]!;
+    const topics = await topicsOf(queue);
+    await fill(queue, topics, 10);
+    for (let call = 0; call < 10; call++) {
+      await queue.lease({ order: 'priority' });
+      await queue.enqueue('urgent', { payload: 1, priority: 9 });
+      await queue.lease({ order: 'priority' });
+    }
+    expect(running.map(({ queue }) => queue.status().ready)).toEqual([5, 5]);
+  }));

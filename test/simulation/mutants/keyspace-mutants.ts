@@ -293,7 +293,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'tiers-ignored',
     'a lease in the order of priority begins at any server',
-    "request.order === 'priority' && sources.length > 1",
+    "request.order === 'priority' && sources.filter(Boolean).length > 1",
     'false',
     { seeds: 100 },
   ),
