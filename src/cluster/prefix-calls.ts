@@ -78,10 +78,12 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
     async drained(prefix, options) {
       if (!(await router.each('drained', [prefix, options])).every(Boolean)) return false;
       // The servers answer at different times. A task's handler may enqueue a new task on a server that has already
-      // answered, and then complete. So this reads the counts twice. A task that completes between the reads raises
-      // `done`.
+      // answered, and then end. So this reads the counts twice. A task that ends between the reads raises
+      // `done` or `dead`.
       const [first, second] = [await topic(prefix), await topic(prefix)];
-      return isEmpty(first) && isEmpty(second) && first.done === second.done;
+      return (
+        isEmpty(first) && isEmpty(second) && first.done === second.done && first.counts.dead === second.counts.dead
+      );
     },
   };
 }

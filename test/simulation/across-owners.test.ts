@@ -281,3 +281,19 @@ test('Q8: leases by priority go round the owners, although each task has an urge
     }
     expect(running.map(({ queue }) => queue.status().ready)).toEqual([5, 5]);
   }));
+
+test('a prefix is not drained while failing tasks enqueue their successors at other owners', () =>
+  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, { running: [waiter, worker] }, { network }) => {
+    const { queue } = worker!;
+    const topics = await topicsOf(queue);
+    await fill(queue, [topics[0]!]);
+    network.setFault(waiter!.process, worker!.process, 'overloaded');
+    const waiting = waiter!.queue.drained('p/*', { timeoutMs: 30_000 });
+    for (let hop = 1; hop < 100; hop++) {
+      const [task] = await queue.lease();
+      await loop.sleep(410 + (hop % 50));
+      await fill(queue, [topics[hop % 2]!]);
+      await queue.settle({ nack: [{ leaseId: task!.leaseId, dead: true }] });
+    }
+    expect(await waiting).toBe(false);
+  }));
