@@ -1,8 +1,9 @@
-/** A shard goes to another server and returns, while a walk over the active index or a forwarded write is under way. */
+/** A shard goes to another server and returns, while a read or a write is under way. No task is missed or damaged. */
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
+import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
 import { setKnobs } from './world/knobs.ts';
@@ -90,4 +91,30 @@ test('Q1: the late first try of a purge, whose caller has retried it at the next
     network.setFault(caller!.process, owner.process, null);
     await loop.sleep(15_000);
     expect(owner.queue.status().ready).toBe(topics.length);
+  }));
+
+test('a large payload that is written ahead, while the other owner replaces it', () =>
+  inCalmCluster(CLUSTER, async (_loop, servers) => {
+    const { queue } = servers.running[0]!;
+    const topic = TOPICS.find((name) => shardOf(name, CLUSTER.shards) === 1)!;
+    const replaceBy = async (letter: string): Promise<void> => {
+      await queue.enqueue(topic, { messageId: 'm', onDuplicate: 'replace', payload: letter.repeat(200_000) });
+    };
+    await replaceBy('a');
+    const [{ writePart }, answer] = [TableWriter.prototype, deferred<void>()];
+    const spy = vi.spyOn(TableWriter.prototype, 'writePart').mockImplementationOnce(function (
+      this: TableWriter,
+      ...args
+    ) {
+      return writePart.apply(this, args).finally(() => answer.promise);
+    });
+    onTestFinished(() => spy.mockRestore());
+    const replacing = replaceBy('b');
+    await lendShard(servers, () => replaceBy('c'));
+    answer.resolve();
+    await replacing;
+    await servers.stopAll();
+    await servers.start(1);
+    const [task] = await servers.direct((next) => next.lease({ topics: [topic] }));
+    expect(task?.payload === 'b'.repeat(200_000)).toBe(true);
   }));

@@ -25,7 +25,8 @@ import type { Chunks, Entry, Partition, PendingCommit } from './pending-writes.t
 import type { TableWriter } from './table-writer.ts';
 
 interface WrittenAhead {
-  readonly content: Content;
+  readonly table: Table;
+  readonly task: Task;
   /** Null: the write has not finished. */
   chunks: Chunks | null;
   /** Whether a row refers to the chunks. */
@@ -111,10 +112,18 @@ export class LargeContent {
     return writes;
   }
 
+  /**
+   * Keeps later commits from using the chunks that were written ahead so far. Call it before a shard moves, because the
+   * next owner may delete those chunks, and then return the shard.
+   */
+  invalidateAhead(isMoving: (table: Table, key: object) => boolean): void {
+    for (const [cell, { table, task }] of this.#ahead) if (isMoving(table, task)) this.#ahead.delete(cell);
+  }
+
   #writeAhead(table: Table, task: Task, column: ContentColumn, time: number): WriteAhead {
     const cell = cellOf(table, task, column);
     const written = this.#write(table, task, this.#newChunks(task, column, time));
-    const ahead: WrittenAhead = { content: task[column]!, chunks: null, isUsed: false };
+    const ahead: WrittenAhead = { table, task, chunks: null, isUsed: false };
     this.#ahead.set(cell, ahead);
     return {
       written: written.then((chunks) => {
@@ -132,7 +141,7 @@ export class LargeContent {
     const cell = this.#ahead.size === 0 ? '' : cellOf(table, key, column);
     const ahead = this.#ahead.get(cell);
     if (ahead === undefined) return null;
-    ahead.isUsed = ahead.chunks !== null && isDeepStrictEqual(ahead.content, content);
+    ahead.isUsed = ahead.chunks !== null && isDeepStrictEqual(ahead.task[column], content);
     this.#ahead.delete(cell);
     return ahead.isUsed ? { ...ahead.chunks!, content: content! } : null;
   }

@@ -308,6 +308,7 @@ export class CassandraStore implements AuditableStore {
     await this.#commit([], []);
     const given = new Set(shards.map(({ shard }) => shard));
     const isGiven = (table: Table, key: object) => given.has(shardOfRow(table, key, this.shards));
+    this.#large.invalidateAhead(isGiven);
     await this.#writeBehind.flush(() => !this.#buffer.has(isGiven));
   }
 
