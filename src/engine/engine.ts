@@ -250,6 +250,7 @@ export class Engine {
     let checkClock: (() => void) | undefined;
     try {
       for (let loads = 1; ; loads++) {
+        commits.assertNotStalled();
         let writtenBytes = 0;
         const answer = state.attempt(() => {
           const decided = this.writeAhead.guard(decide, state);

@@ -8,12 +8,14 @@ import assert from 'node:assert';
 import type { Environment } from '../api/environment.ts';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
-import { FencedError, type Store } from '../storage/store.ts';
+import { FencedError, type Store, StoreUnavailableError } from '../storage/store.ts';
 import type { Commit, State } from './state/state.ts';
 import { type Deferred, deferred } from './util/deferred.ts';
 
 /** How long callers wait for a commit before they get `outcome-unknown`. The store may still apply the commit later. */
 const CALLER_TIMEOUT_MS = 20_000;
+/** A commit is stalled this long after its callers have timed out. Until then, they can still release their leases. */
+const STALLED_MS = 5_000;
 /** How long a commit may be in flight before a remote store counts as down. */
 const STORE_LATE_MS = 2_000;
 /** How long a store counts as failing after it has refused a commit. It exceeds the longest back-off of a job. */
@@ -26,6 +28,8 @@ interface SentCommit {
   readonly durable: Deferred<void>;
   /** Whether the store has refused the commit. This is set at once; the store's promise rejects a little later. */
   isRefused: boolean;
+  /** A timer sets this, so a server that wakes from a freeze first gets time to read the store's answer. */
+  isStalled: boolean;
 }
 
 export interface CommitEnvironment extends Pick<Environment, 'monotonic' | 'timer'> {
@@ -92,6 +96,16 @@ export class GroupCommit {
   }
 
   /**
+   * Refuses new decisions behind a stalled commit. Each commit stays in memory until its outcome is known, and no budget
+   * covers it after its callers have timed out (Q10).
+   * @throws StoreUnavailableError
+   */
+  assertNotStalled(): void {
+    if (!this.#sent[0]?.isStalled) return;
+    throw new StoreUnavailableError(`a commit has got no answer for more than ${CALLER_TIMEOUT_MS + STALLED_MS} ms`);
+  }
+
+  /**
    * Schedules a commit. The promise resolves when all decisions so far are durable. The caller may ignore it.
    * @param bytes the size of the caller's changes. If the commit is then above its size limit, it is sent at once
    */
@@ -143,11 +157,17 @@ export class GroupCommit {
     this.#isSending = false;
     this.#next = null;
     this.#nextBytes = 0;
-    const sent = { commit: this.#state.takeCommit(), sentAt: this.#env.monotonic(), durable, isRefused: false };
+    const commit = this.#state.takeCommit();
+    const sent = { commit, sentAt: this.#env.monotonic(), durable, isRefused: false, isStalled: false };
     this.#sent.push(sent);
     this.#lastSentAt = sent.sentAt;
-    const timeOut = (): void => durable.reject(new QueueError('outcome-unknown'));
-    const cancelTimer = this.isRemote ? this.#env.timer(CALLER_TIMEOUT_MS, timeOut) : null;
+    const timeOut = (): void => {
+      durable.reject(new QueueError('outcome-unknown'));
+      cancelTimer = this.#env.timer(STALLED_MS, () => {
+        sent.isStalled = true;
+      });
+    };
+    let cancelTimer = this.isRemote ? this.#env.timer(CALLER_TIMEOUT_MS, timeOut) : null;
     const onRefused = (): void => {
       sent.isRefused = true;
     };
