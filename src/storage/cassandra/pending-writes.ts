@@ -23,8 +23,8 @@ export interface Chunks {
 export interface Entry {
   readonly partition: Partition;
   readonly table: Table;
-  /** Any version of the row. Only its key columns are used. */
-  readonly key: object;
+  /** The latest version of the row, or its key. An older version would retain content that `bytes` does not count. */
+  key: object;
   latest: Row | null;
   durable: Row | null;
   written: Row | null;

@@ -25,7 +25,7 @@ import {
   type Trim,
   unwrittenOf,
 } from './pending-writes.ts';
-import type { Deletion, Write } from './record.ts';
+import { type Deletion, keyOf, type Write } from './record.ts';
 
 export class RowBuffer {
   readonly #partitions = new Map<string, Partition>();
@@ -112,6 +112,7 @@ export class RowBuffer {
       const entry = this.#entry(table, (after ?? before)!, before);
       bytes += bytesOf(entry.latest, after);
       entry.latest = after;
+      entry.key = after ?? keyOf(table, entry.key);
       entry.lastCommit = index;
       this.#setSize(entry, bytesOf(entry.written, after));
       return [entry, after] as const;
@@ -187,6 +188,9 @@ export class RowBuffer {
       }
       this.#markDirty(partition, record);
     }
+    // Rows that were added and deleted behind a failing write would otherwise stay until it succeeds (Q10).
+    for (const partition of moved) this.#evictable.push({ since: this.#lastRead, partition });
+    this.#evict();
   }
 
   /** Rolls back all commits that are not durable, after the journal has refused one. */
