@@ -142,7 +142,7 @@ export class Loader {
     const { topic, tier } = log;
     const to = from + Math.min(count, rowsWithinBytes(log, from));
     return withReserved(pool, topic, (to - from) * largeBytesAt(log, from), async () => {
-      const read = () => this.#context.store.readRange('task', { topic, tier, id: from }, to - from);
+      const read = () => this.#context.store.readRange('task', { topic, tier, id: from }, to - from, to);
       const rows = await locateDamage([log], read);
       return { rows: rows.filter(({ id }) => id < to), to };
     });
@@ -307,7 +307,7 @@ export class Loader {
     const [topic, tier, count] = [log.topic.name, log.tier, this.#countToRead(request)];
     this.#checkOwner('topic', { topic });
     await this.#read(
-      () => store.readRange('task', { topic, tier, id: from }, count),
+      () => store.readRange('task', { topic, tier, id: from }, count, from + count),
       (rows) => {
         const byId = new Map(rows.map((row) => [row.id, row]));
         for (let id = from; id < from + count; id++)

@@ -17,7 +17,7 @@ export function timedStore(store: Store, measures: Measures, clock: () => number
     ping: () => call('ping', () => store.ping()),
     close: () => store.close(),
     read: (table, keys) => call('read', () => store.read(table, keys)),
-    readRange: (table, from, limit) => call('read_range', () => store.readRange(table, from, limit)),
+    readRange: (...args) => call('read_range', () => store.readRange(...args)),
     readPage: (...args) => call('read_page', () => store.readPage(...args)),
     readActive: (shard, lanes, from, limit) => call('read_page', () => store.readActive(shard, lanes, from, limit)),
     readTimers: (shard, from, limit) => call('read_page', () => store.readTimers(shard, from, limit)),

@@ -82,16 +82,19 @@ export interface Store extends Indexes {
   /**
    * Reads at most `limit` rows from a key on, in key order. The read stays within the key's log for `task`, and within
    * its topic for other tables. Fewer than `limit` rows mean the end.
+   * @param endId the first task id that the caller does not need. It lets a driver stop skipping trimmed segments
+   * early. The result may still include later tasks
    */
   readRange<T extends 'task' | 'delayed' | 'checkpoint'>(
     table: T,
     from: KeyOf<T>,
     limit: number,
+    endId?: number,
   ): Promise<readonly Rows[T][]>;
 
   /**
-   * Like `readRange` for tasks, but may omit the long columns, such as payload, metadata and history. Only a driver
-   * that keeps large content in the task's row needs this method.
+   * Like `readRange` for the next `limit` task ids, but may omit the long columns, such as payload, metadata and
+   * history. Only a driver that keeps large content in the task's row needs this method.
    */
   readonly readTaskHeads?: ((from: KeyOf<'task'>, limit: number) => Promise<readonly Rows['task'][]>) | undefined;
 

@@ -1,4 +1,5 @@
 import { expect, test, vi } from 'vitest';
+import { log, put, task } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
 test('a page stops at the end of its range, and walks no deleted rows beyond it', async () => {
@@ -30,4 +31,14 @@ test('a page passes thousands of deleted rows in a few reads, and misses no row 
   const reads = vi.spyOn(data, 'readRange');
   expect(await store.readPage('apiKey', null, 10)).toEqual(live);
   expect(reads.mock.calls.length).toBeLessThan(20);
+});
+
+test('a read of a range of ids walks no trimmed segments beyond it', async () => {
+  const { store, data } = await memoryKeyspace();
+  const row = task('t', 9_999);
+  await store.commit([put('task', null, row), put('checkpoint', null, { ...log('t', 5), nextId: 1_000_000 })], []);
+  const reads = vi.spyOn(data, 'readRange');
+  expect(await store.readRange('task', row, 200, row.id + 200)).toEqual([row]);
+  expect(await store.readTaskHeads(row, 200)).toEqual([row]);
+  expect(reads).toHaveBeenCalledTimes(4);
 });

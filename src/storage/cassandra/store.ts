@@ -136,9 +136,10 @@ export class CassandraStore implements AuditableStore {
     table: T,
     from: KeyOf<T>,
     limit: number,
+    endId = Number.POSITIVE_INFINITY,
   ): Promise<readonly Rows[T][]> {
     if (!this.#mayRead(table)) await this.#untilReadable(table);
-    if (table === 'task') return (await this.#tasks(from as KeyOf<'task'>, limit)) as readonly Rows[T][];
+    if (table === 'task') return (await this.#tasks(from as KeyOf<'task'>, limit, endId)) as readonly Rows[T][];
     return (await this.#range(table, '>=', from, limit)) as readonly Rows[T][];
   }
 
@@ -151,10 +152,15 @@ export class CassandraStore implements AuditableStore {
   }
 
   readonly readTaskHeads = (from: KeyOf<'task'>, limit: number): Promise<readonly Rows['task'][]> =>
-    this.#tasks(from, limit, HEAD_COLUMNS) as Promise<readonly Rows['task'][]>;
+    this.#tasks(from, limit, from.id + limit, HEAD_COLUMNS) as Promise<readonly Rows['task'][]>;
 
-  /** Reads tasks of a log, from as many segments as needed. */
-  #tasks({ topic, tier, id }: KeyOf<'task'>, limit: number, columns?: readonly string[]): Promise<readonly Row[]> {
+  /** Reads tasks of a log, from as many segments as needed. It reads no segment that begins at `endId` or later. */
+  #tasks(
+    { topic, tier, id }: KeyOf<'task'>,
+    limit: number,
+    endId: number,
+    columns?: readonly string[],
+  ): Promise<readonly Row[]> {
     return this.#buffer.during(async () => {
       const segments: RangeRead[] = [];
       const found = () => segments.flatMap((segment) => segment.rows());
@@ -162,6 +168,7 @@ export class CassandraStore implements AuditableStore {
         const rows = found();
         if (rows.length >= limit) return rows.slice(0, limit);
         if (segments.at(-1)?.isEnd ?? true) {
+          if (next >= endId) return rows;
           // A segment can be empty in the middle of a log, so only the checkpoint tells where the log ends.
           const [log] = segments.length === 0 ? [] : await this.read('checkpoint', [{ topic, tier }]);
           if (log !== undefined && (log?.nextId ?? 0) <= next) return found().slice(0, limit);
