@@ -71,6 +71,11 @@ export interface Store extends Indexes {
   now(): number;
   /** Whether the store has reached its size limit. The engine then refuses new tasks, but serves all other calls. */
   isFull(): boolean;
+  /**
+   * Whether the driver's memory is full, and the database refuses the rows around this changed task. The engine then
+   * refuses the change, because even the results of cached tasks could fill the heap (Q10). False for other tables.
+   */
+  readonly hasNoRoomFor?: (change: Change) => boolean;
   /** Resolves if the database answers. */
   ping(): Promise<void>;
   /** Finishes running work, and closes the database. A second call does no harm. */

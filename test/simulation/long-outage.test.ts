@@ -1,7 +1,12 @@
-/** A commit stays in memory until its outcome is known. So a long outage must not add one for each call (Q10). */
+/** Changes stay in memory until the database has them. So a server must refuse them during a long outage (Q10). */
 import { expect, onTestFinished, test, vi } from 'vitest';
+import type { LeasedTask } from '../../src/api/queue.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
+import { ACTIVE } from '../../src/storage/cassandra/wide-tables.ts';
+import { fill } from '../engine/support/parking.ts';
+import { tokenOfRow } from './wide-column/memory-database.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
+import { setKnobs } from './world/knobs.ts';
 
 const CLUSTER = {
   ...{ servers: 1, shards: 2, timeScale: 1_000, topicBytes: 2 ** 30 },
@@ -26,3 +31,28 @@ test('calls add no commits once the store has been silent for long, and succeed 
     await loop.sleep(7_000);
     expect(await replace()).toMatchObject({ replaced: true });
   }));
+
+test('a full row buffer refuses the results of a topic whose rows the tables refuse, and no others', () => {
+  setKnobs({ unwrittenBytes: 200_000 });
+  onTestFinished(() => setKnobs());
+  return inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { data } }) => {
+    const { queue } = running[0]!;
+    const lost = [0, 1].map((shard) => tokenOfRow(ACTIVE, { shard, lane: 5 }));
+    await fill(queue, ['healthy']);
+    const [healthy] = await queue.lease({ topics: ['healthy'] });
+    await loop.sleep(3_000);
+    data.hasQuorum = (token) => !lost.includes(token);
+    await fill(queue, ['t'], 3);
+    await loop.sleep(3_000);
+    const [first, second] = await queue.lease({ topics: ['t'], max: 2 });
+    const ack = async (...tasks: readonly LeasedTask[]) =>
+      (await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId, result: 'x'.repeat(400_000) })) })).ack;
+    await ack(first!);
+    expect(await ack(second!, healthy!)).toMatchObject([{ code: 'store-unavailable' }, { ok: true }]);
+    await expect(queue.lease({ topics: ['t'] })).rejects.toMatchObject({ code: 'store-unavailable' });
+    data.hasQuorum = () => true;
+    await loop.sleep(5_000);
+    expect(await ack(second!)).toMatchObject([{ ok: true }]);
+    expect(await queue.lease({ topics: ['t'] })).toMatchObject([{ attempt: 1 }]);
+  });
+});

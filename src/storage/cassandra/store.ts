@@ -99,6 +99,11 @@ export class CassandraStore implements AuditableStore {
     return this.#buffer.bytes > KNOBS.unwrittenBytes;
   }
 
+  readonly hasNoRoomFor = ({ table, before, after }: Change): boolean => {
+    const partition = this.#mayRead(table) ? undefined : this.#buffer.partition(table, (after ?? before)!);
+    return partition !== undefined && this.#writeBehind.isStalled(partition);
+  };
+
   async ping(): Promise<void> {
     const { database, clock } = this.#keyspace;
     if (this.#commits.fenced !== null) throw this.#commits.fenced;
