@@ -3,7 +3,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { ACTIVE } from '../../src/storage/cassandra/wide-tables.ts';
-import { fill } from '../engine/support/parking.ts';
+import { fill, namesOf } from '../engine/support/parking.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
 import { setKnobs } from './world/knobs.ts';
@@ -12,6 +12,9 @@ const CLUSTER = {
   ...{ servers: 1, shards: 2, timeScale: 1_000, topicBytes: 2 ** 30 },
   budgets: { cacheBytes: 2 ** 26, spareTopics: 1_000 },
 };
+
+const isOutsideIndex = (token: number): boolean =>
+  [0, 1].every((shard) => token !== tokenOfRow(ACTIVE, { shard, lane: 5 }));
 
 test('calls add no commits once the store has been silent for long, and succeed again afterwards', () =>
   inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { outages } }) => {
@@ -37,11 +40,10 @@ test('a full row buffer refuses the results of a topic whose rows the tables ref
   onTestFinished(() => setKnobs());
   return inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { data } }) => {
     const { queue } = running[0]!;
-    const lost = [0, 1].map((shard) => tokenOfRow(ACTIVE, { shard, lane: 5 }));
     await fill(queue, ['healthy']);
     const [healthy] = await queue.lease({ topics: ['healthy'] });
     await loop.sleep(3_000);
-    data.hasQuorum = (token) => !lost.includes(token);
+    data.hasQuorum = isOutsideIndex;
     await fill(queue, ['t'], 3);
     await loop.sleep(3_000);
     const [first, second] = await queue.lease({ topics: ['t'], max: 2 });
@@ -54,5 +56,20 @@ test('a full row buffer refuses the results of a topic whose rows the tables ref
     await loop.sleep(5_000);
     expect(await ack(second!)).toMatchObject([{ ok: true }]);
     expect(await queue.lease({ topics: ['t'] })).toMatchObject([{ attempt: 1 }]);
+  });
+});
+
+test('the retries of many small topics count for the size of the row buffer', () => {
+  setKnobs({ unwrittenBytes: 200_000 });
+  onTestFinished(() => setKnobs());
+  return inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { data } }) => {
+    const { queue } = running[0]!;
+    data.hasQuorum = isOutsideIndex;
+    await fill(queue, namesOf('t/', 30));
+    await loop.sleep(3_000);
+    await expect(queue.enqueue('t', { payload: 1 })).rejects.toMatchObject({ code: 'store-full' });
+    data.hasQuorum = () => true;
+    await loop.sleep(5_000);
+    await queue.enqueue('t', { payload: 1 });
   });
 });

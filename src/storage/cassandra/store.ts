@@ -96,7 +96,7 @@ export class CassandraStore implements AuditableStore {
   readonly owns = (shard: number): boolean => this.shardTable.owns(shard);
 
   isFull(): boolean {
-    return this.#buffer.bytes > KNOBS.unwrittenBytes;
+    return this.#buffer.bytes + this.#writeBehind.stalledBytes > KNOBS.unwrittenBytes;
   }
 
   readonly hasNoRoomFor = ({ table, before, after }: Change): boolean => {
@@ -149,7 +149,8 @@ export class CassandraStore implements AuditableStore {
   }
 
   #mayRead(table: Table): boolean {
-    return (table !== 'task' && table !== 'delayed') || this.#buffer.retainedBytes <= maxRetainedBytes();
+    if (table !== 'task' && table !== 'delayed') return true;
+    return this.#buffer.retainedBytes + this.#writeBehind.stalledBytes <= maxRetainedBytes();
   }
 
   #untilReadable(table: Table): Promise<void> {

@@ -22,6 +22,8 @@ const TICKS = 4;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
+/** The measured memory of a stalled partition with its retry loop. That is over ten times the rows of a small topic. */
+const STALLED_BYTES = 8 * 1024;
 
 export class WriteBehind {
   readonly #keyspace: Keyspace;
@@ -44,6 +46,11 @@ export class WriteBehind {
 
   isStalled(partition: Partition): boolean {
     return this.#isStopped || this.#stalled.has(partition);
+  }
+
+  /** The estimated memory of the stalled partitions, apart from their rows. */
+  get stalledBytes(): number {
+    return this.#stalled.size * STALLED_BYTES;
   }
 
   /** The shards with rows in a stalled partition. A partition of prefix counts has rows of many shards. */
