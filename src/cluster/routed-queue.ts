@@ -27,7 +27,8 @@ import { isPrefix } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
 import { MERGES } from '../engine/bindings.ts';
-import { checkShape, refused } from '../engine/commands/settle.ts';
+import { checkShape, KINDS, refused } from '../engine/commands/settle.ts';
+import { failAfterChange } from '../engine/store-errors.ts';
 import { enqueueAtOwner, enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
@@ -147,13 +148,20 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async settle(request: SettleRequest): Promise<SettleResult> {
     checkShape(request);
-    return this.#router.untilOwned('settle', [request], ({ members }) => {
+    const result = await this.#router.untilOwned('settle', [request], ({ members }) => {
       const parts = this.#partsOf(request);
       if (parts.size > 1) return this.#settleEach(request, parts);
       const [owner = members.name] = parts.keys();
       if (owner === NOBODY && members.ownerlessMs > SETTLE_WAIT_MS)
         throw new QueueError('store-unavailable', 'No server has taken over this topic yet. Send the report again.');
       return this.#router.named(owner, 'settle', [request]);
+    });
+    if (!KINDS.some((kind) => result[kind].some(hasMoved))) return result;
+    const moved = byKind((kind) => (request[kind] ?? []).filter((_, index) => hasMoved(result[kind][index]!)));
+    const retried = await this.settle(moved as SettleRequest).catch(failAfterChange);
+    return byKind((kind) => {
+      const answers = [...retried[kind]];
+      return result[kind].map((item) => (hasMoved(item) ? answers.shift()! : item));
     });
   }
 
@@ -187,16 +195,18 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
       const detail = 'A server has not confirmed its part of the settlements. It is safe to repeat the call.';
       throw new QueueError('outcome-unknown', detail, [], outcome.reason);
     });
-    const inOrder = (kind: keyof SettleResult): readonly SettleItem[] => {
+    return byKind((kind) => {
       const items = answers.flatMap((answer) => answer[kind]);
       const found = groupBy(items, ({ leaseId }) => leaseId);
       return (request[kind] ?? []).map(
         ({ leaseId }) => found.get(String(leaseId))?.shift() ?? refused(String(leaseId), 'store-unavailable'),
       );
-    };
-    return {
-      ...{ ack: inOrder('ack'), nack: inOrder('nack'), extend: inOrder('extend') },
-      ...{ progress: inOrder('progress'), release: inOrder('release') },
-    };
+    });
   }
 }
+
+/** Whether an owner has refused a report, because a topic moved between two steps of the call. */
+const hasMoved = (item: SettleItem): boolean => !item.ok && item.code === 'not-owner';
+
+const byKind = <T>(make: (kind: keyof SettleResult) => T) =>
+  Object.fromEntries(KINDS.map((kind) => [kind, make(kind)])) as Record<keyof SettleResult, T>;

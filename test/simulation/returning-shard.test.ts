@@ -1,6 +1,7 @@
 /** A shard goes to another server and returns, while a read or a write is under way. No task is missed or damaged. */
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { shardOf } from '../../src/core/message-keys.ts';
+import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
@@ -118,3 +119,27 @@ test('a large payload that is written ahead, while the other owner replaces it',
     const [task] = await servers.direct((next) => next.lease({ topics: [topic] }));
     expect(task?.payload === 'b'.repeat(200_000)).toBe(true);
   }));
+
+test('a settle call whose topic moves between two steps repeats only the reports that are left', () => {
+  setKnobs({ stepBytes: 1_000, largeRowBytes: 100 });
+  onTestFinished(() => setKnobs());
+  const budgets = { ...CLUSTER.budgets, isTenantActive: () => true };
+  return inCalmCluster({ ...CLUSTER, budgets }, async (loop, servers) => {
+    const { queue } = servers.running[0]!;
+    const topic = TOPICS.find((name) => shardOf(name, CLUSTER.shards) === 1)!;
+    const leaseOne = async () => ({ leaseId: (await queue.lease({ topics: [topic], leaseMs: 600_000 }))[0]!.leaseId });
+    await queue.enqueue(topic, Array(2).fill({ payload: 'x'.repeat(2_000) }));
+    const release = [await leaseOne(), await leaseOne()];
+    const secondStep = deferred<void>();
+    const spy = vi.spyOn(StepScheduler.prototype, 'turn').mockReturnValueOnce(secondStep.promise);
+    onTestFinished(() => spy.mockRestore());
+    const settling = queue.settle({ release });
+    await loop.sleep(100);
+    expect(queue.status().leased).toBe(1);
+    await leaseOne();
+    await lendShard(servers, async () => {
+      secondStep.resolve();
+      expect((await settling).release).toMatchObject([{ ok: true }, { ok: true }]);
+    });
+  });
+});

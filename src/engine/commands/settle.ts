@@ -31,7 +31,7 @@ import { replaceContent, storeContent, withCopiedBytes } from '../state/task-con
 import { changed, maxRunMsOf, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
-import { partlyDone } from '../store-errors.ts';
+import { isNotOwner, partlyDone } from '../store-errors.ts';
 import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { fail, release, wasReleasedAsFollower } from './retry.ts';
 
@@ -39,7 +39,7 @@ import { fail, release, wasReleasedAsFollower } from './retry.ts';
  * The order in which a call applies its reports. Progress comes before a nack, so that it is saved before the nack ends
  * the lease.
  */
-const KINDS = ['extend', 'progress', 'ack', 'nack', 'release'] as const;
+export const KINDS = ['extend', 'progress', 'ack', 'nack', 'release'] as const;
 type Kind = (typeof KINDS)[number];
 type Input<K extends Kind> = NonNullable<SettleRequest[K]>[number];
 
@@ -132,6 +132,9 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
 /**
  * Applies the remaining reports in independent groups, after a row could not be read. Otherwise one such row would fail
  * all reports of the call, and finished tasks of healthy topics would run again. It refuses the groups that still fail.
+ *
+ * If a topic has moved between two steps, it refuses the remaining reports with `not-owner`, and the cluster retries only
+ * those. A retry of an applied report would get `lease-lost` if its task has been leased again.
  * @throws `error`, if it has another cause, or if no report of the call could be applied
  */
 async function settleApart(engine: Engine, items: readonly Item[], results: Results, error: unknown): Promise<void> {
@@ -141,6 +144,10 @@ async function settleApart(engine: Engine, items: readonly Item[], results: Resu
     engine.state.topics.get(place.topic)?.settings.ordered === false
       ? `${place.topic}\n${place.tier}.${place.id}`
       : place.topic;
+  const refuse = (some: readonly Item[], code: ErrorCode): void => {
+    for (const { kind, index, input } of unanswered(some)) results[kind][index] = refused(input.leaseId, code);
+  };
+  if (isNotOwner(error) && unanswered(items).length < items.length) return refuse(items, 'not-owner');
   if (!isUnreadable(error)) throw error;
   const groups = [...groupBy(unanswered(items), groupOf).values()];
   const outcomes = await Promise.allSettled(groups.map((group) => settleInSteps(engine, group, results)));
@@ -148,8 +155,7 @@ async function settleApart(engine: Engine, items: readonly Item[], results: Resu
   for (const [at, outcome] of outcomes.entries()) {
     if (outcome.status === 'fulfilled') continue;
     if (!isUnreadable(outcome.reason)) throw partlyDone(outcome.reason);
-    const code = outcome.reason instanceof StoreDamagedError ? 'topic-damaged' : 'store-unavailable';
-    for (const { kind, index, input } of unanswered(groups[at]!)) results[kind][index] = refused(input.leaseId, code);
+    refuse(groups[at]!, outcome.reason instanceof StoreDamagedError ? 'topic-damaged' : 'store-unavailable');
   }
 }
 
