@@ -37,7 +37,8 @@ test("a disk that fails now and then does not keep a dead worker's lease for eve
   const server = await started();
   const { queue, store } = server;
   await queue.enqueue('a', tasksOf(2));
-  const [orphan, held] = await queue.lease({ max: 2, leaseMs: 5_000 });
+  const [orphan] = await queue.lease({ leaseMs: 5_000 });
+  const [held] = await queue.lease({ leaseMs: 5_000 });
   const extend = () => queue.settle({ extend: [{ leaseId: held!.leaseId, leaseMs: 5_000 }] });
   for (let second = 0; second < 60; second++) {
     await server.pass(1_000);
