@@ -5,7 +5,7 @@ import type { QueueLogger } from '../../../src/api/logger.ts';
 import type { Queue } from '../../../src/api/queue.ts';
 import { PeerUnreachableError } from '../../../src/cluster/peer-client.ts';
 import { QueueError } from '../../../src/core/errors.ts';
-import { FencedError, StoreUnavailableError } from '../../../src/storage/store.ts';
+import { FencedError, OutcomeUnknownError, StoreUnavailableError } from '../../../src/storage/store.ts';
 import type { Answer, AnyCall, Call, CallKind, Calls, Moment } from '../history.ts';
 import type { Random } from '../random.ts';
 import type { DeploymentContext } from './context.ts';
@@ -229,6 +229,8 @@ export class Servers {
       // A repair would hide the bug that made it necessary.
       if ('repair' in fields) this.violations.push(`scanner: repaired ${JSON.stringify(fields)}`);
       if ('damage' in fields) this.violations.push(`quarantine: ${JSON.stringify(fields)}`);
+      // A server that wakes after a day finds its journal deleted, and cannot learn the outcome of its last commit.
+      if (error instanceof OutcomeUnknownError && this.#context.scenario.profile === 'days') return;
       if (error !== undefined && !isExpected(error)) this.#unexpected(error);
     };
     return { info: note, warn: note, error: note };
