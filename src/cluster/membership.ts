@@ -225,8 +225,10 @@ export class Membership {
     const { keyspace, queue, members, store } = this.joined;
     members.stop();
     // The engine waits for its calls to peers, such as a schedule's enqueue. Nothing detects a peer's death any more, so
-    // such a call could last until its time-out. After a slow stop, the peers find the free shards by their next poll.
-    const cancel = this.env.timer(PEER_TIMEOUT_MS, () => void this.peers.close().catch(() => {}));
+    // such a call could last until its time-out. If it is cut short, the peers find the free shards by their next poll.
+    const cancel = this.env.timer(PEER_TIMEOUT_MS, () => {
+      if (queue.isBusy) this.peers.close().catch(() => {});
+    });
     await queue.stop().finally(cancel);
     await store.shardTable.announce(null, '').catch(() => {});
     members.notifyPeers();

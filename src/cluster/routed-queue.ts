@@ -28,7 +28,6 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
 import { MERGES } from '../engine/bindings.ts';
 import { checkShape, KINDS, refused } from '../engine/commands/settle.ts';
-import { failAfterChange } from '../engine/store-errors.ts';
 import { enqueueAtOwner, enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
@@ -157,8 +156,10 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
       return this.#router.named(owner, 'settle', [request]);
     });
     if (!KINDS.some((kind) => result[kind].some(hasMoved))) return result;
-    const moved = byKind((kind) => (request[kind] ?? []).filter((_, index) => hasMoved(result[kind][index]!)));
-    const retried = await this.settle(moved as SettleRequest).catch(failAfterChange);
+    const moved = byKind((kind) =>
+      (request[kind] ?? []).filter((_, index) => hasMoved(result[kind][index]!)),
+    ) as SettleRequest;
+    const retried = await this.#settleEach(moved, this.#partsOf(moved));
     return byKind((kind) => {
       const answers = [...retried[kind]];
       return result[kind].map((item) => (hasMoved(item) ? answers.shift()! : item));

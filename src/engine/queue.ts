@@ -302,6 +302,11 @@ export class EngineQueue extends QueueBase implements Queue {
     return this.#stopped;
   }
 
+  /** Whether a call or a service is at work. `stop` waits for those. */
+  get isBusy(): boolean {
+    return this.#running > 0;
+  }
+
   async #stop(): Promise<void> {
     await Promise.resolve();
     this.#events.stop();
