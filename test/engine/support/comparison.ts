@@ -19,6 +19,8 @@ export interface Compared {
   readonly prefix?: string;
   /** Whether a lease may return nothing beside a ready task, as it does while the owner is unreachable. */
   readonly mayMissTasks?: boolean;
+  /** Whether unwritten rows may fill the store's buffer. A task that it refuses must then change nothing. */
+  readonly mayBeFull?: boolean;
   readonly startsAt: number;
   /** Each delay and time to live is a multiple of this, and times are compared in this unit. */
   readonly unitMs: number;
@@ -69,6 +71,7 @@ export class Comparison {
     ).map((input): TaskInput => (input.messageId === undefined ? { ...input, onDuplicate: 'keep' } : input));
     const results = await this.#target.ask((queue) => queue.enqueue(this.topic, inputs));
     for (const [index, result] of results.entries()) {
+      if (result.id === null && result.code === 'store-full' && this.#target.mayBeFull) continue;
       const [outcome, task] = this.reference.enqueue(inputs[index]!);
       if (result.id === null) equal(result.code, outcome);
       else {

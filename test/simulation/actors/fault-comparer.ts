@@ -50,6 +50,7 @@ export class FaultComparer extends Client<World> {
     const comparison = new Comparison(random, {
       ask: (invoke) => this.#ask(invoke, deployment, startsAt + UNIT_MS),
       ...{ startsAt, unitMs: UNIT_MS, prefix: `${COMPARED_PREFIX}${world.nextToken()}/`, mayMissTasks: true },
+      mayBeFull: world.scenario.store === 'cassandra' && world.scenario.knobs.unwrittenBytes !== undefined,
       order: { ordered, stopAtDead: ordered && random.chance(0.5) },
     });
     await comparison.configure();
