@@ -1,5 +1,6 @@
 import type { LeasedTask } from '../../../src/api/queue.ts';
 import { WAIT_MS } from '../../../src/core/bounds.ts';
+import type { QueueError } from '../../../src/core/errors.ts';
 import { RETENTION_MS } from '../world/deployment.ts';
 import { Client, type World } from './client.ts';
 
@@ -22,13 +23,26 @@ export class IdleWorker extends Client<World> {
     const { servers, loop, scenario } = this.world;
     const ms = scenario.keyspaceFaults.includes('link') ? WOKEN_AFTER_CUT_MS : WOKEN_MS;
     await servers.direct((queue) => queue.configure(this.#topic, { retentionMs: RETENTION_MS }));
-    await servers.direct((queue) => queue.enqueue(this.#topic, { payload: 'wake up' }));
+    await this.#enqueue();
     const isWoken = await loop.within(ms, this.#leased);
     const { leaseId } = await this.#leased;
     await servers.direct((queue) => queue.settle({ ack: [{ leaseId }] }));
     return isWoken
       ? []
       : [`liveness: a worker that has waited through the faults sleeps beside a task of ${this.#topic}`];
+  }
+
+  /** Writes that a fault has hit keep a small buffer full until their retry. So it allows `store-full` for that long. */
+  async #enqueue(): Promise<unknown> {
+    const { servers, loop, scenario } = this.world;
+    const fullUntil = loop.now + (scenario.knobs.unwrittenBytes === undefined ? 0 : WOKEN_MS);
+    for (; ; await this.sleep(200)) {
+      try {
+        return await servers.direct((queue) => queue.enqueue(this.#topic, { payload: 'wake up' }));
+      } catch (error) {
+        if ((error as QueueError).code !== 'store-full' || loop.now >= fullUntil) throw error;
+      }
+    }
   }
 
   async #poll(selected: string): Promise<LeasedTask> {
