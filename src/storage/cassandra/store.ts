@@ -41,13 +41,7 @@ import { type Shard, ShardTable } from './shard-table.ts';
 import { TableWriter } from './table-writer.ts';
 import { TokenRangeWalk } from './token-range-walk.ts';
 import { HEAD_COLUMNS, META } from './wide-tables.ts';
-import { FLUSH_TIMEOUT_MS, WriteBehind } from './write-behind.ts';
-
-/**
- * Backpressure: reads of tasks wait while the row buffer retains more than this (Q10). It is above
- * `KNOBS.unwrittenBytes`, so a server that refuses new tasks still hands out work.
- */
-const maxRetainedBytes = (): number => 1.5 * KNOBS.unwrittenBytes;
+import { FLUSH_TIMEOUT_MS, maxRetainedBytes, WriteBehind } from './write-behind.ts';
 
 export class CassandraStore implements AuditableStore {
   readonly description: string;

@@ -2,8 +2,9 @@
  * The write-behind is the background service that copies durable rows from the row buffer to the tables. It waits about a
  * second, so a task that is enqueued, leased and acked in that time costs one write.
  *
- * Its budget: one write for each partition at a time, and the limits of `TableWriter`. It retries a failed write until
- * `stop` is called. The journal keeps the rows meanwhile, and the store refuses new tasks when the buffer is full.
+ * Its budget: one write for each partition at a time, `maxRetainedBytes` for all writes, and the limits of `TableWriter`.
+ * It retries a failed write until `stop` is called. The journal keeps the rows meanwhile, and the store refuses new tasks
+ * when the buffer is full.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -22,8 +23,14 @@ const TICKS = 4;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
-/** The measured memory of a stalled partition with its retry loop. That is over ten times the rows of a small topic. */
-const STALLED_BYTES = 8 * 1024;
+/** The measured memory of a write under way, with its retry loop. That is over ten times the rows of a small topic. */
+const WRITE_BYTES = 8 * 1024;
+
+/**
+ * Backpressure: reads of tasks wait while the row buffer retains more than this (Q10). It is above
+ * `KNOBS.unwrittenBytes`, so a server that refuses new tasks still hands out work.
+ */
+export const maxRetainedBytes = (): number => 1.5 * KNOBS.unwrittenBytes;
 
 export class WriteBehind {
   readonly #keyspace: Keyspace;
@@ -50,7 +57,7 @@ export class WriteBehind {
 
   /** The estimated memory of the stalled partitions, apart from their rows. */
   get stalledBytes(): number {
-    return this.#stalled.size * STALLED_BYTES;
+    return this.#stalled.size * WRITE_BYTES;
   }
 
   /** The shards with rows in a stalled partition. A partition of prefix counts has rows of many shards. */
@@ -120,6 +127,8 @@ export class WriteBehind {
     if (this.#isStopped) return;
     for (const partition of this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2)) {
       if (only !== undefined && partition !== only) continue;
+      // Further partitions wait for a later tick. Stalled writes reach this limit only when the store refuses all work.
+      if (only === undefined && this.#healthyWrites * WRITE_BYTES + this.stalledBytes > maxRetainedBytes()) return;
       // The write rejects only after `stop`, or after the connection or the journal has been closed.
       this.#buffer.write(partition, (writes) => this.#writeWithRetries(partition, writes)).catch(() => this.stop());
     }
