@@ -1,6 +1,7 @@
-/** A schedule changes at the moment of a firing, on a simulated Cassandra. */
+/** A schedule or its owner changes at the moment of a firing, on a simulated Cassandra. */
 import { expect, test } from 'vitest';
 import { inCalmCluster } from './world/calm-cluster.ts';
+import { DAY_MS } from './world/deployment.ts';
 
 test('overlapping changes of the topic fire no time twice', () =>
   inCalmCluster({ servers: 2, shards: 4 }, async (loop, servers, { cassandra }) => {
@@ -32,3 +33,28 @@ test('a schedule can be paused although its firings take longer than its period'
     const pausing = queue.setSchedule('s', { ...input, paused: true });
     expect(await Promise.race([pausing, loop.sleep(60_000)])).toMatchObject({ paused: true });
   }));
+
+test.each(['a', 'b'])('an owner that freezes for two days while it fires into %s does not repeat the firing', (topic) =>
+  inCalmCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async (loop, servers, { cassandra }) => {
+    const { status } = (await servers.running[0]!.queue.servers()).find(({ shards }) => shards.includes(0))!;
+    const owner = servers.running.find(({ queue }) => queue.status().startedAt === status!.startedAt)!;
+    const { queue } = servers.running.find((server) => server !== owner)!;
+    const at = new Date(cassandra.now() + 5_000);
+    const pattern = `${at.getUTCSeconds()} ${at.getUTCMinutes()} ${at.getUTCHours()} ${at.getUTCDate()} * *`;
+    const { nextAt } = await queue.setSchedule('s', { topic, pattern, payload: 1 });
+    await loop.sleep(nextAt! - cassandra.now());
+    cassandra.beforeRequest.add((sender, proposal) => {
+      if (sender !== owner.process || proposal === undefined) return;
+      cassandra.beforeRequest.clear();
+      loop.after(0, () => sender.pause());
+    });
+    const [task] = await loop.sleep(20_000).then(() => queue.lease({}));
+    await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+    await servers.freezeAll(2 * DAY_MS);
+    await loop.sleep(5_000);
+    // Lets the owner read the answer to its last commit, instead of a time-out.
+    cassandra.faults.random.chance = () => false;
+    owner.process.resume();
+    expect(await queue.lease({ waitMs: 10_000 })).toEqual([]);
+  }),
+);

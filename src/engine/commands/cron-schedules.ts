@@ -155,6 +155,7 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
   // Later firings wait for the timer. On a slow store, the loop would otherwise never end.
   const now = env.now();
   for (;;) {
+    const readAt = env.now();
     const row = await engine.execute(() => state.get('schedule', { name }));
     if (row === null || row.paused) return;
     const timetable = timetableOf(row.pattern, row.timeZone);
@@ -168,7 +169,7 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
       });
       continue;
     }
-    const enqueuing = enqueueFirings(engine, row, due.times);
+    const enqueuing = enqueueFirings(engine, row, due.times, readAt);
     const results = await enqueuing.catch((error: unknown): readonly EnqueueResult[] => {
       // A quarantine counts as a refusal, so that the schedule reports it, and goes on afterwards.
       if (!isDamageError(error)) throw error;
@@ -210,14 +211,25 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
 const firingBytes = ({ payload, metadata }: ScheduleRow): number =>
   payload.length + decodedBytes({ payload: 'null', metadata });
 
-/** Enqueues one task for each time. Large tasks first wait for memory, because many schedules fire at once (Q10). */
-function enqueueFirings(engine: Engine, row: ScheduleRow, times: readonly number[]): Promise<readonly EnqueueResult[]> {
+/**
+ * Enqueues one task for each time. Large tasks first wait for memory, because many schedules fire at once (Q10).
+ * @param readAt when the row was read. The topic's owner refuses a late call: while this server was frozen, its
+ * successor may have fired, and the message ids may have expired
+ */
+function enqueueFirings(
+  engine: Engine,
+  row: ScheduleRow,
+  times: readonly number[],
+  readAt: number,
+): Promise<readonly EnqueueResult[]> {
   return withReserved(engine.loader.budget.firings, row.topic, times.length * firingBytes(row), async () => {
     if (firingBytes(row) > KNOBS.smallContentBytes) await engine.steps.turn();
     // Fails at once if the topic has no owner. Waiting would occupy a job slot that other schedules need.
     if (engine.env.cluster?.hasOwner(row.topic) === false) throw new QueueError('not-owner');
     const tasks = times.map((at) => taskOf(row, at));
-    return engine.env.cluster?.enqueue(row.topic, tasks) ?? enqueue(engine, row.topic, tasks, {});
+    return (
+      engine.env.cluster?.enqueue(row.topic, tasks, { firstTriedAt: readAt }) ?? enqueue(engine, row.topic, tasks, {})
+    );
   });
 }
 
