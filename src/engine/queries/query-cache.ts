@@ -17,7 +17,7 @@ const STALE_MS = 60_000;
 
 interface Entry {
   /** See `share`. */
-  readonly only: readonly string[] | null | undefined;
+  readonly only: readonly string[] | null;
   /** The result of the last scan. Null: no scan has finished yet. */
   last: { readonly found: unknown; readonly at: number; readonly tookMs: number } | null;
   /** The running scan. */
@@ -46,16 +46,16 @@ export class QueryCache {
 
   /**
    * Returns a query's cached result, or scans for it.
-   * @param only the prefixes of the caller's API key. Null: all topics. Absent: `clearBelow` keeps the result
+   * @param only the prefixes below which `clearBelow` drops the result: those of the caller's API key. Null: all topics
    * @param countTopics counts the `Topic` objects that a result holds
    */
   async share<T>(
     query: string,
     scan: () => Promise<T>,
-    only?: readonly string[] | null,
+    only: readonly string[] | null = [],
     countTopics: (found: T) => number = () => 0,
   ): Promise<T> {
-    const tenant = JSON.stringify(only ?? null);
+    const tenant = JSON.stringify(only);
     const key = `${tenant}${query}`;
     const entry = this.#entries.get(key) ?? { only, last: null, next: null, topics: 0 };
     this.#entries.set(key, entry);
@@ -77,7 +77,7 @@ export class QueryCache {
   /** Drops the results of the callers that may see topics whose names start with `begin`. Other tenants keep theirs (Q10). */
   clearBelow(begin: string): void {
     for (const [key, { only }] of [...this.#entries]) {
-      if (only === null || narrowPrefix(only ?? [], begin).length > 0) this.#entries.delete(key);
+      if (only === null || narrowPrefix(only, begin).length > 0) this.#entries.delete(key);
     }
   }
 
