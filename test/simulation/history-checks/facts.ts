@@ -68,7 +68,7 @@ export interface TaskFacts {
 /** Error codes that leave the outcome of a call unknown. */
 const DOUBTFUL_CODES = new Set(['outcome-unknown', 'internal']);
 /** True if the call may or may not have taken effect. */
-const isOutcomeUnknown = (call: AnyCall): boolean =>
+export const isOutcomeUnknown = (call: AnyCall): boolean =>
   call.answer === null ||
   call.answer.kind === 'lost' ||
   (call.answer.kind === 'refused' && DOUBTFUL_CODES.has(call.answer.code));

@@ -6,6 +6,7 @@ import {
   type Delivery,
   type EnqueueAttempt,
   type Facts,
+  isOutcomeUnknown,
   mayBeRepeated,
   name,
   replaces,
@@ -185,7 +186,7 @@ const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>
     .calls('purge')
     .filter(({ args }) => args.topic === task.topic)
     .some((purge) => {
-      if (purge.answer?.kind !== 'ok' || wasAcceptedBefore(task, purge)) return true;
+      if (isOutcomeUnknown(purge) || wasAcceptedBefore(task, purge)) return true;
       if (task.attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(purge, call))) return false;
       return purge.ended!.clock + facts.history.clockErrorMs >= info.enqueuedAt;
     });
