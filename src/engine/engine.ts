@@ -54,7 +54,7 @@ import { State } from './state/state.ts';
 import { withShrinking } from './state/steps.ts';
 import { partlyDone } from './store-errors.ts';
 import { timedStore } from './timed-store.ts';
-import { TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
+import { assertRoom, TopicsLoadingError, TopicsUnavailableError } from './unavailable-topics.ts';
 import { KeyedMutex } from './util/keyed-mutex.ts';
 
 /**
@@ -253,7 +253,9 @@ export class Engine {
         commits.assertNotStalled();
         let writtenBytes = 0;
         const answer = state.attempt(() => {
-          const decided = this.writeAhead.guard(decide, state);
+          const decided = decide();
+          assertRoom(this.store, state.changedRows);
+          this.writeAhead.guard(decide, state.changedRows);
           if (commits.isRemote) writtenBytes = decisionBytes(state);
           if (writtenBytes > Math.min(maxBytes, MAX_WRITTEN_BYTES))
             throw new DecisionTooLargeError(`a decision would write ${writtenBytes} bytes`);

@@ -3,7 +3,8 @@
  * as a whole. This file finds the topics that are affected, so that leases and timers can go on without them.
  */
 import { groupBy } from '../core/group-by.ts';
-import { PartitionUnavailableError } from '../storage/store.ts';
+import { type Change, PartitionUnavailableError, type Store } from '../storage/store.ts';
+import type { TaskRow } from '../storage/tables.ts';
 
 /** The rows of these topics cannot be read now. Those of the other topics in the same read were loaded. */
 export class TopicsUnavailableError extends PartitionUnavailableError {
@@ -27,6 +28,13 @@ export class TopicsLoadingError extends TopicsUnavailableError {
     super(loads.keys(), new Error('the topics are still loading'));
     this.loads = loads;
   }
+}
+
+/** Checks that the store's memory has room for the changes of a decision. @throws TopicsUnavailableError */
+export function assertRoom({ hasNoRoomFor }: Pick<Store, 'hasNoRoomFor'>, changes: readonly Change[]): void {
+  if (hasNoRoomFor === undefined || !changes.some(hasNoRoomFor)) return;
+  const topics = changes.filter(hasNoRoomFor).map(({ before, after }) => ((after ?? before) as TaskRow).topic);
+  throw new TopicsUnavailableError(topics, new Error('the memory is full of rows that the database has refused'));
 }
 
 /**

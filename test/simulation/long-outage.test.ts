@@ -2,7 +2,8 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
-import { ACTIVE } from '../../src/storage/cassandra/wide-tables.ts';
+import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
+import { ACTIVE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
@@ -71,5 +72,41 @@ test('the retries of many small topics count for the size of the row buffer', ()
     data.hasQuorum = () => true;
     await loop.sleep(5_000);
     await queue.enqueue('t', { payload: 1 });
+  });
+});
+
+test('a full row buffer gives a waiting worker no task whose result it would refuse', () => {
+  setKnobs({ unwrittenBytes: 200_000 });
+  onTestFinished(() => setKnobs());
+  return inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { data } }) => {
+    const { queue } = running[0]!;
+    await queue.configure('t', { minIntervalMs: 2_000 });
+    data.hasQuorum = isOutsideIndex;
+    await fill(queue, ['t'], 2);
+    await loop.sleep(3_000);
+    const [first] = await queue.lease({});
+    const waiting = queue.lease({ waitMs: 20_000 });
+    await queue.settle({ ack: [{ leaseId: first!.leaseId, result: 'x'.repeat(400_000) }] });
+    expect(await loop.within(5_000, waiting)).toBe(false);
+    data.hasQuorum = () => true;
+    expect(await waiting).toMatchObject([{ attempt: 1 }]);
+  });
+});
+
+test('slow tables get a bounded number of writes at a time, and all rows in the end', () => {
+  setKnobs({ unwrittenBytes: 200_000 });
+  onTestFinished(() => setKnobs());
+  return inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { data } }) => {
+    const { write } = TableWriter.prototype;
+    const writes = vi.spyOn(TableWriter.prototype, 'write');
+    onTestFinished(() => writes.mockRestore());
+    writes.mockImplementation(function (this: TableWriter, ...args) {
+      return loop.sleep(1_900).then(() => write.apply(this, args));
+    });
+    await running[0]!.queue.enqueueMany(namesOf('t/', 150).map((topic) => ({ topic, payload: 1 })));
+    await loop.sleep(1_500);
+    expect(writes.mock.calls.length).toBeLessThan(50);
+    await loop.sleep(15_000);
+    expect(data.rowsOf(wideTableOf('task'))).toHaveLength(150);
   });
 });

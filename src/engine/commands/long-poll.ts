@@ -13,7 +13,7 @@ import type { Waiter } from '../scheduling/lease-waiters.ts';
 import { CacheMiss } from '../state/cache-miss.ts';
 import type { Grant } from '../state/task-content.ts';
 import type { Topic } from '../state/topic.ts';
-import { TopicsUnavailableError } from '../unavailable-topics.ts';
+import { assertRoom, TopicsUnavailableError } from '../unavailable-topics.ts';
 import { deferred } from '../util/deferred.ts';
 import { releaseGrants } from './grants.ts';
 import { allowedIn, lease } from './lease.ts';
@@ -35,7 +35,7 @@ const CLEANUP_MS = 500;
  * |            |                                    | no task is ready, and time is left       | waiting    |
  * |            |                                    | no task is ready, and the time is over   | answered   |
  * | waiting    | decides again whenever it is woken | it has leased tasks, or ended stale ones | committing |
- * |            |                                    | the cache lacks rows                     | leasing    |
+ * |            |                                    | rows are missing or unavailable          | leasing    |
  * |            |                                    | time-out, abort or shutdown              | answered   |
  * | committing | waits for its commit               | durable, with tasks or out of time       | answered   |
  * |            |                                    | durable, without tasks                   | leasing    |
@@ -180,11 +180,20 @@ class LongPoll {
 
   /** Tries to lease again after a wake-up, right before a commit. @returns whether the call has stopped waiting */
   #onWoken(): boolean {
-    const { state, commits, feeder, env } = this.#engine;
+    const { state, store, commits, feeder, env } = this.#engine;
     this.#activeSince = env.monotonic();
     feeder.checkRoom(this.#request);
-    if (state.attempt(this.#decide) instanceof CacheMiss) this.#enter({ name: 'leasing' });
-    else void commits.join(commits.isRemote ? decisionBytes(state) : roughDecisionBytes(state));
+    try {
+      const outcome = state.attempt(() => {
+        this.#decide();
+        assertRoom(store, state.changedRows);
+      });
+      if (outcome instanceof CacheMiss) this.#enter({ name: 'leasing' });
+      else void commits.join(commits.isRemote ? decisionBytes(state) : roughDecisionBytes(state));
+    } catch (error) {
+      this.#avoidUnavailable(error);
+      this.#enter({ name: 'leasing' });
+    }
     return this.#state.name !== 'waiting';
   }
 

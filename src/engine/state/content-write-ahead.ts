@@ -11,10 +11,8 @@
 import { KNOBS } from '../../core/knobs.ts';
 import { type Change, type Store, StoreUnavailableError } from '../../storage/store.ts';
 import type { Task, TaskRow } from '../../storage/tables.ts';
-import { TopicsUnavailableError } from '../unavailable-topics.ts';
 import { type Deferred, deferred } from '../util/deferred.ts';
 import { CacheMiss } from './cache-miss.ts';
-import type { State } from './state.ts';
 
 /**
  * A call that has waited this long for earlier calls may not begin a write of its own. On a slow or silent store, the
@@ -34,35 +32,25 @@ interface Pending {
 }
 
 export class ContentWriteAhead {
-  readonly #store: Pick<Store, 'writeAhead' | 'hasNoRoomFor' | 'shards'>;
+  readonly #store: Pick<Store, 'writeAhead' | 'shards'>;
   readonly #monotonic: () => number;
   readonly #pending = new Map<object, Pending>();
   /** The last waiting call of each log. */
   readonly #last = new Map<string, Pending>();
 
-  constructor(store: Pick<Store, 'writeAhead' | 'hasNoRoomFor' | 'shards'>, monotonic: () => number) {
+  constructor(store: Pick<Store, 'writeAhead' | 'shards'>, monotonic: () => number) {
     this.#store = store;
     this.#monotonic = monotonic;
   }
 
   /**
-   * Runs a decision, and aborts it if it has to wait, or if the store has no room for its changes.
-   * @param decide the decision. It also identifies the call, so pass the same function object in each run
+   * Aborts a decision that has to wait.
+   * @param call identifies the call, so pass the same object in each run
    * @throws CacheMiss, StoreUnavailableError
    */
-  guard<A>(decide: () => A, state: State): A {
-    const answer = decide();
-    this.#assertRoom(state.changedRows);
-    const written = this.#check(decide, state.changedRows);
+  guard(call: object, changes: readonly Change[]): void {
+    const written = this.#check(call, changes);
     if (written !== null) throw new CacheMiss([{ written }]);
-    return answer;
-  }
-
-  #assertRoom(changes: readonly Change[]): void {
-    const { hasNoRoomFor } = this.#store;
-    if (hasNoRoomFor === undefined || !changes.some(hasNoRoomFor)) return;
-    const topics = changes.filter(hasNoRoomFor).map(({ before, after }) => ((after ?? before) as TaskRow).topic);
-    throw new TopicsUnavailableError(topics, new Error('the memory is full of rows that the database has refused'));
   }
 
   /**
