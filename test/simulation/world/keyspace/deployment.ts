@@ -66,7 +66,7 @@ export class KeyspaceDeployment implements Deployment {
         this.#attempts.committed(writer, changes, loop.now);
       },
     });
-    this.network = new Network(loop, faults.random.fork());
+    this.network = new Network(loop, faults.random.fork(), trace);
     this.#nemesis = new Nemesis(context, this.cassandra, this.network);
   }
 

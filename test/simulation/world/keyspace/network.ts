@@ -10,6 +10,7 @@ import type { PeerAnswers } from '../../../../src/core/wire.ts';
 import type { UnansweredRpc } from '../../history.ts';
 import type { Random } from '../../random.ts';
 import type { EventLoop } from '../event-loop.ts';
+import type { Trace } from '../faults.ts';
 import type { ServerProcess } from '../server-process.ts';
 
 /**
@@ -46,6 +47,7 @@ export class Network {
   readonly unanswered: UnansweredRpc[] = [];
   readonly #loop: EventLoop;
   readonly #random: Random;
+  readonly #trace: Trace;
   readonly #listeners = new Map<string, Listener>();
   /** The addresses of dead machines. Nothing answers there, not even with a refusal. */
   readonly #blackHoles = new Set<string>();
@@ -54,7 +56,8 @@ export class Network {
   /** The dropped messages that TCP retransmits when their link is restored. */
   readonly #dropped: (() => void)[] = [];
 
-  constructor(loop: EventLoop, random: Random) {
+  constructor(loop: EventLoop, random: Random, trace: Trace) {
+    this.#trace = trace;
     this.#loop = loop;
     this.#random = random;
   }
@@ -130,6 +133,8 @@ export class Network {
         const call = { method, secret: peer.secret, readBody: async () => body, signal: closed.signal };
         // A watch changes nothing, and outlives the lease call that began it. So it does not keep a server from being idle.
         const response = await (method === 'ready' ? respond(answers, call) : to.serve(() => respond(answers, call)));
+        if (method !== 'ping')
+          this.#trace(() => `server ${to.id}: answers ${from.id} ${method} ${body} → ${response.body}`);
         if (closed.signal.aborted) return response.unsent();
         if (this.lostAnswers > 0 && this.#random.chance(this.lostAnswers)) return exchange.reset();
         if (to.alive) this.#carry(exchange, from, () => this.#exchanges.delete(exchange) && resolve(response));
