@@ -183,6 +183,7 @@ export class LeaseFanOut {
   /** Leases tier by tier across all servers, highest tier first. */
   async #takeByTier(round: Round, sources: Ring, request: LeaseRequest): Promise<void> {
     const ready = await Promise.all(sources.map((source) => (source === null ? [] : readyAt(source, request))));
+    const cutOffAt = ready.filter((counts) => fills(counts, request)).map((counts) => counts.findIndex(Boolean));
     const leasedFrom = new Set<Source>();
     for (let tier = TIERS - 1; tier >= 0; tier--) {
       round.tier = tier;
@@ -195,13 +196,14 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // A backlog has run out, and the lower tiers of its server are unknown. So only fresh reports can lead further.
-      if (sources.some((source) => source?.backlogTier === tier)) {
-        const unknown = sources.map((source) =>
-          source === null || round.errors.has(source.name) ? null : { ...source, backlogTier: null },
-        );
-        return round.tasks.length > 0 ? undefined : this.#takeByTier(round, unknown, request);
-      }
+      // A report ends at the tier that fills the call. Those tasks have run out, so only fresh reports can lead further.
+      if (!cutOffAt.includes(tier)) continue;
+      const priorities = (request.priorities ?? [...Array(TIERS).keys()]).filter((other) => other < tier);
+      if (round.tasks.length > 0 || priorities.length === 0) return;
+      const unknown = sources.map((source) =>
+        source === null || round.errors.has(source.name) ? null : { ...source, backlogTier: null },
+      );
+      return this.#takeByTier(round, unknown, { ...request, priorities });
     }
   }
 
@@ -285,9 +287,16 @@ export class LeaseFanOut {
   }
 }
 
-/** A source's ready tasks by tier. A source with a known backlog is not asked, and that backlog counts as one task. */
+/** A source's ready tasks by tier. A source with a known backlog is not asked, and that backlog fills the call. */
 const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly number[]> =>
-  source.backlogTier == null ? source.readyNow(request) : Array<number>(TIERS).fill(0).with(source.backlogTier, 1);
+  source.backlogTier == null
+    ? source.readyNow(request)
+    : Array<number>(TIERS)
+        .fill(0)
+        .with(source.backlogTier, request.max ?? 1);
+
+const fills = (counts: readonly number[], { max = 1 }: LeaseRequest): boolean =>
+  counts.reduce((sum, count) => sum + count, 0) >= max;
 
 const rotationOf = ({ selection, tier }: Round): string => `${selection}${tier ?? ''}`;
 

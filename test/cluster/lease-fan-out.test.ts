@@ -221,3 +221,11 @@ test('a lease by priority does not ask a peer with a backlog, and still follows 
   await env.advance(1);
   expect(await take(7)).toBe('8555321');
 });
+
+test('a lease by priority finds the next tier of a peer whose reported tasks have gone to another worker', async () => {
+  const { here, peer, source, lease } = await twoServers();
+  await here.enqueue('a', { payload: 1, priority: 2 });
+  for (const priority of [9, 5]) await peer.enqueue('b', { payload: 1, priority });
+  vi.spyOn(source, 'readyNow').mockImplementationOnce((request) => peer.ready(request).finally(() => peer.lease({})));
+  expect(await lease({ order: 'priority' })).toMatchObject([{ priority: 5 }]);
+});
