@@ -425,6 +425,27 @@ task.signal.wait()
         assert program.end() == 0
 
 
+def test_a_log_handler_may_publish_while_the_client_logs(client: Client, server: Server, topic: str) -> None:
+    text = """
+import logging
+
+class Publishing(logging.Handler):
+    def emit(self, record):
+        if record.name == "root":
+            task = client.subscriber(topic, max_run=0.1).next_task()
+            task.signal.wait()
+        client.publisher().publish(topic + "/logs", record.name)
+
+logging.getLogger().addHandler(Publishing())
+client.publisher().publish(topic, 1)
+logging.warning("holds the lock of the handler")
+time.sleep(600)
+"""
+    with running(START + text, server.url, topic):
+        eventually(lambda: len(server.tasks(f"{topic}/logs")) == 2)
+    assert [task.payload for task in client.tasks(f"{topic}/logs").tasks] == ["root", "ebbmark"]
+
+
 def test_an_interrupted_publish_does_not_block_later_ones(server: Server, topic: str) -> None:
     text = """
 from contextlib import suppress

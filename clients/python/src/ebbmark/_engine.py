@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._errors import ClientClosedError, EbbmarkError
 from ._greenlets import isolate_running_loop
-from ._log import log
+from ._log import LogQueue, log
 
 if TYPE_CHECKING:
     from ._lease import Lease
@@ -60,6 +60,8 @@ class Engine:
         self._inbox: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._is_woken = False
         self._thread = start_thread(self._run, "ebbmark")
+        self._logs = LogQueue(self._thread)
+        start_thread(self._logs.run, "ebbmark-log")
 
     def submit(self, function: Callable[..., object], *arguments: Any) -> None:
         """Has the engine's thread call the function. Takes no lock, so a signal handler may call this."""
@@ -88,12 +90,13 @@ class Engine:
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop)
 
     def can_answer(self) -> bool:
-        """Whether the caller may wait for the engine. Finalizers and log handlers run on any thread, and at exit."""
+        """Whether the caller may wait for the engine. Finalizers run on any thread, and at exit."""
         return not self.has_stopped and threading.get_ident() != self._thread.ident
 
     def leave_to_parent(self) -> None:
         """In a child process: lets go of the parent's connections without a word to the server."""
         self.is_of_parent = True
+        self._logs.detach()
         nothing = os.open(os.devnull, os.O_RDWR)
         try:
             # The numbers stay taken, so that objects of the parent's engine cannot close a file that the child opens.
@@ -110,12 +113,15 @@ class Engine:
         async def finish() -> None:
             await asyncio.wait([asyncio.ensure_future(end()) for end in self.at_exit], timeout=_EXIT_SECONDS)
 
+        self._logs.flush()
+        # Refuses new waits first. A log handler that still waits after the stop would block `logging.shutdown`.
+        self.has_stopped = True
         if self.at_exit:
             try:
                 self.start(finish()).result(_EXIT_SECONDS + 1)
             except Exception as error:
                 log.warning("failed to close the clients before the process ends: %s", error)
-        self.has_stopped = True
+        self._logs.flush()
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join(1)
 
