@@ -465,22 +465,41 @@ client.publisher().publish(topic, 2)
         assert program.end() == 0
 
 
-def test_an_interrupt_does_not_leave_the_lock_of_an_answer_taken() -> None:
+def test_a_drain_does_not_wait_for_an_interrupted_result(server: Server, topic: str) -> None:
     text = """
+published = client.publisher().publish(topic, 1)
+signal.signal(signal.SIGALRM, signal.default_int_handler)
+try:
+    signal.alarm(1)
+    published.result()
+except KeyboardInterrupt:
+    client.drain(None)
+"""
+    with running(START + text, server.url, topic) as program:
+        assert program.end() == 0
+
+
+@pytest.mark.parametrize(
+    "future", ["answer_to_come()", "client._result('a', '1', None)", "client.subscriber('a')._take()"]
+)
+def test_an_interrupt_does_not_leave_the_lock_of_an_answer_taken(future: str) -> None:
+    text = f"""
 import sys, threading
 from contextlib import suppress
+from ebbmark import Client
 from ebbmark._batcher import answer_to_come
 
 def interrupt(frame, *_):
     if frame.f_code.co_name == "__exit__" and frame.f_globals is vars(threading):
         raise KeyboardInterrupt
 
-answer = answer_to_come()
+client = Client("http://127.0.0.1:1")
+answer = {future}
 sys.settrace(interrupt)
 with suppress(KeyboardInterrupt):
     answer.done()
 sys.settrace(None)
-threading.Thread(target=answer.set_result, args=(1,)).start()
+threading.Thread(target=answer.done).start()
 """
     with running(text) as program:
         assert program.end() == 0

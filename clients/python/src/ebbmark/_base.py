@@ -273,7 +273,7 @@ class BaseSubscriber(Generic[Payload, Result]):
 
     def _take(self) -> Future[Lease]:
         leasing = self._use()
-        taker: Future[Lease] = Future()
+        taker: Future[Lease] = _engine.signal_safe(Future())
         leasing.core.engine.submit(leasing.take, taker)
         return taker
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
+from ._engine import signal_safe
 from ._errors import ClientClosedError, is_about_an_item
 
 T = TypeVar("T")
@@ -33,20 +32,9 @@ class Item(Generic[T]):
     added_at: float = field(default_factory=time.monotonic)
 
 
-class _SignalSafeCondition(threading.Condition):
-    """Takes and releases its lock without Python code, in which a signal handler could raise, as Ctrl-C does.
-
-    The lock would then stay taken, and block the engine for ever.
-    """
-
-    __enter__: Any = property(attrgetter("_lock.__enter__"))
-    __exit__: Any = property(attrgetter("_lock.__exit__"))
-
-
 def answer_to_come() -> Future[Any]:
     """A future for an item. Its call has begun as far as the caller can tell, so it cannot be cancelled."""
-    future: Future[Any] = Future()
-    future._condition.__class__ = _SignalSafeCondition
+    future: Future[Any] = signal_safe(Future())
     future.set_running_or_notify_cancel()
     return future
 

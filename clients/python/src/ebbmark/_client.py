@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _base as base
 from ._call import Call
-from ._engine import check_wait, wait_for
+from ._engine import check_wait, wait_for, wait_or_cancel
 from ._errors import ClientClosedError, ClientDrainingError, QueueError
 from ._json import Duration
 from ._operations import Operations
@@ -60,16 +60,16 @@ class Client(base.BaseClient, Operations):
 
     def result(self, topic: str | Topic[Any, Result], id: str, timeout: Duration | None = None) -> Result:
         """Like `PublishedTask.result`, for a task that any process has published."""
-        result: Result = wait_for(self._result(topic, id, timeout))
+        result: Result = wait_or_cancel(self._result(topic, id, timeout))
         return result
 
     def task_by_message_id(self, topic: AnyTopic, message_id: str) -> TaskInfo:
         """Read the task that has a message id. Raises QueueError `task-not-found` or `topic-not-found`."""
-        return wait_for(self._start(lambda calls: calls.task_by_message_id(topic, message_id)))
+        return wait_or_cancel(self._start(lambda calls: calls.task_by_message_id(topic, message_id)))
 
     def drained(self, topic: AnyTopic, timeout: Duration | None = None) -> bool:
         """Wait until a topic or a prefix has no ready, delayed or leased tasks. False: the time-out came first."""
-        return wait_for(self._drained(topic, timeout))
+        return wait_or_cancel(self._drained(topic, timeout))
 
     def drain(self, timeout: Duration | None = base.DRAIN_SECONDS) -> None:
         """Starts draining, waits until nothing is in hand, and closes the client. See `start_draining`.
@@ -84,7 +84,7 @@ class Client(base.BaseClient, Operations):
             wait_for(future)
 
     def _call(self, call: Call, output: type[T]) -> T:
-        return wait_for(self._start(lambda calls: calls.perform(call, output)))
+        return wait_or_cancel(self._start(lambda calls: calls.perform(call, output)))
 
     def __enter__(self) -> Self:
         return self
@@ -100,7 +100,7 @@ class PublishedTask(base.BasePublishedTask, Generic[Result]):
         Raises TaskFailedError if the task is dead, expired or cancelled.
         Raises ResultTimeoutError after `timeout` seconds.
         """
-        result: Result = wait_for(self._client._result(self._topic, self.id, timeout))
+        result: Result = wait_or_cancel(self._client._result(self._topic, self.id, timeout))
         return result
 
 

@@ -20,6 +20,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack
 from datetime import timedelta
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._errors import ClientClosedError, EbbmarkError
@@ -87,7 +88,7 @@ class Engine:
 
     def start(self, coroutine: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
         """Runs a coroutine on the engine's thread. To cancel the future cancels the coroutine."""
-        return asyncio.run_coroutine_threadsafe(coroutine, self.loop)
+        return signal_safe(asyncio.run_coroutine_threadsafe(coroutine, self.loop))
 
     def can_answer(self) -> bool:
         """Whether the caller may wait for the engine. Finalizers run on any thread, and at exit."""
@@ -156,6 +157,22 @@ def start_thread(target: Callable[[], None], name: str) -> threading.Thread:
     return thread
 
 
+class _SignalSafeCondition(threading.Condition):
+    """Takes and releases its lock without Python code, in which a signal handler could raise, as Ctrl-C does.
+
+    The lock would then stay taken, and block the engine for ever.
+    """
+
+    __enter__: Any = property(attrgetter("_lock.__enter__"))
+    __exit__: Any = property(attrgetter("_lock.__exit__"))
+
+
+def signal_safe(future: concurrent.futures.Future[T]) -> concurrent.futures.Future[T]:
+    """Prepares a future that the engine shares with the main thread, where signal handlers run."""
+    future._condition.__class__ = _SignalSafeCondition
+    return future
+
+
 def check_wait() -> None:
     """Raises an error if a wait for the engine would never end."""
     if _engine is not None and not _engine.can_answer():
@@ -191,6 +208,14 @@ def wait_for(future: concurrent.futures.Future[T], timeout: float | timedelta | 
         except concurrent.futures.TimeoutError:
             if future.done() or (deadline is not None and time.monotonic() >= deadline):
                 raise
+
+
+def wait_or_cancel(call: concurrent.futures.Future[T]) -> T:
+    """Like `wait_for`, but an interrupt cancels the call. Otherwise a drain would wait for it."""
+    try:
+        return wait_for(call)
+    finally:
+        call.cancel()
 
 
 def _report(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

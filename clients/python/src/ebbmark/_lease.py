@@ -9,7 +9,7 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from ._engine import wait_for
+from ._engine import signal_safe, wait_for
 from ._errors import AttemptEndedError
 from ._json import Duration, encode
 
@@ -25,7 +25,7 @@ class AbortSignal:
     """Aborts when the attempt ends without the handler: by a time-out, a cancel, a purge, a drain or a lost lease."""
 
     def __init__(self) -> None:
-        self._ended: concurrent.futures.Future[AttemptEndedError] = concurrent.futures.Future()
+        self._ended: concurrent.futures.Future[AttemptEndedError] = signal_safe(concurrent.futures.Future())
 
     @property
     def aborted(self) -> bool:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from kombu.transport import virtual
 
 from .._core import Core
-from .._engine import wait_for
+from .._engine import signal_safe, wait_for
 from .._errors import ClientClosedError, ClientDrainingError, EbbmarkError
 from .._failure import failure_fields
 from .._json import encode_fields
@@ -199,7 +199,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             most = self.qos.prefetch_count - len(self._held) if self.qos.prefetch_count else _UNLIMITED
             if self._consumes_results:
                 most = self._waiters
-            takers: list[Future[Lease]] = [Future() for _ in range(most - ahead)]
+            takers: list[Future[Lease]] = [signal_safe(Future()) for _ in range(most - ahead)]
             self._takers.update(takers)
         for taker in takers:
             taker.add_done_callback(partial(self._took, leasing))
@@ -361,7 +361,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             self._settle(leased, "release")
 
     def _settle(self, leased: Leased, kind: str, fields: bytes = b"") -> Future[None]:
-        answer: Future[None] = Future()
+        answer: Future[None] = signal_safe(Future())
         answer.set_running_or_notify_cancel()
         answer.add_done_callback(_report)
         leasing, lease = leased
