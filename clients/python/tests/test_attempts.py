@@ -427,3 +427,28 @@ def test_a_slow_download_counts_against_the_lease(client: Client, proxy: Proxy, 
         assert not task.signal.wait(5)
         task.success("done")
     assert published.result() == "done"
+
+
+def test_a_download_that_is_slow_for_the_time_out_shrinks_the_next_call(
+    client: Client, proxy: Proxy, topic: str
+) -> None:
+    client.publisher().publish_many(NewTask(topic, "x" * 100_000, max_run=2) for _ in range(8))
+    proxy.bytes_per_second = 300_000
+    sizes: list[int] = []
+    with Client(proxy.url) as worker:
+        run_batch = worker.subscriber(topic, lease_time=3600).run_batch
+        with in_background(worker, lambda: run_batch(lambda tasks: sizes.append(len(tasks)), size=4)):
+            eventually(lambda: len(sizes) >= 2)
+    assert sizes[1] < 4
+
+
+def test_a_drain_waits_for_the_download_of_a_lease(
+    client: Client, proxy: Proxy, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ebbmark._connection._ASKED_SECONDS", 1.5)
+    published = client.publisher().publish(topic, "x" * 900_000)
+    proxy.bytes_per_second = 300_000
+    with Client(proxy.url) as worker, in_background(worker, worker.subscriber(topic).run, lambda _: None):
+        eventually(lambda: client.topic(topic).counts.leased)
+        worker.drain()
+    assert client.task(topic, published.id).state != "leased"

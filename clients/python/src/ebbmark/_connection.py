@@ -9,7 +9,7 @@ import ssl
 from ._http_parser import Answer, read_answer
 
 _ASKED_SECONDS = 5.0
-"""How long the server may take to answer, or to close, once it knows that the client waits no longer."""
+"""How long the server may take to begin its answer, or to close, once it knows that the client waits no longer."""
 
 
 class Connection(asyncio.Protocol):
@@ -92,7 +92,12 @@ class Connection(asyncio.Protocol):
                 self._tls.unwrap()
             self._transport.write(self._outgoing.read())
         self._transport.write_eof()
-        self._loop.call_later(_ASKED_SECONDS, self.close)
+        self._loop.call_later(_ASKED_SECONDS, self._close_if_silent)
+
+    def _close_if_silent(self) -> None:
+        # An answer may hold leased tasks, so only the call's time-out ends its download.
+        if self._first_byte_at is None:
+            self.close()
 
     def close(self, error: Exception | None = None) -> None:
         self._error = error or self._error

@@ -272,7 +272,8 @@ class Leasing(LeaseKeeper):
             if may_have_been_done(error):
                 self._limit.failed(most)
             raise
-        self._limit.succeeded(len(tasks), download_seconds)
+        max_run_ms = min((task.get("maxRunMs") or math.inf for task in tasks), default=math.inf)
+        self._limit.succeeded(len(tasks), download_seconds, max_run_ms)
         return [self._hold(task, download_seconds) for task in tasks]
 
     async def _snooze_suspects(self, leases: list[Lease]) -> None:
