@@ -19,6 +19,7 @@ from support import Proxy, Server, eventually
 from typing_extensions import TypeAliasType
 
 from ebbmark import Client, ClientClosedError, QueueError, ServerUnreachableError, Topic, UnrecoverableError
+from ebbmark._convert import from_json
 from ebbmark.models import Rate
 
 LATER = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
@@ -350,3 +351,16 @@ def test_a_union_has_literal_members_and_tags_outside_of_constructors(client: Cl
     statement = Statement([Paid("now"), Refunded(datetime.now(timezone.utc))])
     client.publisher().publish(typed, statement)
     assert client.subscriber(typed).next_task().payload == statement
+
+
+@pytest.mark.parametrize(
+    ("hint", "sent", "rebuilt"),
+    [
+        (list[Charge] | list[Refund], [{"kind": "refund", "cents": 5}], [Refund("refund", 5)]),
+        (list[Delete] | tuple[Rename | None, ...], [{"id": 1, "name": "a"}, None], (Rename(1, "a"), None)),
+        (dict[str, list[int]] | dict[str, list[Delete]], {"a": [{"id": 1}]}, {"a": [Delete(1)]}),
+        (list[int] | list[Decimal], ["1.5"], [Decimal("1.5")]),
+    ],
+)
+def test_a_union_of_containers_goes_by_their_items(hint: object, sent: object, rebuilt: object) -> None:
+    assert from_json(hint, sent) == rebuilt

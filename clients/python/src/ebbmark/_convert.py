@@ -14,6 +14,7 @@ from contextlib import suppress
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal, InvalidOperation
 from functools import lru_cache
+from itertools import cycle
 from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
@@ -125,7 +126,8 @@ def _first_that_fits(hints: list[Any], value: Any) -> Any:
         return float(value)
     if literals := [hint for hint in hints if value in _tags(hint)]:
         return from_json(literals[0], value)
-    if type(value) is dict and len(hints) > 1:
+    if type(value) in (dict, list) and len(hints) > 1:
+        hints = [hint for hint in hints if _has_shape(hint, value)] or hints
         # A class can be built from the JSON of another one that has more fields, or only another tag.
         hints = sorted(hints, key=lambda hint: _distance(hint, value))
     for hint in hints[:-1]:
@@ -137,9 +139,35 @@ def _first_that_fits(hints: list[Any], value: Any) -> Any:
     return from_json(hints[-1], value)
 
 
-def _distance(kind: Any, value: Any) -> tuple[int, int]:
-    """How badly an object fits a class: the number of wrong `Literal` tags, and of keys that only one of them has."""
-    kind = get_origin(kind) or kind
+def _has_shape(hint: Any, value: Any) -> bool:
+    """Whether the JSON of this type can have the value's JSON type. True for unknown types."""
+    kind = get_origin(hint) or hint
+    if kind in (*_LISTS, tuple):
+        return type(value) is list
+    if kind in _DICTS or hasattr(kind, "__dataclass_fields__"):
+        return type(value) is dict
+    if kind in (str, datetime, date, UUID, Decimal):
+        return type(value) is str
+    return kind not in (int, float, bool) or isinstance(value, (int, float))
+
+
+def _distance(hint: Any, value: Any) -> tuple[int, int]:
+    """How badly a value fits a type: the number of wrong shapes and tags, and of keys that only one of them has."""
+    if len(members := _members(hint)) != 1:
+        return min((_distance(member, value) for member in members), default=(0, 0))
+    hint = members[0]
+    if not _has_shape(hint, value):
+        return int(value is not None), 0
+    kind, arguments = get_origin(hint) or hint, [one for one in get_args(hint) if one is not ...]
+    if kind in _DICTS:
+        arguments, value = arguments[1:], value.values()
+    elif kind not in (*_LISTS, tuple):
+        return _class_distance(kind, value) if type(value) is dict else (0, 0)
+    distances = list(map(_distance, cycle(arguments), value))
+    return sum(wrong for wrong, _ in distances), sum(keys for _, keys in distances)
+
+
+def _class_distance(kind: Any, value: Any) -> tuple[int, int]:
     tags: dict[str, list[Any]] = {}
     if hasattr(kind, "model_validate_json"):
         keys = {field.alias or name for name, field in kind.model_fields.items()}
