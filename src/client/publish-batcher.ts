@@ -22,6 +22,8 @@ const CALLS = 4;
 const CALL_TASKS = 500;
 /** The maximum size of the tasks in one call. With its envelope, the call stays below the 1 MiB that nginx allows by default. */
 const CALL_BYTES = 1_000_000;
+/** How long calls stay smaller after a refusal for their size. The limit of a proxy may be temporary. */
+const SHRINK_MS = 60_000;
 
 interface Waiting {
   /** The task as JSON. */
@@ -56,6 +58,7 @@ export class PublishBatcher {
   /** The tasks of each call in flight. */
   readonly #calls = new Set<readonly Waiting[]>();
   #maxBytes = CALL_BYTES;
+  #shrunkAt = 0;
   #isScheduled = false;
 
   /** @param closing aborts all calls */
@@ -138,6 +141,7 @@ export class PublishBatcher {
 
   /** Takes tasks from the topics whose turn it is. A task above the size limit gets a call of its own. */
   #nextBatch(): { readonly batch: readonly Waiting[]; readonly backlogs: readonly Backlog[] } {
+    if (performance.now() - this.#shrunkAt > SHRINK_MS) this.#maxBytes = CALL_BYTES;
     const batch: Waiting[] = [];
     const backlogs: Backlog[] = [];
     let bytes = 0;
@@ -170,6 +174,7 @@ export class PublishBatcher {
       if (batch.length === 1) return batch[0]!.reject(error);
       if (code === 'body-too-large') {
         this.#maxBytes = Math.min(this.#maxBytes, batch.reduce((sum, { bytes }) => sum + bytes, 0) / 2);
+        this.#shrunkAt = performance.now();
       }
       const half = batch.length >> 1;
       await this.#send(batch.slice(0, half), producer, results);

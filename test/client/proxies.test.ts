@@ -69,6 +69,20 @@ it('splits a call that a proxy finds too large, keeps the order, and fails only 
   expect(seen.filter(({ headers }) => Number(headers['content-length']) > 5_000)).toEqual([]);
 });
 
+it('returns to large calls a minute after a proxy has refused one', async () => {
+  const statuses = [413];
+  const { host, seen } = await startProxy(await serverForTest(), () => statuses.pop() ?? null);
+  const publisher = connect(`http://${host}`).publisher();
+  const publishTwo = () => Promise.all([1, 2].map((n) => publisher.publish('mail', n)));
+  await publishTwo();
+  const now = performance.now.bind(performance);
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + 60_000);
+  onTestFinished(() => clock.mockRestore());
+  seen.length = 0;
+  await publishTwo();
+  expect(seen).toHaveLength(1);
+});
+
 it('stops sending a body that was refused, because a reset of that connection would end the process', async () => {
   const proxy = net.createServer().listen(0, '127.0.0.1');
   await once(proxy, 'listening');

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import select
 import socket
 import ssl
@@ -20,6 +21,7 @@ from support import Proxy, Server, eventually, in_background, server_of_its_own
 
 from ebbmark import Client, NewTask, QueueError, ServerUnreachableError, Task
 from ebbmark._address import parse_address, proxy_for
+from ebbmark._publishing import publish
 
 LOGIN = "Basic YWRhOnNlY3JldA=="
 """ada:secret"""
@@ -236,3 +238,22 @@ def test_a_drain_does_not_half_close_a_new_lease_call_through_a_proxy(
         eventually(lambda: proxy.half_closes)
         proxy.release()
         assert time.monotonic() - started_at >= 1
+
+
+def test_calls_grow_again_after_a_proxy_has_refused_one(
+    server: Server, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ebbmark._publish_batcher._SHRINK_SECONDS", 0)
+    with (
+        http_proxy(server.port, blocks_once=("/v1/tasks",), page=(413, b"")) as (address, seen),
+        Client(f"http://{address}") as client,
+    ):
+        core = client._use()
+
+        async def publish_together() -> None:
+            await asyncio.gather(*[asyncio.wrap_future(publish(core, topic, n)) for n in range(8)])
+
+        core.engine.start(publish_together()).result()
+        assert len(seen) == 3
+        core.engine.start(publish_together()).result()
+        assert len(seen) == 4

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 _CALLS = 4
 _CALL_TASKS = 1000
+_SHRINK_SECONDS = 60.0
+"""How long calls stay smaller after a refusal for their size. The limit of a proxy may be temporary."""
 
 
 @dataclass
@@ -42,6 +44,7 @@ class PublishBatcher:
         self._calls: set[asyncio.Task[None]] = set()
         self._call_bytes = CALL_BYTES
         """Shrinks when a proxy or the server finds a call too large."""
+        self._shrunk_at = 0.0
         self._is_flush_due = False
         self._has_given_up = False
         """Whether the latest call ran out of retries."""
@@ -72,6 +75,8 @@ class PublishBatcher:
 
     def _next_batch(self) -> list[Item[wire.Enqueued]]:
         batch: list[Item[wire.Enqueued]] = []
+        if self._core.loop.time() - self._shrunk_at > _SHRINK_SECONDS:
+            self._call_bytes = CALL_BYTES
         room = self._call_bytes
 
         def fits(item: Item[wire.Enqueued]) -> bool:
@@ -123,6 +128,7 @@ class PublishBatcher:
                 producer.id = _Producer().id
             if is_too_large(error) and len(items) > 1:
                 self._call_bytes = min(self._call_bytes, len(body) // 2)
+                self._shrunk_at = core.loop.time()
             raise
         self._has_given_up = False
         return answer["tasks"]
