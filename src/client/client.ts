@@ -1,5 +1,5 @@
 import { setMaxListeners } from 'node:events';
-import type { QueueMethods, TopicTask } from '../api/queue.ts';
+import type { QueueMethods, ScheduleInfo, ScheduleInput, TopicTask } from '../api/queue.ts';
 import { invalid } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import { optionalInteger } from '../core/numbers.ts';
@@ -23,7 +23,7 @@ import { type Health, Subscriber } from './subscriber.ts';
 import type { PlainSubscriberOptions, SubscriberOptions } from './subscriber-options.ts';
 import type { TaskOf } from './task.ts';
 import { SchemaRegistry, type TopicSchemas } from './topic-schemas.ts';
-import type { AnyTopics, ResultOf, TaskInfoOf, TopicName, TopicSelector, Topics } from './topic-types.ts';
+import type { AnyTopics, PayloadOf, ResultOf, TaskInfoOf, TopicName, TopicSelector, Topics } from './topic-types.ts';
 import { Warnings } from './warnings.ts';
 import { type WithUnits, withoutUnits } from './with-units.ts';
 
@@ -101,6 +101,11 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     topic: N,
     messageId: string,
   ) => Promise<TaskInfoOf<T, N>>;
+  /** Creates a schedule, or replaces it. It enqueues one task at each time of its pattern. */
+  declare readonly setSchedule: <const N extends TopicName<T>>(
+    name: string,
+    schedule: WithUnits<ScheduleInput> & { readonly topic: N; readonly payload: PayloadOf<T, N> },
+  ) => Promise<ScheduleInfo>;
 
   readonly #operations: Operations;
   readonly #context: ClientContext;

@@ -40,8 +40,8 @@ export const CLIENT_OPERATIONS = [
 ] as readonly ClientOperation[];
 
 type Loose<List extends readonly unknown[]> = { [I in keyof List]: WithUnits<List[I]> };
-/** The operations that `Client` declares by hand, because their result types depend on the topic. */
-type Typed = 'task' | 'taskByMessageId';
+/** The operations that `Client` declares by hand, because their types depend on the topic. */
+type Typed = 'task' | 'taskByMessageId' | 'setSchedule';
 type OfQueue = Pick<QueueMethods, Exclude<ClientOperation & keyof QueueMethods, Typed>>;
 
 /**

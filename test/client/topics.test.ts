@@ -158,6 +158,12 @@ onBoth('typed topics', (start) => {
     await publisher.publishMany([{ topic: 'mail/bill', payload: mail }]);
     // @ts-expect-error no such topic
     await publisher.publish('mail/other', mail);
+    const yearly = { pattern: '0 8 1 1 *', payload: mail };
+    await client.setSchedule('s', { ...yearly, topic: 'mail/welcome', ttlMs: '1h' });
+    // @ts-expect-error the payload of another topic
+    await client.setSchedule('s', { ...yearly, topic: 'mail/bill' });
+    // @ts-expect-error no such topic
+    await client.setSchedule('s', { ...yearly, topic: 'mail/other' });
     // @ts-expect-error the result of another topic
     void client.subscriber('mail/bill').run(() => ({ sent: 'ada' }));
   });
