@@ -40,6 +40,11 @@ const REFILL_MS = 250;
  * The fraction of its time-out that a task may spend waiting for a full batch. The time-out starts with the lease.
  */
 const BATCH_WAIT_SHARE = 0.1;
+/**
+ * How long a batch waits beyond its `waitMs` for the answer to its last poll. A task that misses its batch goes back, and
+ * wastes a turn of its topic's limit.
+ */
+const LAST_POLL_MS = 500;
 /** The fraction of its lease or time-out that a task may spend in the download. */
 const DOWNLOAD_SHARE = 0.5;
 
@@ -84,6 +89,8 @@ export class Fetcher {
   readonly #limit = new AdaptiveLimit(LEASE_TASKS);
   #isAborted = false;
   #isLeasing = false;
+  /** The latest poll that ends with the wait of a batch. */
+  #batchPoll = Promise.resolve();
   /** Whether the last lease call returned a full batch, so that more tasks may be ready. */
   #hasMore = false;
   /** When the last lease call for a taker returned. */
@@ -159,15 +166,16 @@ export class Fetcher {
       () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
     );
     const delivery = await first;
-    const endWaitIn = (ms: number) => {
+    const leave = () => this.cancel(takers);
+    const endWaitIn = (ms: number, end = leave) => {
       const at = performance.now() + ms;
       for (const taker of takers) taker.leavesAt = Math.min(taker.leavesAt, at);
-      return setTimeout(() => this.cancel(takers), ms);
+      return setTimeout(end, ms);
     };
-    const timers = [endWaitIn(waitMs)];
+    const timers = [endWaitIn(waitMs, () => void this.#batchPoll.then(leave)), endWaitIn(waitMs + LAST_POLL_MS)];
     const limitWait = (task: Delivery | null): Delivery | null => {
       const ms = (task?.maxRunMs ?? Number.POSITIVE_INFINITY) * BATCH_WAIT_SHARE;
-      if (ms < waitMs) timers.push(endWaitIn(ms));
+      if (ms < waitMs + LAST_POLL_MS) timers.push(endWaitIn(ms));
       return task;
     };
     const tasks = await Promise.all([delivery, ...others].map(async (task) => limitWait(await task)));
@@ -255,7 +263,10 @@ export class Fetcher {
       this.#soon = null;
       if (this.#stopped.signal.aborted || !this.#host.wantsTasks() || this.#isLeasing) return;
       const demand = this.#demand();
-      if (demand !== null) void this.#lease(demand);
+      if (demand === null) return;
+      const call = this.#lease(demand);
+      // On a virtual clock, a poll does not end in real time.
+      if (demand.waitMs && this.#context.backend.whenReady === undefined) this.#batchPoll = call;
     });
   }
 

@@ -1,5 +1,6 @@
 /** Handlers for batches of tasks. */
 import { once } from 'node:events';
+import { setTimeout } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import { type Task, UnrecoverableError } from '../../src/client/index.ts';
 import type { Queue } from '../../src/index.ts';
@@ -186,6 +187,17 @@ it('the poll that fills a batch ends when the batch starts', async () => {
   await eventually(() => client.health().running === 1);
   expect(waits.filter((ms) => ms > 200)).toEqual([20_000]);
   await eventually(() => queue.status().waiting === 0);
+});
+
+it('a batch takes the task that is on its way when its wait ends', async () => {
+  const { client, queue } = await startTapped((inner) => ({
+    lease: async (request) => (await Promise.all([inner.lease({ ...request, max: 1 }), setTimeout(250)]))[0],
+  }));
+  await queue.enqueue('t', tasksOf(2));
+  const sizes: number[] = [];
+  void client.subscriber('t', { prefetch: 0 }).runBatch(({ length }) => void sizes.push(length), { waitMs: 200 });
+  await queue.drained('t');
+  expect(sizes).toEqual([2]);
 });
 
 it('awaits the promises that a batch handler returns for its tasks', async () => {

@@ -287,6 +287,20 @@ def test_a_batch_handler_that_returns_an_unusable_value_does_not_run_again(clien
         published.result(PATIENCE)
 
 
+def test_a_batch_takes_the_task_that_is_on_its_way_when_its_wait_ends(
+    client: Client, proxy: Proxy, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ebbmark._leasing._LAST_POLL_SECONDS", 60)
+    client.publisher().publish_many(NewTask(topic, "x" * 30_000) for _ in range(2))
+    proxy.bytes_per_second = 50_000
+    sizes: list[int] = []
+    with Client(proxy.url) as worker:
+        run_batch = worker.subscriber(topic, max_per_topic=1).run_batch
+        with in_background(worker, lambda: run_batch(lambda tasks: sizes.append(len(tasks)), wait=0.3)):
+            assert client.drained(topic)
+    assert sizes == [2]
+
+
 def test_the_poll_that_fills_a_batch_ends_when_the_batch_starts(
     client: Client, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -6,7 +6,7 @@ import asyncio
 import math
 import random
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -40,6 +40,11 @@ _LAST_HEAD_START_SECONDS = 3600.0
 """If either suspect is on its last attempt, a shared crash would make it a dead letter."""
 _BATCH_WAIT_SHARE = 0.1
 """A task's time-out runs from its lease on. The task waits for its batch to fill for at most this share of it."""
+_LAST_POLL_SECONDS = 0.5
+"""How long a batch waits beyond its `wait` for the answer to its last poll.
+
+A task that misses its batch goes back, and wastes a turn of its topic's limit.
+"""
 
 
 class LeaseOptions(NamedTuple):
@@ -80,6 +85,7 @@ class Leasing(LeaseKeeper):
         self._stop: asyncio.Future[None] | None = None
         """Ends the lease call that is under way; None if there is none."""
         self._calling: asyncio.Task[None] | None = None
+        self._after_call: list[Callable[[], None]] = []
 
     @property
     def is_stopped(self) -> bool:
@@ -203,6 +209,13 @@ class Leasing(LeaseKeeper):
 
     # ── leasing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
+    def after_call(self, callback: Callable[[], None]) -> None:
+        """Calls back when the current lease call has handed over its tasks, or at once if there is none."""
+        if self._stop is None:
+            callback()
+        else:
+            self._after_call.append(callback)
+
     def _stop_call(self) -> None:
         if self._stop is not None and not self._stop.done():
             self._stop.set_result(None)
@@ -251,6 +264,8 @@ class Leasing(LeaseKeeper):
             self._stop = None
             core.let_go()
             self._end_takers(error)
+            while self._after_call:
+                self._after_call.pop()()
             self._lease_soon()
 
     async def _request(
@@ -351,9 +366,12 @@ def take_batch(leasing: Leasing, size: int, wait: float, batch: Future[list[Leas
         if is_finished:
             return
         max_run_ms = None if taker.exception() else taker.result().max_run_ms
-        limit = min(wait, (max_run_ms or math.inf) / 1000 * _BATCH_WAIT_SHARE)
-        if taker is takers[0] or limit < wait:
-            leasing.batch_starts_at = min(leasing.batch_starts_at, loop.time() + limit)
+        longest = wait + _LAST_POLL_SECONDS if wait else 0
+        limit = min(longest, (max_run_ms or math.inf) / 1000 * _BATCH_WAIT_SHARE)
+        if taker is takers[0] and wait:
+            timers.append(loop.call_later(wait, leasing.after_call, finish))
+        if taker is takers[0] or limit < longest:
+            leasing.batch_starts_at = min(leasing.batch_starts_at, loop.time() + min(wait, limit))
             timers.append(loop.call_later(limit, finish) if limit else loop.call_soon(finish))
 
     for taker in takers[:-1]:
