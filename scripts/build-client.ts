@@ -1,6 +1,6 @@
 /**
- * Builds the package `ebbmark-client` into `clients/node/dist`: the code of `ebbmark/client`, and the declarations that it needs.
- * The code is one CommonJS file, which `import`, `require` and Jest can all load. So no process has two copies.
+ * Builds the package `ebbmark-client` into `clients/node/dist`: `ebbmark/client` and `ebbmark/threads`, with their declarations.
+ * The code is CommonJS, which `import`, `require` and Jest can all load. So no process has two copies.
  */
 import { cpSync, readFileSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -29,11 +29,17 @@ function copyDeclarations(entry: string): void {
 await build();
 rmSync(target, { recursive: true, force: true });
 copyDeclarations('client/index.d.ts');
+copyDeclarations('threads/index.d.ts');
 cpSync(join(root, 'LICENSE'), join(target, 'LICENSE'));
 await bundle({
   cwd: root,
-  input: 'src/client/index.ts',
+  // The pool finds its worker by a relative path, so both keep their folder.
+  input: {
+    index: 'src/client/index.ts',
+    'threads/index': 'src/threads/index.ts',
+    'threads/worker': 'src/threads/worker.ts',
+  },
   platform: 'node',
   external: isInstalled,
-  output: { file: join(target, 'index.js'), format: 'cjs', sourcemap: true },
+  output: { dir: target, format: 'cjs', sourcemap: true },
 });

@@ -10,8 +10,9 @@ import { root, run, TSC } from './project.ts';
 
 const PROGRAM = `
   import { Client } from 'ebbmark-client';
+  import { isolated } from 'ebbmark-client/threads';
   const client = new Client<{ sum: { payload: number[]; result: number } }>();
-  void client.subscriber('sum').run(({ payload }) => payload.reduce((a, b) => a + b));
+  void client.subscriber('sum').run(isolated(new URL('./sum.mjs', import.meta.url)));
   const sum: number = await (await client.publisher().publish('sum', [1, 2, 3])).result();
   console.log(sum, (await client.topic('sum')).counts.ready);
   await client.drain();`;
@@ -24,6 +25,7 @@ test('the client installs without the packages of the server, compiles and runs'
   const cwd = tempDir();
   await writeFile(join(cwd, 'package.json'), '{ "private": true }');
   await writeFile(join(cwd, 'main.mts'), PROGRAM);
+  await writeFile(join(cwd, 'sum.mjs'), 'export default ({ payload }) => payload.reduce((a, b) => a + b);');
   await run('npm', ['pack', '--silent', '--pack-destination', cwd], { cwd: join(root, 'clients/node') });
   const options = ['--prefer-offline', '--no-audit', '--no-fund'];
   await run('npm', ['install', `./${client.name}-${client.version}.tgz`, ...options], { cwd });
