@@ -101,11 +101,9 @@ function firstCauseAt(facts: Facts, task: TaskFacts): number {
   for (const { sent, call } of [...task.attempts, ...delivered]) {
     if (sent.input.ttlMs !== undefined) times.push(call.began.at);
   }
-  const { maxAttempts } = facts.settings(task.topic);
   for (const delivery of task.deliveries) {
-    const allowed = task.attempts[0]?.sent.input.maxAttempts ?? maxAttempts;
     // The last attempt may end as a dead letter, by a nack or an expired lease.
-    if (delivery.task.attempt >= allowed) times.push(delivery.call.began.at);
+    if (delivery.task.attempt >= delivery.task.maxAttempts) times.push(delivery.call.began.at);
     for (const { ok, kind, dead, call } of delivery.settlements) {
       if (ok !== false && (kind === 'ack' || dead)) times.push(call.began.at);
     }
