@@ -58,3 +58,19 @@ test.each(['a', 'b'])('an owner that freezes for two days while it fires into %s
     expect(await queue.lease({ waitMs: 10_000 })).toEqual([]);
   }),
 );
+
+test("a new owner fires into the topics of a peer whose time is still ahead after a jump of the database's clock", () =>
+  inCalmCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async (loop, servers, { cassandra }) => {
+    cassandra.clockErrors.fill(-3_600_000);
+    await loop.sleep(15_000);
+    const { status } = (await servers.running[0]!.queue.servers()).find(({ shards }) => shards.includes(0))!;
+    const owner = servers.running.find(({ queue }) => queue.status().startedAt === status!.startedAt)!;
+    await servers.start(1);
+    await servers.stop(owner, { isReplaced: false });
+    await servers.untilHealthy();
+    const { queue } = servers.running[0]!;
+    for (const topic of ['a', 'b']) {
+      await queue.setSchedule(topic, { topic, pattern: '* * * * * *', payload: 1 });
+      expect(await queue.lease({ topics: [topic], waitMs: 5_000 })).toHaveLength(1);
+    }
+  }));

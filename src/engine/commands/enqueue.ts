@@ -6,7 +6,7 @@
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { type CheckedTask, checkCount, checkTask } from '../../api/validate.ts';
-import { ENQUEUE_TASKS } from '../../core/bounds.ts';
+import { ENQUEUE_TASKS, FIRING_WINDOW_MS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message-keys.ts';
@@ -57,6 +57,11 @@ export interface Call {
 
 /** An upper bound for the time a server spends on retrying a call: the first try, a failover, and the second try. */
 const RETRY_SPAN_MS = 120_000;
+/**
+ * A firing may arrive for almost as long as its message id is kept. After the database's clock was set back, a new server's
+ * time can be hours behind that of its peers. A short span would stop its schedules meanwhile.
+ */
+const FIRING_SPAN_MS = FIRING_WINDOW_MS - RETRY_SPAN_MS;
 
 export async function enqueue(
   engine: Engine,
@@ -71,7 +76,8 @@ export async function enqueue(
   // The time and the uids must not change when the decision reruns. A large payload is written between two runs, under
   // a key that contains the task's uid and due time.
   const now = env.now();
-  const isRetry = checkRetry(options.firstTriedAt, now);
+  const isFiring = inputs.every((input) => typeof input?.messageId === 'string' && isFiringId(input.messageId));
+  const isRetry = checkRetry(options.firstTriedAt, now, isFiring ? FIRING_SPAN_MS : RETRY_SPAN_MS);
   const copies = inputs.map(withCopiedBytes);
   const uids: string[] = [];
   let tasks: readonly Checked[] | undefined;
@@ -299,13 +305,13 @@ function isDuplicate(
 }
 
 /**
- * Refuses a retry that comes after `RETRY_SPAN_MS`, as from a server that was frozen. The message ids and the receipt of
+ * Refuses a retry that comes after `spanMs`, as from a server that was frozen. The message ids and the receipt of
  * its first try may have expired.
  * @returns whether the call is a retry
  */
-export function checkRetry(firstTriedAt: number | undefined, now: number): boolean {
+export function checkRetry(firstTriedAt: number | undefined, now: number, spanMs = RETRY_SPAN_MS): boolean {
   if (firstTriedAt === undefined) return false;
-  if (now - firstTriedAt < RETRY_SPAN_MS) return true;
+  if (now - firstTriedAt < spanMs) return true;
   throw new QueueError('outcome-unknown', 'A server has not confirmed the tasks in time. They may have run already.');
 }
 
