@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { closeJournal, readJournal } from '../../src/storage/cassandra/journal.ts';
+import { closeJournal, readJournal, readRecords } from '../../src/storage/cassandra/journal.ts';
 import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import { joinKeyspace, takeIdleKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { serversOf } from '../../src/storage/cassandra/shard-table.ts';
@@ -83,7 +83,8 @@ test('a failover fetches only the records that the tables may lack', async () =>
     await store.commit([{ table: 'prefix', before: null, after: { ...PREFIX, slot } }], []);
   }
   const read = vi.spyOn(keyspace.database, 'read');
-  expect((await readJournal(keyspace, store.shardTable.name)).writes).toMatchObject([{ cells: { slot: 3 } }]);
+  const { slots } = await readJournal(keyspace, store.shardTable.name);
+  expect(await readRecords(keyspace, store.shardTable.name, [...slots])).toMatchObject([{ cells: { slot: 3 } }]);
   expect(read.mock.settledResults.flatMap(({ value }) => value).filter(({ record }) => record)).toHaveLength(1);
 });
 
@@ -128,5 +129,5 @@ test('a slow clean-up keeps the journal of a server that has taken a shard meanw
   };
   keyspace.clock.now = () => Date.now() + 1_000;
   await store.shardTable.cleanUp();
-  expect((await readJournal(keyspace, other.shardTable.name)).writes).toHaveLength(1);
+  expect((await readJournal(keyspace, other.shardTable.name)).slots).toHaveLength(1);
 });

@@ -230,26 +230,35 @@ export async function readLastRevision({ database }: Connection, name: string): 
   return Number(header?.revision ?? 0);
 }
 
-/** Reads the records of a closed journal that the tables may lack, and its last revision. */
+/** Reads the last revision of a closed journal, and the slots of the records that the tables may lack. */
 export async function readJournal(
   { database }: Connection,
   name: string,
-): Promise<{ readonly revision: number; readonly writes: readonly Write[] }> {
-  const pageRows = KNOBS.journalPageRecords;
-  // Reads the numbers first, because the records that the tables already have can take hundreds of megabytes.
+): Promise<{ readonly revision: number; readonly slots: readonly number[] }> {
   const rows = await database.read({
     table: JOURNAL,
     key: { server: name },
     columns: ['slot', 'number', 'revision'],
-    pageRows,
+    pageRows: KNOBS.journalPageRecords,
   });
   const header = rows.find(({ slot }) => slot === HEADER);
   const needed = Number(header?.number ?? 0);
-  const slots = rows.filter(({ slot, number }) => slot !== HEADER && Number(number) >= needed).map(({ slot }) => slot!);
-  const query = { table: JOURNAL, key: { server: name, slot: slots }, columns: ['record'], pageRows };
-  const records = slots.length === 0 ? [] : await database.read(query);
-  return {
-    revision: Number(header?.revision ?? 0),
-    writes: records.flatMap(({ record }) => fromRecord(record as string)),
-  };
+  const records = rows.filter(({ slot, number }) => slot !== HEADER && Number(number) >= needed);
+  return { revision: Number(header?.revision ?? 0), slots: records.map(({ slot }) => slot as number) };
+}
+
+/**
+ * Reads some records of a closed journal, and removes their slots from `unread`. It stops at a quarter of the row buffer's
+ * size, because all records together can take hundreds of megabytes (Q10).
+ */
+export async function readRecords({ database }: Connection, name: string, unread: number[]): Promise<readonly Write[]> {
+  const records: (readonly Write[])[] = [];
+  for (let bytes = 0; unread.length > 0 && bytes < KNOBS.unwrittenBytes / 4; ) {
+    const key = { server: name, slot: unread.splice(0, KNOBS.journalPageRecords) };
+    for (const { record } of await database.read({ table: JOURNAL, key, columns: ['record'] })) {
+      bytes += (record as string).length;
+      records.push(fromRecord(record as string));
+    }
+  }
+  return records.flat();
 }

@@ -17,9 +17,16 @@ import { isDeepStrictEqual } from 'node:util';
 import { groupBy } from '../../core/group-by.ts';
 import { within } from '../../core/runtime.ts';
 import { writeIf } from './conditional.ts';
-import { closeJournal, type Journal, readAvailableRevisions, readJournal, readLastRevision } from './journal.ts';
+import {
+  closeJournal,
+  type Journal,
+  readAvailableRevisions,
+  readJournal,
+  readLastRevision,
+  readRecords,
+} from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
-import { shardOfWrite, type Write } from './record.ts';
+import { shardOfWrite } from './record.ts';
 import type { TableWriter } from './table-writer.ts';
 import type { Cells, ConditionalMutation } from './wide-column.ts';
 import { JOURNAL, SERVER, SHARD } from './wide-tables.ts';
@@ -143,10 +150,10 @@ export class ShardTable {
     await this.#commit();
     if (owner !== null) {
       await closeJournal(this.#keyspace, owner);
-      const { revision, writes } = await readJournal(this.#keyspace, owner);
+      const { revision, slots } = await readJournal(this.#keyspace, owner);
       this.#journal.advancePast(revision);
-      if (writes.length > 0) shards = await this.#fenceHandOvers(shards, revision);
-      shards = await this.#replay(shards, writes, waitMs);
+      if (slots.length > 0) shards = await this.#fenceHandOvers(shards, revision);
+      shards = await this.#replay(shards, slots, waitMs);
       if (shards.length === 0) return [];
     }
     await prepare?.();
@@ -177,13 +184,14 @@ export class ShardTable {
    * Replays a journal's writes for the given shards only. The journal's other shards may have moved long ago, and
    * replaying their old writes could restore deleted rows.
    * @returns the shards whose writes have all succeeded in time
-   * @throws the error of a write, if no shard is replayed
+   * @throws the error of a read or a write, if no shard is replayed
    */
-  async #replay(shards: readonly Shard[], all: readonly Write[], waitMs?: number): Promise<readonly Shard[]> {
-    const byShard = groupBy(all, (write) => shardOfWrite(write, this.#keyspace.shards));
-    const replays = shards.map(async ({ shard, since }) => {
-      if (this.#replays.get(shard)?.since !== since)
-        this.#replays.set(shard, { since, done: this.#writer.writeAll(byShard.get(shard) ?? []) });
+  async #replay(shards: readonly Shard[], slots: readonly number[], waitMs?: number): Promise<readonly Shard[]> {
+    const unstarted = shards.filter(({ shard, since }) => this.#replays.get(shard)?.since !== since);
+    const started = this.#startReplays(unstarted, slots);
+    for (const [index, { shard, since }] of unstarted.entries())
+      this.#replays.set(shard, { since, done: started.then((replays) => replays[index]) });
+    const replays = shards.map(async ({ shard }) => {
       const ending = Promise.allSettled([this.#replays.get(shard)!.done]).then(([outcome]) => outcome);
       const outcome = await (waitMs === undefined ? ending : within(this.#keyspace.runtime, waitMs, ending, null));
       if (outcome !== null) this.#replays.delete(shard);
@@ -194,6 +202,23 @@ export class ShardTable {
     const failure = outcomes.find((outcome) => outcome?.status === 'rejected');
     if (replayed.length === 0 && failure !== undefined) throw failure.reason;
     return replayed;
+  }
+
+  /**
+   * Reads and writes the records in parts, so that only one part is in memory. Most journals have a single part.
+   * @returns the replay of each shard, as soon as the last part has begun
+   */
+  async #startReplays(shards: readonly Shard[], slots: readonly number[]): Promise<readonly Promise<void>[]> {
+    let replays = shards.map(() => Promise.resolve());
+    for (const unread = [...slots]; unread.length > 0; ) {
+      if ((await Promise.allSettled(replays)).every(({ status }) => status === 'rejected')) break;
+      const all = await readRecords(this.#keyspace, shards[0]!.owner!, unread);
+      const byShard = groupBy(all, (write) => shardOfWrite(write, this.#keyspace.shards));
+      replays = shards.map(({ shard }, index) =>
+        replays[index]!.then(() => this.#writer.writeAll(byShard.get(shard) ?? [])),
+      );
+    }
+    return replays;
   }
 
   /** Accepts and returns the shards that peers have given to this server since the last call. */

@@ -34,6 +34,8 @@ const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 const LAST_EXPIRY_S = 2 ** 31 - 2;
 /** `writeAll` gives up after this many attempts in a row that wrote nothing of a partition. */
 const FRUITLESS_ATTEMPTS = 2;
+/** The measured memory of a write under way, with its retry loop. That is over ten times the rows of a small topic. */
+export const WRITE_BYTES = 8 * 1024;
 
 type RowWrite = Exclude<Write, IndexWrite>;
 
@@ -143,12 +145,14 @@ export class TableWriter {
     ]);
   }
 
-  /** Writes rows of any number of partitions. It retries a partition for as long as that makes progress. */
+  /** Writes rows of one shard, in any number of partitions. It retries a partition for as long as that makes progress. */
   async writeAll(writes: readonly Write[]): Promise<void> {
     const partitions = groupBy(writes, (write) =>
       write.kind === 'trimmed' ? partitionName('task', idOf(write.range)) : partitionName(write.table, write.cells),
     );
-    await Promise.all([...partitions.values()].map((some) => this.#writeWhileProgressing(new Set(some))));
+    // A journal can name 100,000 partitions (Q10). Each shard has its own limit, so a stalled shard holds up no other.
+    const concurrency = Math.ceil(KNOBS.unwrittenBytes / WRITE_BYTES / this.#shards);
+    await pMap(partitions.values(), (some) => this.#writeWhileProgressing(new Set(some)), { concurrency });
   }
 
   async #writeWhileProgressing(unwritten: Set<Write>): Promise<void> {

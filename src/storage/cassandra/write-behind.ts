@@ -16,15 +16,13 @@ import type { Keyspace } from './keyspace.ts';
 import type { Partition } from './pending-writes.ts';
 import type { Write } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
-import type { TableWriter } from './table-writer.ts';
+import { type TableWriter, WRITE_BYTES } from './table-writer.ts';
 
 /** The number of checks for due partitions in each `KNOBS.writeBehindMs`. */
 const TICKS = 4;
 const RETRY = { backoffMs: 100, maxBackoffMs: 2_000 };
 export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
-/** The measured memory of a write under way, with its retry loop. That is over ten times the rows of a small topic. */
-const WRITE_BYTES = 8 * 1024;
 
 /**
  * Backpressure: reads of tasks wait while the row buffer retains more than this (Q10). It is above

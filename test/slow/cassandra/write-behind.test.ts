@@ -2,7 +2,7 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { openKeyspace } from '../../../src/storage/cassandra/cql/connect.ts';
 import { Statements } from '../../../src/storage/cassandra/cql/statements.ts';
-import { readJournal, readRevisions } from '../../../src/storage/cassandra/journal.ts';
+import { readJournal, readRecords, readRevisions } from '../../../src/storage/cassandra/journal.ts';
 import { joinKeyspace } from '../../../src/storage/cassandra/open-store.ts';
 import type { Change } from '../../../src/storage/store.ts';
 import { delayed, message, put, task } from '../../storage/rows.ts';
@@ -41,7 +41,8 @@ describe.skipIf(database === null)('the tables behind the journal', () => {
 
   it('are not written again from records that they already have', async () => {
     const { keyspace, store, written } = await joined();
-    const replayed = async () => (await readJournal(keyspace, store.shardTable.name)).writes;
+    const { name } = store.shardTable;
+    const replayed = async () => readRecords(keyspace, name, [...(await readJournal(keyspace, name)).slots]);
     await store.commit([put('message', null, message('mold'))], []);
     await written();
     await store.commit([put('message', null, message('mnew'))], []);
