@@ -25,6 +25,8 @@ export type Exit = 'kill' | 'power cut' | 'stop';
 
 /** A shorter timer could round to no time at all. Code that waits for the rest of a deadline would then stop the clock. */
 const SHORTEST_TIMER_MS = 0.001;
+/** A process that reads its clock this often in one step is in a busy loop. */
+const MAX_CLOCK_READS = 300_000;
 
 /**
  * A simulated operating system process, with its own clock, timers and randomness. A pause defers its callbacks, and a
@@ -49,6 +51,7 @@ export class ServerProcess {
   /** The number of timers that the production code has set, and that have neither fired nor been cancelled. */
   timers = 0;
   #pauses = 0;
+  #clockReads = { step: 0, count: 0 };
   #endPause = (): void => {};
 
   constructor(id: number, loop: EventLoop, random: Random, clock: ClockFault) {
@@ -91,7 +94,20 @@ export class ServerProcess {
     return this.#pausedSteps !== null;
   }
 
+  /** Time stands still during a step. So a loop that spins until a deadline would hang the simulator. */
+  #failIfSpinning(): void {
+    if (this.#clockReads.step !== this.#loop.steps) this.#clockReads = { step: this.#loop.steps, count: 0 };
+    if (++this.#clockReads.count < MAX_CLOCK_READS) return;
+    const fail = (): never => {
+      throw new Error(`Q10: server ${this.id} spins without a turn of its event loop`);
+    };
+    // Fails the next step too, because the production code may catch the error.
+    this.#loop.after(0, fail);
+    fail();
+  }
+
   #monotonic(): number {
+    this.#failIfSpinning();
     return (this.#loop.now - this.#suspendedMs) * (1 + this.#clock.drift);
   }
 
