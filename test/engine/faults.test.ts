@@ -419,6 +419,16 @@ test.each(['limit', 'ids', 'discard'])(
   },
 );
 
+test('a settle call that has applied some reports does not claim to have written nothing', async () => {
+  const { queue, store } = await started();
+  await queue.enqueue('a', Array(500).fill({ payload: 1 }));
+  const release = (await queue.lease({ max: 500 })).map(({ leaseId }) => ({ leaseId }));
+  store.failCommit(1);
+  await expect(queue.settle({ release })).rejects.toEqual(unavailable);
+  store.failCommit(2);
+  await expect(queue.settle({ release })).rejects.toMatchObject({ code: 'outcome-unknown' });
+});
+
 test('a discard refuses an unknown option, instead of acting on all topics', async () => {
   const { queue } = await started();
   const request = { topic: 'mail', reason: 'broken' };

@@ -135,7 +135,7 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
  *
  * If a topic has moved between two steps, it refuses the remaining reports with `not-owner`, and the cluster retries only
  * those. A retry of an applied report would get `lease-lost` if its task has been leased again.
- * @throws `error`, if it has another cause, or if no report of the call could be applied
+ * @throws `error` if no report of the call could be applied. QueueError `outcome-unknown` if a later commit has failed
  */
 async function settleApart(engine: Engine, items: readonly Item[], results: Results, error: unknown): Promise<void> {
   const unanswered = (some: readonly Item[]) => some.filter(({ kind, index }) => results[kind][index] === undefined);
@@ -147,8 +147,9 @@ async function settleApart(engine: Engine, items: readonly Item[], results: Resu
   const refuse = (some: readonly Item[], code: ErrorCode): void => {
     for (const { kind, index, input } of unanswered(some)) results[kind][index] = refused(input.leaseId, code);
   };
-  if (isNotOwner(error) && unanswered(items).length < items.length) return refuse(items, 'not-owner');
-  if (!isUnreadable(error)) throw error;
+  const isPartlyAnswered = unanswered(items).length < items.length;
+  if (isNotOwner(error) && isPartlyAnswered) return refuse(items, 'not-owner');
+  if (!isUnreadable(error)) throw isPartlyAnswered ? partlyDone(error) : error;
   const groups = [...groupBy(unanswered(items), groupOf).values()];
   const outcomes = await Promise.allSettled(groups.map((group) => settleInSteps(engine, group, results)));
   if (unanswered(items).length === items.length) throw error;
