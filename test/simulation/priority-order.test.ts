@@ -1,5 +1,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
+import { ACTIVE } from '../../src/storage/cassandra/wide-tables.ts';
+import { tokenOfRow } from './wide-column/memory-database.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
 import { setKnobs } from './world/knobs.ts';
 
@@ -38,5 +40,20 @@ test("`order: 'priority'` does not wait while the shards skip topics that are he
     reads.mockClear();
     while (!(await lease(10)).some(({ topic }) => topic === 'c/0'));
     expect(reads.mock.calls.length).toBeLessThan(100);
+  });
+});
+
+test("`order: 'priority'` does not block a server while the index of one priority is silent", () => {
+  const cluster = { servers: 2, shards: 2, topicBytes: 0, budgets: { cacheBytes: 0, spareTopics: 0 } };
+  return inCalmCluster(cluster, async (loop, { running }, { cassandra }) => {
+    const { queue } = running[0]!;
+    await queue.enqueueMany([...tasksIn('a/', 8, 9), ...tasksIn('b/', 8, 5)]);
+    await loop.sleep(10_000);
+    cassandra.noQuorum = 'silent';
+    cassandra.data.hasQuorum = (token) => [0, 1].every((shard) => token !== tokenOfRow(ACTIVE, { shard, lane: 9 }));
+    // Opens the circuit breakers, so that later reads fail at once.
+    await queue.lease({ order: 'priority', topics: ['a/*'] }).catch(() => {});
+    await loop.sleep(10_000);
+    expect(await queue.lease({ order: 'priority', topics: ['b/*'], waitMs: 1_000 })).toHaveLength(1);
   });
 });

@@ -267,12 +267,13 @@ export async function untilReady(
   };
   do {
     lacksTopics = false;
-    // Ignores a failed read, which the feeder logs and retries. The resident topics can still be counted.
-    await feeder.fill(request)?.catch(() => {});
+    // After a failed read, the call counts the resident topics, and leaves the retry to the feeder. A read can fail at
+    // once, so a retry here would block the event loop.
+    const [{ status }] = await Promise.allSettled([feeder.fill(request)]);
     try {
       const { wait } = await engine.execute(countOrWait, () => false);
       await wait?.ended.finally(wait.close);
-      if (wait === undefined && env.monotonic() < startedAt + CLEANUP_MS)
+      if (wait === undefined && status === 'fulfilled' && env.monotonic() < startedAt + CLEANUP_MS)
         lacksTopics = mayFindHigherTier(engine, request, counts);
     } catch (error) {
       if (!(error instanceof TopicsUnavailableError)) throw error;
