@@ -334,3 +334,22 @@ test('a server stops in time while a schedule fires into a topic of a frozen pee
     await queue.stop();
     expect(loop.now - stoppedAt).toBeLessThan(3_000);
   }));
+
+test.each([
+  ['another', 1, 9_000],
+  ['that', SHARD, FAILOVER_MS],
+])('a silent index of one shard delays no failover, if %s shard fills the journal', (_which, busy, maxMs) =>
+  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra }) => {
+    const { queue, process } = servers.running[0]!;
+    const lost = ALL_SHARDS.map((lane) => tokenOfRow(ACTIVE, { shard: SHARD, lane }));
+    cassandra.noQuorum = 'silent';
+    cassandra.data.hasQuorum = (token) => !lost.includes(token);
+    const topics = namesOf('t', 300 * SHARDS).filter((name) => shardOf(name, SHARDS) === SHARD);
+    await queue.enqueueMany(topics.map((topic) => ({ topic, payload: 1 })));
+    for (let record = 0; record < 32; record++)
+      await queue.enqueue(topicIn(busy, 'busy'), Array(60).fill({ payload: 'x'.repeat(15_000) }));
+    process.exit('kill');
+    await loop.sleep(maxMs);
+    expect(servers.running[0]?.queue.status().shards.owned).toBe(SHARDS - 1);
+  }),
+);

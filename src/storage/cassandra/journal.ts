@@ -247,13 +247,13 @@ export async function readJournal(
   return { revision: Number(header?.revision ?? 0), slots: records.map(({ slot }) => slot as number) };
 }
 
-/**
- * Reads some records of a closed journal, and removes their slots from `unread`. It stops at a quarter of the row buffer's
- * size, because all records together can take hundreds of megabytes (Q10).
- */
+/** The size of one part of a replay. All records together can take hundreds of megabytes (Q10). */
+export const replayPartBytes = (): number => KNOBS.unwrittenBytes / 4;
+
+/** Reads one part of the records of a closed journal, and removes their slots from `unread`. */
 export async function readRecords({ database }: Connection, name: string, unread: number[]): Promise<readonly Write[]> {
   const records: (readonly Write[])[] = [];
-  for (let bytes = 0; unread.length > 0 && bytes < KNOBS.unwrittenBytes / 4; ) {
+  for (let bytes = 0; unread.length > 0 && bytes < replayPartBytes(); ) {
     const key = { server: name, slot: unread.splice(0, KNOBS.journalPageRecords) };
     for (const { record } of await database.read({ table: JOURNAL, key, columns: ['record'] })) {
       bytes += (record as string).length;

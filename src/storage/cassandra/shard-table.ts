@@ -14,6 +14,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
+import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { groupBy } from '../../core/group-by.ts';
 import { within } from '../../core/runtime.ts';
 import { writeIf } from './conditional.ts';
@@ -24,10 +25,11 @@ import {
   readJournal,
   readLastRevision,
   readRecords,
+  replayPartBytes,
 } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
-import { shardOfWrite } from './record.ts';
-import type { TableWriter } from './table-writer.ts';
+import { shardOfWrite, type Write } from './record.ts';
+import { bytesOf, type TableWriter } from './table-writer.ts';
 import type { Cells, ConditionalMutation } from './wide-column.ts';
 import { JOURNAL, SERVER, SHARD } from './wide-tables.ts';
 
@@ -205,18 +207,26 @@ export class ShardTable {
   }
 
   /**
-   * Reads and writes the records in parts, so that only one part is in memory. Most journals have a single part.
+   * Reads and writes the records in parts. Most journals have a single part. The next part waits only for memory (Q10),
+   * so a shard with a silent partition does not hold up the others.
    * @returns the replay of each shard, as soon as the last part has begun
    */
   async #startReplays(shards: readonly Shard[], slots: readonly number[]): Promise<readonly Promise<void>[]> {
-    let replays = shards.map(() => Promise.resolve());
+    const memory = new FairSemaphore(replayPartBytes());
+    const replays = shards.map(() => Promise.resolve());
+    const failed = new Set<number>();
+    const append = (index: number, writes: readonly Write[]): void => {
+      const bytes = writes.reduce((sum, write) => sum + bytesOf(write), 0);
+      memory.release(-bytes);
+      replays[index] = replays[index]!.then(() => this.#writer.writeAll(writes));
+      void replays[index].catch(() => failed.add(index)).then(() => memory.release(bytes));
+    };
     for (const unread = [...slots]; unread.length > 0; ) {
-      if ((await Promise.allSettled(replays)).every(({ status }) => status === 'rejected')) break;
+      await memory.reserve('', 0);
+      if (failed.size === shards.length) break;
       const all = await readRecords(this.#keyspace, shards[0]!.owner!, unread);
       const byShard = groupBy(all, (write) => shardOfWrite(write, this.#keyspace.shards));
-      replays = shards.map(({ shard }, index) =>
-        replays[index]!.then(() => this.#writer.writeAll(byShard.get(shard) ?? [])),
-      );
+      for (const [index, { shard }] of shards.entries()) append(index, byShard.get(shard) ?? []);
     }
     return replays;
   }

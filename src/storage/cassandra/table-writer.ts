@@ -34,6 +34,11 @@ const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 const LAST_EXPIRY_S = 2 ** 31 - 2;
 /** `writeAll` gives up after this many attempts in a row that wrote nothing of a partition. */
 const FRUITLESS_ATTEMPTS = 2;
+/**
+ * It also gives up at a failed retry if it has written nothing at all for this long. Retries wait for slots, so with
+ * hundreds of silent writes, the second retry would come a minute later.
+ */
+const FRUITLESS_MS = 3_000;
 /** The measured memory of a write under way, with its retry loop. That is over ten times the rows of a small topic. */
 export const WRITE_BYTES = 8 * 1024;
 
@@ -43,6 +48,7 @@ export class TableWriter {
   readonly #send: WideColumnDatabase['write'];
   readonly #indexes: IndexTables;
   readonly #now: () => number;
+  readonly #monotonic: () => number;
   readonly #shards: number;
   readonly #slots = new FairSemaphore(KNOBS.concurrentBatches);
   /** Retries have their own slots. A silent partition holds its slot for seconds, and would delay the healthy ones. */
@@ -56,6 +62,7 @@ export class TableWriter {
     this.#indexes = indexes;
     this.#shards = shards;
     this.#now = () => clock.now();
+    this.#monotonic = runtime.monotonic;
     this.#writeShared = batched(runtime, SHARED.bytes, (partitions) =>
       this.#writeBatch(partitions.flat()).then(
         () => true,
@@ -152,16 +159,20 @@ export class TableWriter {
     );
     // A journal can name 100,000 partitions (Q10). Each shard has its own limit, so a stalled shard holds up no other.
     const concurrency = Math.ceil(KNOBS.unwrittenBytes / WRITE_BYTES / this.#shards);
-    await pMap(partitions.values(), (some) => this.#writeWhileProgressing(new Set(some)), { concurrency });
+    const progress = { at: this.#monotonic() };
+    await pMap(partitions.values(), (some) => this.#writeWhileProgressing(new Set(some), progress), { concurrency });
   }
 
-  async #writeWhileProgressing(unwritten: Set<Write>): Promise<void> {
+  /** @param progress when an attempt at any partition of the shard has last written something */
+  async #writeWhileProgressing(unwritten: Set<Write>, progress: { at: number }): Promise<void> {
     for (let [fruitless, isRetry] = [0, false]; unwritten.size > 0; isRetry = true) {
       const { size } = unwritten;
       await this.write(unwritten, isRetry).catch((error: unknown) => {
         fruitless = unwritten.size < size ? 0 : fruitless + 1;
-        if (!(error instanceof StoreUnavailableError) || fruitless === FRUITLESS_ATTEMPTS) throw error;
+        const isStuck = isRetry && fruitless > 0 && this.#monotonic() - progress.at > FRUITLESS_MS;
+        if (!(error instanceof StoreUnavailableError) || fruitless === FRUITLESS_ATTEMPTS || isStuck) throw error;
       });
+      if (unwritten.size < size) progress.at = this.#monotonic();
     }
   }
 
@@ -244,7 +255,7 @@ const placeholder = (table: Table, key: Cells, time: number): Mutation => ({
 const idOf = ({ topic, tier, from }: TrimmedRange): Cells => ({ topic, tier, id: from });
 
 /** An upper bound for the size that Cassandra counts for a write. Each cell also stores a timestamp and an expiry. */
-function bytesOf(write: RowWrite): number {
+export function bytesOf(write: Write): number {
   if (write.kind === 'trimmed') return 256;
   let bytes = 32;
   for (const value of Object.values(write.cells))

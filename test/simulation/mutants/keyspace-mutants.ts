@@ -14,7 +14,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
   onKeyspace(
     'journal-not-read',
     'a new owner reads the tables but not the journal',
-    'this.#writer.writeAll(byShard.get(shard) ?? [])',
+    'this.#writer.writeAll(writes)',
     'this.#writer.writeAll([])',
   ),
   onKeyspace(
