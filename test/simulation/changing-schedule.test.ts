@@ -1,5 +1,8 @@
 /** A schedule or its owner changes at the moment of a firing, on a simulated Cassandra. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
+import { JOURNAL, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { MemoryDatabase, tokenOfRow } from './wide-column/memory-database.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
 import { DAY_MS } from './world/deployment.ts';
 
@@ -73,4 +76,23 @@ test("a new owner fires into the topics of a peer whose time is still ahead afte
       await queue.setSchedule(topic, { topic, pattern: '* * * * * *', payload: 1 });
       expect(await queue.lease({ topics: [topic], waitMs: 5_000 })).toHaveLength(1);
     }
+  }));
+
+test('a schedule goes on if its deletion is refused while a new owner reads the schedules', () =>
+  inCalmCluster({ servers: 1, shards: 2, timeScale: 1_000 }, async (loop, servers, { cassandra: { data } }) => {
+    await servers.direct((queue) => queue.setSchedule('s', { topic: 't', pattern: '*/20 * * * * *', payload: 1 }));
+    const ranges = vi.spyOn(data, 'readRange').mockImplementation((query) => {
+      if (query.table === wideTableOf('schedule')) throw new StoreUnavailableError('time-out');
+      return MemoryDatabase.prototype.readRange.call(data, query);
+    });
+    await servers.stop(servers.running[0]!, { isReplaced: true });
+    await servers.untilHealthy();
+    const { queue } = servers.running[0]!;
+    const [server] = await queue.servers();
+    data.hasQuorum = (token) => token !== tokenOfRow(JOURNAL, { server: server!.name });
+    loop.after(100, () => ranges.mockRestore());
+    await expect(queue.deleteSchedule('s')).rejects.toMatchObject({ code: 'store-unavailable' });
+    data.hasQuorum = () => true;
+    await loop.sleep(30_000);
+    expect((await queue.schedule('s')).nextAt).toBeGreaterThan(servers.clock - 1_000);
   }));

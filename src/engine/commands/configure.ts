@@ -31,8 +31,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
     const revision = movesEntries ? nextChange(engine) : state.prefixes.revisionOf(name);
     changePrefix(engine, name, { settings: JSON.stringify(own), revision }, patch.paused === true);
   });
-  // Recomputes the topics' timers even if the commit fails. Timers that were set before the rollback used the new
-  // settings.
+  // Recomputes the topics' timers even if the call fails, because its commit may still succeed.
   await changing.finally(() => reschedulePrefix(engine, name));
   return prefix(engine, name);
 }

@@ -80,8 +80,7 @@ export async function setSchedule(
       throw new QueueError('settings-conflict', 'Another call has changed the schedule meanwhile. Try again.');
     const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
     state.put('schedule', before, after);
-    // Sets the timer before the commit too. If this call fails with `outcome-unknown`, it never reaches the `setTimer`
-    // below, but the commit may still succeed.
+    // Sets the timer before the commit, which may succeed after this call has failed with `outcome-unknown`.
     state.undo.afterDecision(() => setTimer(engine, after));
     return after;
   };
@@ -90,7 +89,6 @@ export async function setSchedule(
     await fireLocked(engine, name, log);
     return engine.execute(change);
   });
-  setTimer(engine, row);
   return infoOf(engine, row);
 }
 
@@ -129,9 +127,13 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
 }
 
 export async function deleteSchedule(engine: Engine, name: string): Promise<void> {
-  await engine.execute(() => engine.state.put('schedule', existingSchedule(engine, name), null));
-  // Safe even if a later call has recreated the schedule: that call sets its timer after this line has run.
-  engine.schedules.clear(name);
+  const { state, schedules, env } = engine;
+  await engine.execute(() => {
+    state.put('schedule', existingSchedule(engine, name), null);
+    state.undo.afterDecision(() => schedules.clear(name));
+    // After a rollback, `fire` finds the next firing again.
+    state.undo.record(() => schedules.set(name, env.now()));
+  });
 }
 
 /** Returns the stored schedule if it still has the version of `row`, and otherwise null. */

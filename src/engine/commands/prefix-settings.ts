@@ -50,13 +50,17 @@ export function changePrefix(
 }
 
 /** Overwrites a slot in the running decision, and counts the change. */
-export function putSlot({ state }: Engine, slot: number, columns: typeof FREE_SLOT): void {
+export function putSlot(engine: Engine, slot: number, columns: typeof FREE_SLOT): void {
+  const { state, env } = engine;
+  const prefix = columns.prefix || state.prefixes.slots.get(slot)!.prefix;
   const put = (key: { slot: number }, values: typeof FREE_SLOT): void => {
     const before = state.get('prefix', key);
     state.put('prefix', before, { ...values, ...key, version: (before?.version ?? 0) + 1 });
   };
   put({ slot }, columns);
   put(PREFIXES_VERSION, FREE_SLOT);
+  // The store may refuse the commit after its caller has timed out. The topics must then follow the former settings again.
+  state.undo.record(() => env.soon(() => void reschedulePrefix(engine, prefix)));
 }
 
 /** Restarts the timer of the prefix cleaner, if the prefix has no settings left. */
