@@ -1,5 +1,6 @@
 /** A lasting fault of one partition or one link harms only the shards that depend on it, also while servers come and go. */
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { KNOBS } from '../../src/core/knobs.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import type { Cells, WideTable } from '../../src/storage/cassandra/wide-column.ts';
 import { ACTIVE, JOURNAL, WAKE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
@@ -353,3 +354,20 @@ test.each([
     expect(servers.running[0]?.queue.status().shards.owned).toBe(SHARDS - 1);
   }),
 );
+
+test('a timer fires on time beside many shards whose timers lack a quorum', () => {
+  const shards = 32;
+  const parksAll = { topicBytes: 0, budgets: { cacheBytes: 0, spareTopics: 0 } };
+  return inCalmCluster({ ...CLUSTER, ...parksAll, shards, servers: 1 }, async (loop, servers, { cassandra }) => {
+    const period = Math.floor(cassandra.now() / KNOBS.timerPeriodMs);
+    const others = [...Array(shards).keys()].filter((shard) => shard !== shardOf('t', shards));
+    const lost = others.map((shard) => tokenOfRow(WAKE, { shard, period }));
+    cassandra.data.hasQuorum = (token) => !lost.includes(token);
+    servers.running[0]!.process.exit('kill');
+    await servers.untilHealthy();
+    await loop.sleep(20_000);
+    const { queue } = servers.running[0]!;
+    await queue.enqueue('t', { payload: 1, delayMs: 5_000 });
+    expect(await queue.lease({ waitMs: 6_000 })).toHaveLength(1);
+  });
+});

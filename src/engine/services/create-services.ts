@@ -103,7 +103,12 @@ export function createServices(context: ServiceContext) {
   const clean = (prefix: string) => run(() => cleanPrefix(engine, prefix));
   const jobs = {
     ...ofTopics,
-    timerReader: new KeyedJob({ action: 'read the timers in the store', concurrency: 8, step: readTimers }, env, warn),
+    timerReader: new IsolatingJob(
+      { action: 'read the timers in the store', concurrency: 8, step: readTimers },
+      isolates,
+      env,
+      warn,
+    ),
     timerLookahead,
     prefixWalker: new KeyedJob({ action: 'apply the settings of a prefix', concurrency: 2, step: walk }, env, warn),
     prefixCleaner: new KeyedJob({ action: 'release an empty prefix', concurrency: 20, step: clean }, env, warn),
