@@ -371,3 +371,12 @@ test('a timer fires on time beside many shards whose timers lack a quorum', () =
     expect(await queue.lease({ waitMs: 6_000 })).toHaveLength(1);
   });
 });
+
+test('a stored pause is not reported as refused if the counts of its prefix lack a quorum', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1 }, async (_loop, servers, { cassandra: { data } }) => {
+    const { queue } = servers.running[0]!;
+    data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('prefixCount'), { prefix: 'affected/*' });
+    await expect(queue.pause('affected/*')).rejects.toMatchObject({ code: 'outcome-unknown' });
+    data.hasQuorum = () => true;
+    expect((await queue.topic('affected/*')).settings.paused).toBe(true);
+  }));

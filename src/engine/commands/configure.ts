@@ -10,6 +10,7 @@ import type { Engine } from '../engine.ts';
 import { infoOf, prefix } from '../queries/topic-info.ts';
 import type { State } from '../state/state.ts';
 import type { Topic } from '../state/topic.ts';
+import { failAfterChange, toQueueError } from '../store-errors.ts';
 import { changePrefix, nextChange, reschedulePrefix, withAllPrefixes } from './prefix-settings.ts';
 
 type Own = Partial<TopicSettings>;
@@ -33,7 +34,7 @@ export async function configure(engine: Engine, name: string, patch: SettingsPat
   });
   // Recomputes the topics' timers even if the call fails, because its commit may still succeed.
   await changing.finally(() => reschedulePrefix(engine, name));
-  return prefix(engine, name);
+  return prefix(engine, name).catch((error: unknown) => failAfterChange(toQueueError(error)));
 }
 
 /**
