@@ -28,6 +28,7 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
 import { MERGES } from '../engine/bindings.ts';
 import { checkShape, KINDS, refused } from '../engine/commands/settle.ts';
+import { withCopiedBytes } from '../engine/state/task-content.ts';
 import { enqueueAtOwner, enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
@@ -118,10 +119,11 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
   enqueue(topic: string, task: TaskInput, options?: EnqueueOptions): Promise<EnqueueResult>;
   enqueue(topic: string, input: never, options: EnqueueOptions = {}): Promise<never> {
-    return enqueueAtOwner(this.#router, topic, input, options) as Promise<never>;
+    return enqueueAtOwner(this.#router, topic, withOwnBytes(input), options) as Promise<never>;
   }
 
-  enqueueMany: Queue['enqueueMany'] = (tasks, options = {}) => enqueueAtOwners(this.#router, tasks, options);
+  enqueueMany: Queue['enqueueMany'] = (tasks, options = {}) =>
+    enqueueAtOwners(this.#router, withOwnBytes(tasks), options);
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const tasks = await traceLease(() => this.#leasing.lease(request, () => this.#self.isStopped));
@@ -147,6 +149,10 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async settle(request: SettleRequest): Promise<SettleResult> {
     checkShape(request);
+    return this.#settle(byKind((kind) => withOwnBytes(request[kind])) as SettleRequest);
+  }
+
+  async #settle(request: SettleRequest): Promise<SettleResult> {
     const result = await this.#router.untilOwned('settle', [request], ({ members }) => {
       const parts = this.#partsOf(request);
       if (parts.size > 1) return this.#settleEach(request, parts);
@@ -189,7 +195,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
   }
 
   async #settleEach(request: SettleRequest, parts: ReadonlyMap<string, SettleRequest>): Promise<SettleResult> {
-    const outcomes = await Promise.allSettled([...parts.values()].map((part) => this.settle(part)));
+    const outcomes = await Promise.allSettled([...parts.values()].map((part) => this.#settle(part)));
     const answers = outcomes.flatMap((outcome) => {
       if (outcome.status === 'fulfilled') return outcome.value;
       if (outcome.reason instanceof QueueError && outcome.reason.code === 'store-unavailable') return [];
@@ -205,6 +211,10 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     });
   }
 }
+
+/** Copies the bytes of one input, or of a list. The caller may reuse its buffer while the call waits for an owner. */
+const withOwnBytes = <I>(input: I): I =>
+  Array.isArray(input) ? (input.map(withCopiedBytes) as I) : withCopiedBytes(input);
 
 /** Whether an owner has refused a report, because a topic moved between two steps of the call. */
 const hasMoved = (item: SettleItem): boolean => !item.ok && item.code === 'not-owner';

@@ -30,3 +30,27 @@ test('a page of the active index ends after a bounded number of deleted entries'
   });
   expect(page.next).not.toBeNull();
 });
+
+test('calls that wait for a failover store their own bytes, although the caller reuses its buffer', () =>
+  inCalmCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async (_loop, { running: [survivor, victim] }) => {
+    const [{ queue }, buffer] = [survivor!, new Uint8Array(1)];
+    // These two topics have different owners.
+    const tasks = await Promise.all(
+      ['a', 'b'].map((topic) => queue.enqueue(topic, { payload: 0 }).then(() => queue.lease({ topics: [topic] }))),
+    );
+    victim!.process.exit('kill');
+    const calls = tasks
+      .flat()
+      .flatMap(({ topic, leaseId }) => [
+        queue.enqueue(topic, { payload: buffer.fill(1) }),
+        queue.enqueue(topic, [{ payload: buffer.fill(2) }]),
+        queue.enqueueMany([{ topic, payload: buffer.fill(3) }]),
+        queue.settle({ release: [{ leaseId, payload: buffer.fill(4) }] }),
+      ]);
+    buffer.fill(0);
+    await Promise.all(calls);
+    for (const topic of ['a', 'b']) {
+      const { tasks } = await queue.tasks(topic);
+      expect(tasks.map(({ payload }) => (payload as Uint8Array)[0]).sort()).toEqual([1, 2, 3, 4]);
+    }
+  }));
