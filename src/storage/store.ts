@@ -137,6 +137,7 @@ export interface Store extends Indexes {
 
 /** The write of one decision's large content. */
 export interface WriteAhead {
+  /** A remote store rejects it only if the commit could not carry the unwritten content. */
   readonly written: Promise<unknown>;
   /** Drops the content that no commit has used. Until then, the store keeps it in memory. Call it after the write has ended. */
   release(): void;

@@ -380,3 +380,20 @@ test('a stored pause is not reported as refused if the counts of its prefix lack
     data.hasQuorum = () => true;
     expect((await queue.topic('affected/*')).settings.paused).toBe(true);
   }));
+
+test.each([7, 70])('%d payloads that neither their partition nor a record can take delay no other topic', (count) =>
+  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
+    const { queue } = servers.running[0]!;
+    await fill(queue, [TOPIC]);
+    data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
+    // A quotation mark takes four bytes in a record.
+    const tasks = Array(count).fill({ payload: '"'.repeat(3_500_000 / count) });
+    const refusal = queue.enqueue(TOPIC, tasks).catch(({ code }) => code);
+    await loop.sleep(1_000);
+    expect(await loop.within(1_000, fill(queue, ['healthy']))).toBe(true);
+    expect(await refusal).toBe('store-unavailable');
+    data.hasQuorum = () => true;
+    await queue.enqueue(TOPIC, tasks);
+    expect((await queue.topic(TOPIC)).counts.ready).toBe(1 + count);
+  }),
+);

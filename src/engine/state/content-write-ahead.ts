@@ -6,7 +6,8 @@
  * decision back, and runs it again when the write has finished. Meanwhile, later calls that append to the same log wait
  * too. So the tasks keep their order, and the second run gives the large task the same id.
  *
- * If the second run decides differently, or the write fails, the commit writes the content itself.
+ * If the second run decides differently, or the write fails, the commit writes the content itself. If that content is
+ * too large for the commit of a remote store, the call fails instead.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { type Change, type Store, StoreUnavailableError } from '../../storage/store.ts';
@@ -75,7 +76,7 @@ export class ContentWriteAhead {
     if (writing == null) return null;
     const written = writing.written.catch(() => {});
     (pending ?? this.#register(call, changes)).release = () => void written.then(() => writing.release());
-    return written;
+    return this.#store.shards > 1 ? writing.written : written;
   }
 
   /**

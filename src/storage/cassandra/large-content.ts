@@ -43,6 +43,35 @@ export interface ChunkWrite {
   discard(): void;
 }
 
+/** The most content of one decision that a record carries. The other 2 MiB of a record are for rows, and for other calls. */
+const MAX_CARRIED_BYTES = 10 * 1024 * 1024;
+
+interface NewValue {
+  readonly table: Table;
+  readonly task: Task;
+  readonly column: ContentColumn;
+  readonly content: Content;
+}
+
+/** The changed values of a row that are large enough for chunks. */
+function newValuesOf({ table, before, after }: Change): readonly NewValue[] {
+  if (after === null || !hasParts(table)) return [];
+  const [old, task] = [before as Task | null, after as Task];
+  const leastBytes = Math.min(KNOBS.largeInLargeRecordBytes, KNOBS.writeAheadBytes);
+  return CONTENTS.filter((column) => (task[column]?.length ?? 0) >= leastBytes && task[column] !== old?.[column]).map(
+    (column) => ({ table, task, column, content: task[column]! }),
+  );
+}
+
+/** A character takes at most three bytes in a record, so most decisions need no exact count. */
+function fitIntoRecord(values: readonly NewValue[]): boolean {
+  const fitBy = (bytesOf: (content: Content) => number): boolean =>
+    values.reduce((sum, { content }) => sum + bytesOf(content), 0) <= MAX_CARRIED_BYTES;
+  return (
+    fitBy(({ length }) => 3 * length) || fitBy((content) => Buffer.byteLength(JSON.stringify(contentText(content))))
+  );
+}
+
 const cellOf = (table: Table, key: object, column: string): string =>
   `${column}/${rowName(table, key)}/${partitionName(table, key)}`;
 
@@ -59,16 +88,20 @@ export class LargeContent {
 
   /** See `Store.writeAhead`. @param nextTime returns a timestamp above those of all records so far */
   writeAhead(changes: readonly Change[], nextTime: () => number): WriteAhead | null {
-    const writes = changes.flatMap(({ table, before, after }) => {
-      if (after === null || !hasParts(table)) return [];
-      const [old, task] = [before as Task | null, after as Task];
-      const isNewAndLarge = (column: ContentColumn): boolean =>
-        (task[column]?.length ?? 0) >= KNOBS.writeAheadBytes && task[column] !== old?.[column];
-      return CONTENTS.filter(isNewAndLarge).map((column) => this.#writeAhead(table, task, column, nextTime()));
-    });
-    if (writes.length === 0) return null;
+    const values = changes.flatMap(newValuesOf);
+    const smaller = values.filter(({ content }) => content.length < KNOBS.writeAheadBytes);
+    const inCommit = new Set(fitIntoRecord(smaller) ? smaller : []);
+    const ahead = values.filter((value) => !inCommit.has(value));
+    if (ahead.length === 0) return null;
+    const writes = ahead.map(({ table, task, column }) => this.#writeAhead(table, task, column, nextTime()));
+    const checkFailures = (outcomes: readonly PromiseSettledResult<unknown>[]): void => {
+      const failure = outcomes.find((outcome) => outcome.status === 'rejected');
+      const failed = ahead.filter((_, index) => outcomes[index]!.status === 'rejected');
+      // A record that cannot carry the rest would wait for the tables, and hold up the commits of all topics.
+      if (failure !== undefined && !fitIntoRecord([...inCommit, ...failed])) throw failure.reason;
+    };
     return {
-      written: Promise.allSettled(writes.map(({ written }) => written)),
+      written: Promise.allSettled(writes.map(({ written }) => written)).then(checkFailures),
       release: () => {
         for (const write of writes) write.release();
       },
