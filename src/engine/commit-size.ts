@@ -32,6 +32,19 @@ export function decisionBytes({ changedRows, editedNames }: State): number {
   return editedNames.reduce((bytes, name) => bytes + COUNTS_BYTES + jsonBytes(name), inlineBytesOf(changedRows));
 }
 
+/**
+ * The room in a commit that the latest decision reserves for its content: a third of its length. If the tables refuse the
+ * content, the commit carries it. So the calls of one commit may have about 3 million characters, which take up to 9 MB.
+ */
+export function contentReserve({ changedRows }: State): number {
+  let length = 0;
+  for (const change of changedRows) {
+    const [before, after] = [change.before, change.after] as unknown as readonly [Columns | null, Columns | null];
+    for (const column of CONTENTS) if (after?.[column] !== before?.[column]) length += after?.[column]?.length ?? 0;
+  }
+  return Math.floor(length / 3);
+}
+
 /** A cheaper estimate for a local store. It only needs to bound the time that one commit takes. */
 export const roughDecisionBytes = ({ changedRows }: State): number => changedRows.length * ROW_BYTES;
 

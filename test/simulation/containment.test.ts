@@ -397,3 +397,12 @@ test.each([7, 70])('%d payloads that neither their partition nor a record can ta
     expect((await queue.topic(TOPIC)).counts.ready).toBe(1 + count);
   }),
 );
+
+test('concurrent calls share no commit whose unwritable content exceeds a record', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
+    const { queue } = servers.running[0]!;
+    await fill(queue, [TOPIC]);
+    data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
+    const calls = Array.from({ length: 70 }, () => queue.enqueue(TOPIC, { payload: '"'.repeat(50_000) }));
+    expect(await loop.within(1_000, Promise.all(calls))).toBe(true);
+  }));
