@@ -20,6 +20,7 @@ async function afterCrash() {
   const { keyspace, store } = await memoryKeyspace();
   const journal = await Journal.open(keyspace, Date.now);
   await store.shardTable.give(store.shardTable.release([0, 1]), journal.name);
+  journal.advancePast((await store.shardTable.view()).shards[0]!.since!);
   for (const from of [0, 100, 200]) {
     const time = journal.nextTime();
     const rows = TASKS.slice(from, from + 100).map((row) => difference('task', null, row));

@@ -7,6 +7,7 @@ import { ACTIVE, JOURNAL, WAKE, wideTableOf } from '../../src/storage/cassandra/
 import { fill, namesOf } from '../engine/support/parking.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
+import { DAY_MS } from './world/deployment.ts';
 import { setKnobs } from './world/knobs.ts';
 import { FAILOVER_MS, type Running, type Servers } from './world/servers.ts';
 
@@ -405,4 +406,25 @@ test('concurrent calls share no commit whose unwritable content exceeds a record
     data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
     const calls = Array.from({ length: 70 }, () => queue.enqueue(TOPIC, { payload: '"'.repeat(50_000) }));
     expect(await loop.within(1_000, Promise.all(calls))).toBe(true);
+  }));
+
+test('a replay after weeks restores no row that another owner has deleted in between', () =>
+  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
+    const [{ queue, process }, stalled] = [servers.running[0]!, topicIn(0, 't')];
+    // The stalled partition keeps all later records of the journal needed.
+    await fill(queue, [stalled]);
+    data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: stalled, segment: 0 });
+    const { id } = await queue.enqueue(TOPIC, { payload: 1, delayMs: 60_000 });
+    await servers.start(1);
+    await queue.cancel(TOPIC, id!);
+    await servers.stop(servers.running[1]!, { isReplaced: false });
+    await servers.untilHealthy();
+    await fill(queue, [TOPIC]);
+    process.exit('kill');
+    loop.after(24 * DAY_MS, () => data.compact());
+    data.hasQuorum = () => true;
+    await servers.freezeAll(25 * DAY_MS);
+    await servers.untilHealthy();
+    expect(data.rowsOf(wideTableOf('delayed'))).toEqual([]);
+    expect(await servers.direct((queue) => queue.lease({ max: 10 }))).toHaveLength(2);
   }));

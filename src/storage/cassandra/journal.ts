@@ -79,10 +79,11 @@ export class Journal {
   /**
    * The timestamp for the next commit, in microseconds since 1970. It exceeds all earlier timestamps, also those of
    * former owners. It also keeps up with the clock. Otherwise an operator's manual deletion or a restored table could
-   * have higher timestamps, and hide later writes.
+   * have higher timestamps, and hide later writes. It is even (see `ShardTable`).
    */
   nextTime(): number {
     this.#lastTime = Math.max(Math.floor(this.#now() * 1_000), this.#lastTime + 2);
+    this.#lastTime += this.#lastTime % 2;
     return this.#lastTime;
   }
 

@@ -170,21 +170,22 @@ export class ShardTable {
   }
 
   /**
-   * Raises `since` above the last revision of the owner's closed journal, so that a late `give` of that owner fails.
-   * Otherwise the recipient would serve a half-replayed shard, with row states that the write-behind has skipped.
-   * An owner commits before each `give`, so a higher `since` needs no change.
+   * Raises `since` by one, so that a late `give` of the fenced owner fails. Otherwise the recipient would serve a
+   * half-replayed shard, with row states that the write-behind has skipped. Timestamps are even, so an odd `since` is
+   * fenced already. An owner commits before each `give`, so a `since` above its last revision needs no change either.
    * @returns the new rows of the shards, or none if one of them has changed
    */
   async #fenceHandOvers(shards: readonly Shard[], revision: number): Promise<readonly Shard[]> {
-    const unfenced = new Set(shards.filter(({ since }) => since! <= revision));
+    const unfenced = new Set(shards.filter(({ since }) => since! <= revision && since! % 2 === 0));
     if (unfenced.size === 0) return shards;
-    const since = await this.#setOwner(shards[0]!.owner!, [...unfenced]);
-    return since === null ? [] : shards.map((shard) => (unfenced.has(shard) ? { ...shard, since } : shard));
+    const raised = ({ since }: Shard): number => since! + 1;
+    if ((await this.#setOwner(shards[0]!.owner!, [...unfenced], raised)) === null) return [];
+    return shards.map((shard) => (unfenced.has(shard) ? { ...shard, since: raised(shard) } : shard));
   }
 
   /**
-   * Replays a journal's writes for the given shards only. The journal's other shards may have moved long ago, and
-   * replaying their old writes could restore deleted rows.
+   * Replays only a journal's writes for the given shards, and only those since its server last got them. Other owners
+   * may have deleted the rows of the remaining writes long ago, and a replay could restore them.
    * @returns the shards whose writes have all succeeded in time
    * @throws the error of a read or a write, if no shard is replayed
    */
@@ -215,6 +216,7 @@ export class ShardTable {
     const memory = new FairSemaphore(replayPartBytes());
     const replays = shards.map(() => Promise.resolve());
     const failed = new Set<number>();
+    const sinceOf = new Map(shards.map(({ shard, since }) => [shard, since]));
     const append = (index: number, writes: readonly Write[]): void => {
       const bytes = writes.reduce((sum, write) => sum + bytesOf(write), 0);
       memory.release(-bytes);
@@ -225,7 +227,10 @@ export class ShardTable {
       await memory.reserve('', 0);
       if (failed.size === shards.length) break;
       const all = await readRecords(this.#keyspace, shards[0]!.owner!, unread);
-      const byShard = groupBy(all, (write) => shardOfWrite(write, this.#keyspace.shards));
+      const byShard = groupBy(all, (write) => {
+        const shard = shardOfWrite(write, this.#keyspace.shards);
+        return write.time < (sinceOf.get(shard) ?? 0) ? null : shard;
+      });
       for (const [index, { shard }] of shards.entries()) append(index, byShard.get(shard) ?? []);
     }
     return replays;
@@ -294,22 +299,26 @@ export class ShardTable {
 
   /**
    * Sets the owner of all these shards in one conditional batch.
-   * @returns the new `since`. Null: another server changed one of the rows first
+   * @param sinceOf the new `since` of a shard. Default: the time of this change
+   * @returns the time of this change. Null: another server changed one of the rows first
    */
-  async #setOwner(owner: string, shards: readonly Shard[]): Promise<number | null> {
+  async #setOwner(owner: string, shards: readonly Shard[], sinceOf?: (shard: Shard) => number): Promise<number | null> {
     const since = this.#journal.nextTime();
     const mutations = shards.map(
       (shard): ConditionalMutation => ({
         kind: 'put',
         table: SHARD,
-        cells: { part: PART, shard: shard.shard, owner, since },
+        cells: { part: PART, shard: shard.shard, owner, since: sinceOf?.(shard) ?? since },
         expect: { owner: shard.owner, since: shard.since },
       }),
     );
     mutations.push({ kind: 'put', table: SHARD, cells: { ...MARKER, owner: this.name, since } });
     const wasApplied = async (): Promise<boolean> => {
-      const found = (await this.#read(true))[shards[0]!.shard]!;
-      return found.owner === owner && found.since === since;
+      const found = await this.#read(true);
+      // Checks all rows, because another server may have fenced some of them, with the same `since`.
+      return shards.every(
+        (one) => found[one.shard]!.owner === owner && found[one.shard]!.since === (sinceOf?.(one) ?? since),
+      );
     };
     return (await writeIf(this.#keyspace, mutations, wasApplied)) ? since : null;
   }
