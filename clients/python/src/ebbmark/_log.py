@@ -54,9 +54,10 @@ class LogQueue(logging.Filter):
         return False
 
     def run(self) -> None:
-        while True:
+        # Under gevent, this loop survives a fork. The child must not repeat the records of its parent.
+        while (call := self._calls.get()) and self in _logger.filters:
             try:
-                self._calls.get()()
+                call()
             except Exception:
                 _print_error()
 
