@@ -1,6 +1,7 @@
 /** Changes stay in memory until the database has them. So a server must refuse them during a long outage (Q10). */
 import { expect, onTestFinished, test, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
+import { shardOf } from '../../src/core/message-keys.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
 import { ACTIVE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
@@ -108,5 +109,22 @@ test('slow tables get a bounded number of writes at a time, and all rows in the 
     expect(writes.mock.calls.length).toBeLessThan(50);
     await loop.sleep(15_000);
     expect(data.rowsOf(wideTableOf('task'))).toHaveLength(150);
+  });
+});
+
+test('while stalled writes use up their budget, a server keeps its shards, and can revoke a key', () => {
+  setKnobs({ unwrittenBytes: 200_000 });
+  onTestFinished(() => setKnobs());
+  return inCalmCluster(CLUSTER, async (loop, servers, { cassandra: { data } }) => {
+    const { queue } = servers.running[0]!;
+    const { id } = await queue.keys.createKey({ name: 'k', roles: ['produce'] });
+    data.hasQuorum = (token) => token !== tokenOfRow(ACTIVE, { shard: 0, lane: 5 });
+    const topics = namesOf('t', 150).toSorted((a, b) => shardOf(a, 2) - shardOf(b, 2));
+    await queue.enqueueMany(topics.map((topic) => ({ topic, payload: 1 })));
+    await loop.sleep(3_000);
+    await queue.keys.revokeKey(id);
+    servers.add();
+    await loop.sleep(30_000);
+    expect(queue.status().shards.owned).toBe(2);
   });
 });

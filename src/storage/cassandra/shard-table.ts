@@ -209,7 +209,7 @@ export class ShardTable {
 
   /**
    * Reads and writes the records in parts. Most journals have a single part. The next part waits only for memory (Q10),
-   * so a shard with a silent partition does not hold up the others.
+   * so a shard with a silent partition holds up the others only if its own rows fill a part.
    * @returns the replay of each shard, as soon as the last part has begun
    */
   async #startReplays(shards: readonly Shard[], slots: readonly number[]): Promise<readonly Promise<void>[]> {

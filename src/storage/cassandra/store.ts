@@ -288,9 +288,11 @@ export class CassandraStore implements AuditableStore {
     if (this.#closing !== null) return Promise.reject(new StoreUnavailableError(`${this.description} is closed`));
     if (this.#commits.fenced !== null) return Promise.reject(this.#commits.fenced);
     const durable = this.#commits.add(this.#buffer.send(changes, trimmed), onRefused);
-    // Writes prefix rows at once, because the caller waits until the tables have them (`cluster/prefix-calls.ts`).
-    const prefixes = changes.some(({ table }) => table === 'prefix') && this.#buffer.partition('prefix', {});
-    if (prefixes) durable.then(() => this.#writeBehind.writeNow(prefixes)).catch(() => {});
+    // Writes these rows at once, because their callers wait until the tables have them (`cluster/until-written.ts`).
+    for (const awaited of ['prefix', 'apiKey'] as const) {
+      const partition = changes.some(({ table }) => table === awaited) && this.#buffer.partition(awaited, {});
+      if (partition) durable.then(() => this.#writeBehind.writeNow(partition)).catch(() => {});
+    }
     return durable;
   }
 

@@ -61,6 +61,8 @@ export class WriteBehind {
   /** The shards with rows in a stalled partition. A partition of prefix counts has rows of many shards. */
   get stalledShards(): ReadonlySet<number> {
     const [stalled, { shards }] = [new Set<number>(), this.#keyspace];
+    // Stalled writes have used up the budget, so the rows of healthy shards wait too.
+    if (this.stalledBytes > maxRetainedBytes()) return new Set(Array(shards).keys());
     for (const { entries, trims } of this.#stalled) {
       for (const { table, key } of entries.values()) stalled.add(shardOfRow(table, key, shards));
       for (const { range } of trims) stalled.add(shardOfRow('task', range, shards));
