@@ -87,8 +87,12 @@ test('a server that inherits more leases than fit loads them as others end (Q10)
   const queue = await restart(server);
   await server.pass(5_000);
   expect(queue.status().residentTopics).toBeLessThan(400);
-  const { extend } = await queue.settle({ extend: tasks.map(({ leaseId }) => ({ leaseId, leaseMs: MINUTE })) });
+  const reports = tasks.map(({ leaseId }) => ({ leaseId, leaseMs: MINUTE }));
+  // The timer reader leaves room for calls. This call fills it.
+  await queue.settle({ extend: reports.slice(0, 300) });
+  const { extend } = await queue.settle({ extend: reports });
   expect([extend[0]!.ok, extend[599]!.ok]).toEqual([true, false]);
+  expect(queue.status().residentTopics).toBeLessThan(400);
   await server.pass(2 * MINUTE);
   expect(queue.status()).toMatchObject({ leased: 0, ready: 600, repairs: 0 });
 });
