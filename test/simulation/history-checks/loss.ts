@@ -114,11 +114,12 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
   if (task.seen.some(({ info }) => info?.state === 'dead'))
     return 'it is listed as a dead letter, but not found by its id';
   const { retentionMs } = facts.settings(task.topic);
-  // If all answers were duplicates, the task was created by an unanswered call, which may have set a time to live.
-  const messageId = task.attempts.every(({ outcome }) => outcome === 'known') ? task.attempts[0]?.messageId : undefined;
-  const unanswered = facts.attempts.filter(
-    (other) => other.outcome === 'doubtful' && other.topic === task.topic && other.messageId === messageId,
-  );
+  // An unanswered call may have set a time to live: if it replaced the task, or if all answers were duplicates.
+  const isCreatedUnseen = task.attempts.every(({ outcome }) => outcome === 'known');
+  const messageId = task.attempts[0]?.messageId ?? undefined;
+  const unanswered = facts.attempts
+    .filter((other) => other.outcome === 'doubtful' && other.topic === task.topic && other.messageId === messageId)
+    .filter(({ sent }) => isCreatedUnseen || replaces(sent));
   // After the database's clock has jumped, the owner's clock can be ahead, and end a retention early.
   const retainedSince = clock + facts.history.momentErrorMs - retentionMs;
   const settled =
