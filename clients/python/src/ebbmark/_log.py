@@ -54,8 +54,11 @@ class LogQueue(logging.Filter):
         return False
 
     def run(self) -> None:
-        # Under gevent, this loop survives a fork. The child must not repeat the records of its parent.
-        while (call := self._calls.get()) and self in _logger.filters:
+        while True:
+            call = self._calls.get()
+            # Under gevent, this loop survives a fork. The child must not repeat the records of its parent.
+            if self not in _logger.filters:
+                return
             try:
                 call()
             except Exception:
