@@ -16,6 +16,8 @@ const LEASE_GRACE_MS = 10_000;
  * store would otherwise renew the grace for ever, and a dead worker would keep its task.
  */
 const WORKING_SECONDS = 40;
+/** The completion scanner waits longer, because the reaper's timer may still stand at the end of the last grace period. */
+export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
 /** The memory for the leases whose reports have failed. Their topics get as much again. */
 const REFUSALS = { maxSize: 4 * 1024 * 1024, sizeCalculation: (_: unknown, key: string) => 100 + 2 * key.length };
 const NEVER = Number.NEGATIVE_INFINITY;
@@ -40,8 +42,8 @@ export class LeaseGrace {
    * ids, which the server cannot check without their rows, would end the grace of real leases (Q10).
    */
   readonly #evictedAt = new LRUCache<string, number>(REFUSALS);
-  /** The times of the last `WORKING_SECONDS` durable commits that were at least a second apart, the oldest first. */
-  readonly #workedAt: number[] = Array(WORKING_SECONDS).fill(NEVER);
+  /** The times of the last durable commits that were at least a second apart, the oldest first. */
+  readonly #workedAt: number[] = Array(SCANNER_WORKING_SECONDS).fill(NEVER);
 
   constructor(env: Pick<Environment, 'now' | 'hasRemoteWorkers'>, commits: Pick<GroupCommit, 'isLate'>) {
     this.#env = env;
@@ -50,10 +52,10 @@ export class LeaseGrace {
   }
 
   /** The time before which the lease of a task does not run out. */
-  until(shard: number, row: TaskRow): number {
+  until(shard: number, row: TaskRow, workingSeconds = WORKING_SECONDS): number {
     const takenAt = this.#takenAt.get(shard) ?? NEVER;
     const outageAt = this.#commits.isLate ? this.#env.now() : this.#outageAt;
-    const couldExtend = Math.max(dueTime(row) ?? NEVER, takenAt) < this.#workedAt[0]!;
+    const couldExtend = Math.max(dueTime(row) ?? NEVER, takenAt) < this.#workedAt.at(-workingSeconds)!;
     const refusedAt = this.#refusedAt.peek(`${row.leaseId}.${row.topic}`) ?? this.#evictedAt.get(row.topic) ?? NEVER;
     const restartedAt = row.leasedAt !== null && row.leasedAt < this.#restartedAt ? this.#restartedAt : NEVER;
     return Math.max(restartedAt, takenAt, refusedAt, couldExtend ? NEVER : outageAt) + LEASE_GRACE_MS;

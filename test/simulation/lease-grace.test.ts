@@ -103,3 +103,20 @@ test.each([
     expect(await ack()).toMatchObject({ ack: [{ ok: true }] });
   }),
 );
+
+test.each([1, 4, 7])('the scanner leaves a lease of %d s to the reaper when its grace ends', (seconds) =>
+  inCalmCluster(
+    { servers: 1, shards: 2, timeScale: 0.05, topicBytes: 2 ** 30 },
+    async (loop, { running }, { cassandra: { faults } }) => {
+      const { queue } = running[0]!;
+      await queue.enqueue(TOPIC, { payload: 1 });
+      await queue.lease({ leaseMs: 1_000 * seconds });
+      for (let call = 0; call < 70; call++, await loop.sleep(1_000)) {
+        if (call % 5 === 0) faults.delay = () => 1_100;
+        loop.after(10, () => (faults.delay = () => 1));
+        await queue.enqueue('other', { payload: 1 });
+      }
+      expect(queue.status()).toMatchObject({ leased: 0, repairs: 0 });
+    },
+  ),
+);

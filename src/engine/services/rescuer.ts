@@ -8,6 +8,7 @@
 
 import { PartitionUnavailableError } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
+import { SCANNER_WORKING_SECONDS } from '../lease-grace.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
 import {
   isBeforeWakeUp,
@@ -258,7 +259,7 @@ export class Rescuer {
             .filter(isOpen)
         : [];
     const isStalled = (row: TaskRow): boolean => {
-      const graceUntil = engine.leaseGrace.until(topic.shard, row);
+      const graceUntil = engine.leaseGrace.until(topic.shard, row, SCANNER_WORKING_SECONDS);
       const hasEnded = isOverdue(dueTime(row), env.now()) && isOverdue(graceUntil, env.now());
       return hasEnded && !pendingReports.has(row, graceUntil) && !leaseReaper.has(topic.name);
     };
