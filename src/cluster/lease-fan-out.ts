@@ -11,7 +11,7 @@ import { LRUCache } from 'lru-cache';
 import { type Environment, whenOver, within } from '../api/environment.ts';
 import type { LeasedTask, LeaseRequest } from '../api/queue.ts';
 import { checkLease } from '../api/validate.ts';
-import { ANSWER_BYTES, TIERS } from '../core/bounds.ts';
+import { ALL_TIERS, ANSWER_BYTES, TIERS } from '../core/bounds.ts';
 import { type Payload, parsingBytes } from '../core/json.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
@@ -198,7 +198,7 @@ export class LeaseFanOut {
       }
       // A report ends at the tier that fills the call. Those tasks have run out, so only fresh reports can lead further.
       if (!cutOffAt.includes(tier)) continue;
-      const priorities = (request.priorities ?? [...Array(TIERS).keys()]).filter((other) => other < tier);
+      const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
       const unknown = sources.map((source) =>
         source === null || round.errors.has(source.name) ? null : { ...source, backlogTier: null },

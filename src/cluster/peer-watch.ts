@@ -8,7 +8,7 @@
  */
 import { type Environment, whenOver } from '../api/environment.ts';
 import type { LeaseRequest } from '../api/queue.ts';
-import { LEASE_TASKS, TIERS } from '../core/bounds.ts';
+import { ALL_TIERS, LEASE_TASKS } from '../core/bounds.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { LOST, PEER_TIMEOUT_MS } from './peer-client.ts';
 import { retryMs } from './triggered-job.ts';
@@ -87,7 +87,7 @@ export class Watch {
   }
 
   #tiersAbove(tier: number): readonly number[] {
-    return (this.#selection.filter.priorities ?? [...Array(TIERS).keys()]).filter((other) => other > tier);
+    return (this.#selection.filter.priorities ?? ALL_TIERS).filter((other) => other > tier);
   }
 
   /** Wakes a call once, when the peer has a task for it. @returns a function that unsubscribes the call */

@@ -140,6 +140,8 @@ export const MAX_STORE_BYTES = { min: 1024 * 1024, max: Number.MAX_SAFE_INTEGER 
 
 /** The number of priority levels (tiers) in a topic. Workers lease from the highest tier, 9, first. */
 export const TIERS = 10;
+/** The tiers that hold tasks, lowest first. */
+export const ALL_TIERS: readonly number[] = [...Array(TIERS).keys()];
 /** The tier that holds a topic's dead letters. It follows the ten priority tiers. */
 export const DEAD_TIER = TIERS;
 export const DEFAULT_PRIORITY = 5;

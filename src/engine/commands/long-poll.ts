@@ -3,7 +3,7 @@
  */
 import { whenOver } from '../../api/environment.ts';
 import type { CheckedLease } from '../../api/validate.ts';
-import { TIERS } from '../../core/bounds.ts';
+import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { PartitionUnavailableError } from '../../storage/store.ts';
 import { decisionBytes, roughDecisionBytes } from '../commit-size.ts';
@@ -292,7 +292,7 @@ function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: re
   if (request.order !== 'priority') return false;
   const isFull = counts.reduce((sum, count) => sum + count, 0) >= request.max;
   const lowest = isFull ? counts.findIndex((count) => count > 0) : -1;
-  const tiers = [...(request.tiers ?? Array(TIERS).keys())].filter((tier) => tier > lowest && !counts[tier]);
+  const tiers = [...(request.tiers ?? ALL_TIERS)].filter((tier) => tier > lowest && !counts[tier]);
   return feeder.isSearching({ ...request, tiers: new Set(tiers) }, KNOBS.prioritySteps);
 }
 

@@ -12,7 +12,7 @@
 import { LRUCache } from 'lru-cache';
 import type { CheckedLease } from '../../api/validate.ts';
 import { minimalPrefixes } from '../../core/api-key.ts';
-import { TIERS } from '../../core/bounds.ts';
+import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fnv1a, shardOf } from '../../core/message-keys.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
@@ -326,7 +326,7 @@ export class Feeder {
   #feedsOf(request: Request): readonly Feed[] {
     if (this.#engine.shards.areAllLoaded) return [];
     if (request.order !== 'priority') return this.#feedsOfTiers(request);
-    const tiers = [...(request.tiers ?? Array.from({ length: TIERS }, (_, tier) => tier))];
+    const tiers = [...(request.tiers ?? ALL_TIERS)];
     return tiers.flatMap((tier) => this.#feedsOfTiers({ ...request, tiers: new Set([tier]) }));
   }
 

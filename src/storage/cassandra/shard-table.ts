@@ -29,7 +29,7 @@ import {
 } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { shardOfWrite, type Write } from './record.ts';
-import { bytesOf, type TableWriter } from './table-writer.ts';
+import { bytesOfWrite, type TableWriter } from './table-writer.ts';
 import type { Cells, ConditionalMutation } from './wide-column.ts';
 import { JOURNAL, SERVER, SHARD } from './wide-tables.ts';
 
@@ -218,7 +218,8 @@ export class ShardTable {
     const failed = new Set<number>();
     const sinceOf = new Map(shards.map(({ shard, since }) => [shard, since]));
     const append = (index: number, writes: readonly Write[]): void => {
-      const bytes = writes.reduce((sum, write) => sum + bytesOf(write), 0);
+      const bytes = writes.reduce((sum, write) => sum + bytesOfWrite(write), 0);
+      // Reserves without waiting, because these writes are in memory already.
       memory.release(-bytes);
       replays[index] = replays[index]!.then(() => this.#writer.writeAll(writes));
       void replays[index].catch(() => failed.add(index)).then(() => memory.release(bytes));

@@ -215,7 +215,7 @@ export class TableWriter {
 function batchesOf(writes: readonly RowWrite[]) {
   const batches: { readonly rows: RowWrite[]; bytes: number }[] = [];
   for (const write of writes) {
-    const [last, bytes] = [batches.at(-1), bytesOf(write)];
+    const [last, bytes] = [batches.at(-1), bytesOfWrite(write)];
     if (last === undefined || last.rows.length === KNOBS.batchRows || last.bytes + bytes > KNOBS.batchBytes) {
       batches.push({ rows: [write], bytes });
     } else {
@@ -255,7 +255,7 @@ const placeholder = (table: Table, key: Cells, time: number): Mutation => ({
 const idOf = ({ topic, tier, from }: TrimmedRange): Cells => ({ topic, tier, id: from });
 
 /** An upper bound for the size that Cassandra counts for a write. Each cell also stores a timestamp and an expiry. */
-export function bytesOf(write: Write): number {
+export function bytesOfWrite(write: Write): number {
   if (write.kind === 'trimmed') return 256;
   let bytes = 32;
   for (const value of Object.values(write.cells))
