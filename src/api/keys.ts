@@ -210,10 +210,13 @@ export class Keyring implements KeyCalls {
    */
   async #change(decide: (stored: StoredKeys) => KeysChange | KeyRow): Promise<KeyRow> {
     for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
-      const decision = decide(await this.#store.readKeys(true));
+      const asOf = this.#env.monotonic();
+      const stored = await this.#store.readKeys(true);
+      const decision = decide(stored);
       const isDone = !('put' in decision);
       if (!isDone && !(await this.#store.changeKeys(decision))) continue;
-      await this.reload();
+      // Does not read again. If that read failed, the caller would never learn the secret of a stored key.
+      this.#updateCache(snapshotOf(isDone ? stored : afterChange(stored, decision), asOf));
       return isDone ? decision : decision.put;
     }
     throw new QueueError('busy', 'Other calls are changing keys at the same time. Try again.');
@@ -263,8 +266,7 @@ export class Keyring implements KeyCalls {
   /** Reads all keys into the cache. @throws QueueError `store-unavailable` */
   async reload(): Promise<void> {
     const asOf = this.#env.monotonic();
-    const { keys, ...read } = await this.#store.readKeys();
-    this.#updateCache({ ...read, byId: new Map(keys.map((row) => [row.id, row])), asOf });
+    this.#updateCache(snapshotOf(await this.#store.readKeys(), asOf));
   }
 
   /** Updates the cache. Reads may finish out of order, so it ignores an older version. */
@@ -277,6 +279,17 @@ export class Keyring implements KeyCalls {
     }
   }
 }
+
+const snapshotOf = ({ keys, ...read }: StoredKeys, asOf: number): Snapshot => ({
+  ...read,
+  byId: new Map(keys.map((row) => [row.id, row])),
+  asOf,
+});
+
+const afterChange = ({ keys }: StoredKeys, { expect, put, drop }: KeysChange): StoredKeys => ({
+  version: expect + 1,
+  keys: [...keys.filter(({ id }) => id !== put.id && !drop.includes(id)), put],
+});
 
 const sha256 = (text: string): Buffer => createHash('sha256').update(text).digest();
 

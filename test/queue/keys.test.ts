@@ -322,6 +322,14 @@ describe('store failures', () => {
     await expect(keys.hasAny()).rejects.toMatchObject({ code: 'store-unavailable' });
   });
 
+  it('right after a key is stored: the caller still gets the key', async () => {
+    const { tables, server } = newWorld();
+    const { keys, way } = server();
+    way.carrier = (run) => (tables.keys.version === 0 ? directly(run) : outOfReach(run));
+    const { key } = await keys.createKey(INPUT);
+    expect(await keys.check(key)).not.toBeNull();
+  });
+
   it('a create call whose answer was lost makes only one key', async () => {
     const { tables, server } = newWorld();
     const { keys, way } = server();
