@@ -17,6 +17,8 @@ interface Lease {
   readonly owner: ServerProcess;
   /** The simulation time at which the lease became durable. */
   readonly durableAt: number;
+  /** Subtracting this from the row's times gives simulation times, also after the database's clock has jumped. */
+  readonly epoch: number;
 }
 
 /** A fault can delay a call by this much after the fault has ended, through back-offs and the queue of commits. */
@@ -31,8 +33,11 @@ export class UnseenAttempts {
     [];
   readonly #servers = new Map<number, ServerProcess>();
 
-  /** @param now the simulation time */
-  committed(owner: ServerProcess, changes: readonly Change[], now: number): void {
+  /**
+   * @param now the simulation time
+   * @param aheadMs how far the owner's time is ahead of the true time
+   */
+  committed(owner: ServerProcess, changes: readonly Change[], now: number, aheadMs = 0): void {
     this.#servers.set(owner.id, owner);
     for (const { table, after: row } of changes) {
       if (table !== 'task' || row === null || isUnrecorded(row.topic)) continue;
@@ -40,7 +45,7 @@ export class UnseenAttempts {
       if (row.status === 'leased' && row.leaseId === lease?.row.leaseId) continue;
       this.#open.delete(nameOf(row));
       if (lease !== undefined) this.#ended.push({ ...lease, next: row, endedAt: now, endedBy: owner });
-      if (row.status === 'leased') this.#open.set(nameOf(row), { row, owner, durableAt: now });
+      if (row.status === 'leased') this.#open.set(nameOf(row), { row, owner, durableAt: now, epoch: EPOCH + aheadMs });
     }
   }
 
@@ -76,10 +81,10 @@ export class UnseenAttempts {
     return this.#ended.filter(({ row }) => !seen.has(`${row.uid} ${row.leaseId}`));
   }
 
-  #isExplained({ row, owner, durableAt }: Lease, calls: readonly Call<'lease'>[]): boolean {
+  #isExplained({ row, owner, durableAt, epoch }: Lease, calls: readonly Call<'lease'>[]): boolean {
     const [from, to] = [
-      row.leasedAt! - EPOCH - AFTERMATH_MS,
-      Math.max(durableAt, row.leaseUntil! - EPOCH) + AFTERMATH_MS,
+      Math.min(durableAt, row.leasedAt! - epoch) - AFTERMATH_MS,
+      Math.max(durableAt, row.leaseUntil! - epoch) + AFTERMATH_MS,
     ];
     if (owner.troubles.during(from, to, ['process', 'database', 'link'])) return true;
     // A call whose connection broke can still lease tasks until its wait is over. On a paused server, that wait ends only

@@ -50,6 +50,8 @@ export class KeyspaceDeployment implements Deployment {
   readonly #nemesis: Nemesis;
   /** The smallest and the largest error that any server's clock has had. */
   readonly #clockErrors = { least: 0, most: 0 };
+  /** The error of each server's clock, when the server last read it. */
+  readonly #aheadMs = new Map<ServerProcess, number>();
 
   constructor(context: DeploymentContext) {
     const { loop, faults, scenario, trace } = context;
@@ -63,7 +65,7 @@ export class KeyspaceDeployment implements Deployment {
       onApplied: (writer, mutations) => {
         const changes = this.#ledger.follow(mutations, EPOCH + loop.now);
         if (changes.length > 0) trace(() => `server ${writer.id}: commit ${changes.map(describeChange).join(', ')}`);
-        this.#attempts.committed(writer, changes, loop.now);
+        this.#attempts.committed(writer, changes, loop.now, this.#aheadMs.get(writer));
       },
     });
     this.network = new Network(loop, faults.random.fork(), trace);
@@ -175,8 +177,10 @@ export class KeyspaceDeployment implements Deployment {
     const [now, errors] = [keyspace.clock.now.bind(keyspace.clock), this.#clockErrors];
     keyspace.clock.now = () => {
       const time = now();
-      errors.least = Math.min(errors.least, time - this.clockOf());
-      errors.most = Math.max(errors.most, time - this.clockOf());
+      const aheadMs = time - this.clockOf();
+      this.#aheadMs.set(process, aheadMs);
+      errors.least = Math.min(errors.least, aheadMs);
+      errors.most = Math.max(errors.most, aheadMs);
       return time;
     };
     return keyspace;
