@@ -12,9 +12,12 @@ test("a revocation waits for the key's own row, if the tables get it later than 
   const { keys } = servers[0]!.queue;
   const { id } = await keys.createKey({ name: 'mailer', roles: ['consume'] });
   failWrites(3, (mutation) => mutation.kind === 'put' && mutation.cells.id === id);
-  const { revokedAt } = await keys.revokeKey(id);
+  // The later call finds the key revoked already, as a retry after a lost answer does. It must wait too.
+  const calls = [keys.revokeKey(id), keys.revokeKey(id)];
+  const { revokedAt } = await Promise.race(calls);
   const row = tables.rowsOf(wideTableOf('apiKey')).find((row) => row.id === id);
   expect(JSON.parse(String(row?.value ?? null))).toMatchObject({ revokedAt });
+  await Promise.all(calls);
 });
 
 test('a new key works at once on another server', async () => {

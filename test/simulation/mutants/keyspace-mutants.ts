@@ -411,7 +411,7 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a revocation whose answer was lost succeeds before the tables have it',
     'if (found === undefined) throw notFound(id);',
     'if (found === undefined) throw notFound(id); if (found.revokedAt !== null) return found;',
-    { profile: 'unknown', seeds: 1_000 },
+    { test: 'test/cluster/shared-keys.test.ts' },
   ),
   onKeyspace(
     'revoked-key-works',
