@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from support import PATIENCE, Server, eventually
+from support import PATIENCE, Proxy, Server, eventually
 
 from ebbmark import (
     AsyncClient,
@@ -26,7 +26,7 @@ from ebbmark import (
 Body = Callable[[AsyncClient], Awaitable[None]]
 
 
-def run(server: Server, body: Body) -> None:
+def run(server: Server | Proxy, body: Body) -> None:
     async def main() -> None:
         async with AsyncClient(server.url) as client:
             await body(client)
@@ -391,7 +391,7 @@ def test_a_cancelled_worker_gives_its_task_back_before_the_client_closes(server:
 
 
 @pytest.mark.parametrize("error", ["priority", "closed"])
-def test_publish_many_ends_while_its_stream_is_idle(server: Server, topic: str, error: str) -> None:
+def test_publish_many_ends_while_its_stream_is_idle(proxy: Proxy, topic: str, error: str) -> None:
     async def body(client: AsyncClient) -> None:
         idle: asyncio.Future[None] = asyncio.Future()
 
@@ -399,14 +399,16 @@ def test_publish_many_ends_while_its_stream_is_idle(server: Server, topic: str, 
             if error == "closed":
                 await client.close()
             else:
+                proxy.hold()  # The refusal must not arrive before the stream is idle.
                 yield NewTask(topic, 1, priority=99)
+                proxy.release()
             await idle
 
         with pytest.raises(EbbmarkError, match=error):
             await asyncio.wait_for(client.publisher().publish_many(stream()), PATIENCE)
         assert idle.cancelled()
 
-    run(server, body)
+    run(proxy, body)
 
 
 def test_a_blocked_loop_neither_repeats_finished_work_nor_starts_ended_attempts(
