@@ -2,6 +2,7 @@
  * A routed queue takes the calls of one API key to the owners of their topics. The column `route` in the table of operations
  * says which owners answer a call, and `router.ts` reaches them.
  */
+import { copyInput } from '../api/copy-input.ts';
 import { invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
 import { QueueBase } from '../api/operations/queue-base.ts';
 import type {
@@ -28,7 +29,6 @@ import { optionalInteger } from '../core/numbers.ts';
 import type { PresentWorker } from '../core/present-workers.ts';
 import { MERGES } from '../engine/bindings.ts';
 import { checkShape, KINDS, refused } from '../engine/commands/settle.ts';
-import { withCopiedBytes } from '../engine/state/task-content.ts';
 import { enqueueAtOwner, enqueueAtOwners } from './enqueue-at-owners.ts';
 import type { LeaseFanOut } from './lease-fan-out.ts';
 import type { Membership } from './membership.ts';
@@ -53,7 +53,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
   readonly #leasing: LeaseFanOut;
 
   constructor(self: Membership, router: Router, leasing: LeaseFanOut) {
-    super((name, args) => this.#dispatch(name, args));
+    super((name, args) => this.#dispatch(name, args.map(copyInput)));
     this.#self = self;
     this.#router = router;
     this.#prefixCalls = prefixCalls(self, router);
@@ -119,14 +119,14 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;
   enqueue(topic: string, task: TaskInput, options?: EnqueueOptions): Promise<EnqueueResult>;
   enqueue(topic: string, input: never, options: EnqueueOptions = {}): Promise<never> {
-    return enqueueAtOwner(this.#router, topic, withOwnBytes(input), options) as Promise<never>;
+    return enqueueAtOwner(this.#router, topic, copyInput(input), copyInput(options)) as Promise<never>;
   }
 
   enqueueMany: Queue['enqueueMany'] = (tasks, options = {}) =>
-    enqueueAtOwners(this.#router, withOwnBytes(tasks), options);
+    enqueueAtOwners(this.#router, copyInput(tasks), copyInput(options));
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
-    const tasks = await traceLease(() => this.#leasing.lease(request, () => this.#self.isStopped));
+    const tasks = await traceLease(() => this.#leasing.lease(copyInput(request), () => this.#self.isStopped));
     // A stopping server aborts the long polls of workers that are still there, and could no longer release their tasks.
     if (tasks.length > 0 && request.signal?.aborted && !this.#self.isStopped) {
       await this.releaseUndelivered(tasks.map(({ leaseId }) => leaseId));
@@ -149,7 +149,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async settle(request: SettleRequest): Promise<SettleResult> {
     checkShape(request);
-    return this.#settle(byKind((kind) => withOwnBytes(request[kind])) as SettleRequest);
+    return this.#settle(byKind((kind) => copyInput(request[kind])) as SettleRequest);
   }
 
   async #settle(request: SettleRequest): Promise<SettleResult> {
@@ -211,10 +211,6 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     });
   }
 }
-
-/** Copies the bytes of one input, or of a list. The caller may reuse its buffer while the call waits for an owner. */
-const withOwnBytes = <I>(input: I): I =>
-  Array.isArray(input) ? (input.map(withCopiedBytes) as I) : withCopiedBytes(input);
 
 /** Whether an owner has refused a report, because a topic moved between two steps of the call. */
 const hasMoved = (item: SettleItem): boolean => !item.ok && item.code === 'not-owner';

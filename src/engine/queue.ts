@@ -3,6 +3,7 @@
  * services, and stops both in order. ARCHITECTURE.md follows a task from here to the database.
  */
 
+import { copyInput } from '../api/copy-input.ts';
 import { Keyring, type KeyStore } from '../api/keys.ts';
 import { type QueueLogger, throttledWarnings } from '../api/logger.ts';
 import type { Distribution, Measures } from '../api/measures.ts';
@@ -69,7 +70,9 @@ export class EngineQueue extends QueueBase implements Queue {
   #stopped: Promise<void> | null = null;
 
   private constructor(store: Store, env: EngineOptions, log: QueueLogger) {
-    super((name, args) => this.#run(async () => copyAnswer(await this.#invoke(name, args))).catch(rethrowWithTopic));
+    super((name, args) =>
+      this.#run(async () => copyAnswer(await this.#invoke(name, args.map(copyInput)))).catch(rethrowWithTopic),
+    );
     this.#events = new EventWaits(env, (topic) => (env.isTenantActive?.() ? this.#engine.steps.turn(topic) : null));
     const warn = throttledWarnings(log, env.monotonic);
     this.#engine = new Engine(store, env, {
@@ -206,7 +209,7 @@ export class EngineQueue extends QueueBase implements Queue {
 
   enqueueMany: Queue['enqueueMany'] = (input, options = {}) =>
     traceEnqueueMany(input, (tasks) =>
-      this.#run(() => enqueueMany(this.#engine, tasks, options), this.#engine.measures.enqueue),
+      this.#run(() => enqueueMany(this.#engine, tasks, copyInput(options)), this.#engine.measures.enqueue),
     );
 
   lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {

@@ -2,18 +2,18 @@
  * Enqueues tasks into many topics. If the caller names a producer, the call is idempotent: each shard stores its
  * results in a receipt (see `receipts.ts`).
  */
+import { copyInput } from '../../api/copy-input.ts';
 import { checkTaskList, refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueManyOptions, EnqueueResult, TaskInput, TopicTask } from '../../api/queue.ts';
 import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
-import type { Payload } from '../../core/json.ts';
+import { jsonText, type Payload } from '../../core/json.ts';
 import { messageIdKey, shardOf } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
 import { faultsOf } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { damageError } from '../state/state.ts';
-import { withCopiedBytes } from '../state/task-content.ts';
 import { type Checked, check, checkRetry, countResults, enqueueOne, hasNoRoom } from './enqueue.ts';
 import { checksumOf, Receipt, receiptName } from './receipts.ts';
 
@@ -109,7 +109,7 @@ function itemOf(task: TopicTask, index: number, position: number, shards: number
   try {
     const topic = checkTopic(task?.topic, `/tasks/${position}/topic`);
     const { topic: _, ...input } = task;
-    return { topic, shard: shardOf(topic, shards), input: withCopiedBytes(input), position, index, checked: null };
+    return { topic, shard: shardOf(topic, shards), input: copyInput(input), position, index, checked: null };
   } catch (error) {
     if (error instanceof QueueError) return error;
     throw error;
@@ -150,7 +150,7 @@ function load(
  */
 function textOf({ payload }: TaskInput): Payload {
   try {
-    return payload instanceof Uint8Array ? payload : (JSON.stringify(payload) ?? '');
+    return payload instanceof Uint8Array ? payload : jsonText(payload, '');
   } catch {
     return '';
   }

@@ -3,6 +3,7 @@
  * own.
  */
 
+import { copyInput } from '../../api/copy-input.ts';
 import { refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.ts';
 import { type CheckedTask, checkCount, checkTask } from '../../api/validate.ts';
@@ -19,7 +20,7 @@ import type { KeyOf, MessageRow } from '../../storage/tables.ts';
 import type { Counters } from '../counters.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
-import { storeContent, withCopiedBytes } from '../state/task-content.ts';
+import { storeContent } from '../state/task-content.ts';
 import { idWithMessage, placeOf, taskIdOf } from '../state/task-id.ts';
 import { changed, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
@@ -78,7 +79,7 @@ export async function enqueue(
   const now = env.now();
   const isFiring = inputs.every((input) => typeof input?.messageId === 'string' && isFiringId(input.messageId));
   const isRetry = checkRetry(options.firstTriedAt, now, isFiring ? FIRING_SPAN_MS : RETRY_SPAN_MS);
-  const copies = inputs.map(withCopiedBytes);
+  const copies = copyInput(inputs);
   const uids: string[] = [];
   let tasks: readonly Checked[] | undefined;
   let isStoreFull: boolean | undefined;

@@ -4,6 +4,7 @@
  */
 
 import { checkBoolean } from '../../api/check-settings.ts';
+import { copyInput } from '../../api/copy-input.ts';
 import type { SettleItem, SettleRequest, SettleResult } from '../../api/queue.ts';
 import { checkCount, checkReason, encodePayload } from '../../api/validate.ts';
 import { checkAttemptError } from '../../core/attempt-error.ts';
@@ -27,7 +28,7 @@ import { assertLease, type LeasedRow } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
 import { largeBytesOf, withinBytes, withShrinking } from '../state/steps.ts';
-import { replaceContent, storeContent, withCopiedBytes } from '../state/task-content.ts';
+import { replaceContent, storeContent } from '../state/task-content.ts';
 import { changed, maxRunMsOf, taskBytes } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { end } from '../state/transitions.ts';
@@ -91,7 +92,7 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
       // If the topic is known to have no tasks, refuses the report without a read. Otherwise forged lease ids could
       // make the engine load any number of topics (Q10).
       else if (engine.hasNoTasks(token.place.topic)) results[kind][index] = refused(input.leaseId, 'lease-lost');
-      else items.push({ kind, index, input: withCopiedBytes(input), token, receivedAt, jitter, isStoreFull });
+      else items.push({ kind, index, input: copyInput(input), token, receivedAt, jitter, isStoreFull });
     });
   }
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>

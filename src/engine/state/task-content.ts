@@ -52,15 +52,6 @@ export function replaceContent(engine: Storage, key: KeyOf<'content'>, before: C
   return isLarge ? contentRef(value) : value;
 }
 
-/** Returns a caller's input with a copy of its bytes. The caller may reuse its buffer while the engine loads rows. */
-export function withCopiedBytes<I>(input: I): I {
-  for (const name in input) {
-    const value = input[name];
-    if (value instanceof Uint8Array) return { ...input, [name]: new Uint8Array(value) };
-  }
-  return input;
-}
-
 /**
  * Returns the payload or the result of a task. It reads large content within the decision, so the content matches the
  * row.

@@ -1,0 +1,58 @@
+/** An embedded caller may change its objects as soon as a call has begun. */
+import { describe, expect, test } from 'vitest';
+import type { Queue } from '../../src/api/queue.ts';
+import { inCalmCluster } from '../simulation/world/calm-cluster.ts';
+import { testQueue } from '../support/queue.ts';
+
+type Use = (queue: Pick<Queue, 'enqueue' | 'enqueueMany' | 'tasks' | 'setSchedule' | 'configure'>) => Promise<void>;
+
+const onOneServer = async (use: Use) => use((await testQueue()).queue);
+const inFailover = (use: Use) =>
+  inCalmCluster({ servers: 2, shards: 2, timeScale: 1_000 }, (_loop, { running: [victim, survivor] }) => {
+    victim!.process.exit('kill');
+    return use(survivor!.queue);
+  });
+/** These topics have different owners. */
+const TOPICS = ['a', 'b'];
+
+describe.each([
+  ['on one server', onOneServer],
+  ['during a failover', inFailover],
+])('%s', (_where, run) => {
+  test.each(TOPICS)('one object gives different tasks in %s', (topic) =>
+    run(async (queue) => {
+      const task = { payload: { pages: [0] }, metadata: { page: '' }, messageId: '' };
+      const forPage = (page: number) => {
+        task.payload.pages[0] = page;
+        task.messageId = task.metadata.page = String(page);
+        return task;
+      };
+      const calls = [
+        queue.enqueue(topic, forPage(1)),
+        queue.enqueue(topic, [forPage(2)]),
+        queue.enqueueMany([{ ...forPage(3), topic }]),
+      ];
+      forPage(0);
+      await Promise.all(calls);
+      const { tasks } = await queue.tasks(topic);
+      expect(tasks.toSorted((a, b) => Number(a.messageId) - Number(b.messageId))).toMatchObject(
+        [1, 2, 3].map((page) => structuredClone(forPage(page))),
+      );
+    }),
+  );
+
+  test.each(TOPICS)('a schedule and the settings of %s keep their values', (topic) =>
+    run(async (queue) => {
+      const [payload, rate] = [Uint8Array.of(1), { tasks: 1, perMs: 1_000, burst: 1 }];
+      const calls = [
+        queue.setSchedule('s', { topic, pattern: '0 0 * * *', payload }),
+        queue.configure(topic, { rate }),
+      ];
+      payload[0] = rate.tasks = 2;
+      expect(await Promise.all(calls)).toMatchObject([
+        { payload: Uint8Array.of(1) },
+        { settings: { rate: { tasks: 1 } } },
+      ]);
+    }),
+  );
+});
