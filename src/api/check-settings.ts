@@ -47,9 +47,9 @@ export function checkSettings(
 }
 
 /**
- * Validates each setting of a patch by itself. It skips the patch's `ifOwn` and `purgedAt`.
+ * Validates each setting of a patch, without comparing it with other settings. Skips `ifOwn` and `purgedAt`.
  * @param path the JSON pointer of the patch in the input
- * @returns as `checkSettings`
+ * @returns the changed settings. The value of an unset setting is `undefined`
  */
 export function checkChanges(patch: SettingsPatch, path: string): Partial<TopicSettings> {
   if (typeof patch !== 'object' || patch === null || Array.isArray(patch)) {

@@ -12,7 +12,7 @@ export const RELEASE_FAILED = 'failed to release undelivered tasks; they return 
 export interface ReleaseContext extends Pick<Runtime, 'timer'>, Pick<Queue, 'settle'> {
   /** Whether retries must end, for example because the server has stopped. */
   isOver(): boolean;
-  /** Gets an error that no retry can overcome. */
+  /** Called if the release fails with a permanent error. */
   onError(error: unknown): void;
 }
 

@@ -18,7 +18,7 @@ export interface AuditOptions {
 
 /** The number of logs or message ids that the audit checks at once. Each check holds at most one page. */
 const CONCURRENCY = 16;
-/** A check that may read more bytes of large tasks than this runs alone. */
+/** The most bytes that a check may read while other checks run. A larger check runs alone. */
 const SHARED_BYTES = 1024 * 1024;
 
 export class Audit {
@@ -27,7 +27,7 @@ export class Audit {
   readonly findings: Findings;
   entries = 0;
   messages = 0;
-  /** The checkpoints that were read again, for the sums of prefixes. */
+  /** The number of checkpoints read while recomputing the sums of prefixes. It counts towards the progress. */
   recounted = 0;
   areCheckpointsRight = true;
   #purgedPrefixes: readonly PrefixRow[] | null = null;
@@ -56,7 +56,7 @@ export class Audit {
     for await (const _ of pMapIterable(items, check, { concurrency }));
   }
 
-  /** Like `checkEach`, but runs the checks that read many bytes one by one. */
+  /** Like `checkEach`, but runs checks above `SHARED_BYTES` one at a time. */
   async checkBySize<T>(
     items: readonly T[],
     bytesOf: (item: T) => number,

@@ -24,7 +24,7 @@ type Tally = {
   readonly end: number;
   /** The id of the first task that was never leased. Null: there is none. */
   readonly untouched: number | null;
-  /** The id of the first such task after the last open task. Null: there is none. */
+  /** The id of the first never-leased task after the last open task. Null: there is none. */
   readonly front: number | null;
   /** The id of the first unsettled task. Null: there is none. */
   readonly unsettled: number | null;
@@ -85,7 +85,10 @@ async function findGap({ store }: Audit, stored: StoredLog): Promise<Gap | null>
   return gaps.finish();
 }
 
-/** Turns the never leased tasks below the scan cursor into retries. The cursor cannot go back past an open task. */
+/**
+ * Turns never-leased tasks below the scan cursor into retries, so that workers get them. Rewinding the cursor is no
+ * option, because it must stay above all open tasks.
+ */
 async function retrySkipped(audit: Audit, stored: StoredLog, scanCursor: number): Promise<void> {
   for await (const page of taskPages(audit.store, stored)) {
     for (const before of page.filter(isUntouched)) {
@@ -176,7 +179,7 @@ async function write(
   for (const [rule, detail] of faults) audit.report(rule, { topic, tier }, detail, null);
   if (ofEntries !== null) audit.report('unlisted-log', { topic, tier }, ofEntries, null);
   const row = { ...log, ...patch, openRanges: null, version: log.version + 1 };
-  // Without marks, the retention of the log's settled tasks begins again.
+  // Drops invalid trim marks. That restarts the retention of the log's settled tasks.
   if (!areMarksValid(row.trimMarks, row.completionCursor)) row.trimMarks = null;
   // Sets the timer to now. So the next owner loads the topic at once, and corrects its index entries.
   const now = isActive(row) ? audit.store.now() : null;

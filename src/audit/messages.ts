@@ -71,7 +71,7 @@ async function checkSuspect(audit: Audit, task: AnyTask): Promise<AnyTask | null
   const pointers = (await readPointers(audit, [task]))(task);
   const { byUid, byId } = pointers;
   if (!isFound(task, pointers)) {
-    // The `taskId` ends with an earlier place of the task.
+    // Looks for a second row of the task: where its pointers lead, and at the earlier place named in its `taskId`.
     for (const place of [byUid?.place, byId?.place, task.taskId?.slice(task.uid.length + 1)]) {
       const other = place === undefined || place === placeOf(task) ? null : await taskAt(audit, { ...task, place });
       if (other !== null && other.status !== 'moved') return dropDuplicate(audit, task, other);
@@ -86,7 +86,7 @@ async function checkSuspect(audit: Audit, task: AnyTask): Promise<AnyTask | null
   return row;
 }
 
-/** Ends a row as a move does. The task goes on in the row `other`. */
+/** Retires a duplicate row: marks it as `moved`, or deletes it if it is delayed. The task keeps the row `other`. */
 async function dropDuplicate(audit: Audit, task: AnyTask, other: AnyTask): Promise<AnyTask | null> {
   audit.report('duplicate-task', faultAt(task), `it is at ${placeOf(task)} and at ${placeOf(other)}`, null);
   if (isLive(other)) await repoint(audit, other, (await readPointers(audit, [other]))(other));
@@ -100,14 +100,14 @@ async function dropDuplicate(audit: Audit, task: AnyTask, other: AnyTask): Promi
   return after;
 }
 
-/** Checks that the end of a live task will release a held task. A repair releases it at once. */
+/** A held task waits for an earlier task to end. Checks that the earlier task is live; a repair ends the wait. */
 async function checkHold(audit: Audit, task: DelayedRow, byId: MessageRow | null): Promise<DelayedRow> {
   const [{ store }, { topic }] = [audit, task];
   const own = byId?.uid === task.uid ? byId : null;
   const [pointer] = own?.heldBy ? await store.read('message', [{ topic, key: uidKey(own.heldBy) }]) : [];
   const holder = pointer ? await taskAt(audit, pointer) : null;
   if (holder !== null && isLive(holder) && !isDead(holder)) return task;
-  // A purged task stays held until the purge cancels it.
+  // A purged task does not wait for ever, because the running purge will cancel it.
   const [topicRow] = await store.read('topic', [{ topic }]);
   if (topicRow && isPurged(topicRow, task)) return task;
   audit.report('endless-hold', faultAt(task), 'the earlier task is unknown, or has ended', null);

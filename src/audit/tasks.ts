@@ -27,7 +27,10 @@ export async function checkTasks<T extends AnyTask>(audit: Audit, page: readonly
   return tasks as readonly T[];
 }
 
-/** Checks that no task is from a later era than its topic. The next purge would count such a task, but not cancel it. */
+/**
+ * Checks that no task's era (its count of purges) exceeds its topic's era. The next purge would count such a task, but
+ * not cancel it.
+ */
 async function checkEras(audit: Audit, page: readonly AnyTask[]): Promise<readonly AnyTask[]> {
   const afterPurge = page.find(({ era }) => era > 0);
   if (afterPurge === undefined) return page;
@@ -42,7 +45,7 @@ async function checkEras(audit: Audit, page: readonly AnyTask[]): Promise<readon
   return rows;
 }
 
-/** A repair clears the lost values of tasks, and lets a task without a payload expire. */
+/** Checks for large content with missing chunks. A repair clears the value, and expires a task without a payload. */
 async function checkChunks(audit: Audit, page: readonly AnyTask[]): Promise<readonly AnyTask[]> {
   const rows = [...page];
   for (const [index, before] of rows.entries()) {
@@ -76,7 +79,7 @@ export async function purgedAmong(audit: Audit, tasks: readonly AnyTask[]): Prom
 export async function checkLease(audit: Audit, log: CheckpointRow, task: TaskRow): Promise<TaskRow> {
   const { topic, tier, id, uid, version, changedAt, leaseId, leasedAt, leaseUntil } = task;
   const isLeased = task.status === 'leased';
-  // A retry in its own row has a history, and was changed by a lease and by the end of that lease.
+  // A row that was leased and returned has a history, and at least three versions: enqueue, lease and return.
   const wasLeased = id < log.scanCursor && tier !== DEAD_TIER && task.history !== null && version > 2;
   // In a log, only a retry has a due time.
   const isRetry = wasLeased || task.dueAt !== null;

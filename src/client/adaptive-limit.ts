@@ -1,4 +1,4 @@
-/** A call that takes longer than this uses much of its time-out, so the next one grows only a little. */
+/** After a call faster than this, the limit doubles. A slower call is closer to its time-out, and adds only 5 %. */
 const FAST_MS = 2_500;
 
 /**

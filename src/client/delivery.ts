@@ -31,7 +31,10 @@ import { withoutUnits } from './with-units.ts';
 
 /** How long a handler has to stop after its signal is aborted. */
 export const ABORT_GRACE_MS = 1_000;
-/** A task's time-out starts with its lease. The task may wait behind blocking handlers for this share of it, or `ms`. */
+/**
+ * How long a task may wait for its handler to start: `share` of its time-out, but at least `ms`. The wait is limited
+ * because the time-out starts with the lease.
+ */
 const WAIT_FOR_START = { share: 0.25, ms: 100 } as const;
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
@@ -194,8 +197,8 @@ export class Delivery implements Task, LeaseListener {
   }
 
   /**
-   * Stops the handler, because this worker may be cut off while another one has the task. If the queue was down instead,
-   * and has kept the lease, the release saves the attempt.
+   * Aborts the handler, because another worker may have the task by now. Also releases the task: if the queue was down
+   * and has kept the lease, the attempt then does not count.
    */
   leaseRanOut(reason: AttemptEndedError): void {
     this.#host.report(reason, 'attempt', this);
@@ -299,7 +302,8 @@ export class Delivery implements Task, LeaseListener {
     const saving = this.#host.settlements.progress(this.#lease.leaseId, position);
     // Lifts Node's limit of listeners, because each save in flight adds one to the signal.
     setMaxListeners(0, this.signal);
-    // In an outage, the retries would outlast the attempt, and the handler would count as hung. A drain keeps the lease.
+    // Stops waiting when the attempt ends. Otherwise retries during an outage would make the handler count as hung.
+    // After a drain's abort it keeps waiting, because the lease is still valid.
     const answer = await untilAborted(saving, this.signal).catch((error: unknown) => {
       if (!(error instanceof AttemptEndedError) || error.code === 'drained') return saving;
       throw new QueueError('lease-lost', error.message);

@@ -89,11 +89,11 @@ export class Fetcher {
   readonly #limit = new AdaptiveLimit(LEASE_TASKS);
   #isAborted = false;
   #isLeasing = false;
-  /** The latest poll that ends with the wait of a batch. */
+  /** The latest poll that was shortened to a batch's deadline. The batch waits for its answer. */
   #batchPoll = Promise.resolve();
   /** Whether the last lease call returned a full batch, so that more tasks may be ready. */
   #hasMore = false;
-  /** When the last lease call for a taker returned. */
+  /** When the last lease call returned, not counting prefetch-only calls. `REFILL_MS` counts from this time. */
   #servedTakersAt = 0;
   /** Null: the user has not set `prefetch`, so the estimator decides. */
   readonly #window: PrefetchWindow | null;
@@ -265,7 +265,7 @@ export class Fetcher {
       const demand = this.#demand();
       if (demand === null) return;
       const call = this.#lease(demand);
-      // On a virtual clock, a poll does not end in real time.
+      // A batch must not wait for a `TestQueue`'s poll, which ends only when the virtual clock moves.
       if (demand.waitMs && this.#context.backend.whenReady === undefined) this.#batchPoll = call;
     });
   }
@@ -276,7 +276,7 @@ export class Fetcher {
     const target = this.#window?.size(this.#taken.size) ?? Math.min(this.estimator.ahead, LEASE_TASKS);
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
-    // A poll must end with its last taker. Otherwise it would use up a topic's limit for a task that no handler can start.
+    // Ends the poll when the last taker stops waiting. A later task would use up its topic's limit, but get no handler.
     const leftMs = this.#longestWaitMs();
     const wait = leftMs < this.#settings.request.waitMs && { waitMs: leftMs };
     if (leftMs > 0) return { max, ...(max > takers && { ahead: max - takers }), ...wait };

@@ -50,7 +50,7 @@ const HALF_CLOSE_MS = 5_000;
  * tasks has normally answered.
  */
 const PROXIED_POLL_MS = 1_000;
-/** Node fires a longer timer at once. */
+/** The longest delay that `setTimeout` supports. With a longer delay, Node fires the timer at once. */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 /**
@@ -256,7 +256,10 @@ export class HttpTransport {
     this.#agent.destroy();
   }
 
-  /** A NAT or a load balancer drops all connections at once, in silence. Each idle one would then cost a retry its time-out. */
+  /**
+   * Closes the idle connections. A NAT or a load balancer may have silently dropped them all, and each retry on a dead
+   * connection would wait for its time-out.
+   */
   #closeIdle(): void {
     for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy();
   }

@@ -26,11 +26,14 @@ export interface KeeperOptions {
 
 const NEVER = Number.POSITIVE_INFINITY;
 const SPARE_MS = 1_000;
-/** The standby covers a block of this many lease times. A worker in an endless loop must lose its tasks (Q1). */
+/**
+ * The standby extends a lease for at most this many lease times while the event loop is blocked. So a worker in an
+ * endless loop still loses its tasks (Q1).
+ */
 const COVERED_LEASES = 10;
 /**
- * The client waits for an extension in this many steps, before it gives up the lease. A block of the event loop uses up
- * only one step, because the standby has kept the lease meanwhile.
+ * The wait for an extension's answer is split into this many timer steps. After the last step, the client gives up the
+ * lease. A blocked event loop costs only one step, because the standby keeps the lease meanwhile.
  */
 const WAIT_STEPS = 20;
 
@@ -107,7 +110,7 @@ export class ActiveLease {
   #ownLimit: { readonly ms: number; readonly at: number } | null = null;
   #isKept = false;
 
-  /** @param askedAt when the lease call began. The lease may be that old, if a block has delayed its arrival */
+  /** @param askedAt when the lease call began. If the event loop was blocked, the lease may be that old on arrival */
   constructor(
     keeper: LeaseKeeper,
     listener: LeaseListener,

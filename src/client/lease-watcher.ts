@@ -87,8 +87,8 @@ export class LeaseWatcher {
         for (const half of halvesOf(leaseIds)) void this.#poll(watch, half);
         return;
       }
-      // The error needs no report. The next extension also detects an ended lease, and reports an outage.
-      // A server that is down needs no pause, and may cancel a task as soon as it is back.
+      // The error needs no report. The next extension also detects an ended lease, and reports an outage. The watcher
+      // does not pause after a connection error, because the server may cancel a task as soon as it is back.
       if (this.#watch === watch && !(error instanceof ConnectionError))
         this.#pausedUntil = performance.now() + PAUSE_AFTER_ERROR_MS;
     }

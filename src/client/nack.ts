@@ -12,7 +12,7 @@ export type Nack = Omit<NonNullable<SettleRequest['nack']>[number], 'leaseId'>;
  */
 export const NACK: unique symbol = Symbol.for('ebbmark.nack');
 
-/** Whether a value that a handler returns fails its task. As a result, an Error would become `{}`. */
+/** Whether a handler's return value is an Error, which fails the task. Stored as JSON, it would become `{}`. */
 export const isError = (value: unknown): boolean => types.isNativeError(value) || isInstance(value, Error);
 
 /** Converts any thrown value into a nack. It never throws. */

@@ -1,6 +1,7 @@
 /**
- * The client has a method for each operation of the table, apart from those that publishers and subscribers use. The methods
- * have the names and arguments of the embedded queue. They retry while no server answers.
+ * Gives the client a method for each operation in `api/operations`, except the operations of publishers and
+ * subscribers. Each method has the same name and arguments as on the embedded queue, and retries while no server
+ * answers.
  */
 import { setMaxListeners } from 'node:events';
 import {

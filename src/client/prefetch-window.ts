@@ -6,8 +6,8 @@ const FIRST_SIZE = 4;
 const SMOOTHING = 0.1;
 
 /**
- * The part of the user's `prefetch` that the handlers can start within a second. The queue sees no wait in a worker: it
- * would take it for a handler that hangs, and idle workers could not help.
+ * Limits the user's `prefetch` to the tasks that the handlers can start within a second. To the queue, a task that
+ * waits longer looks like a hung handler, and idle workers cannot get it.
  */
 export class PrefetchWindow {
   /** When a prefetched task has waited this long, the fetcher releases the whole buffer. */

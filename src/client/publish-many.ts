@@ -55,7 +55,7 @@ export async function publishAll<Task>(
   const ended = (): void => {
     underWay--;
     wake();
-    // The delay lets a source that is not idle close first.
+    // Defers the abort by one turn, so that a source that still yields can close first.
     if (underWay === 0 && failures.length > 0) setImmediate(() => isSourceClosing || controller.abort(failures[0]));
   };
   const failed = (error: unknown): void => {

@@ -57,7 +57,10 @@ const outcomeOf = (value: unknown): Outcome => (isError(value) ? { error: value 
 
 const entryOutcomeOf = (value: unknown): Outcome => outcomeOf(rejectionOf(value) ?? value);
 
-/** Returns the Error of an entry of `Promise.allSettled`, or null. As a result, the entry would complete a failed task. */
+/**
+ * Returns the Error in a rejected entry of `Promise.allSettled`, or null. Without this check, the entry would count as
+ * a result, and complete the failed task.
+ */
 function rejectionOf(value: unknown): unknown {
   const reason = value && read(value, 'status') === 'rejected' ? read(value, 'reason') : null;
   return isError(reason) ? reason : null;

@@ -19,7 +19,7 @@ type Entry = { readonly [K in Kind]: { readonly kind: K; readonly item: Items[K]
 /** An upper bound for the size of an item in a call, without its content and its failure. */
 const bytesOf = (leaseId: string): number => Buffer.byteLength(leaseId) + 125;
 
-/** How long a settlement is repeated after its caller has got an error. The default retries outlast the same outage. */
+/** How long a settlement is retried after its caller got an error. A task's default attempts also outlast an hour. */
 const BACKGROUND_RETRY_MS = 3_600_000;
 
 /** Sends the settlements of a subscriber in batches. Retries are safe, because settlements are idempotent. */

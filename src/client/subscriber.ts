@@ -29,8 +29,8 @@ import { withoutUnits } from './with-units.ts';
 /** The state of a worker's handlers, for a liveness probe. */
 export interface Health {
   /**
-   * False while a subscriber has as many hung handlers as slots. Only a restart of the process ends them. Also false after
-   * `run` has rejected, until that subscriber runs again or closes.
+   * False while a subscriber has at least as many hung handlers as slots; restart the process to end them. Also false
+   * after `run` has rejected, until that subscriber runs again or closes.
    */
   readonly healthy: boolean;
   /** The number of handlers that occupy a slot. */

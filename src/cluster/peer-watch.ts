@@ -188,7 +188,7 @@ export class Selection {
   }
 }
 
-/** The selections of running calls, and the most recently used idle ones. */
+/** A cache of selections. It keeps each selection that a call is using, and the most recently used idle selections. */
 export class Selections {
   readonly #env: Env;
   readonly #all = new Map<string, Selection>();

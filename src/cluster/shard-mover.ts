@@ -92,7 +92,7 @@ export class ShardMover {
     if (taken.length > 0) await this.load(taken);
   }
 
-  /** A copy may have sealed the keyspace since this server started, for example while the server was cut off. */
+  /** Throws if `ebbmark copy` has sealed the keyspace since this server started, for example while it was cut off. */
   async #assertUnsealed(): Promise<void> {
     try {
       await this.#context.store.assertUnsealed();

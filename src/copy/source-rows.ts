@@ -78,7 +78,7 @@ async function* reshardedItems(
   }
 }
 
-/** The source rows of one producer or prefix. They are adjacent, because its name is the first column of the key. */
+/** The source rows of one producer or prefix. A scan returns them together, because their keys begin with its name. */
 interface Group {
   readonly merged: object | null;
   readonly last: object;

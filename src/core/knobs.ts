@@ -45,7 +45,7 @@ export const KNOBS = {
   prefixesPerStep: 64,
   /** When a lease call finds too few ready topics, the feeder may add this many parked topics for each of its feeds. */
   admittedTopics: 20,
-  /** The size of a feed's sample of newcomers. */
+  /** The size of a feed's sample of newcomers: ready topics that have not had a turn yet. */
   newcomers: 50,
   /** The maximum number of selections for which the feeder keeps its place in memory. */
   selections: 2_000,
@@ -53,7 +53,7 @@ export const KNOBS = {
    * After a topic is loaded, this many commits update its index entries exactly. Later commits may leave stale ones.
    */
   exactCommits: 4,
-  /** If a topic is still busy this long after its stored timer has fired, the engine replaces that timer. */
+  /** How long after a stored timer has fired the engine replaces it, if its topic is still busy. */
   timerRenewalMs: 15_000,
   /** The page size for lists in a shared store. It is small, so calls during a failover wait less. */
   sharedPageRows: 100,
@@ -68,9 +68,9 @@ export const KNOBS = {
    * The bytes that concurrent reads may reserve in one pool of `ReadBudget`. The decoding pools have their own limit.
    */
   readPoolBytes: 32 * MIB,
-  /** How much the cache may grow during one read. Beyond that it evicts again, and the read is repeated. */
+  /** How much the cache may grow while a read holds off evictions. Beyond that, it evicts, and the read restarts. */
   pinnedBytes: 64 * MIB,
-  /** How long a batch of topics waits for one with many open tasks. The batch then goes on without it. */
+  /** How long a batch of topics waits for the load of a topic with many open tasks, before it skips that topic. */
   slowLoadMs: 1_000,
   /** The size of each pool for decoding, in bytes of parsed content. */
   decodingBytes: 16 * MIB,
@@ -101,16 +101,13 @@ export const KNOBS = {
    * an open task holds up the completion cursor.
    */
   backoffInPlaceMs: 3_600_000,
-  /**
-   * After a handover, one search for ready topics removes about this many that now belong to another server. Then it
-   * returns what it has.
-   */
+  /** Roughly how many handed-over topics one search removes from the ready topics, before it returns early. */
   handedOverTopics: 4_000,
-  /** The memory in which the feeder remembers whose turn it is in each selection. */
+  /** The size of the feeder's cache that records, for each selection, whether parked or ready topics go next. */
   selectionBytes: 4 * MIB,
   /** A lease by priority moves to lower tiers after this many consecutive index reads have found no topic. */
   prioritySteps: 4,
-  /** After this many empty steps of a feed in a row, a lease call stops waiting for the feed. */
+  /** A lease call stops waiting for parked topics after this many consecutive steps of a feed have found none. */
   searchSteps: 8,
   /** The size of the table `round` for each shard: its number of sets, and the rows in a set. */
   roundSets: 1_000,
@@ -135,7 +132,7 @@ export const KNOBS = {
   serviceBacklog: 1_000,
   /** The page size of the timer look-ahead, and the size of its sample of due timers. */
   lookaheadRows: 1_000,
-  /** The number of topics that the timer look-ahead has loaded, and that may wait for services at the same time. */
+  /** The maximum number of topics that wait for services after the timer look-ahead has loaded them. */
   lookaheadTopics: 50,
   /**
    * The completion scanner reads between the cursors of one log at most this often in a pass. So a long log cannot hold
@@ -239,7 +236,7 @@ export const KNOBS = {
   repollMs: 250,
   /** The maximum number of idle selections whose watches stay open. Each keeps a connection to each peer. */
   idleSelections: 16,
-  /** The memory in which a server remembers which peer to ask next for each selection. */
+  /** The size of the cache that records which peer to ask next for each selection. */
   rotationBytes: 4 * MIB,
   /**
    * The maximum number of lease ids that a server remembers for its peers. If a peer abandons an evicted call, its

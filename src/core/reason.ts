@@ -28,8 +28,8 @@ const AFTER_STATUS =
 const CONTEXT = 24;
 
 /**
- * Whether a number from 400 to 599 is a status code, and not an id. In doubt, a common code counts as a status: a split
- * group does no harm, but the discard of a merged one would take tasks that could still succeed.
+ * Whether a number from 400 to 599 is a status code, and not an id. In doubt, a common code counts as a status, which
+ * at worst splits a group. Merging two groups is worse: a user could discard tasks that can still succeed.
  */
 function isStatus(text: string, at: number): boolean {
   const [before, after] = [text.slice(Math.max(0, at - CONTEXT), at), text.slice(at + 3, at + CONTEXT)];
@@ -72,7 +72,7 @@ export function failureKind(task: { readonly reason: string | null; readonly his
   // A wrapper, such as `fetch failed`, has its code in a cause.
   const chain = error ? [error, ...(error.causes ?? [])] : [];
   const code = chain.find((one) => one.code !== undefined)?.code;
-  // One code of a library, such as `EENVELOPE`, covers both passing and lasting failures. The status tells them apart.
+  // A library may use one code, such as `EENVELOPE`, for transient and permanent failures. The status tells them apart.
   const status =
     chain.find((one) => one.status !== undefined)?.status?.toString() ??
     statusIn(reason) ??
@@ -105,9 +105,9 @@ const MINIFIED_COLUMN = 200;
 const PATH_LENGTH = 200;
 
 /**
- * The innermost frame of a stack that is not in a library, as `PATH:LINE`, and in minified code as `PATH:LINE:COLUMN`.
- * The whole path counts, because many files are named `index.js`. An error from a callback often has only frames of
- * libraries. Then the innermost of those counts. Null: the stack has no frames.
+ * Returns where an error was thrown, as `PATH:LINE`, or `PATH:LINE:COLUMN` in minified code. It takes the innermost
+ * frame outside libraries, or else the innermost frame. It keeps the directories, because many files are named
+ * `index.js`. Null: the stack has no frames.
  */
 function placeIn(stack: string): string | null {
   const framesOf = (pattern: RegExp) =>

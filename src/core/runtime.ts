@@ -44,7 +44,7 @@ export async function within<T>({ timer }: Pick<Runtime, 'timer'>, ms: number, w
   return Promise.race([work, over]).finally(cancel);
 }
 
-/** A rest ends when other work has taken this long in it. So a busy server still gets back to the resting work. */
+/** `restAfter` stops yielding after this long, so that its caller makes progress on a busy server too. */
 const LONGEST_REST_MS = 20;
 const MOST_RESTED_TURNS = 100;
 

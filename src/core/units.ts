@@ -6,7 +6,7 @@ type Unit = keyof typeof UNITS_MS;
 
 /** A number with a unit: `500ms`, `30s`, `5m`, `2h` or `1d`. */
 export type Duration = `${number}${Unit}`;
-/** Tasks in a time: `10/s`, `500/m` or `1/30s`. */
+/** A number of tasks per period: `10/s`, `500/m` or `1/30s`. */
 export type Rate = `${number}/${Unit | Duration}`;
 
 /** Parses a `Duration`. Returns milliseconds, or null for any other text. */

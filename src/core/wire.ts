@@ -40,7 +40,7 @@ export const PEER_PATH = '/internal/peers';
 export const PEER_CONTENT_TYPE = 'application/vnd.ebbmark.peer';
 /** The header with the id of the API key whose call a peer forwards. */
 export const PEER_KEY_HEADER = 'ebbmark-key-id';
-/** The header with the operation of such a call. The path says `share` for all calls that go to each owner. */
+/** The header that names a forwarded call's operation. The path cannot: it is `share` for any call to all owners. */
 export const PEER_OPERATION_HEADER = 'ebbmark-operation';
 
 /** Answers calls of peers. */

@@ -23,7 +23,7 @@ export interface Bound {
 interface Risk {
   /** @param tasks the number of the topic's tasks that the action changes */
   readonly applies: (info: TopicInfo, tasks: number) => boolean;
-  /** Describes the topics at risk, for those that a check has not read. Null: another risk's warning covers them. */
+  /** The kind of topic at risk, for the warning about unchecked topics. Null: another risk's warning covers them. */
   readonly kind: string | null;
   /** @param topics the topics at risk, in words */
   readonly warning: (topics: string) => string;
@@ -65,7 +65,7 @@ const RISKS = {
     kind: null,
     warning: (topics) => `This can break the order of ${topics}: the other dead letters will run later.`,
   },
-  // The server frees the place of a task at once, and cannot know when its handler stops.
+  // The server stops counting the task as in flight at once, although its handler may still run.
   overlaps: {
     applies: ({ settings }) => settings.ordered || settings.maxInFlight !== null || settings.cooldownMs !== null,
     kind: 'topic with an order or a limit',
@@ -133,7 +133,7 @@ export function checkTimeout(info: TopicInfo): string | false {
   return isPrefix(info.topic) ? warning(`any ${kind}`) : applies(info) && warning(info.topic);
 }
 
-/** Checks a cancel. Its precondition covers only the state, and a replacement of the payload keeps the state. */
+/** Returns the warnings for a cancel. Its precondition checks only the state, so it misses a replaced payload. */
 export async function checkCancel(tasks: readonly ShownTask[]): Promise<readonly string[]> {
   const warnings = await checkAction(tasks.some(({ state }) => state === 'leased') ? 'cancelRunning' : 'cancel', tasks);
   const isReplaceable = tasks.some(

@@ -104,7 +104,7 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
     uiConfig: { deepLinking: false },
     uiHooks: {
       onRequest: ({ url, routeOptions }, reply, next) => {
-        // The page appends `/json` to its own address, so it would not find the document behind a query.
+        // Drops the query string. The page appends `/json` to its own URL, and a query would break the result.
         if (/^\/docs\/?\?/.test(url)) return reply.redirect(`${basePath}/docs`);
         // Serializes the document only once, because callers need no key for it (Q10).
         if (routeOptions.url === '/docs/json') {

@@ -57,7 +57,7 @@ export class Committer<R, T> {
   /** Aborted when a stopping worker gives up on a database that does not answer. */
   readonly #givingUp: AbortSignal;
   readonly #waiting: Waiting<R>[] = [];
-  /** The inputs whose pending batch releases them. */
+  /** The keys of the inputs that a pending batch is about to release. `renew` skips them. */
   readonly #releasing = new Set<string>();
   /** The latest timestamp that the database reported, on its own clock. */
   at = 0;

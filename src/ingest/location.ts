@@ -13,7 +13,7 @@ export interface Location {
   readonly tag?: string;
 }
 
-/** An input for an S3 object. The version is part of its identity, or the etag if the bucket keeps no versions. */
+/** Builds the input for an S3 object. Its identity includes the version id or, in an unversioned bucket, the etag. */
 export function s3Input(bucket: string, key: string, version: { versionId?: unknown; etag?: unknown }): Input {
   // For an unversioned bucket, the version id is "null", "", null or absent.
   const versionId = typeof version.versionId === 'string' && version.versionId !== 'null' ? version.versionId : '';

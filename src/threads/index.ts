@@ -19,8 +19,8 @@ export type { IsolatedTask } from './worker.ts';
 
 export interface IsolatedOptions {
   /**
-   * An abort always ends a `process`, and the programs that it has started. A `thread` starts faster and needs less
-   * memory, but cannot end inside a native call. Default: `process`.
+   * Where the handler runs. An abort always kills a `process` and its child processes. A `thread` starts faster and
+   * needs less memory, but cannot be killed during a native call. Default: `process`.
    */
   readonly runtime?: 'thread' | 'process';
   /** The maximum number of threads or processes. Give `run` the same `concurrency`. Default: the number of cores. */

@@ -154,7 +154,7 @@ export class Pool {
     this.#jobs.get(member)?.resolve(reply);
     this.#jobs.delete(member);
     member.setBusy(false);
-    // After a crash, or a failed import, which Node caches, all later tasks of this member would fail too.
+    // Removes a member after a crash or a failed import (which Node caches). Its later tasks would fail too.
     if ('nack' in reply && !reply.isReusable) this.#remove(member);
     else this.#dispatch();
   }

@@ -128,8 +128,8 @@ function numberOf(text: string, type: SqliteType): bigint | number {
   if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
     return BigInt(number);
   const float = Number(number);
-  // Outside REAL columns, SQLite stores a whole float as an integer. If the float is large, that integer can have other
-  // digits than the float's text.
+  // SQLite converts a float without a fraction to an integer, except in a REAL column. For a large float, that
+  // conversion can change the printed digits.
   const changes = !isReal && Number.isInteger(float) && Math.abs(float) < 2 ** 63 && `${BigInt(float)}` !== `${float}`;
   if (!changes && (isReal ? fitsFloat : keepsDigits)(number.replace(/^\+/, ''))) return float;
   throw new UnrecoverableError(`SQLite would round ${show(text)}; use a column of the type TEXT`);
@@ -259,7 +259,7 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
   return Buffer.from(text);
 }
 
-/** The lengths of an array, of its first element, and so on. */
+/** The dimensions of a nested array, measured along its first elements: `[[1, 2, 3], [4, 5, 6]]` gives `[2, 3]`. */
 const dimensionsOf = (value: unknown): number[] =>
   Array.isArray(value) ? [value.length, ...dimensionsOf(value[0])] : [];
 

@@ -30,7 +30,8 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const { at, dead, read, groups, isLowerBound } = live.data;
   const grouped = groups.reduce((sum, group) => sum + group.count, 0);
   const isSample = read < dead || isLowerBound;
-  // The server reads only the topics that had dead letters at `at`, so a later letter suggests others that it has missed.
+  // The server reads only the topics that had dead letters at the time `at`. If a dead letter is newer, unread topics
+  // may have new dead letters too.
   const hasLater = groups.some(({ last }) => last.at > at);
   // Each server reports only its largest groups. If any is left out, a listed group may lack one server's letters.
   const isAll = !isSample && !hasLater && grouped === read;
@@ -149,7 +150,7 @@ function Buttons(props: { readonly prefix: string; readonly group: DeadLetterGro
     const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), {
       prefix,
       reason,
-      // `until` spares later letters that have taken the place of counted ones.
+      // `until` protects dead letters that arrived after the count that the user confirmed.
       ...(isListed && { topics, until: group.last.at }),
     });
     return `Discarded ${counted(discarded, 'task')}.`;

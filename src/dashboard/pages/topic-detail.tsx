@@ -101,7 +101,7 @@ function Diagnosis({ info, why, cursors, attempts, isTroubled }: Findings) {
       </Callout>
     );
   }
-  // `SlowTask` explains the topic then.
+  // If an attempt may hang, `SlowTask` shows the diagnosis instead.
   if (isLongAgo(why.running?.oldestAt)) return null;
   if (why.servable && why.hasWorkers === false) {
     return (

@@ -17,7 +17,7 @@ export const admin = (topic: string, verb: string): string => path('admin', 'top
 /** The user must type the name of the topic to purge or redrive more tasks than this. */
 export const MANY = 1_000;
 
-/** The question of an action without a limit names only its scope. The count follows as a hint, because it can be old. */
+/** The hint in the confirmation dialog of an action on all matching tasks. It warns that the count may be stale. */
 export const countedSoFar = (tasks: string): string =>
   `The page has counted ${tasks}. Any that arrive before the action has finished may be included.`;
 

@@ -41,7 +41,7 @@ export function Blockers({ info, blockers }: { readonly info: TopicInfo; readonl
   );
 }
 
-/** Shows the topic's longest running task with its remedies, if its handler may hang and no blocker shows it already. */
+/** Warns that the topic's longest-running task may hang, and offers remedies. Hidden if a blocker lists leases. */
 export function SlowTask({ info, why }: { readonly info: TopicInfo; readonly why: Explanation }) {
   const { running, blockers, servable, hasWorkers } = why;
   const isShown = isLongAgo(running?.oldestAt) && blockers.every(({ leases }) => leases.length === 0);

@@ -22,7 +22,7 @@ const MOST_LABELS = 5;
 const HEADROOM = 1.12;
 /** A peak counts as a burst if it exceeds this multiple of the 95th percentile. */
 const BURST = 4;
-/** Below this rate, the usual values are stray events, and the burst is the news. */
+/** A chart is never clipped below this rate. With so few events, the user wants to see the whole burst. */
 const LOWEST_CUT = 2;
 
 /**

@@ -102,7 +102,10 @@ const colour =
   (): string =>
     getComputedStyle(document.body).getPropertyValue(`--${name}`).trim() + alpha;
 
-/** The indexes of values without a neighbour, which a line would not show. The last two can share one pixel. */
+/**
+ * The indexes of values that a line would not show: values without a neighbour, and a lone pair at the end, which can
+ * fall on one pixel.
+ */
 const isolated = ({ data }: uPlot, series: number): number[] =>
   [...data[series]!].flatMap((value, at, all) =>
     value !== null && all[at - 1] == null && (all[at + 1] == null || at === all.length - 2) ? [at] : [],

@@ -77,7 +77,9 @@ function ownOf({ topic, settings, sources }: TopicInfo, names: readonly SettingN
   return { ...Object.fromEntries(own.map((name) => [name, settings[name]])), unset };
 }
 
-/** Changes settings, and offers an undo. The server refuses either if another call has changed the settings since. */
+/**
+ * Changes settings, and offers an undo. Both the change and the undo fail after a concurrent change of the settings.
+ */
 export async function changeSettings(shown: TopicInfo, patch: SettingsPatch): Promise<Outcome> {
   const { topic } = shown;
   const names = namesOf(patch);

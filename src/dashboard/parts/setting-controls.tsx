@@ -76,7 +76,7 @@ const Amount = ({ label, value, required = false, fault, onChange }: Props<numbe
     placeholder={required ? '' : 'none'}
     aria-label={label}
     defaultValue={value ?? ''}
-    // A mistyped value counts as empty. In a field that was empty, no unsaved change would point to it.
+    // Reports a mistyped value at once. It counts as empty, so a field that was empty would show no unsaved change.
     onChange={({ currentTarget }) => currentTarget.validity.patternMismatch && currentTarget.reportValidity()}
     onInput={({ currentTarget: { value, validity } }) =>
       onChange(value === '' || validity.patternMismatch ? null : Number(value))

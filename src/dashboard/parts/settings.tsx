@@ -15,7 +15,7 @@ const GROUPS = [
   { title: 'Other', names: SETTING_NAMES.filter((name) => !(name in LABELS) && name !== 'paused') },
 ].filter(({ names }) => names.length > 0);
 
-/** Points to the first mistyped field. Its value would count as empty, which removes a limit. */
+/** Validates all fields, and highlights the first invalid one. Saving it as empty would remove a limit. */
 const areFieldsValid = (): boolean =>
   [...document.querySelectorAll<HTMLInputElement>('.setting input')].every((input) => input.reportValidity());
 

@@ -167,7 +167,7 @@ export function TaskTable({
   );
 }
 
-/** When the task has ended, is due, or has begun or ended its last attempt. Otherwise, when it was enqueued. */
+/** The time to show for a task. The first that exists of: its end, its due time, its last attempt, its enqueue. */
 function since(task: WireTask): number {
   const last = task.attempts.at(-1);
   return endOf(task) ?? task.settledAt ?? task.dueAt ?? last?.endedAt ?? last?.leasedAt ?? task.enqueuedAt;
@@ -224,7 +224,8 @@ function Bulk({ tasks, isDisabled, lockDuring, onStart, onDone }: BulkProps) {
         } catch (error) {
           failures.push(`${taskName(task)}: ${failureText(error as CallError)}`);
           if (isUnknown(error as CallError)) break;
-          // After a refusal for another reason, such as a rate limit, the later tasks of the topic would overtake this one.
+          // Skips the rest of the topic after a refusal that is not about this task, such as a rate limit. Otherwise
+          // later tasks would overtake this task.
           if (!(error as CallError).code.startsWith('task-')) stopped.add(task.topic);
         }
       }

@@ -37,7 +37,7 @@ const OUTCOMES: Readonly<Record<NonNullable<AttemptInfo['outcome']> | 'running',
   cancelled: ['Cancelled', 'neutral', Ban],
 };
 
-/** The last step. A task that runs or is done has none, because its last attempt says so. */
+/** The timeline's final entry, by task state. For a leased or done task, the last attempt already shows the state. */
 const LAST_STEPS: Readonly<Partial<Record<TaskInfo['state'], Look>>> = {
   ready: ['Ready', 'ready', Hourglass],
   delayed: ['Delayed', 'delayed', Clock],

@@ -16,9 +16,9 @@ const MAX_FACTOR = 100;
  * prefix's history.
  */
 const SHOWN = { own: 6, borrowed: 3 };
-/** Earlier work that is older than this was not yesterday's. */
+/** If the baseline precedes the latest measurement by more than this, the row shows the baseline's age. */
 const YESTERDAY_MS = 36 * 3_600_000;
-/** A row says when its latest work is older than this. */
+/** If the latest measurement is older than this, the row shows its age. */
 const RECENT_MS = 1_800_000;
 
 type Change = ReturnType<typeof slowdownsOf>[number];
@@ -28,8 +28,9 @@ const slowdownsOf = (trends: readonly Trend[]) =>
     .flatMap((trend) =>
       trend.slowdowns.map((one) => ({ ...trend, ...one, factor: one.recentMs / Math.max(1, one.yesterdayMs) })),
     )
-    // Running times come first. One slow handler makes the tasks of all topics wait that share its workers. Among equal
-    // changes, the narrowest scope is the likely cause. A prefix still keeps its row: it also covers unrecorded topics.
+    // Sorts running times before waiting times, because one slow handler delays all topics that share its workers. On a
+    // tie, the narrowest scope comes first, as the likely cause. A prefix keeps its row, which also covers topics
+    // without a history.
     .sort(
       (a, b) =>
         Number(a.measure === 'waitMs') - Number(b.measure === 'waitMs') ||

@@ -16,8 +16,8 @@ import { TopK } from '../util/top-k.ts';
 /** The number of topics in one slice. That is usually 0.02 to 2 ms of work. A slice also ends after `maxMs`. */
 const SLICE = { min: 50, max: 5_000, maxMs: 3 };
 /**
- * On a busy server, the next slice has this many topics for each millisecond that other work took during the pause. So
- * a scan takes about a tenth of the server's time.
+ * Sizes the next slice: this many topics for each millisecond of other work since the last slice. So a scan takes about
+ * a tenth of a busy server's time.
  */
 const TOPICS_PER_BUSY_MS = 250;
 /** How long a read may examine rows without a pause. */

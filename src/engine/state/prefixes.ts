@@ -193,7 +193,7 @@ export class Prefixes {
     return sumOfShards([...this.#roots.values()]);
   }
 
-  /** The number of leased tasks on this server. It is a faster `sums.leased`, because each lease call reads it. */
+  /** The number of leased tasks on this server. Each lease call reads it, so it avoids the slower `sums.leased`. */
   get leased(): number {
     let leased = 0;
     for (const root of this.#roots.values()) leased += root.leased;

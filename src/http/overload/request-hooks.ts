@@ -151,7 +151,10 @@ const isRefusable = (request: FastifyRequest, { statusCode }: FastifyReply): boo
 const isWrite = (request: FastifyRequest, { statusCode }: FastifyReply): boolean =>
   statusCode < 300 && budgetOf(request) !== 'service';
 
-/** Replaces the large answer to a write. `busy` would say that the call has changed nothing. */
+/**
+ * The error for a successful write whose answer does not fit into memory. Its code is not `busy`, which would promise
+ * that nothing has changed.
+ */
 const answerDropped = (): QueueError =>
   new QueueError(
     'outcome-unknown',

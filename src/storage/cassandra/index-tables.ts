@@ -63,7 +63,7 @@ export class IndexTables {
   readonly #breaker: ReadBreaker;
   readonly #reads: ReadScheduler;
   readonly #shards: number;
-  /** One writer for each shard. Simultaneous writes to one partition share a batch. It returns the batch of each partition. */
+  /** One writer for each shard. A writer batches simultaneous writes by partition, and returns each batch's promise. */
   readonly #writers: readonly ((mutation: Mutation) => Promise<ReadonlyMap<string, Promise<void>>>)[];
 
   constructor({ database, runtime }: Connection, reads: ReadScheduler, breaker: ReadBreaker, shards: number) {
@@ -81,8 +81,8 @@ export class IndexTables {
       this.#breaker.readRange({ ...query, columns: ['topic', 'listedAt'] }),
     );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
-    // The next page begins after this page's last topic. If the last row is a marker, a live entry of that topic in
-    // another tier would be missed. So the page includes the topic.
+    // If the page ends with a marker, reports the marker's topic as active. That topic may have a live entry in another
+    // tier, and the next page starts after the topic.
     const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
     return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }

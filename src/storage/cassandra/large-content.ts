@@ -39,7 +39,7 @@ export interface ChunkWrite {
   run(): Promise<unknown>;
   /** Makes the row refer to the chunks. Call it after `run` has succeeded. */
   keep(): void;
-  /** Deletes the chunks if the last `run` still succeeds. Call it if the record carries the value instead. */
+  /** Call it if the record carries the value instead. It deletes the chunks once the last `run` has written them. */
   discard(): void;
 }
 

@@ -33,8 +33,8 @@ export interface Entry {
   /** The number of the last commit that changes the row. */
   lastCommit: number;
   /**
-   * The number of the last read that began before `written` reached the tables. That read may fetch an older state, so
-   * the entry stays in the buffer until the read has ended.
+   * The sequence number of the last read that may have missed the state `written`, because it began too early. The
+   * entry stays in the buffer until that read has ended.
    */
   missedBy: number;
   /** The estimated size of the unwritten changes. */

@@ -25,7 +25,10 @@ import type { WriteBehind } from './write-behind.ts';
 const MAX_RECORD_BYTES = 12 * 1024 * 1024;
 /** How long an oversized record waits for writes to the tables, before its commits fail. */
 const TABLES_MS = 10_000;
-/** The least time that a record waits for the next chunk write to succeed. It then carries the remaining content itself, if it fits. */
+/**
+ * The minimum idle time-out for chunk writes. If no write succeeds for that long, the journal record carries the
+ * remaining content, provided that it fits.
+ */
 const CHUNKS_MS = 500;
 const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
 /**

@@ -39,8 +39,8 @@ export const isIndexWrite = (write: Write): write is IndexWrite =>
   (INDEX_KINDS as readonly string[]).includes(write.kind);
 
 /**
- * A row's key and its changed columns. For an expiring row it returns all columns, because a TTL covers only the columns of
- * one write. Settings are whole too, because a partial row after a lost write would stop each start.
+ * Returns a row's key and its changed columns. An expiring row gets all columns, because a TTL covers only the columns
+ * of one write. So does a row of settings: a lost write could leave it incomplete, and no server would start.
  * @param before null: the row is new
  */
 export function difference(table: Table, before: Row | null, after: Row): Cells {

@@ -184,8 +184,8 @@ export class ShardTable {
   }
 
   /**
-   * Replays only a journal's writes for the given shards, and only those since its server last got them. Other owners
-   * may have deleted the rows of the remaining writes long ago, and a replay could restore them.
+   * Replays a journal's writes for the given shards. It skips writes from before the journal's server last acquired the
+   * shard, because they could restore rows that another owner has deleted.
    * @returns the shards whose writes have all succeeded in time
    * @throws the error of a read or a write, if no shard is replayed
    */

@@ -35,8 +35,8 @@ const LAST_EXPIRY_S = 2 ** 31 - 2;
 /** `writeAll` gives up after this many attempts in a row that wrote nothing of a partition. */
 const FRUITLESS_ATTEMPTS = 2;
 /**
- * It also gives up at a failed retry if it has written nothing at all for this long. Retries wait for slots, so with
- * hundreds of silent writes, the second retry would come a minute later.
+ * `writeAll` also gives up if a retry fails, and the whole shard has made no progress for this long. Retries queue for
+ * slots, so with hundreds of hanging writes, the next retry would come a minute later.
  */
 const FRUITLESS_MS = 3_000;
 /** The measured memory of a write under way, with its retry loop. That is over ten times the rows of a small topic. */

@@ -6,11 +6,12 @@
  * is right for an interrupted transaction. But a corrupted frame looks the same, and acknowledged tasks may follow it
  * (Q1).
  *
- * SQLite syncs each commit before the next begins, so a crash interrupts only one transaction. So if a whole transaction
- * builds on a commit after a bad frame, the cause is corruption. Corruption in the last transaction cannot be detected,
- * nor in the header of the commit frame before it.
+ * SQLite syncs each commit before the next begins, so a crash interrupts only the last transaction. A bad frame is
+ * therefore corruption if a commit frame follows it, and a whole further transaction continues that frame's checksum.
+ * The check misses corruption in the last transaction, and in the header of the commit frame before it.
  *
- * Transactions whose fsync failed also leave commit frames behind the end of the WAL. But no checksum builds on them.
+ * A failed fsync also leaves commit frames past the end of the WAL. They raise no false alarm, because no later frame
+ * continues their checksums.
  *
  * Format: https://sqlite.org/fileformat2.html#the_write_ahead_log
  */
@@ -83,7 +84,7 @@ function faultOf(
       if (hasLaterTransaction && isCommit) laterCommits++;
     } else if (hasCurrentSalt && isStored(computed)) onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, isCommit);
     else bad = number;
-    // The remains of a transaction begin right after a commit frame. A wrong checksum anywhere else is damage.
+    // Right after a commit frame, a wrong checksum may be a leftover of an old transaction. Elsewhere it means damage.
     const isTorn = !isStored(computed) && !previous.isCommit;
     previous = { stored: [frame.getUint32(16), frame.getUint32(20)], isCommit, isTorn };
   }
