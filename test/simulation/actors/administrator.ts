@@ -21,7 +21,7 @@ export class Administrator extends Client<World> {
   readonly #revoked: string[] = [];
   readonly #keyChecks: Promise<unknown>[] = [];
 
-  /** Keys have a loop of their own, because a query of all servers waits for the end of a cut. */
+  /** Rotates keys in a separate loop, because a query of all servers blocks during a network partition. */
   async run(): Promise<void> {
     await Promise.all([
       this.#repeat(200, () => (this.random.chance(0.85) ? this.#read() : this.#setPrefix())),
@@ -128,7 +128,7 @@ export class Administrator extends Client<World> {
     });
   }
 
-  /** Tries a revoked key at each server when its time is over. Tries the earlier ones again, because none may come back. */
+  /** Waits `REVOKED_MS`, then checks that each server refuses this key and all keys that were revoked earlier. */
   async #checkRevocation(key: string): Promise<void> {
     await this.sleep(REVOKED_MS);
     this.#revoked.push(key);

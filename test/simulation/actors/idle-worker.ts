@@ -6,7 +6,7 @@ import { Client, type World } from './client.ts';
 
 /** A request that a fault has hit can take 6 s to time out, and a back-off of up to 4 s follows. */
 const WOKEN_MS = 10_000;
-/** The time for a connection that was dropped in silence (docs/cassandra.md). */
+/** Replaces `WOKEN_MS` if a connection may have been dropped silently (docs/cassandra.md). */
 const WOKEN_AFTER_CUT_MS = 25_000;
 
 /**
@@ -32,7 +32,7 @@ export class IdleWorker extends Client<World> {
       : [`liveness: a worker that has waited through the faults sleeps beside a task of ${this.#topic}`];
   }
 
-  /** Writes that a fault has hit keep a small buffer full until their retry. So it allows `store-full` for that long. */
+  /** Enqueues the task. Tolerates `store-full` for `WOKEN_MS` if the row buffer is small, as failed writes fill it. */
   async #enqueue(): Promise<unknown> {
     const { servers, loop, scenario } = this.world;
     const fullUntil = loop.now + (scenario.knobs.unwrittenBytes === undefined ? 0 : WOKEN_MS);

@@ -78,8 +78,8 @@ const mayBeSettledAt = (facts: Facts, task: TaskFacts): number =>
   Math.max(firstCauseAt(facts, task), unsettledUntil(facts, task));
 
 /**
- * A delivery, or an ack that succeeds, shows that the task was not settled before. That holds until the topic's first
- * redrive, which can revive the task.
+ * The latest time at which the task was certainly unsettled, as a delivery or a successful ack proves. It ignores
+ * deliveries after the topic's first redrive, which can revive a settled task.
  */
 function unsettledUntil(facts: Facts, task: TaskFacts): number {
   const redrivenAt = facts.calls('redrive').find(({ args }) => args.topic === task.topic)?.began.at;
@@ -92,7 +92,7 @@ function unsettledUntil(facts: Facts, task: TaskFacts): number {
   return Math.max(0, ...times);
 }
 
-/** The start of the first call that may have settled the task, then or later. */
+/** The start of the first call that may have caused the task to be settled, at once or later. */
 function firstCauseAt(facts: Facts, task: TaskFacts): number {
   const times: number[] = task.cancels.map(({ began }) => began.at);
   for (const call of facts.calls('purge')) if (call.args.topic === task.topic) times.push(call.began.at);

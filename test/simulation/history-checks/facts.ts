@@ -260,8 +260,8 @@ export const mayBeRepeated = ({ history }: Facts, call: Call<'enqueue'> | Call<'
   );
 
 /**
- * Whether a refused settlement may have ended a lease before the next delivery. The repetition of a successful one is
- * refused if the task was leased again in between.
+ * Whether a refused settlement may still have ended a lease before the next delivery. A server may forward it twice:
+ * the first try succeeds, the task is leased again, and the second try is refused.
  */
 export const mayHaveEnded = (
   facts: Facts,

@@ -196,8 +196,8 @@ const settlementsOf = (facts: Facts, deliveries: readonly Delivery[]): readonly 
   });
 
 /**
- * True if a plain nack or release may have succeeded without ending the lease. In an ordered topic, the return of an
- * earlier task of the same lease call ends it.
+ * Whether a plain nack or release may have found its lease already ended. In an ordered topic, returning one task also
+ * releases the later tasks of the same lease call.
  */
 function mayFindReleased(
   deliveries: readonly Delivery[],
@@ -231,7 +231,7 @@ function cooldowns(facts: Facts, topic: string, deliveries: readonly Delivery[])
   });
 }
 
-/** A topic is paused while it is, or one of its prefixes. */
+/** Reports tasks that were leased while their topic, or one of its prefixes, was paused. */
 function pauses(facts: Facts, topic: string, deliveries: readonly Delivery[]): readonly string[] {
   const prefixes = new Set(facts.calls('configure').map(({ args }) => args.prefix));
   return deliveries.flatMap(({ call }) =>

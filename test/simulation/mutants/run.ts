@@ -29,7 +29,7 @@ const ROOT = resolve(import.meta.dirname, '../../..');
 /** The paths that each temporary copy contains. */
 const COPIED = ['src', 'test', 'package.json', 'tsconfig.json'];
 
-/** A mutant that fails in this way has not put its bug into the code, so the failure is no catch. */
+/** Matches the errors of a mutant that uses a missing name. Such a mutant is broken, and does not count as caught. */
 const MISSING_NAME = /ReferenceError|is not defined|is not a function/;
 
 const { values: opt } = parseArgs({

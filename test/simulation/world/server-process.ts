@@ -23,7 +23,7 @@ export interface ClockFault {
 /** How a process ends. After a power cut, its machine does not even reset its connections. */
 export type Exit = 'kill' | 'power cut' | 'stop';
 
-/** A shorter timer could round to no time at all. Code that waits for the rest of a deadline would then stop the clock. */
+/** The minimum delay of a timer. A shorter delay could round to zero, and a waiting loop would freeze virtual time. */
 const SHORTEST_TIMER_MS = 0.001;
 /** A process that reads its clock this often in one step is in a busy loop. */
 const MAX_CLOCK_READS = 300_000;

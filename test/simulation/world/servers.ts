@@ -126,7 +126,7 @@ export class Servers {
   /** Crashes a random server, and waits until all are healthy again. Use it only after the faults have ended. */
   async crash(random: Random): Promise<void> {
     this.pick(random)!.process.exit(random.pick(['kill', 'kill', 'power cut'] as const));
-    // A sole server is only as fast as its restart.
+    // Checks the failover time only if another server is left to take the shards.
     if (this.running.length > 0) {
       const late = await this.#loop.until(FAILOVER_MS, () => {
         const shares = this.running.map(({ queue }) => queue.status().shards);

@@ -35,7 +35,7 @@ const TOMBSTONES_PER_ROW = 16;
 const WRITTEN_MS = 15_000;
 /** Rows that nothing needs are deleted within this time. It allows for two passes of the journal cleaner. */
 const GARBAGE_MS = 40_000;
-/** The largest spread of the servers' clocks, beyond the jumps of all nodes together. One wrong node must have no effect. */
+/** How far the servers' clocks may differ, on top of jumps that hit all nodes. One wrong node must have no effect. */
 const CLOCK_SPREAD_MS = 5_000;
 /** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
 const IDLE_TIMERS = 40;
@@ -129,7 +129,7 @@ export class KeyspaceDeployment implements Deployment {
     // Dead letters outlive the retention of other tasks.
     for (const topic of topicsOf(scenario)) await servers.direct((queue) => queue.purge(topic));
     const violations: string[] = [];
-    // Each pass lets one retention end. The weeks also let Cassandra purge its tombstones.
+    // Each pass skips past one retention period. A skip of 25 days also lets Cassandra purge its tombstones.
     for (const ms of [3 * RETENTION_MS, 3 * RETENTION_MS, random.pick([1, 25]) * DAY_MS]) {
       violations.push(...(await this.#compareTables()));
       await servers.freezeAll(ms);

@@ -21,7 +21,7 @@ const MAX_SERVERS = 5;
 
 export class Nemesis {
   readonly violations: string[] = [];
-  /** The errors that the clocks of all nodes have had together. */
+  /** The size of each clock jump that hit all database nodes at once. */
   readonly commonJumpsMs = [0];
   readonly #context: DeploymentContext;
   readonly #cassandra: SimulatedCassandra;
@@ -98,7 +98,7 @@ export class Nemesis {
         }
         return;
       case 'lost answers':
-        // This is no trouble that excuses an unseen attempt, because the caller can reach the peer again at once.
+        // Not recorded in `Troubles`: the caller can retry at once, so a lost answer excuses no unseen attempt.
         this.#network.lostAnswers = random.pick([0.05, 0.3]);
         await loop.sleep(ms);
         this.#network.lostAnswers = 0;
@@ -151,7 +151,7 @@ export class Nemesis {
   }
 
   /**
-   * Waits for a server to begin a matching conditional write, and freezes it when it has sent so many requests.
+   * Waits for a server to begin a matching conditional write, and freezes it after the given number of `requests`.
    * @returns null if that has not happened within the time of a failover
    */
   async #freezeAfter(
@@ -200,7 +200,7 @@ export class Nemesis {
     await loop.sleep(ms);
     for (const [index, link] of links.entries()) {
       const [from, to] = link;
-      // A server stops pinging a peer whose heartbeats are late, and then needs the whole time again.
+      // Other faults can delay heartbeats. A server then stops pinging that peer, and needs `NOTICED_MS` anew.
       const isOnlyFault = link.every(
         ({ process }) => !process.troubles.during(startedAt, loop.now, ['process', 'database']),
       );
