@@ -1,8 +1,8 @@
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it } from 'vitest';
 import { describeAddress, parseCassandraAddress, readAccess } from '../../src/storage/cassandra/cql/address.ts';
+import { tempDirForFile } from '../support/temp.ts';
 
 describe('the address of a keyspace', () => {
   it('has defaults for everything but hosts and keyspace', () => {
@@ -80,14 +80,12 @@ describe('the address of a keyspace', () => {
 });
 
 describe('access', () => {
-  let directory: string;
+  const directory = tempDirForFile();
   const file = (name: string) => join(directory, name);
   beforeAll(async () => {
-    directory = await mkdtemp(join(tmpdir(), 'ebbmark-access-'));
     for (const name of ['ca', 'cert', 'key']) await writeFile(file(name), `pem of ${name}`);
     await writeFile(file('password'), 'se cret \n');
   });
-  afterAll(() => rm(directory, { recursive: true }));
 
   it('needs no credentials by default', () => {
     expect(readAccess({})).toEqual({});

@@ -3,9 +3,13 @@ import { expect, test, vi } from 'vitest';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { DelayedRow, TaskRow } from '../../src/storage/tables.ts';
+import type { MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
 import { inCalmCluster } from '../simulation/world/calm-cluster.ts';
 import { delayed, put, task } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
+
+const chunksIn = (data: MemoryDatabase) =>
+  data.rowsOf(wideTableOf('delayed')).filter(({ part, version }) => part !== '' && version !== 0);
 
 async function start() {
   const { data, keyspace, store } = await memoryKeyspace();
@@ -20,10 +24,7 @@ async function start() {
     stored: async () => {
       await store.scan('apiKey', null, 1);
       const [found = null] = await keyspace.reader.find('delayed', [delayed('t')]);
-      return [
-        found,
-        data.rowsOf(wideTableOf('delayed')).filter(({ part, version }) => part !== '' && version !== 0).length,
-      ];
+      return [found, chunksIn(data).length];
     },
   };
 }
@@ -92,9 +93,7 @@ test('content that was written ahead for a duplicate goes when its call ends', (
     const input = { messageId: 'm', payload: 'a'.repeat(200_000), delayMs: 60_000 };
     await Promise.all([1, 2, 3].map(() => running[0]!.queue.enqueue('t', input)));
     await loop.sleep(100);
-    expect(
-      data.rowsOf(wideTableOf('delayed')).filter(({ part, version }) => part !== '' && version !== 0),
-    ).toHaveLength(4);
+    expect(chunksIn(data)).toHaveLength(4);
   }));
 
 test('an inline payload and an inline result reach the tables, although no single write can hold both', async () => {

@@ -10,10 +10,10 @@ import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import { takeKeyspace } from '../../src/storage/cassandra/open-store.ts';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
+import { nackAll } from '../support/queue.ts';
 import { connectTo } from './memory-keyspace.ts';
 
-const fail = async (queue: Queue, how: object) =>
-  queue.settle({ nack: (await queue.lease()).map(({ leaseId }) => ({ leaseId, ...how })) });
+const fail = async (queue: Queue, how: object) => nackAll(queue, await queue.lease(), { ...how });
 
 const STATES: Readonly<Record<string, (queue: Queue, id: string) => unknown>> = {
   ready: () => {},

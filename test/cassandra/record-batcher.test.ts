@@ -5,7 +5,7 @@ import { KNOBS } from '../../src/core/knobs.ts';
 import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { DelayedRow } from '../../src/storage/tables.ts';
-import { delayed, put } from '../storage/rows.ts';
+import { delayed, insertAll } from '../storage/rows.ts';
 import { memoryKeyspace } from './memory-keyspace.ts';
 
 const MIB = 1024 * 1024;
@@ -29,11 +29,7 @@ async function withFailingTables() {
   };
   failWith(() => {});
   onTestFinished(recover);
-  const insert = (rows: readonly DelayedRow[]) =>
-    store.commit(
-      rows.map((row) => put('delayed', null, row)),
-      [],
-    );
+  const insert = (rows: readonly DelayedRow[]) => insertAll(store, 'delayed', rows);
   /** Whether the tables have these rows after a flush. Vitest's own comparison is slow for megabytes. */
   const areStored = async (rows: readonly DelayedRow[]): Promise<boolean> => {
     await store.scan('apiKey', null, 1);

@@ -1,5 +1,5 @@
 /** The replay of a large journal takes bounded memory (Q10). Otherwise each server that tries a failover would crash. */
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { Journal } from '../../src/storage/cassandra/journal.ts';
@@ -16,7 +16,6 @@ const TASKS = Array.from({ length: 300 }, (_, index) => task(`t${index}`, 0));
 /** A keyspace whose shards belong to a dead server. Only its three records have the tasks. */
 async function afterCrash() {
   setKnobs({ unwrittenBytes: MAX_WRITES * WRITE_BYTES, journalPageRecords: 1 });
-  onTestFinished(() => setKnobs());
   const { keyspace, store } = await memoryKeyspace();
   const journal = await Journal.open(keyspace, Date.now);
   await store.shardTable.give(store.shardTable.release([0, 1]), journal.name);
@@ -36,7 +35,6 @@ test('a replay that waits for the tables holds few records and few writes', asyn
   const [{ write }, recovery] = [database, deferred<void>()];
   database.write = (mutations) => recovery.promise.then(() => write(mutations));
   const [reads, writes] = [vi.spyOn(database, 'read'), vi.spyOn(TableWriter.prototype, 'write')];
-  onTestFinished(() => writes.mockRestore());
   expect([await take(1), await take(1)]).toEqual([[], []]);
   expect(writes.mock.calls.length).toBe(MAX_WRITES);
   expect(reads.mock.settledResults.flatMap(({ value }) => value).filter(({ record }) => record).length).toBe(1);

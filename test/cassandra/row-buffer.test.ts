@@ -1,7 +1,11 @@
 import { expect, test } from 'vitest';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import type { Write } from '../../src/storage/cassandra/record.ts';
 import { RowBuffer } from '../../src/storage/cassandra/row-buffer.ts';
+import type { Change } from '../../src/storage/store.ts';
 import type { TopicRow } from '../../src/storage/tables.ts';
+import { delayed, put, task } from '../storage/rows.ts';
+import { memoryKeyspace } from './memory-keyspace.ts';
 
 const RECORDS = 4;
 const row = (topic: string, version: number): TopicRow => ({
@@ -97,4 +101,64 @@ test('a partition that changes during each of its writes does not fill the store
     await writeAll(buffer, () => change(buffer, row('t', version), row('t', version + 1)));
   }
   expect(buffer.bytes).toBe(bytes);
+});
+
+// A hand-over waits until the buffer has no row of its shards, and those share partitions with the shards that stay busy.
+test('a written row leaves the buffer while its partition is being written again', async () => {
+  const buffer = new RowBuffer(() => 0, 2);
+  const rows = [1, 2].map((dueAt) => ({ ...delayed('t'), dueAt }));
+  const commitAndWrite = (index: number, written: Promise<void>): Promise<void> => {
+    const commit = buffer.send([put('delayed', null, rows[index]!)], []);
+    buffer.confirm(buffer.draft([commit], index, -1), index, index);
+    return buffer.write(buffer.partition('delayed', rows[index]!)!, () => written);
+  };
+  const [read, secondWrite] = [deferred<void>(), deferred<void>()];
+  const reading = buffer.during(() => read.promise);
+  await commitAndWrite(0, Promise.resolve());
+  const writing = commitAndWrite(1, secondWrite.promise);
+  read.resolve();
+  await reading;
+  expect(rows.map((row) => buffer.find('delayed', row))).toEqual([undefined, rows[1]]);
+  secondWrite.resolve();
+  await writing;
+  expect(buffer.retainedBytes).toBe(0);
+});
+
+test('a row that comes and goes behind a failing write keeps no payload, and leaves when a record carries that write', () => {
+  const buffer = new RowBuffer(() => 0, 2);
+  const [stuck, passing] = [delayed('t'), { ...delayed('t'), dueAt: 1 }];
+  const commit = (record: number, changes: readonly Change[]): void =>
+    buffer.confirm(buffer.draft([buffer.send(changes, [])], record, record - 3), record, record);
+  commit(0, [put('delayed', null, stuck)]);
+  void buffer.write(buffer.partition('delayed', stuck)!, () => deferred<void>().promise);
+  commit(1, [put('delayed', null, passing)]);
+  commit(2, [{ table: 'delayed', before: passing, after: null }]);
+  expect(buffer.entry('delayed', passing)!.key).not.toHaveProperty('payload');
+  commit(3, []);
+  expect([stuck, passing].map((row) => buffer.find('delayed', row))).toEqual([stuck, undefined]);
+});
+
+// The row buffer keeps whole rows until the tables have their changes. Small changes of large tasks must not fill the heap (Q10).
+test('reads of tasks and the readiness check wait while the tables take no writes and the buffer holds too many large tasks', async () => {
+  const { keyspace, store } = await memoryKeyspace();
+  const { database } = keyspace;
+  const { write } = database;
+  const recovery = deferred<void>();
+  database.write = (...args) => recovery.promise.then(() => write(...args));
+  const payload = new Uint8Array(1024 * 1024);
+  const rows = Array.from({ length: 100 }, (_, id) => ({ ...task('t', id), payload }));
+  await store.commit(
+    rows.map((row) => put('task', row, { ...row, version: row.version + 1, status: 'done' })),
+    [],
+  );
+  const events: string[] = [];
+  const key = { topic: 'other', tier: 5, id: 0 };
+  const reads = [store.read('task', [key]), store.readRange('task', key, 1), store.ping()].map((read) =>
+    read.then(() => events.push('read')),
+  );
+  for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate);
+  events.push('recovery');
+  recovery.resolve();
+  await Promise.all(reads);
+  expect(events).toEqual(['recovery', 'read', 'read', 'read']);
 });

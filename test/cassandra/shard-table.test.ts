@@ -9,10 +9,16 @@ import { memoryKeyspace } from './memory-keyspace.ts';
 const PREFIX = { slot: 1, incarnation: 1, prefix: 'a/*', version: 1, settings: '{}', generation: 0, revision: 1 };
 const ROUND = { shard: 0, slot: 0, version: 1, selection: '*', nextTopic: 'a', startedAt: 1, storedAt: 1 };
 
-test('a poll reads one row of the shard table, and all rows only after a change', async () => {
+/** The stores of two servers. The first owns all shards. */
+async function twoStores() {
   const { keyspace, store } = await memoryKeyspace();
   const other = await joinKeyspace(keyspace);
   onTestFinished(() => other.close());
+  return { keyspace, store, other };
+}
+
+test('a poll reads one row of the shard table, and all rows only after a change', async () => {
+  const { keyspace, store, other } = await twoStores();
   const { database } = keyspace;
   const { read } = database;
   let rows = 0;
@@ -57,21 +63,13 @@ test('a command that only reads sends heartbeats, so that no other command takes
 });
 
 test("the periodic clean-up reads no record of a dead server's journal", async () => {
-  const { keyspace, store } = await memoryKeyspace();
-  const dead = await joinKeyspace(keyspace);
-  onTestFinished(() => dead.close());
+  const { keyspace, store, other: dead } = await twoStores();
   await dead.shardTable.announce(null, 'secret');
   await dead.commit([{ table: 'prefix', before: null, after: PREFIX }], []);
   await closeJournal(keyspace, dead.shardTable.name);
-  const { read } = keyspace.database;
-  const records: unknown[] = [];
-  keyspace.database.read = async (query) => {
-    const found = await read(query);
-    records.push(...found.flatMap(({ record }) => record ?? []));
-    return found;
-  };
+  const read = vi.spyOn(keyspace.database, 'read');
   await store.shardTable.cleanUp();
-  expect(records).toEqual([]);
+  expect(read.mock.settledResults.flatMap(({ value }) => value).flatMap(({ record }) => record ?? [])).toEqual([]);
   expect((await store.shardTable.view()).servers).toHaveLength(2);
 });
 
@@ -89,9 +87,7 @@ test('a failover fetches only the records that the tables may lack', async () =>
 });
 
 test.each(['before', 'after'])('a hand-over %s a partial replay restores no deleted row (Q2)', async (when) => {
-  const { keyspace, store } = await memoryKeyspace();
-  const other = await joinKeyspace(keyspace);
-  onTestFinished(() => other.close());
+  const { keyspace, store, other } = await twoStores();
   // The write-behind skips this row, so only the journal has it.
   await store.commit([{ table: 'round', before: null, after: ROUND }], []);
   await store.commit([{ table: 'round', before: ROUND, after: null }], []);
@@ -114,9 +110,7 @@ test.each(['before', 'after'])('a hand-over %s a partial replay restores no dele
 });
 
 test('a slow clean-up keeps the journal of a server that has taken a shard meanwhile (Q1)', async () => {
-  const { keyspace, store } = await memoryKeyspace();
-  const other = await joinKeyspace(keyspace);
-  onTestFinished(() => other.close());
+  const { keyspace, store, other } = await twoStores();
   const { shards } = await other.shardTable.view();
   const { read } = keyspace.database;
   keyspace.database.read = async (query) => {

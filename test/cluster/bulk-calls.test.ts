@@ -1,6 +1,6 @@
 /** Calls that change tasks on all servers, and count them. */
 import { once } from 'node:events';
-import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import type { Queue, TopicInfo } from '../../src/api/queue.ts';
 import { probed } from '../../src/cluster/bulk-calls.ts';
 import { swapSignal } from '../../src/cluster/peer-methods.ts';
@@ -8,15 +8,10 @@ import { Router } from '../../src/cluster/router.ts';
 import { QueueError } from '../../src/core/errors.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
+import { addDeadLetters } from '../support/queue.ts';
 import { startServers } from './support/servers.ts';
 
 const { share } = Router.prototype;
-
-async function deadLetterIn(queue: Queue, topic: string): Promise<void> {
-  await queue.enqueue(topic, { payload: 1, maxAttempts: 1 });
-  const [task] = await queue.lease({ topics: [topic] });
-  await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'broken' }] });
-}
 
 /**
  * Starts two servers with one dead letter each.
@@ -24,11 +19,10 @@ async function deadLetterIn(queue: Queue, topic: string): Promise<void> {
  */
 async function twoDeadLetters(disturb: (answer: Awaited<ReturnType<typeof share>>) => typeof answer): Promise<Queue> {
   const { servers, topicAt } = await startServers(2);
-  for (const server of servers) await deadLetterIn(server.queue, await topicAt(server, 't/'));
-  const spy = vi.spyOn(Router.prototype, 'share').mockImplementationOnce(async function (this: Router, ...args) {
+  for (const server of servers) await addDeadLetters(server.queue, await topicAt(server, 't/'), 1);
+  vi.spyOn(Router.prototype, 'share').mockImplementationOnce(async function (this: Router, ...args) {
     return disturb(await share.apply(this, args));
   });
-  onTestFinished(() => spy.mockRestore());
   return servers[0]!.queue;
 }
 
@@ -65,7 +59,7 @@ test.each([
 ])('a $name stops at another server when its HTTP client disconnects', async ({ method, path, body }) => {
   const { servers, topicAt } = await startServers(2);
   const [front, owner] = [servers[0]!, servers[1]!];
-  await deadLetterIn(owner.queue, await topicAt(owner, 't/'));
+  await addDeadLetters(owner.queue, await topicAt(owner, 't/'), 1);
   const { key } = await front.queue.keys.createKey({ name: 'operator', roles: ['admin'] });
   const client = new AbortController();
   const outcome = deferred<unknown>();
@@ -78,7 +72,6 @@ test.each([
     outcome.resolve(answer);
     return answer;
   });
-  onTestFinished(() => spy.mockRestore());
 
   const headers = { authorization: `Bearer ${key}`, ...(body && { 'content-type': 'application/json' }) };
   await expect(fetch(front.url + path, { method, headers, body, signal: client.signal })).rejects.toThrow('aborted');

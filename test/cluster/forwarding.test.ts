@@ -31,8 +31,7 @@ test('the long poll of one server at another is not listed as a worker', async (
 });
 
 test('one key cannot hold all connections to a peer (Q10)', async () => {
-  const { servers, tenant, topicAt, holdMessageIds } = await startServers(2);
-  const [entry, owner] = [servers[0]!, servers[1]!];
+  const { entry, owner, tenant, topicAt, holdMessageIds } = await startServers(2);
   const [evil, good] = [await tenant('evil/'), await tenant('good/')];
   const [slow, topic] = [await topicAt(owner, 'evil/'), await topicAt(owner, 'good/')];
   holdMessageIds(slow);
@@ -68,8 +67,7 @@ test("one key cannot hold an owner's memory by calling it through several server
 });
 
 test('a peer pauses a key whose forwarded calls stall it, and serves other keys meanwhile (Q10)', async () => {
-  const { servers, tenant, topicAt } = await startServers(2);
-  const [entry, owner] = [servers[0]!, servers[1]!];
+  const { entry, owner, tenant, topicAt } = await startServers(2);
   const [evil, good] = [await tenant('evil/'), await tenant('good/')];
   const [large, topic] = [await topicAt(owner, 'evil/'), await topicAt(owner, 'good/')];
   await owner.queue.enqueue(large, tasksOf(3, { payload: 'x'.repeat(1_000_000) }));
@@ -98,8 +96,7 @@ test('a schedule for a new topic may use the priorities of its prefix', async ()
 });
 
 test('a purge that arrives after its retry has succeeded deletes no later task (Q1)', async () => {
-  const { servers, topicAt } = await startServers(2);
-  const [entry, owner] = [servers[0]!, servers[1]!];
+  const { entry, owner, topicAt } = await startServers(2);
   const topic = await topicAt(owner, 't/');
   await owner.queue.enqueue(topic, { payload: 'before' });
   const held = entry.transport.holdNext('purge');
@@ -110,8 +107,7 @@ test('a purge that arrives after its retry has succeeded deletes no later task (
 });
 
 test('a write without an answer has an unknown outcome, also if its retry is refused', async () => {
-  const { servers, topicAt } = await startServers(2);
-  const [entry, owner] = [servers[0]!, servers[1]!];
+  const { entry, owner, topicAt } = await startServers(2);
   const topic = await topicAt(owner, 't/');
   void entry.transport.holdNext('enqueue').then(() => entry.queue.stop());
   const enqueued = entry.queue.enqueue(topic, { payload: 1, messageId: 'm' });

@@ -45,19 +45,7 @@ async function twoServers(arrival?: Promise<void>) {
     () => ({ ...sources }),
   );
   const lease = (request: LeaseRequest) => leasing.lease(request, () => false);
-  return {
-    env,
-    here,
-    peer,
-    source,
-    sources,
-    leasing,
-    calls,
-    lease,
-    release,
-    leased: leased.promise,
-    released: released.promise,
-  };
+  return { env, here, peer, source, sources, leasing, calls, lease, release, leased, released };
 }
 
 test('a server that fails costs no task of another one, whichever is asked first', async () => {
@@ -77,11 +65,11 @@ test('a call with tasks answers early in their lease, and releases the tasks tha
   await here.enqueue('a', { payload: 'here' });
   await peer.enqueue('b', { payload: 'late' });
   const answer = lease({ max: 10, leaseMs: 2_000 });
-  await leased;
+  await leased.promise;
   await env.advance(500);
   expect(await answer).toMatchObject([{ payload: 'here' }]);
   arrival.resolve();
-  await released;
+  await released.promise;
   expect(await peer.lease()).toMatchObject([{ payload: 'late', attempt: 1 }]);
 });
 
@@ -89,10 +77,8 @@ test('leases by priority keep the limits for each topic', async () => {
   const { peer, lease } = await twoServers();
   await peer.configure('ordered', { ordered: true });
   for (const topic of ['ordered', 'plain']) {
-    await peer.enqueue(
-      topic,
-      [9, 9, 5, 5].map((priority) => ({ payload: 1, priority })),
-    );
+    const inputs = [9, 9, 5, 5].map((priority) => ({ payload: 1, priority }));
+    await peer.enqueue(topic, inputs);
   }
   expect(await lease({ topics: ['ordered'], order: 'priority', max: 10 })).toHaveLength(1);
   expect(await lease({ topics: ['plain'], order: 'priority', max: 10, maxPerTopic: 2 })).toHaveLength(2);
@@ -115,7 +101,7 @@ test.each(['before', 'after'])(
     if (when === 'before') handouts.abandon('call');
     expect(handouts.add('call', await peer.lease())).toHaveLength(when === 'before' ? 0 : 1);
     handouts.abandon('call');
-    await released;
+    await released.promise;
     expect(await peer.lease()).toMatchObject([{ attempt: 1 }]);
   },
 );
@@ -128,7 +114,7 @@ test('an answer from several servers stays within ANSWER_BYTES, and the other ta
   const tasks = await lease({ max: 10 });
   expect(tasks).toHaveLength(4);
   expect(JSON.stringify(tasks).length).toBeLessThanOrEqual(ANSWER_BYTES);
-  await released;
+  await released.promise;
   expect(await lease({ max: 10 })).toMatchObject([{ topic: 'b', attempt: 1 }]);
 });
 
@@ -150,7 +136,7 @@ test('a call waits at the new owner if its topic moves while it asks the former 
   const { here, sources, leasing, lease, leased } = await twoServers(arrival.promise);
   sources.isHere = false;
   const answer = lease({ topics: ['t'], waitMs: 30_000 });
-  await leased;
+  await leased.promise;
   Object.assign(sources, { isHere: true, others: [] });
   leasing.changed();
   arrival.resolve();
@@ -208,10 +194,8 @@ test('Q10: calls that wait for a slow peer hold a bounded amount of parsed paylo
 test('a lease by priority does not ask a peer with a backlog, and still follows its priorities', async () => {
   const { env, here, peer, source, lease } = await twoServers();
   await here.enqueue('a', { payload: 1, priority: 2 });
-  await peer.enqueue(
-    'b',
-    [5, 5, 5, 5, 5, 5, 5, 5, 3, 1].map((priority) => ({ payload: 1, priority })),
-  );
+  const inputs = [5, 5, 5, 5, 5, 5, 5, 5, 3, 1].map((priority) => ({ payload: 1, priority }));
+  await peer.enqueue('b', inputs);
   const take = async (calls: number): Promise<string> =>
     calls === 0 ? '' : `${(await lease({ order: 'priority', waitMs: 10_000 }))[0]!.priority}${await take(calls - 1)}`;
   const reports = vi.spyOn(source, 'readyNow');

@@ -5,12 +5,12 @@ import { HttpTransport } from '../../src/cluster/http-transport.ts';
 import { ClusterQueue } from '../../src/cluster/queue.ts';
 import { refused } from '../../src/core/errors.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
-import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import type { WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { connectTo } from '../cassandra/memory-keyspace.ts';
 import { MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
+import { startOnManualClock } from './support/servers.ts';
 
 const LEASE_MS = 20_000;
 
@@ -25,13 +25,9 @@ async function leaseOnIdleServer() {
     readRange: (query) => outage.then(() => direct.readRange(query)),
     scan: (query) => outage.then(() => direct.scan(query)),
     writeIf: (mutations) => outage.then(() => direct.writeIf(mutations)),
-    readClocks: async () => [{ theirs: env.now(), sentAt: env.monotonic(), answeredAt: env.monotonic() }],
   };
-  const format = { shards: 2, consistency: 'global', isNew: true } as const;
-  const open = () => startKeyspace({ database, runtime: { ...env, wall: env.now }, log: silentLogger }, format);
-  const transport = new HttpTransport({}, silentLogger);
   const settled = async <T>(call: Promise<T>): Promise<T> => (await Promise.all([call, env.advance(1_000)]))[0];
-  const queue = await settled(ClusterQueue.start(open, { env, log: silentLogger, transport }));
+  const queue = await settled(startOnManualClock(env, database));
   onTestFinished(() => settled(queue.stop()));
   await settled(queue.enqueue('mail', { payload: 1 }));
   const [task] = await settled(queue.lease({ leaseMs: LEASE_MS }));

@@ -1,17 +1,14 @@
 /** One server on a database in memory, where the partitions of some topics lack a quorum. The test moves the clock. */
 import { expect, onTestFinished, test } from 'vitest';
-import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
 import { Client } from '../../src/client/index.ts';
-import { HttpTransport } from '../../src/cluster/http-transport.ts';
-import { ClusterQueue } from '../../src/cluster/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
-import { startKeyspace } from '../../src/storage/cassandra/keyspace.ts';
 import type { RowsQuery, WideColumnDatabase } from '../../src/storage/cassandra/wide-column.ts';
 import { PartitionUnavailableError } from '../../src/storage/store.ts';
 import { connectTo } from '../cassandra/memory-keyspace.ts';
 import { MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
+import { startOnManualClock } from './support/servers.ts';
 
 const TOPICS = Array.from({ length: 20 }, (_, index) => `t/${index}/jobs`);
 const AFFECTED = ['t/0/jobs', 't/11/jobs'];
@@ -39,11 +36,7 @@ async function outage(memory: object, isAffected: (query: Query) => boolean, del
     ...direct,
     read: (query) => check(query).then(() => direct.read(query)),
     readRange: (query) => check(query).then(() => direct.readRange(query)),
-    readClocks: async () => [{ theirs: env.now(), sentAt: env.monotonic(), answeredAt: env.monotonic() }],
   };
-  const format = { shards: 2, consistency: 'global', isNew: true } as const;
-  const open = () => startKeyspace({ database, runtime: { ...env, wall: env.now }, log: silentLogger }, format);
-  const transport = new HttpTransport({}, silentLogger);
   const settled = async <T>(call: Promise<T>): Promise<T> => {
     let isSettled = false;
     call.then(
@@ -53,7 +46,7 @@ async function outage(memory: object, isAffected: (query: Query) => boolean, del
     while (!isSettled) await env.advance(10);
     return call;
   };
-  const queue = await settled(ClusterQueue.start(open, { env, log: silentLogger, transport }));
+  const queue = await settled(startOnManualClock(env, database));
   onTestFinished(() => settled(queue.stop()));
   await settled(queue.enqueueMany(TOPICS.map((topic) => ({ topic, payload: 1, delayMs }))));
   await env.advance(4_000);

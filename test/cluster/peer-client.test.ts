@@ -2,9 +2,9 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { createServer as createHttpServer } from 'node:http';
-import { type AddressInfo, createServer as listen, type Socket } from 'node:net';
+import { type AddressInfo, createServer as listen, type Server, type Socket } from 'node:net';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { systemEnvironment } from '../../src/api/environment.ts';
+import { type Environment, systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import { HttpTransport } from '../../src/cluster/http-transport.ts';
 import { Peers, PeerUnreachableError } from '../../src/cluster/peer-client.ts';
@@ -15,6 +15,15 @@ import { createServer } from '../../src/http/server.ts';
 import { makeAuthority } from '../support/authority.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { testQueue } from '../support/queue.ts';
+
+/** Lets a server listen until the test ends. @returns it as a peer, and a client that can call it */
+async function peerAt(server: Server, env: Environment = manualEnvironment(), scheme = 'http') {
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const calls = new Peers(env, new HttpTransport({}, silentLogger));
+  onTestFinished(() => calls.close().then(() => void server.close()));
+  const address = `${scheme}://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return { calls, peer: { name: 'other', address, secret: '' } };
+}
 
 test('an invalid certificate is logged once, and the next connection uses a renewed one', async () => {
   const authority = await makeAuthority('tests');
@@ -59,16 +68,9 @@ test('an invalid certificate is logged once, and the next connection uses a rene
 });
 
 test('a call to a peer that never answers ends at its time-out, with an unknown outcome', async () => {
-  const silent = listen().listen(0, '127.0.0.1');
-  await once(silent, 'listening');
-  const env = manualEnvironment();
-  const calls = new Peers(env, new HttpTransport({}, silentLogger));
-  onTestFinished(async () => {
-    await calls.close();
-    silent.close();
-  });
-  const address = `http://127.0.0.1:${(silent.address() as AddressInfo).port}`;
-  const ended = calls.call({ name: 'frozen', address, secret: '' }, 'ping', [], 2_000).catch((error: unknown) => error);
+  const [silent, env] = [listen(), manualEnvironment()];
+  const { calls, peer } = await peerAt(silent, env);
+  const ended = calls.call(peer, 'ping', [], 2_000).catch((error: unknown) => error);
   await once(silent, 'connection');
   await env.advance(2_000);
   expect(await ended).toMatchObject({ name: 'PeerUnreachableError', wasSent: true });
@@ -79,24 +81,14 @@ test('a call whose route vanishes after the request has an unknown outcome', asy
   let outgoing: Socket;
   const onSend = (message: unknown) => (outgoing = (message as { socket: Socket }).socket);
   subscribe('undici:client:sendHeaders', onSend);
-  const server = createHttpServer(() => outgoing.destroy(lostRoute));
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  const calls = new Peers(manualEnvironment(), new HttpTransport({}, silentLogger));
-  onTestFinished(async () => {
-    unsubscribe('undici:client:sendHeaders', onSend);
-    await calls.close();
-    server.close();
-  });
-  const peer = { name: 'cut', address: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, secret: '' };
+  onTestFinished(() => void unsubscribe('undici:client:sendHeaders', onSend));
+  const { calls, peer } = await peerAt(createHttpServer(() => outgoing.destroy(lostRoute)));
   await expect(calls.call(peer, 'enqueue', [], 2_000)).rejects.toMatchObject({ wasSent: true });
 });
 
 test('closing ends a call that is still connecting, and refuses later calls', async () => {
-  const silent = listen((socket) => onTestFinished(() => void socket.destroy())).listen(0, '127.0.0.1');
-  await once(silent, 'listening');
-  onTestFinished(() => void silent.close());
-  const calls = new Peers(manualEnvironment(), new HttpTransport({}, silentLogger));
-  const peer = { name: 'frozen', address: `https://127.0.0.1:${(silent.address() as AddressInfo).port}`, secret: '' };
+  const silent = listen((socket) => onTestFinished(() => void socket.destroy()));
+  const { calls, peer } = await peerAt(silent, manualEnvironment(), 'https');
   const ended = calls.call(peer, 'rescue', [], 3_600_000).catch((error: unknown) => error);
   await once(silent, 'connection');
   await calls.close();
@@ -114,13 +106,7 @@ test('aborted long polls open no further connections, and an answered one keeps 
     seen.connections++;
     socket.on('close', () => seen.closed++);
   });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  const calls = new Peers(systemEnvironment(), new HttpTransport({}, silentLogger));
-  onTestFinished(async () => {
-    await calls.close();
-    server.close();
-  });
-  const peer = { name: 'other', address: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, secret: '' };
+  const { calls, peer } = await peerAt(server, systemEnvironment());
   const aborts = Array.from({ length: POLLS }, () => new AbortController());
   const polls = Promise.allSettled(aborts.map(({ signal }) => calls.call(peer, 'ready', [], 60_000, signal)));
   await expect.poll(() => seen.requests, { timeout: 30_000 }).toBe(POLLS);

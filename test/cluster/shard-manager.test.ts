@@ -13,6 +13,8 @@ import { MemoryStore, MemoryTables } from '../../src/storage/memory.ts';
 import { memoryKeyspace } from '../cassandra/memory-keyspace.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 
+const IDLE_ENGINE = { prepare: async () => {}, enter: async () => {}, leave: <T>(release: () => T) => release() };
+
 async function start(enter = async () => {}) {
   const { keyspace, store } = await memoryKeyspace();
   const peer = await joinKeyspace(keyspace);
@@ -21,13 +23,10 @@ async function start(enter = async () => {}) {
   const onOwnersChanged = vi.fn();
   const manager = new ShardManager({
     ...{ store, env, log: silentLogger, peers: new Peers(env, new HttpTransport({}, silentLogger)) },
-    ...{
-      prepare: async () => {},
-      enter,
-      leave: (release) => release(),
-      onOwnersChanged,
-      onFenced() {},
-    },
+    ...IDLE_ENGINE,
+    enter,
+    onOwnersChanged,
+    onFenced() {},
     heartbeat: () => store.commit([], []),
   });
   onTestFinished(() => {
@@ -42,14 +41,7 @@ test('a server that has started before a copy takes no shard of the sealed keysp
   const { keyspace, store: source } = await memoryKeyspace();
   const store = await joinKeyspace(keyspace);
   onTestFinished(() => store.close());
-  const context = {
-    store,
-    env: manualEnvironment(),
-    log: silentLogger,
-    prepare: async () => {},
-    enter: async () => {},
-  };
-  const mover = new ShardMover({ ...context, leave: (release) => release() }, () => {});
+  const mover = new ShardMover({ store, env: manualEnvironment(), log: silentLogger, ...IDLE_ENGINE }, () => {});
   await copyStore(source, new MemoryStore(new MemoryTables(), Date.now));
   const plan = { take: [(await store.shardTable.view()).shards], give: new Map() };
   await expect(mover.move(plan)).rejects.toThrow('was moved to');

@@ -7,7 +7,6 @@ import { SOON, startQueue, startServers } from './support/servers.ts';
 
 test("a revocation waits for the key's own row, if the tables get it later than the version of all keys", async () => {
   setKnobs({ batchRows: 1, writeBehindMs: 20 });
-  onTestFinished(() => setKnobs());
   const { servers, tables, failWrites } = await startServers(1);
   const { keys } = servers[0]!.queue;
   const { id } = await keys.createKey({ name: 'mailer', roles: ['consume'] });

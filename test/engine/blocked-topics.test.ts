@@ -1,5 +1,5 @@
 /** A topic can become blocked while it is still listed as ready. It must not hide the topics behind it (Q8). */
-import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { TopicScan } from '../../src/engine/queries/topic-scan.ts';
 import { fill, namesOf } from './support/parking.ts';
 import { Server, started } from './support/server.ts';
@@ -9,8 +9,7 @@ describe.each(['fair', 'priority'] as const)('order: %s', (order) => {
     const { queue } = await started();
     await fill(queue, namesOf('a/', 300));
     await fill(queue, ['mail']);
-    const reschedule = vi.spyOn(TopicScan.prototype, 'reschedule').mockResolvedValue();
-    onTestFinished(() => reschedule.mockRestore());
+    vi.spyOn(TopicScan.prototype, 'reschedule').mockResolvedValue();
     await queue.pause('a/*');
     expect(await queue.lease({ order })).toMatchObject([{ topic: 'mail' }]);
   });

@@ -1,5 +1,5 @@
 /** Q10: the work and the memory of the engine stay bounded, whatever has happened before. */
-import { afterEach, expect, test, vi } from 'vitest';
+import { afterEach, expect, vi } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
@@ -13,9 +13,10 @@ import { State } from '../../src/engine/state/state.ts';
 import { ScopedQueue, type TopicQueue } from '../../src/http/auth/scoped-queue.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
-import { ackAll, tasksOf } from '../support/queue.ts';
+import { ackAll, leasesOf, payloadsOf, releaseAll, tasksOf } from '../support/queue.ts';
 import { times } from '../support/times.ts';
 import { auditStore } from './support/audit.ts';
+import { test } from './support/fixtures.ts';
 import { started } from './support/server.ts';
 
 const MINUTE = 60_000;
@@ -29,10 +30,7 @@ function countReads(): () => Promise<number> {
   };
 }
 
-afterEach(() => {
-  vi.restoreAllMocks();
-  vi.useRealTimers();
-});
+afterEach(() => void vi.useRealTimers());
 
 test('a completed task leaves no timer for its lease or its time to live', async () => {
   const set = vi.spyOn(TimerQueue.prototype, 'set');
@@ -48,15 +46,9 @@ test('a completed task leaves no timer for its lease or its time to live', async
 
 test('waiting tasks expire in any order, and later expiries read only their block', async () => {
   const server = await started({ cacheBytes: 0 });
-  const early = new Map([
-    [900, 1_000],
-    [300, 2_000],
-    [5, 3_000],
-  ]);
-  await server.queue.enqueue(
-    'a',
-    times(1_000, (payload) => ({ payload, ttlMs: early.get(payload) ?? MINUTE })),
-  );
+  const early: Record<number, number> = { 900: 1_000, 300: 2_000, 5: 3_000 };
+  const inputs = times(1_000, (payload) => ({ payload, ttlMs: early[payload] ?? MINUTE }));
+  await server.queue.enqueue('a', inputs);
   await server.pass(1_000);
   expect(server.queue.status().expired).toBe(1);
   const reads = countReads();
@@ -67,8 +59,7 @@ test('waiting tasks expire in any order, and later expiries read only their bloc
   expect(server.queue.status()).toMatchObject({ expired: 1_000, ready: 0 });
 });
 
-test('topics that are due together share a few bounded commits', async () => {
-  const server = await started();
+test('topics that are due together share a few bounded commits', async ({ server }) => {
   await Promise.all(times(1_000, (index) => server.queue.enqueue(`t${index}`, { payload: index, delayMs: 1_000 })));
   for (const [ms, counts] of [
     [1_000, { ready: 1_000 }],
@@ -82,8 +73,7 @@ test('topics that are due together share a few bounded commits', async () => {
   }
 });
 
-test('a lease over many topics reads ahead only what the cache can keep', async () => {
-  const server = await started();
+test('a lease over many topics reads ahead only what the cache can keep', async ({ server }) => {
   for (let index = 0; index < 100; index++) await server.queue.enqueue(`t${index}`, tasksOf(50));
   await server.queue.configure('*', { maxInFlight: 1 });
   const queue = await server.start({ cacheBytes: 300_000 });
@@ -100,8 +90,7 @@ test('one commit evicts as many rows as it has added', async () => {
   expect(await reads()).toBeGreaterThan(3_900);
 });
 
-test('a start does not read the tasks that were completed after a long-running task', async () => {
-  const server = await started();
+test('a start does not read the tasks that were completed after a long-running task', async ({ server }) => {
   await server.queue.enqueue('a', { payload: 'long' });
   await server.queue.lease({ leaseMs: MINUTE });
   for (let round = 0; round < 20; round++) {
@@ -112,22 +101,19 @@ test('a start does not read the tasks that were completed after a long-running t
   const queue = await server.start();
   expect(await reads()).toBeLessThan(2_500);
   await server.pass(2 * MINUTE);
-  expect((await queue.lease({ max: 10 })).map(({ payload }) => payload)).toEqual(['long', 0]);
+  expect(payloadsOf(await queue.lease({ max: 10 }))).toEqual(['long', 0]);
 });
 
-test('after a restart, a lease loads its retries together', async () => {
-  const server = await started();
+test('after a restart, a lease loads its retries together', async ({ server }) => {
   await server.queue.enqueue('a', tasksOf(500));
-  const leased = await server.queue.lease({ max: 500 });
-  await server.queue.settle({ release: leased.map(({ leaseId }) => ({ leaseId })) });
+  await releaseAll(server.queue, await server.queue.lease({ max: 500 }));
   const queue = await server.start();
   const decisions = vi.spyOn(State.prototype, 'attempt');
   expect(await queue.lease({ max: 500 })).toHaveLength(500);
   expect(decisions.mock.calls.length).toBeLessThan(5);
 });
 
-test('forged lease ids load nothing, and a deep name has few prefixes', async () => {
-  const { queue, store } = await started();
+test('forged lease ids load nothing, and a deep name has few prefixes', async ({ queue, store }) => {
   const read = vi.spyOn(store, 'read');
   const deep = 'a/'.repeat(100);
   const { ack } = await queue.settle({ ack: [{ leaseId: `${'A'.repeat(22)}.5.0.${deep}` }] });
@@ -160,8 +146,7 @@ test('reads of unknown topics do not use up the memory for topics', async () => 
   expect(queue.status().topicMemory).toBeLessThan(1.1);
 });
 
-test('a failover finishes the purge of a topic that no call loads', async () => {
-  const server = await started();
+test('a failover finishes the purge of a topic that no call loads', async ({ server }) => {
   await server.queue.enqueue('a', tasksOf(3, { delayMs: MINUTE }));
   server.store.failCommit(2, 'died before');
   void server.queue.purge('a');
@@ -171,19 +156,15 @@ test('a failover finishes the purge of a topic that no call loads', async () => 
   expect(queue.status().delayed).toBe(0);
 });
 
-test('a long poll cannot prefetch all of its tasks', async () => {
-  const { queue } = await started();
+test('a long poll cannot prefetch all of its tasks', async ({ queue }) => {
   await expect(queue.lease({ max: 1, ahead: 1, waitMs: 1_000 })).rejects.toThrow('/ahead: 1 is not');
 });
 
-test('the retention goes on across restarts', async () => {
-  const server = await started();
+test('the retention goes on across restarts', async ({ server }) => {
   await server.queue.enqueue('a', tasksOf(3));
   await ackAll(server.queue, await server.queue.lease({ max: 2 }));
   const left = async (minutes: number): Promise<number> => {
-    await server.queue.stop();
-    await server.pass(minutes * MINUTE);
-    await server.start();
+    await server.restart({}, minutes * MINUTE);
     await server.pass(1);
     return (await server.store.readRange('task', { topic: 'a', tier: 5, id: 0 }, 10)).length;
   };
@@ -192,19 +173,16 @@ test('the retention goes on across restarts', async () => {
   expect([await left(9), await left(6), await left(44), await left(6)]).toEqual([3, 1, 1, 0]);
 });
 
-test('a task that is completed right after a start does not prolong the retention of earlier ones', async () => {
-  const server = await started();
+test('a task completed right after a start does not prolong the retention of earlier ones', async ({ server }) => {
   await server.queue.enqueue('a', tasksOf(2));
   await ackAll(server.queue, await server.queue.lease());
   await server.pass(50 * MINUTE);
-  await server.queue.stop();
-  await ackAll(await server.start(), await server.queue.lease());
+  await ackAll(await server.restart(), await server.queue.lease());
   await server.pass(15 * MINUTE);
   expect((await server.queue.cursors('a')).priorities).toMatchObject([{ trimmed: 1 }]);
 });
 
-test('cursors that have passed cancelled tasks are stored (Q4)', async () => {
-  const server = await started();
+test('cursors that have passed cancelled tasks are stored (Q4)', async ({ server }) => {
   const results = await server.queue.enqueue('a', tasksOf(5));
   for (const { id } of results.slice(1, 4)) await server.queue.cancel('a', id!);
   await server.queue.configure('a', { maxAttempts: 1 });
@@ -217,8 +195,7 @@ test('cursors that have passed cancelled tasks are stored (Q4)', async () => {
   expect(await auditStore(server.store)).toEqual([]);
 });
 
-test('in an ordered topic, only the first task of a lost lease uses up an attempt', async () => {
-  const server = await started();
+test('in an ordered topic, only the first task of a lost lease uses up an attempt', async ({ server }) => {
   await server.queue.configure('a', { ordered: true, maxAttempts: 1, stopAtDead: true });
   await server.queue.enqueue('a', tasksOf(3));
   const [first] = await server.queue.lease({ max: 3, maxPerTopic: 3, leaseMs: 1_000 });
@@ -227,8 +204,7 @@ test('in an ordered topic, only the first task of a lost lease uses up an attemp
   expect((await server.queue.tasks('a', { state: 'dead' })).tasks).toMatchObject([{ payload: 0 }]);
 });
 
-test('a woken worker that takes fewer tasks than it asked for leaves the rest to others', async () => {
-  const server = await started();
+test('a woken worker that takes fewer tasks than it asked for leaves the rest to others', async ({ server }) => {
   await server.queue.configure('a', { maxAttempts: 1 });
   for (let index = 0; index < 4; index++) void server.queue.lease({ max: 10, ahead: 9, waitMs: MINUTE });
   await server.settle();
@@ -236,8 +212,7 @@ test('a woken worker that takes fewer tasks than it asked for leaves the rest to
   expect(server.queue.status()).toMatchObject({ leased: 4, waiting: 0 });
 });
 
-test('a full disk does not make the engine spin', async () => {
-  const server = await started();
+test('a full disk does not make the engine spin', async ({ server }) => {
   await server.queue.enqueue('a', { payload: 1, delayMs: 100 });
   const commit = vi.spyOn(server.store, 'commit').mockRejectedValue(new StoreUnavailableError('the disk is full'));
   await server.pass(10_000);
@@ -247,8 +222,7 @@ test('a full disk does not make the engine spin', async () => {
   expect(server.queue.status().ready).toBe(1);
 });
 
-test('a schedule goes on after its topic had no owner', async () => {
-  const server = await started();
+test('a schedule goes on after its topic had no owner', async ({ server }) => {
   let isAway = true;
   const everywhere = {
     rescue: async () => [],
@@ -274,9 +248,7 @@ test('a timer fires soon after the machine wakes from a suspend', () => {
   expect(onDue).toHaveBeenCalledWith(['a']);
 });
 
-test('duplicates from new producers add no receipts to a full store', async () => {
-  const server = await started();
-  const { queue } = server;
+test('duplicates from new producers add no receipts to a full store', async ({ server, queue }) => {
   const tasks = [{ topic: 't', payload: 1, messageId: 'm' }];
   await queue.enqueueMany(tasks);
   server.store.isFull = () => true;
@@ -286,17 +258,11 @@ test('duplicates from new producers add no receipts to a full store', async () =
   expect(await server.store.scan('producer', null, 1)).toEqual([]);
 });
 
-test('concurrent purges of a prefix read the tasks of each topic once', async () => {
-  const { queue, store } = await started();
-  await queue.enqueueMany(Array.from({ length: 20 }, (_, at) => ({ topic: `a/${at}`, payload: 1, delayMs: 60_000 })));
-  const readRange = store.readRange.bind(store);
-  let pages = 0;
-  store.readRange = (table, ...range) => {
-    pages += Number(table === 'delayed');
-    return readRange(table, ...range);
-  };
-  await Promise.all(Array.from({ length: 50 }, () => queue.purge('a/*')));
-  expect(pages).toBe(20);
+test('concurrent purges of a prefix read the tasks of each topic once', async ({ queue, store }) => {
+  await queue.enqueueMany(times(20, (at) => ({ topic: `a/${at}`, payload: 1, delayMs: 60_000 })));
+  const reads = vi.spyOn(store, 'readRange');
+  await Promise.all(times(50, () => queue.purge('a/*')));
+  expect(reads.mock.calls.filter(([table]) => table === 'delayed')).toHaveLength(20);
   expect(await store.scan('delayed', null, 1)).toEqual([]);
 });
 
@@ -306,11 +272,7 @@ test('Q10: parallel calls of a key exceed its quota of prefixes by only a few', 
     const scoped = new ScopedQueue(queue, [tenant]);
     const outcomes = [];
     for (let round = 0; round < rounds; round++)
-      outcomes.push(
-        ...(await Promise.allSettled(
-          Array.from({ length: calls }, (_, call) => scoped.pause(`${tenant}${round}.${call}/*`)),
-        )),
-      );
+      outcomes.push(...(await Promise.allSettled(times(calls, (call) => scoped.pause(`${tenant}${round}.${call}/*`)))));
     return outcomes.filter(({ status }) => status === 'fulfilled').length;
   };
   const quota = await accepted('a/', 1, 300);
@@ -334,8 +296,7 @@ test('Q10: topics are evicted while the store refuses all commits', async () => 
 });
 
 test('Q10: topics that fall due on a full disk do not fill the memory, and are served afterwards', async () => {
-  const server = await started({ topicBytes: 300_000, spareTopics: 10 });
-  const { queue, store } = server;
+  const { server, queue, store } = await started({ topicBytes: 300_000, spareTopics: 10 });
   await queue.configure('t/*', { cooldownMs: MINUTE });
   for (let call = 0; call < 20; call++) {
     const topics = times(100, (at) => `t/${call}.${at}`);
@@ -356,8 +317,7 @@ test('Q10: topics that fall due on a full disk do not fill the memory, and are s
   expect(queue.status().ready).toBe(0);
 });
 
-test('Q10: a settle call releases the followers of many ordered topics in steps', async () => {
-  const { queue, store } = await started();
+test('Q10: a settle call releases the followers of many ordered topics in steps', async ({ queue, store }) => {
   await queue.configure('t/*', { ordered: true });
   const release = [];
   for (const topic of times(20, (at) => `t/${at}`)) {
@@ -370,8 +330,7 @@ test('Q10: a settle call releases the followers of many ordered topics in steps'
   expect(Math.max(...commit.mock.calls.map(([changes]) => changes.length))).toBeLessThan(500);
 });
 
-test('Q10: delaying a retry again and again does not grow the queue of retries', async () => {
-  const { queue } = await started();
+test('Q10: delaying a retry again and again does not grow the queue of retries', async ({ queue }) => {
   await queue.configure('t', { ordered: true });
   await queue.enqueue('t', { payload: 1 });
   const [{ id, leaseId }] = (await queue.lease({})) as [LeasedTask];
@@ -382,10 +341,9 @@ test('Q10: delaying a retry again and again does not grow the queue of retries',
   expect(await queue.lease({})).toHaveLength(1);
 });
 
-test('Q10: a ranking reserves memory for the large tasks that it reads', async () => {
-  const server = await started();
+test('Q10: a ranking reserves memory for the large tasks that it reads', async ({ server }) => {
   await server.queue.enqueue('t', tasksOf(4));
-  const release = (await server.queue.lease({ max: 4 })).map(({ leaseId }) => ({ leaseId }));
+  const release = leasesOf(await server.queue.lease({ max: 4 }));
   await server.queue.settle({ progress: release.map((one) => ({ ...one, position: 'x'.repeat(65_500) })), release });
   const queue = await server.start({ cacheBytes: 0 });
   await queue.topic('t');
@@ -394,8 +352,7 @@ test('Q10: a ranking reserves memory for the large tasks that it reads', async (
   expect(Math.max(...reserve.mock.calls.map(([, bytes]) => bytes))).toBeGreaterThan(4 * 65_500);
 });
 
-test("Q10: a tenant's slow searches leave room for those of other tenants", async () => {
-  const server = await started();
+test("Q10: a tenant's slow searches leave room for those of other tenants", async ({ server }) => {
   await server.queue.enqueue('a/t', { payload: 1 });
   server.store.holdRanges();
   times(8, () => new ScopedQueue(server.queue, ['a/']).findTasks({}));
@@ -404,8 +361,7 @@ test("Q10: a tenant's slow searches leave room for those of other tenants", asyn
 });
 
 test('Q10: beside tenants, each call that an event wakes waits for a step', async () => {
-  const server = await started({ isTenantActive: () => true });
-  const { queue } = server;
+  const { server, queue } = await started({ isTenantActive: () => true });
   await queue.enqueue('t', { payload: 1 });
   const tasks = await queue.lease({});
   const watches = times(50, () => queue.watchLeases({ leaseIds: [tasks[0]!.leaseId], waitMs: 10_000 }));
@@ -416,20 +372,17 @@ test('Q10: beside tenants, each call that an event wakes waits for a step', asyn
   expect(turn.mock.calls).toEqual(Array(50).fill(['t']));
 });
 
-test('a call that releases all leased tasks of ordered topics succeeds beside a waiting worker', async () => {
-  const { queue } = await started();
+test('a call that releases all leased tasks of ordered topics succeeds beside a waiting worker', async ({ queue }) => {
   await queue.configure('t/*', { ordered: true });
   for (let at = 0; at < 6; at++) await queue.enqueue(`t/${at}`, tasksOf(100));
   const request = { max: 600, maxPerTopic: 100 };
-  const release = (await queue.lease(request)).map(({ leaseId }) => ({ leaseId }));
+  const release = leasesOf(await queue.lease(request));
   const waiting = queue.lease({ ...request, waitMs: 1_000 });
   expect((await queue.settle({ release })).release.filter(({ ok }) => ok)).toHaveLength(600);
   await waiting;
 });
 
-test('Q10: leases are small while many leased rows wait to be parsed', async () => {
-  const server = await started();
-  const { queue } = server;
+test('Q10: leases are small while many leased rows wait to be parsed', async ({ server, queue }) => {
   const turn = vi.spyOn(StepScheduler.prototype, 'turn').mockReturnValue(new Promise(() => {}));
   for (let call = 0; call < 10; call++) {
     await queue.enqueue('t', Array(400).fill({ payload: 1, metadata: { text: 'x'.repeat(8_000) } }));

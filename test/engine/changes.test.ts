@@ -1,6 +1,8 @@
 /** Changes to existing tasks: by a nack or a release, and by a purge that frees message ids. */
-import { expect, test } from 'vitest';
-import { Server } from './support/server.ts';
+import { expect } from 'vitest';
+import { ackAll, ackNext } from '../support/queue.ts';
+import { test } from './support/fixtures.ts';
+import { started } from './support/server.ts';
 
 const LARGE = 'x'.repeat(10_000);
 
@@ -11,8 +13,7 @@ test.each([
   ['nack', { delayMs: 1_000 }, 1_000],
   ['release', {}, null],
 ] as const)('%s with %j gives the next attempt another payload', async (kind, change, waitMs) => {
-  const server = new Server();
-  const queue = await server.start();
+  const { server, queue } = await started();
   const id = (await queue.enqueue('a', { payload: LARGE, priority: 1 })).id!;
   await queue.enqueue('a', { payload: 'other', priority: 5 });
   const [held] = await queue.lease({ priorities: [1] });
@@ -25,13 +26,11 @@ test.each([
   const tasks = await queue.lease({ max: 10 });
   const again = { id, payload, priority: 'priority' in change ? 9 : 1, attempt: kind === 'release' ? 1 : 2 };
   expect(tasks).toMatchObject('priority' in change ? [again, { payload: 'other' }] : [{ payload: 'other' }, again]);
-  await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+  await ackAll(queue, tasks);
   expect(await queue.task('a', id)).toMatchObject({ state: 'done', payload });
 });
 
-test('an invalid change keeps the lease', async () => {
-  const server = new Server();
-  const queue = await server.start();
+test('an invalid change keeps the lease', async ({ queue }) => {
   await queue.enqueue('a', { payload: 1 });
   const [held] = await queue.lease();
   const { leaseId } = held!;
@@ -40,8 +39,7 @@ test('an invalid change keeps the lease', async () => {
   expect((await queue.settle({ ack: [{ leaseId }] })).ack).toMatchObject([{ ok: true }]);
 });
 
-test('a Buffer that the caller changes while the topic is loaded is stored as it was', async () => {
-  const queue = await new Server().start();
+test('a Buffer that the caller changes while the topic is loaded is stored as it was', async ({ queue }) => {
   const payload = Buffer.from([1, 2]);
   const enqueued = queue.enqueue('new', { payload });
   payload.fill(0);
@@ -49,16 +47,14 @@ test('a Buffer that the caller changes while the topic is loaded is stored as it
   expect(await queue.lease()).toMatchObject([{ payload: new Uint8Array([1, 2]) }]);
 });
 
-test('a purge with `forget` also frees the message id of a concurrent enqueue', async () => {
-  const queue = await new Server().start();
+test('a purge with `forget` also frees the message id of a concurrent enqueue', async ({ queue }) => {
   await queue.enqueue('crawl/a', { payload: 1 });
   const late = { payload: 2, messageId: 'late' };
   await Promise.all([queue.purge('crawl/*', { forget: true }), queue.enqueue('crawl/a', late)]);
   expect(await queue.enqueue('crawl/a', late)).toMatchObject({ deduplicated: false });
 });
 
-test('a task is still found when a purge has freed its message id, and another task has taken it', async () => {
-  const queue = await new Server().start();
+test('a task is still found when a purge has freed its message id, and another has taken it', async ({ queue }) => {
   const { id } = await queue.enqueue('a', { payload: 'old', messageId: 'm' });
   await queue.lease();
   await queue.purge('a', { forget: true });
@@ -67,21 +63,18 @@ test('a task is still found when a purge has freed its message id, and another t
   expect(await queue.taskByMessageId('a', 'm')).toMatchObject({ payload: 'new', state: 'ready' });
 });
 
-test('a purge with `forget` resets the count of a prefix whose topics were evicted', async () => {
-  const server = new Server();
-  await (await server.start()).enqueue('crawl/a', { payload: 1 });
-  const [task] = await server.queue.lease();
-  await server.queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+test('a purge with `forget` resets the count of a prefix whose topics were evicted', async ({ server }) => {
+  await server.queue.enqueue('crawl/a', { payload: 1 });
+  await ackNext(server.queue);
   await server.pass(2 * 3_600_000);
-  await server.queue.stop();
-  const queue = await server.start();
+  const queue = await server.restart();
   expect(await queue.topic('crawl/*')).toMatchObject({ done: 1 });
   await queue.purge('crawl/*', { forget: true });
   expect(await queue.topic('crawl/*')).toMatchObject({ done: 0 });
 });
 
 test.each(['nack', 'release'] as const)('%s refuses a larger payload that exceeds the byte quota', async (kind) => {
-  const queue = await new Server().start();
+  const { queue } = await started();
   await queue.configure('a', { maxWaitingBytes: 1_000 });
   await queue.enqueue('a', { payload: 'small' });
   const { leaseId } = (await queue.lease())[0]!;

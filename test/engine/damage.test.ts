@@ -1,12 +1,15 @@
 /** A topic whose stored rows contradict each other is quarantined. All other topics go on. */
-import { expect, test } from 'vitest';
-import { MemoryStore } from '../../src/storage/memory.ts';
-import { type Change, StoreDamagedError } from '../../src/storage/store.ts';
+import { expect } from 'vitest';
+import { StoreDamagedError } from '../../src/storage/store.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
+import { insertAll } from '../storage/rows.ts';
+import { leasesOf, nackAll } from '../support/queue.ts';
+import { test } from './support/fixtures.ts';
 import { NO_ROOM } from './support/parking.ts';
 import { started } from './support/server.ts';
 
 const damaged = { code: 'topic-damaged', detail: expect.stringMatching(/^topic a is damaged: .*ebbmark audit/) };
+const topicWith = (settings: string) => ({ topic: 'a', version: 1, settings, generation: 0, era: 0, purging: 0 });
 
 test.each<[string, Partial<CheckpointRow>]>([
   ['cursors that are out of order', { completionCursor: 2 }],
@@ -21,11 +24,9 @@ test.each<[string, Partial<CheckpointRow>]>([
 ])('a checkpoint with %s stops only its own topic', async (_damage, patch) => {
   const server = await started();
   for (const topic of ['a', 'b']) await server.queue.enqueue(topic, [{ payload: 1 }, { payload: 2 }]);
-  const ack = (await server.queue.lease({ max: 2, worker: 'w' })).map(({ leaseId }) => ({ leaseId }));
+  const ack = leasesOf(await server.queue.lease({ max: 2, worker: 'w' }));
   const key = { topic: 'a', tier: 5, id: 0 };
-  const [before] = await server.store.read('checkpoint', [key]);
-  const after = { ...before, ...patch, version: before!.version + 1 };
-  await server.store.commit([{ table: 'checkpoint', before, after } as Change], []);
+  server.damage('checkpoint', key, () => patch);
   const rows = await server.store.readRange('task', key, 10);
 
   const queue = await server.start();
@@ -40,8 +41,7 @@ test.each<[string, Partial<CheckpointRow>]>([
   expect(await server.store.readRange('task', key, 10)).toEqual(rows);
 });
 
-test('a count of a task that does not exist quarantines its topic, and starves no other', async () => {
-  const server = await started();
+test('a count of a task that does not exist quarantines its topic, and starves no other', async ({ server }) => {
   for (const topic of ['a', 'b']) await server.queue.enqueue(topic, [{ payload: 1 }, { payload: 2 }]);
   await server.store.commit([], [{ topic: 'a', tier: 5, from: 0, to: 2 }]);
   const queue = await server.start();
@@ -54,14 +54,9 @@ test.each(['{', 'null', '{"weight":0}'])(
   async (settings) => {
     const server = await started();
     for (const topic of ['a', 'b', 'p/c']) await server.queue.enqueue(topic, { payload: topic });
-    const row = { version: 1, settings, generation: 0 };
-    await server.store.commit(
-      [
-        { table: 'topic', before: null, after: { ...row, topic: 'a', era: 0, purging: 0 } },
-        { table: 'prefix', before: null, after: { ...row, slot: 1, incarnation: 1, prefix: 'p/*', revision: 0 } },
-      ],
-      [],
-    );
+    const prefix = { version: 1, settings, generation: 0, slot: 1, incarnation: 1, prefix: 'p/*', revision: 0 };
+    await insertAll(server.store, 'topic', [topicWith(settings)]);
+    await insertAll(server.store, 'prefix', [prefix]);
     const queue = await server.start();
     expect(await queue.lease({ max: 10 })).toMatchObject([{ topic: 'b' }]);
     await expect(queue.enqueue('a', { payload: 1 })).rejects.toMatchObject(damaged);
@@ -70,28 +65,22 @@ test.each(['{', 'null', '{"weight":0}'])(
   },
 );
 
-test('a purge of a prefix goes on after a damaged topic, and then reports it', async () => {
-  const server = await started();
+test('a purge of a prefix goes on after a damaged topic, and then reports it', async ({ server }) => {
   const others = Array.from({ length: 1_500 }, (_, index) => `b${index}`);
   await server.queue.enqueue('a', { payload: 1 });
   for (const part of [others.slice(0, 750), others.slice(750)])
     await server.queue.enqueueMany(part.map((topic) => ({ topic, payload: 1 })));
-  const after = { topic: 'a', version: 1, settings: '{', generation: 0, era: 0, purging: 0 };
-  await server.store.commit([{ table: 'topic', before: null, after }], []);
+  await insertAll(server.store, 'topic', [topicWith('{')]);
   const queue = await server.start();
   await expect(queue.purge('*')).rejects.toMatchObject(damaged);
   expect((await queue.topic('*')).counts.ready).toBe(1);
 });
 
-test('a damaged topic stops neither the scanner nor the redrive of the other topics', async () => {
-  const server = await started();
+test('a damaged topic stops neither the scanner nor the redrive of the other topics', async ({ server }) => {
   for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: 1, maxAttempts: 1 });
-  await server.queue.settle({ nack: (await server.queue.lease({ max: 2 })).map(({ leaseId }) => ({ leaseId })) });
+  await nackAll(server.queue, await server.queue.lease({ max: 2 }));
   await server.queue.stop();
-  const store = new MemoryStore(server.tables, () => 0);
-  const [before] = await store.read('checkpoint', [{ topic: 'a', tier: 5 }]);
-  const after = { ...before!, trimMarks: '[1', version: before!.version + 1 };
-  await store.commit([{ table: 'checkpoint', before: before!, after }], []);
+  server.damage('checkpoint', { topic: 'a', tier: 5 }, () => ({ trimMarks: '[1' }));
 
   const queue = await server.start({ ...NO_ROOM, scanner: {} });
   await server.pass(30_000);
@@ -100,8 +89,7 @@ test('a damaged topic stops neither the scanner nor the redrive of the other top
   expect((await queue.topic('b')).counts).toMatchObject({ ready: 1, dead: 0 });
 });
 
-test('a ready task that cannot be read quarantines its topic, and leases go on with the others', async () => {
-  const server = await started();
+test('a ready task that cannot be read quarantines its topic, and leases go on with the others', async ({ server }) => {
   for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: topic });
   const queue = await server.start();
   server.store.failTasksOf('a', new StoreDamagedError('the payload of a task is missing'));
@@ -118,8 +106,7 @@ test.each(['a retry', 'a lapsed lease', 'a delayed task'])(
       await server.queue.enqueue(topic, { payload: 1, delayMs: kind === 'a delayed task' ? 5_000 : 0 });
     const nack = (await server.queue.lease({ max: 2, leaseMs: 5_000 })).map(({ leaseId }) => ({ leaseId, delayMs: 0 }));
     if (kind === 'a retry') await server.queue.settle({ nack });
-    await server.queue.stop();
-    const queue = await server.start({ scanner: { intervalMs: 30_000 } });
+    const queue = await server.restart({ scanner: { intervalMs: 30_000 } });
     await Promise.all([queue.topic('a'), queue.topic('b')]);
     server.store.failTasksOf('a', new StoreDamagedError('the payload of a task is missing'));
     await server.pass(120_000);
@@ -131,10 +118,9 @@ test.each(['a retry', 'a lapsed lease', 'a delayed task'])(
   },
 );
 
-test('a dead letter that cannot be read stops no search, summary or redrive of other topics', async () => {
-  const server = await started();
+test('a dead letter that cannot be read stops no search, summary or redrive of other topics', async ({ server }) => {
   for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: 1, maxAttempts: 1 });
-  await server.queue.settle({ nack: (await server.queue.lease({ max: 2 })).map(({ leaseId }) => ({ leaseId })) });
+  await nackAll(server.queue, await server.queue.lease({ max: 2 }));
   const queue = await server.start();
   server.store.failTasksOf('a', new StoreDamagedError('the payload of a task is missing'));
   expect(await queue.findTasks()).toMatchObject({ tasks: [{ topic: 'b' }], isComplete: false });
@@ -143,10 +129,9 @@ test('a dead letter that cannot be read stops no search, summary or redrive of o
   expect((await queue.topic('b')).counts).toMatchObject({ ready: 1, dead: 0 });
 });
 
-test('a settle call applies the other reports if one topic cannot be read', async () => {
-  const server = await started();
+test('a settle call applies the other reports if one topic cannot be read', async ({ server }) => {
   for (const topic of ['a', 'b']) await server.queue.enqueue(topic, { payload: topic, messageId: 'm' });
-  const ack = (await server.queue.lease({ max: 2 })).map(({ leaseId }) => ({ leaseId }));
+  const ack = leasesOf(await server.queue.lease({ max: 2 }));
   const queue = await server.start();
   const read = server.store.read.bind(server.store);
   server.store.read = async (table, keys) => {
@@ -157,14 +142,11 @@ test('a settle call applies the other reports if one topic cannot be read', asyn
   expect((await queue.settle({ ack })).ack).toMatchObject([{ ok: false, code: 'topic-damaged' }, { ok: true }]);
 });
 
-test('a schedule reports the quarantine of its topic, and can move to another one', async () => {
-  const server = await started();
+test('a schedule reports the quarantine of its topic, and can move to another one', async ({ server }) => {
   const schedule = { topic: 'a', pattern: '* * * * *', payload: 1 };
   await server.queue.setSchedule('s', schedule);
-  const after = { topic: 'a', version: 1, settings: '{', generation: 0, era: 0, purging: 0 };
-  await server.store.commit([{ table: 'topic', before: null, after }], []);
-  await server.queue.stop();
-  const queue = await server.start();
+  await insertAll(server.store, 'topic', [topicWith('{')]);
+  const queue = await server.restart();
   await server.pass(120_000);
   expect(await queue.schedule('s')).toMatchObject({ fired: 0, refusal: damaged.detail });
   await queue.setSchedule('s', { ...schedule, topic: 'b' });
@@ -175,22 +157,17 @@ test('a schedule reports the quarantine of its topic, and can move to another on
 test.each(['payload', 'metadata', 'progress'])('a task whose %s is not JSON can be cancelled', async (column) => {
   const server = await started();
   const { id } = await server.queue.enqueue('a', { payload: 1, metadata: { a: 'b' } });
-  const [before] = await server.store.read('task', [{ topic: 'a', tier: 5, id: 0 }]);
   // Keeps the size, which the checkpoint counts.
-  const text = '{'.repeat(String(Reflect.get(before!, column)).length);
-  await server.store.commit(
-    [{ table: 'task', before: before!, after: { ...before!, [column]: text, version: 2 } }],
-    [],
-  );
+  const garble = (row: object) => ({ [column]: '{'.repeat(String(Reflect.get(row, column)).length) });
+  server.damage('task', { topic: 'a', tier: 5, id: 0 }, garble);
   const queue = await server.start();
   await expect(queue.task('a', id!)).rejects.toMatchObject(damaged);
   expect(await queue.cancel('a', id!)).toMatchObject({ state: 'cancelled', payload: null });
 });
 
-test('a redriven dead letter can be found by its id, although its pointer was gone', async () => {
-  const server = await started();
+test('a redriven dead letter can be found by its id, although its pointer was gone', async ({ server }) => {
   const { id } = await server.queue.enqueue('a', { payload: 1, maxAttempts: 1 });
-  await server.queue.settle({ nack: (await server.queue.lease()).map(({ leaseId }) => ({ leaseId })) });
+  await nackAll(server.queue, await server.queue.lease());
   const [before] = await server.store.scan('message', null, 1);
   await server.store.commit([{ table: 'message', before: before!, after: null }], []);
   const queue = await server.start();

@@ -1,8 +1,8 @@
 /** A wrong number in the checkpoint of a busy log is harmless, is repaired, or quarantines its topic. */
 import { expect, test } from 'vitest';
 import { DEAD_TIER } from '../../src/core/bounds.ts';
-import { MemoryStore } from '../../src/storage/memory.ts';
 import { DELAYED_TIER, TABLES } from '../../src/storage/tables.ts';
+import { withPayloads } from '../support/queue.ts';
 import { NO_ROOM } from './support/parking.ts';
 import { started } from './support/server.ts';
 
@@ -14,14 +14,10 @@ const UNFINISHED = ['delayed', 'leased', 'ready', 'ready too', 'retry'];
 
 /** A stopped server. Its topic `p/a` has a task in each state, and `p/b` has three ready ones. */
 async function filled() {
-  const server = await started();
-  const { queue } = server;
+  const { server, queue } = await started();
   await queue.configure('p/*', { retentionMs: 300_000 });
   const payloads = ['done', 'leased', 'dead', 'retry', 'ready', 'cancelled', 'ready too'];
-  const enqueued = await queue.enqueue(
-    'p/a',
-    payloads.map((payload) => ({ payload })),
-  );
+  const enqueued = await queue.enqueue('p/a', withPayloads(payloads));
   await queue.enqueue('p/a', { payload: 'delayed', delayMs: 20_000 });
   const [done, , dead, retry] = (await queue.lease({ max: 4 })).map(({ leaseId }) => ({ leaseId }));
   await queue.settle({
@@ -44,10 +40,7 @@ test.each(CASES)('a wrong $column in tier $tier', async ({ tier, column }) => {
     [{}, NO_ROOM].map((m) => [error, m] as const),
   )) {
     const server = await filled();
-    const store = new MemoryStore(server.tables, () => 0);
-    const [before] = await store.read('checkpoint', [{ topic: 'p/a', tier }]);
-    const after = { ...before!, [column]: Reflect.get(before!, column) + error, version: before!.version + 1 };
-    await store.commit([{ table: 'checkpoint', before: before!, after }], []);
+    server.damage('checkpoint', { topic: 'p/a', tier }, (row) => ({ [column]: Reflect.get(row, column) + error }));
 
     const queue = await server.start({ ...memory, scanner: { intervalMs: 30_000 } });
     const delivered: Record<string, unknown[]> = { 'p/a': [], 'p/b': [] };

@@ -1,14 +1,13 @@
 /** A payload that a lease call cannot read after its commit costs no other task an attempt. */
-import { afterEach, describe, expect, test, vi } from 'vitest';
+import { describe, expect, vi } from 'vitest';
 import { StoreDamagedError, StoreUnavailableError } from '../../src/storage/store.ts';
+import { test } from './support/fixtures.ts';
 import { work } from './support/parking.ts';
 import { type Server, started } from './support/server.ts';
 
 const LARGE = { payload: 'x'.repeat(100_000) };
 const UNAVAILABLE = new StoreUnavailableError('the disk is gone');
 const DAMAGED = new StoreDamagedError('a page is unreadable');
-
-afterEach(() => void vi.restoreAllMocks());
 
 function failLargePayloads({ store }: Server, fail: () => Error): void {
   const read = store.read.bind(store);
@@ -17,8 +16,7 @@ function failLargePayloads({ store }: Server, fail: () => Error): void {
   );
 }
 
-test('the task is released when the store is available again', async () => {
-  const server = await started();
+test('the task is released when the store is available again', async ({ server }) => {
   await server.queue.enqueue('t', LARGE);
   failLargePayloads(server, () => {
     server.store.isFailing = true;
@@ -46,8 +44,7 @@ test('the tasks of an aborted call are released, although the store refuses the 
 
 describe.each([UNAVAILABLE, DAMAGED])('after «$message»', (error) => {
   test.each([false, true])('the call returns the other tasks that may run (ordered: %s)', async (ordered) => {
-    const server = await started();
-    const { queue } = server;
+    const { server, queue } = await started();
     await queue.configure('t', { ordered });
     await queue.enqueue('t', [{ payload: 'before' }, LARGE, { payload: 'after' }]);
     await queue.enqueue('other', { payload: 1 });
@@ -62,9 +59,7 @@ describe.each([UNAVAILABLE, DAMAGED])('after «$message»', (error) => {
   });
 });
 
-test('a damaged task of an ordered topic dies alone', async () => {
-  const server = await started();
-  const { queue } = server;
+test('a damaged task of an ordered topic dies alone', async ({ server, queue }) => {
   await queue.configure('t', { ordered: true, maxAttempts: 1 });
   await queue.enqueue('t', [LARGE, { payload: 1 }, { payload: 2 }]);
   failLargePayloads(server, () => DAMAGED);

@@ -1,8 +1,10 @@
 /** No call of an embedded queue starves timers, other calls or other topics. */
 import { expect, onTestFinished, test } from 'vitest';
 import { openQueue, type Queue } from '../../src/index.ts';
+import { nackAll, tasksOf } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 import { fill, work } from './support/parking.ts';
-import { Server } from './support/server.ts';
+import { Server, started } from './support/server.ts';
 
 async function opened(): Promise<Queue> {
   const queue = await openQueue({ store: 'sqlite::memory:' });
@@ -52,8 +54,8 @@ test('a loop of calls lets timers through, whatever it calls', async () => {
 
 test('many long polls that abort together do not block the queue', async () => {
   const queue = await opened();
-  const topics = Array.from({ length: 1_000 }, (_, index) => `t${index}`);
-  const callers = Array.from({ length: 300 }, () => new AbortController());
+  const topics = times(1_000, (index) => `t${index}`);
+  const callers = times(300, () => new AbortController());
   const polls = callers.map(({ signal }) => queue.lease({ topics, waitMs: 60_000, signal }));
   while (queue.status().waiting < polls.length) await queue.enqueue('other', { payload: 1 });
   const since = performance.now();
@@ -69,11 +71,9 @@ test.each([
   ['limits', 1_500, { maxInFlight: 1 }, {}],
   ['last attempts', 50, {}, { maxAttempts: 1 }],
 ])('a lease that only prefetches finds a topic behind others with %s', async (_reason, count, settings, task) => {
-  const queue = await new Server().start();
+  const { queue } = await started();
   await queue.configure('skipped/*', settings);
-  await Promise.all(
-    Array.from({ length: count }, (_, index) => queue.enqueue(`skipped/${index}`, { payload: 1, ...task })),
-  );
+  await Promise.all(times(count, (index) => queue.enqueue(`skipped/${index}`, { payload: 1, ...task })));
   await queue.enqueue('plain', [{ payload: 2 }, { payload: 3 }]);
   expect(await queue.lease({ max: 1, ahead: 1 })).toMatchObject([{ payload: 2 }]);
   expect(await queue.lease({ max: 1, ahead: 1, order: 'priority' })).toMatchObject([{ payload: 3 }]);
@@ -96,3 +96,30 @@ test.each([{}, { weight: 2 }, { maxInFlight: 1 }])(
     expect([...(await work(queue, 6, { priorities: [9] }))].sort().join('')).toBe('aabbcc');
   },
 );
+
+// Searches whose rows are costly must not delay other calls (Q10).
+const TOPICS = ['a/1', 'a/2', 'a/3'];
+const TASKS = 20;
+
+test.each<[string, (queue: Queue, topic: string) => Promise<unknown>]>([
+  ['tasks', (queue, topic) => queue.tasks(topic, { contains: 'absent' })],
+  ['findTasks', (queue, prefix) => queue.findTasks({ prefix, contains: 'absent' })],
+  ['scanTasks', (queue, prefix) => queue.scanTasks({ prefix, reason: 'absent' })],
+  ['deadLetterSummary', (queue, prefix) => queue.deadLetterSummary({ prefix })],
+  ['redrive', (queue, topic) => queue.redrive(topic, { reason: 'absent' })],
+  ['discardDeadLetters', (queue, prefix) => queue.discardDeadLetters({ prefix, reason: 'absent' })],
+])('concurrent calls of %s examine one slow row in each turn of the event loop', async (_, read) => {
+  // Each look at the clock takes longer than a slice, so each row seems slow.
+  let [time, stepMs] = [0, 0];
+  const { queue } = await started({ soon: setImmediate, monotonic: () => (time += stepMs) });
+  for (const topic of TOPICS) await queue.enqueue(topic, tasksOf(TASKS, { maxAttempts: 1 }));
+  await nackAll(queue, await queue.lease({ max: 100, maxPerTopic: TASKS }), { reason: 'broken' });
+
+  stepMs = 10;
+  let isDone = false;
+  const reads = Promise.all(TOPICS.map((topic) => read(queue, topic))).finally(() => (isDone = true));
+  let turns = 0;
+  for (; !isDone; turns++) await new Promise(setImmediate);
+  await reads;
+  expect(turns).toBeGreaterThanOrEqual(TOPICS.length * TASKS);
+});

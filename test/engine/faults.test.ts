@@ -1,6 +1,6 @@
 /** Regression tests from the simulator: the store refuses commits, answers late, or returns unexpected rows. */
 import Database from 'better-sqlite3';
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, onTestFinished, vi } from 'vitest';
 import { LeaseWaiters } from '../../src/engine/scheduling/lease-waiters.ts';
 import { KeyedJob } from '../../src/engine/services/keyed-job.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
@@ -9,9 +9,10 @@ import { MemoryStore } from '../../src/storage/memory.ts';
 import { Journal } from '../../src/storage/sqlite/journal.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { OutcomeUnknownError, PartitionUnavailableError, StoreUnavailableError } from '../../src/storage/store.ts';
-import { tasksOf } from '../support/queue.ts';
+import { ackNext, addDeadLetters, leasesOf, nackAll, payloadsOf, tasksOf } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
 import { auditStore } from './support/audit.ts';
+import { test } from './support/fixtures.ts';
 import { Server, started } from './support/server.ts';
 
 /** The initial time of the test clock: 22:13:20 UTC. */
@@ -19,8 +20,7 @@ const START = 1_700_000_000_000;
 
 const unavailable = expect.objectContaining({ code: 'store-unavailable' });
 
-test('a decision that is rolled back during an outage of the store does not stop the server', async () => {
-  const server = await started();
+test('a decision that is rolled back during an outage of the store does not stop the server', async ({ server }) => {
   await server.queue.enqueue('a', { payload: 1, messageId: 'm' });
   const { queue, store } = { queue: await server.start(), store: server.store };
   await queue.enqueue('a', { payload: 1, messageId: 'm' });
@@ -33,9 +33,7 @@ test('a decision that is rolled back during an outage of the store does not stop
   expect(await queue.enqueue('a', tasks)).toMatchObject([{ deduplicated: false }, { replaced: true }]);
 });
 
-test("a disk that fails now and then does not keep a dead worker's lease for ever", async () => {
-  const server = await started();
-  const { queue, store } = server;
+test("a flaky disk does not keep a dead worker's lease for ever", async ({ server, queue, store }) => {
   await queue.enqueue('a', tasksOf(2));
   const [orphan] = await queue.lease({ leaseMs: 5_000 });
   const [held] = await queue.lease({ leaseMs: 5_000 });
@@ -50,8 +48,7 @@ test("a disk that fails now and then does not keep a dead worker's lease for eve
   expect((await queue.task('a', orphan!.id)).attempts).toMatchObject([{ outcome: 'lapsed' }]);
 });
 
-test('a long poll with a cache miss waits for the rows instead of spinning', async () => {
-  const server = await started();
+test('a long poll with a cache miss waits for the rows instead of spinning', async ({ server }) => {
   await server.queue.enqueue('a', [
     { payload: 1, priority: 9 },
     { payload: 2, priority: 5 },
@@ -71,8 +68,7 @@ test('a long poll with a cache miss waits for the rows instead of spinning', asy
   expect(await leased).toHaveLength(2);
 });
 
-test('nothing is leased to a call that has failed', async () => {
-  const server = await started();
+test('nothing is leased to a call that has failed', async ({ server }) => {
   await server.queue.enqueue('a', { payload: 1, delayMs: 100 });
   server.store.isFailing = true;
   await expect(server.queue.lease({ waitMs: 1_000 })).rejects.toEqual(unavailable);
@@ -81,9 +77,7 @@ test('nothing is leased to a call that has failed', async () => {
   expect(server.queue.status()).toMatchObject({ ready: 1, leased: 0 });
 });
 
-test('a task that falls due while others are promoted keeps its timer', async () => {
-  const server = await started();
-  const { queue, store } = server;
+test('a task that falls due while others are promoted keeps its timer', async ({ server, queue, store }) => {
   await queue.enqueue('a', { payload: 1, delayMs: 100 });
   const { id } = await queue.enqueue('a', { payload: 2, delayMs: 60_000 });
   store.holdRanges();
@@ -96,9 +90,7 @@ test('a task that falls due while others are promoted keeps its timer', async ()
   expect(await auditStore(new MemoryStore(server.tables, () => 0))).toEqual([]);
 });
 
-test('a committed purge finishes, although the store refuses its next commit', async () => {
-  const server = await started();
-  const { queue, store } = server;
+test('a committed purge finishes, although the store refuses its next commit', async ({ server, queue, store }) => {
   await queue.enqueue('a', { payload: 1 });
   const purged = queue.purge('a');
   // The first commit records the purge, and the second cancels the task.
@@ -108,11 +100,10 @@ test('a committed purge finishes, although the store refuses its next commit', a
   expect((await queue.topic('a')).counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 0 });
 });
 
-test('counts exclude the tasks of an interrupted purge, also after a restart', async () => {
-  const server = await started();
+test('counts exclude the tasks of an interrupted purge, also after a restart', async ({ server }) => {
   await server.queue.enqueue('p/a', [{ payload: 1 }, { payload: 2 }, { payload: 3 }, { payload: 4 }]);
   await server.queue.enqueue('p/a', { payload: 5, delayMs: 60_000 });
-  const [dead, retried] = (await server.queue.lease({ max: 3 })).map(({ leaseId }) => ({ leaseId }));
+  const [dead, retried] = leasesOf(await server.queue.lease({ max: 3 }));
   await server.queue.settle({
     nack: [
       { ...dead!, dead: true },
@@ -136,36 +127,26 @@ test('counts exclude the tasks of an interrupted purge, also after a restart', a
   await expectCounts();
 });
 
-test('the commit after a rollback lists its rows in the order of their changes', async () => {
-  const server = await started();
-  const { queue, store } = server;
+test('the commit after a rollback lists its rows in the order of their changes', async ({ queue, store }) => {
   await queue.enqueue('a', [{ payload: 0 }, { payload: 1 }, { payload: 2 }]);
   store.failCommit(1);
   await expect(queue.lease({ max: 3 })).rejects.toEqual(unavailable);
-  const commit = store.commit.bind(store);
-  const ids: number[] = [];
-  store.commit = (changes, trimmed) => {
-    ids.push(...changes.flatMap(({ table, after }) => (table === 'task' ? after!.id : [])));
-    return commit(changes, trimmed);
-  };
+  const commit = vi.spyOn(store, 'commit');
   await queue.lease({ max: 3 });
-  expect(ids).toEqual([0, 1, 2]);
+  const changes = commit.mock.calls.flatMap(([changes]) => changes);
+  expect(changes.flatMap(({ table, after }) => (table === 'task' ? after!.id : []))).toEqual([0, 1, 2]);
 });
 
-test('the message ids of schedules and the outbox outlast the dedup window of a topic', async () => {
-  const { queue } = await started();
+test('the message ids of schedules and the outbox outlast the dedup window of a topic', async ({ queue }) => {
   await queue.configure('a', { dedupWindowMs: 0 });
   for (const messageId of ['schedule:tick:01HF7YAT1RP3TMXJ8C41VN3M5A:1700000005000', 'outbox:7']) {
     await queue.enqueue('a', { payload: 1, messageId });
-    const [task] = await queue.lease();
-    await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+    await ackNext(queue);
     expect(await queue.enqueue('a', { payload: 1, messageId })).toMatchObject({ deduplicated: true });
   }
 });
 
-test('a refused commit leaves nothing behind', async () => {
-  const server = await started();
-  const { queue, store } = server;
+test('a refused commit leaves nothing behind', async ({ queue, store }) => {
   store.failCommit(1);
   await expect(queue.enqueue('a', [{ payload: 1 }, { payload: 2 }, { payload: 3 }])).rejects.toEqual(unavailable);
   await expect(queue.topic('a')).rejects.toMatchObject({ code: 'topic-not-found' });
@@ -178,13 +159,10 @@ test('a refused commit leaves nothing behind', async () => {
 });
 
 test('settled tasks are deleted, though the store refuses that at first', async () => {
-  const server = new Server();
-  const queue = await server.start({ spareTopics: 0 });
-  const { store } = server;
+  const { server, queue, store } = await started({ spareTopics: 0 });
   await queue.configure('a', { retentionMs: 300_000 });
   await queue.enqueue('a', { payload: 1 });
-  const [task] = await queue.lease();
-  await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
+  await ackNext(queue);
   store.isFailing = true;
   await server.pass(350_000);
   store.isFailing = false;
@@ -195,8 +173,7 @@ test('settled tasks are deleted, though the store refuses that at first', async 
   expect(queue.status().activeTopics).toBe(0);
 });
 
-test('a topic without dead letters has no cursors for them after a redrive', async () => {
-  const { queue } = await started();
+test('a topic without dead letters has no cursors for them after a redrive', async ({ queue }) => {
   await queue.enqueue('a', { payload: 1 });
   expect(await queue.redrive('a')).toEqual({ redriven: 0, refused: [] });
   expect((await queue.cursors('a')).priorities).toHaveLength(1);
@@ -214,8 +191,7 @@ test('a schedule that fired while the clock was ahead follows the corrected cloc
   expect({ fired, nextAt }).toEqual({ fired: 3, nextAt: START + 160_000 });
 });
 
-test('rows that a decision needs stay cached, however small the cache is', async () => {
-  const server = await started();
+test('rows that a decision needs stay cached, however small the cache is', async ({ server }) => {
   await server.queue.enqueue('a', { payload: 1, messageId: 'm' });
   const queue = await server.start({ cacheBytes: 0 });
   const { store } = server;
@@ -235,8 +211,7 @@ test('rows that a decision needs stay cached, however small the cache is', async
   expect(await queue.taskByMessageId('a', 'm')).toMatchObject({ payload: 1 });
 });
 
-test('a lease by priority that has to load rows still takes the highest first', async () => {
-  const server = await started();
+test('a lease by priority that has to load rows still takes the highest first', async ({ server }) => {
   await server.queue.enqueue('a', { payload: 1, priority: 9 });
   await server.queue.enqueue('b', [
     { payload: 2, priority: 5 },
@@ -245,21 +220,17 @@ test('a lease by priority that has to load rows still takes the highest first', 
   const queue = await server.start();
   await queue.cursors('a');
   const tasks = await queue.lease({ max: 2, order: 'priority' });
-  expect(tasks.map(({ payload }) => payload)).toEqual([1, 2]);
+  expect(payloadsOf(tasks)).toEqual([1, 2]);
 });
 
-test('a worker gets its first task long before a large redrive is over', async () => {
-  const { queue } = await started();
-  await queue.enqueue('a', tasksOf(1_000));
-  const tasks = await queue.lease({ max: 1_000 });
-  await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, dead: true })) });
+test('a worker gets its first task long before a large redrive is over', async ({ queue }) => {
+  await addDeadLetters(queue, 'a', 1_000);
   const leased = queue.lease({ max: 1_000, waitMs: 1_000 });
   expect(await queue.redrive('a')).toMatchObject({ redriven: 1_000 });
   expect(await leased).toHaveLength(200);
 });
 
-test('a slow read hides no task that was on its way to the store when the read began', async () => {
-  const server = await started();
+test('a slow read hides no task that was on its way to the store when the read began', async ({ server }) => {
   await server.queue.enqueue('a', { payload: 1 });
   const queue = await server.start({ cacheBytes: 0 });
   server.store.holdRanges();
@@ -272,8 +243,7 @@ test('a slow read hides no task that was on its way to the store when the read b
   expect((await leased).map(({ payload }) => payload)).toEqual([1, 2, 3]);
 });
 
-test('the lease reaper does not restart while it waits for rows', async () => {
-  const server = await started();
+test('the lease reaper does not restart while it waits for rows', async ({ server }) => {
   await server.queue.configure('a', { ordered: true });
   await server.queue.enqueue('a', [{ payload: 1, ttlMs: 500 }, { payload: 2 }]);
   const [, second] = await server.queue.lease({ max: 2, maxPerTopic: 2, leaseMs: 1_000 });
@@ -287,8 +257,7 @@ test('the lease reaper does not restart while it waits for rows', async () => {
   expect(reads).toBe(2);
 });
 
-test('after a restart, an interval counts from the last lease, also after a rollback', async () => {
-  const server = await started();
+test('after a restart, an interval counts from the last lease, also after a rollback', async ({ server }) => {
   await server.queue.configure('a', { minIntervalMs: 1_000 });
   await server.queue.enqueue('a', [{ payload: 1, messageId: 'm' }, { payload: 2 }, { payload: 3 }]);
   const [first] = await server.queue.lease();
@@ -304,16 +273,14 @@ test('after a restart, an interval counts from the last lease, also after a roll
   expect(await (await server.start()).lease()).toEqual([]);
 });
 
-test('a task does not count as settled because of a commit that is then refused', async () => {
-  const { queue, store } = await started();
+test('a task does not count as settled because of a commit that is then refused', async ({ queue, store }) => {
   const { id } = await queue.enqueue('a', { payload: 1 });
   store.failCommit(1);
   const answers = await Promise.allSettled([queue.cancel('a', id!), queue.cancel('a', id!)]);
   expect(answers).toMatchObject([{ reason: unavailable }, { reason: unavailable }]);
 });
 
-test('a decision that was rolled back causes no write after its shard is handed over', async () => {
-  const server = await started();
+test('a decision that was rolled back causes no write after its shard is handed over', async ({ server }) => {
   await server.queue.enqueue('a', { payload: 1, messageId: 'm' });
   const { queue, store } = { queue: await server.start(), store: server.store };
   await queue.enqueue('a', { payload: 1, messageId: 'm' });
@@ -325,9 +292,7 @@ test('a decision that was rolled back causes no write after its shard is handed 
   expect(store.commits).toBe(commits);
 });
 
-test('tasks in three topics wake three workers that wait for their prefix', async () => {
-  const server = await started();
-  const { queue } = server;
+test('tasks in three topics wake three workers that wait for their prefix', async ({ server, queue }) => {
   const topics = ['p/a', 'p/b', 'p/c'];
   for (const topic of topics) await queue.resume(topic);
   for (const _ of topics) void queue.lease({ topics: ['p/*'], waitMs: 1_000 });
@@ -336,18 +301,15 @@ test('tasks in three topics wake three workers that wait for their prefix', asyn
   expect(queue.status()).toMatchObject({ leased: 3, waiting: 0 });
 });
 
-test('peers learn of a task that was redriven in an ordered topic', async () => {
-  const { queue } = await started();
+test('peers learn of a task that was redriven in an ordered topic', async ({ queue }) => {
   await queue.configure('a', { ordered: true });
   await queue.enqueue('a', { payload: 1 });
-  await queue.settle({ nack: (await queue.lease()).map(({ leaseId }) => ({ leaseId, dead: true })) });
+  await nackAll(queue, await queue.lease(), { dead: true });
   await queue.redrive('a');
   expect(await queue.ready({})).toContain(1);
 });
 
-test('a waiting worker gets its task when the store refuses a pause', async () => {
-  const server = await started();
-  const { queue, store } = server;
+test('a waiting worker gets its task when the store refuses a pause', async ({ server, queue, store }) => {
   await queue.enqueue('a', { payload: 1 });
   await queue.configure('a', { blockedUntil: START + 100 });
   void queue.lease({ waitMs: 60_000 });
@@ -363,8 +325,7 @@ test('a waiting worker gets its task when the store refuses a pause', async () =
 });
 
 test('a worker that was woken right before a refusal gets its task from the next commit', async () => {
-  const server = new Server(START);
-  const queue = await server.start({ soon: setImmediate });
+  const { server, queue } = await started({ soon: setImmediate });
   // Loads the topic in advance. Otherwise the failing call below would load it, and so trigger a commit.
   await queue.resume('other');
   await queue.enqueue('a', { payload: 1 });
@@ -407,7 +368,7 @@ test.each(['limit', 'ids', 'discard'])(
     const { queue, store } = await started();
     await queue.enqueue('a', Array(300).fill({ payload: 1, maxAttempts: 1 }));
     const tasks = await queue.lease({ max: 300 });
-    await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, reason: 'broken' })) });
+    await nackAll(queue, tasks, { reason: 'broken' });
     const call = () =>
       kind === 'discard'
         ? queue.discardDeadLetters({ reason: 'broken' })
@@ -419,18 +380,16 @@ test.each(['limit', 'ids', 'discard'])(
   },
 );
 
-test('a settle call that has applied some reports does not claim to have written nothing', async () => {
-  const { queue, store } = await started();
+test('a settle call that has applied some reports does not claim to have written nothing', async ({ queue, store }) => {
   await queue.enqueue('a', Array(500).fill({ payload: 1 }));
-  const release = (await queue.lease({ max: 500 })).map(({ leaseId }) => ({ leaseId }));
+  const release = leasesOf(await queue.lease({ max: 500 }));
   store.failCommit(1);
   await expect(queue.settle({ release })).rejects.toEqual(unavailable);
   store.failCommit(2);
   await expect(queue.settle({ release })).rejects.toMatchObject({ code: 'outcome-unknown' });
 });
 
-test('a discard refuses an unknown option, instead of acting on all topics', async () => {
-  const { queue } = await started();
+test('a discard refuses an unknown option, instead of acting on all topics', async ({ queue }) => {
   const request = { topic: 'mail', reason: 'broken' };
   await expect(queue.discardDeadLetters(request)).rejects.toMatchObject({ code: 'invalid-input' });
 });
@@ -439,8 +398,7 @@ test.each([
   ['extend', { leaseMs: 10_000 }],
   ['ack', {}],
 ] as const)('a lease outlasts a full disk that refuses each %s', async (kind, fields) => {
-  const server = await started();
-  const { queue, store } = server;
+  const { server, queue, store } = await started();
   await queue.enqueue('a', { payload: 1 });
   const request = { [kind]: (await queue.lease({ leaseMs: 10_000 })).map(({ leaseId }) => ({ leaseId, ...fields })) };
   for (let round = 0; round < 4; round++) {
@@ -452,8 +410,7 @@ test.each([
   expect((await queue.settle(request))[kind]).toMatchObject([{ ok: true }]);
 });
 
-test('a read succeeds although the disk refuses the write that shares its commit', async () => {
-  const { queue, store } = await started();
+test('a read succeeds although the disk refuses the write that shares its commit', async ({ queue, store }) => {
   await queue.enqueue('a', { payload: 1 });
   store.failCommit(1);
   const [written, read] = await Promise.allSettled([queue.enqueue('a', { payload: 2 }), queue.topic('a')]);
@@ -465,7 +422,6 @@ test('after a start on a full disk, refused writes do not repeat a slow replay',
   const path = tempFile();
   await new SqliteStore(path).close();
   let [now, isFull] = [0, true];
-  onTestFinished(() => void vi.restoreAllMocks());
   vi.spyOn(performance, 'now').mockImplementation(() => now);
   const replays = vi.spyOn(Journal.prototype, 'replay').mockImplementation(function (this: Journal) {
     now += 1_000;
@@ -500,7 +456,6 @@ test('`endLeases` ends the leases of healthy topics beside an unavailable one', 
 test('after a failed fsync, a ping tests the disk', async () => {
   const store = new SqliteStore(tempFile());
   onTestFinished(() => store.close());
-  onTestFinished(() => void vi.restoreAllMocks());
   vi.spyOn(Journal.prototype, 'write').mockImplementation(() => {
     throw new OutcomeUnknownError('the disk failed');
   });

@@ -1,31 +1,23 @@
 /** Lists of tasks across topics, and the overview. */
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
-import type { Queue, ScannedTasks, ScanTasksRequest } from '../../src/api/queue.ts';
+import type { Queue, ScannedTasks } from '../../src/api/queue.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
 import { mergeScans } from '../../src/engine/queries/merge-answers.ts';
 import { openLocalQueue } from '../../src/open.ts';
-import { tasksOf } from '../support/queue.ts';
+import { allPages } from '../support/pages.ts';
+import { ackAll, ackNext, tasksOf } from '../support/queue.ts';
+import { test } from './support/fixtures.ts';
 import { started } from './support/server.ts';
 
 const addHosts = (queue: Queue, hosts: number) =>
   Promise.all(Array.from({ length: hosts }, (_, host) => queue.enqueue(`crawl/${host}`, tasksOf(2))));
 
-async function pagesOf(scan: (after: Pick<ScanTasksRequest, 'after'>) => Promise<ScannedTasks>) {
-  const pages = [await scan({})];
-  while (pages.at(-1)!.after !== undefined) pages.push(await scan({ after: pages.at(-1)!.after! }));
-  return pages;
-}
 const idsOf = (pages: readonly ScannedTasks[]) => pages.flatMap(({ tasks }) => tasks.map(({ id }) => id));
 
-test('the latest tasks have no gaps: they include a small topic, a low priority, and a burst in one topic', async () => {
-  const server = await started();
-  const { queue } = server;
+test('the latest tasks include a small topic, a low priority, and a burst in one topic', async ({ server, queue }) => {
   await addHosts(queue, 300);
-  await queue.enqueue(
-    'mail',
-    tasksOf(100).map((task) => ({ ...task, priority: 9 })),
-  );
+  await queue.enqueue('mail', tasksOf(100, { priority: 9 }));
   await server.pass(20_000);
   const burst = await queue.enqueue('mail', tasksOf(30));
   const small = await queue.enqueue('small', [{ payload: 1 }]);
@@ -33,24 +25,21 @@ test('the latest tasks have no gaps: they include a small topic, a low priority,
   expect(tasks.map(({ id }) => id).sort()).toEqual([...burst, ...small].map(({ id }) => id).sort());
 });
 
-test('a long log gets the budget that short ones leave, and a backlog hides no completed task', async () => {
-  const { queue } = await started();
+test('a long log gets the budget that short ones leave, and a backlog hides no completed task', async ({ queue }) => {
   await addHosts(queue, 200);
   const [first] = await queue.enqueue('mail', [{ payload: 'to ada' }]);
   for (let batch = 0; batch < 6; batch++) await queue.enqueue('mail', tasksOf(1_000));
-  const [leased] = await queue.lease({ topics: ['mail'] });
-  await queue.settle({ ack: [{ leaseId: leased!.leaseId }] });
+  await ackNext(queue, { topics: ['mail'] });
   const found = [{ id: first!.id }];
   const spoken = shortIdOf(first!.id!).replace('-', '').replaceAll('0', 'o').replaceAll('1', 'l');
   expect((await queue.findTasks({ contains: spoken })).tasks).toMatchObject(found);
   expect((await queue.tasks('mail', { state: 'done', order: 'newest' })).tasks).toMatchObject(found);
 });
 
-test('Q10: a scan finds a task in any topic, in pages of bounded work', async () => {
-  const { queue } = await started();
+test('Q10: a scan finds a task in any topic, in pages of bounded work', async ({ queue }) => {
   await addHosts(queue, 600);
   const [task] = await queue.enqueue('crawl/~last', [{ payload: 1 }]);
-  const pages = await pagesOf((after) => queue.scanTasks({ contains: task!.id!, ...after }));
+  const pages = await allPages((after) => queue.scanTasks({ contains: task!.id!, ...after }));
   expect(idsOf(pages)).toEqual([task!.id]);
   expect(pages.map(({ searchedTasks }) => searchedTasks)).toEqual([1_000, 201]);
 });
@@ -58,15 +47,14 @@ test('Q10: a scan finds a task in any topic, in pages of bounded work', async ()
 test('a scan of several servers lists each task once', async () => {
   const queues = [(await started()).queue, (await started()).queue];
   for (let topic = 0; topic < 6; topic++) await queues[topic % 2]!.enqueue(`t/${topic}`, tasksOf(1 + 3 * topic));
-  const pages = await pagesOf(async (after) =>
+  const pages = await allPages(async (after) =>
     mergeScans(await Promise.all(queues.map((queue) => queue.scanTasks({ limit: 4, ...after })))),
   );
   const found = pages.flatMap(({ tasks }) => tasks.map(({ topic, id }) => topic + id));
   expect([found.length, new Set(found).size]).toEqual([51, 51]);
 });
 
-test('a forged cursor opens no topic outside of the prefixes of a key', async () => {
-  const { queue } = await started();
+test('a forged cursor opens no topic outside of the prefixes of a key', async ({ queue }) => {
   for (const topic of ['a/secret', 'b/mine', 'c/secret']) await queue.enqueue(topic, { payload: 1 });
   const { tasks } = await queue.scanTasks({ after: '0-9~a/secret' }, ['b/']);
   expect(tasks).toMatchObject([{ topic: 'b/mine' }]);
@@ -103,8 +91,7 @@ test.each(['oldest', 'newest'] as const)('completed tasks and a backlog hide no 
   const lease = (max: number) => queue.lease({ topics: ['mail'], max });
   for (let batch = 0; batch < 13; batch++) await queue.enqueue('mail', tasksOf(1_000));
   const open = [...(await lease(3))];
-  for (let batch = 0; batch < 6; batch++)
-    await queue.settle({ ack: (await lease(1_000)).map(({ leaseId }) => ({ leaseId })) });
+  for (let batch = 0; batch < 6; batch++) await ackAll(queue, await lease(1_000));
   open.push(...(await lease(3)));
   const [leased, delayed, ready] = [0, 1, 2].map((index) => [open[index]!, open[index + 3]!]);
   await queue.settle({
@@ -114,14 +101,25 @@ test.each(['oldest', 'newest'] as const)('completed tasks and a backlog hide no 
   const ids = (tasks: readonly { id: string }[]) => tasks.map(({ id }) => id).sort();
   expect(ids((await queue.tasks('mail', { state: 'leased', order })).tasks)).toEqual(ids(leased!));
   expect(ids((await queue.tasks('mail', { state: 'delayed', order })).tasks)).toEqual(ids(delayed!));
-  const listed: string[] = [];
-  let after: string | undefined;
-  do {
-    const page = await queue.tasks('mail', { state: 'ready', order, limit: 1_000, ...(after && { after }) });
-    after = page.after;
-    expect(page.tasks).toHaveLength(after === undefined ? 996 : 1_000);
-    listed.push(...ids(page.tasks));
-  } while (after !== undefined);
+  const pages = await allPages((from) => queue.tasks('mail', { state: 'ready', order, limit: 1_000, ...from }));
+  expect(pages.map(({ tasks }) => tasks.length)).toEqual([...Array(6).fill(1_000), 996]);
+  const listed = pages.flatMap(({ tasks }) => ids(tasks));
   expect(new Set(listed).size).toBe(6_996);
   expect(listed).toEqual(expect.arrayContaining(ids(ready!)));
+});
+
+// The sums and the topics of an overview come from one moment.
+test('an overview has current sums and a current order, although its ranking is cached', async () => {
+  // Each reading of this clock takes 100 ms, so each scan is slow enough to be cached.
+  let ms = 0;
+  const { queue } = await started({ monotonic: () => (ms += 100) });
+  await queue.enqueue('shop/mail/a', tasksOf(2));
+  await queue.enqueue('shop/mail/b', tasksOf(1));
+  await queue.overview({ prefix: 'shop/' });
+  await queue.enqueue('shop/mail/b', tasksOf(4));
+  expect(await queue.overview({ prefix: 'shop/' })).toMatchObject({
+    counts: { ready: 7 },
+    prefixes: [{ prefix: 'shop/mail/', counts: { ready: 7 } }],
+    topics: { ready: [{ counts: { ready: 5 } }, { counts: { ready: 2 } }] },
+  });
 });

@@ -1,9 +1,7 @@
 /** A server that hands over a shard stops serving its topics at once, and evicts them in steps (Q10). */
 import { expect, test, vi } from 'vitest';
-import { silentLogger } from '../../src/api/logger.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
-import { MemoryStore } from '../../src/storage/memory.ts';
+import { nackAll } from '../support/queue.ts';
 import { Server } from './support/server.ts';
 
 const TOPICS = 2_500;
@@ -11,10 +9,10 @@ const TOPICS = 2_500;
 test('a handover hides all topics at once, evicts them in steps, and can be reversed in between', async () => {
   const server = new Server();
   let isOwner = true;
-  const store = Object.assign(new MemoryStore(server.tables, server.clock.environment.now), { owns: () => isOwner });
+  const store = server.openStore({ owns: () => isOwner });
   let heldTurns: (() => void)[] | null = null;
   const soon = (call: () => void): void => void (heldTurns?.push(call) ?? queueMicrotask(call));
-  const queue = await EngineQueue.start(store, { ...server.clock.environment, soon }, silentLogger);
+  const queue = await server.startOn(store, { soon });
   await Promise.all(Array.from({ length: TOPICS }, (_, index) => queue.enqueue(`p/${index}`, { payload: index })));
 
   const evictionSteps: (() => void)[] = [];
@@ -34,15 +32,12 @@ test('a handover hides all topics at once, evicts them in steps, and can be reve
 });
 
 test("a call on several shards caches no row of another server's shard", async () => {
-  const { tables, clock } = new Server();
+  const server = new Server();
   const topicIn = (shard: number): string => [...'abcdef'].find((topic) => shardOf(topic, 2) === shard)!;
   const task = (shard: number) => ({ topic: topicIn(shard), payload: 1, messageId: 'm' });
   const start = async (owns: (shard: number) => boolean) => {
-    const store = Object.assign(new MemoryStore(tables, clock.environment.now), { shards: 2, owns });
-    return {
-      store,
-      queue: await EngineQueue.start(store, { ...clock.environment, soon: queueMicrotask }, silentLogger),
-    };
+    const store = server.openStore({ shards: 2, owns });
+    return { store, queue: await server.startOn(store) };
   };
   const owned = new Set([0]);
   const first = await start((shard) => owned.has(shard));
@@ -50,7 +45,7 @@ test("a call on several shards caches no row of another server's shard", async (
   const second = await start((shard) => shard === 1);
   await second.queue.enqueueMany([task(1)]);
 
-  tables.owner = first.store;
+  server.tables.owner = first.store;
   owned.add(1);
   await first.queue.loadShards([1]);
   expect(await first.queue.enqueueMany([task(1)])).toMatchObject([{ deduplicated: true }]);
@@ -68,14 +63,13 @@ test('a fenced engine refuses a long poll, so that its caller does not spin', as
 });
 
 test('cached query results end when the shards of a server change', async () => {
-  const { tables, clock } = new Server();
+  const server = new Server();
   let [isOwner, ticks] = [true, 0];
-  const store = Object.assign(new MemoryStore(tables, clock.environment.now), { owns: () => isOwner });
+  const store = server.openStore({ owns: () => isOwner });
   // A scan is cached for a multiple of its duration, so time has to pass in it.
-  const env = { ...clock.environment, monotonic: () => ticks++, soon: queueMicrotask };
-  const queue = await EngineQueue.start(store, env, silentLogger);
+  const queue = await server.startOn(store, { monotonic: () => ticks++ });
   await queue.enqueue('mail', { payload: 1 });
-  await queue.settle({ nack: (await queue.lease({})).map(({ leaseId }) => ({ leaseId, dead: true })) });
+  await nackAll(queue, await queue.lease({}), { dead: true });
   const read = store.readRange.bind(store);
   store.readRange = (...range) => read(...range).finally(() => (ticks += 1_000));
   const counts = [(await queue.deadLetterSummary({})).dead];

@@ -3,7 +3,8 @@ import { expect, test } from 'vitest';
 import { QueueError } from '../../src/core/errors.ts';
 import { MERGES } from '../../src/engine/bindings.ts';
 import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
-import { tasksOf } from '../support/queue.ts';
+import { ackAll, leasesOf, tasksOf } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 import { Server, started } from './support/server.ts';
 
 const HOUR = 3_600_000;
@@ -21,14 +22,9 @@ async function recording(): Promise<Server> {
 /** Enqueues tasks, lets them wait and run, and completes all but one. */
 async function work(server: Server, topic: string, waitMs: number, runMs: number): Promise<void> {
   const { queue } = server;
-  await queue.enqueue(
-    topic,
-    Array.from({ length: 10 }, () => ({ payload: 1 })),
-  );
+  await queue.enqueue(topic, tasksOf(10));
   await server.pass(waitMs);
-  const [failed, ...others] = (await queue.lease({ topics: [topic], max: 10, worker: 'w' })).map(({ leaseId }) => ({
-    leaseId,
-  }));
+  const [failed, ...others] = leasesOf(await queue.lease({ topics: [topic], max: 10, worker: 'w' }));
   await server.pass(runMs);
   await queue.settle({ ack: others, nack: [{ ...failed!, dead: true }] });
 }
@@ -38,10 +34,16 @@ async function dayAfterWork(topic: string, waitMs: number, runMs: number): Promi
   const server = await recording();
   await work(server, topic, waitMs, runMs);
   await server.pass(20_000);
-  await server.queue.stop();
-  await server.pass(25 * HOUR);
-  await server.start(RECORDING);
+  await server.restart(RECORDING, 25 * HOUR);
   return server;
+}
+
+const trendOf = async ({ queue }: Server, name: string) =>
+  (await queue.trends()).trends.find(({ scope }) => scope === name)!;
+
+/** The calls of a cluster that the history does not depend on. */
+function otherCallsTo({ queue: { enqueue, task, topic } }: Server) {
+  return { enqueue, task, topic, hasOwner: () => true, rescue: async () => [] };
 }
 
 const sum = (series: readonly (number | null)[]): number =>
@@ -54,8 +56,7 @@ test('records rates, backlog and durations for all topics, a prefix and a topic,
   await server.queue.enqueue('other', [{ payload: 1 }, { payload: 2, delayMs: HOUR }]);
   expect((await server.queue.workers()).workers).toMatchObject([{ completed: 9, failed: 1, recentTopics: ['mail/a'] }]);
   await server.pass(20_000);
-  await server.queue.stop();
-  await server.start(RECORDING);
+  await server.restart(RECORDING);
   await server.pass(20_000);
   for (const span of ['5m', '1h', '1d', '7d'] as const) {
     for (const [scope, enqueued, ready] of [
@@ -124,9 +125,7 @@ test('an idle queue writes once in five minutes, and only a stopped one leaves a
   expect(server.store.commits - before).toBe(3);
   const { ready, enqueued } = await server.queue.history('stuck', { span: '5m' });
   expect([new Set(ready), new Set(enqueued)]).toEqual([new Set([1]), new Set([0])]);
-  await server.queue.stop();
-  await server.pass(20 * 60_000);
-  await server.start(RECORDING);
+  await server.restart(RECORDING, 20 * 60_000);
   await server.pass(30_000);
   expect((await server.queue.history('stuck')).ready.slice(-20)).toEqual([...Array(18).fill(null), 1, 1]);
 });
@@ -135,9 +134,7 @@ test.each([2, 20])('an outage of %i minutes is a gap from its beginning, not idl
   const server = await recording();
   await server.queue.enqueue('stuck', { payload: 1 });
   await server.pass(30_000);
-  await server.queue.stop();
-  await server.pass(minutes * 60_000);
-  await server.start(RECORDING);
+  await server.restart(RECORDING, minutes * 60_000);
   await server.pass(31_000);
   const { ready } = await server.queue.history('stuck');
   expect(ready.slice(ready.indexOf(1))).toEqual([1, ...Array(2 * minutes - 1).fill(null), 1, 1]);
@@ -146,9 +143,7 @@ test.each([2, 20])('an outage of %i minutes is a gap from its beginning, not idl
 test('Q10: among thousands of topics it keeps the busy one, and the sums stay exact', async () => {
   const server = await recording();
   await work(server, 'mail/busy', 10_000, 10);
-  await Promise.all(
-    Array.from({ length: 1_500 }, (_, host) => server.queue.enqueue(`crawl/${host}/x`, { payload: 1 })),
-  );
+  await Promise.all(times(1_500, (host) => server.queue.enqueue(`crawl/${host}/x`, { payload: 1 })));
   await work(server, 'mail/busy', 10, 10);
   await server.pass(20_000);
   const enqueued = async (scope: string) => sum((await server.queue.history(scope)).enqueued);
@@ -189,11 +184,7 @@ test('adds up the events and the backlogs of several servers', async () => {
   await first.start({
     ...RECORDING,
     cluster: {
-      hasOwner: () => true,
-      enqueue: second.queue.enqueue,
-      task: second.queue.task,
-      topic: second.queue.topic,
-      rescue: async () => [],
+      ...otherCallsTo(second),
       recentEvents: async (request) =>
         MERGES.recentEvents(await Promise.all(both().map((queue) => queue.recentEvents(request))), request),
       backlogs: async (request) =>
@@ -241,11 +232,7 @@ test('the history does not show the time as idle in which the recorder cannot re
   await server.start({
     ...RECORDING,
     cluster: {
-      hasOwner: () => true,
-      enqueue: peer.queue.enqueue,
-      task: peer.queue.task,
-      topic: peer.queue.topic,
-      rescue: async () => [],
+      ...otherCallsTo(peer),
       recentEvents: async (request) =>
         isReachable && server.queue ? server.queue.recentEvents(request) : Promise.reject(new QueueError('not-owner')),
       backlogs: (request) => server.queue.backlogs(request),
@@ -263,9 +250,7 @@ test('the history does not show the time as idle in which the recorder cannot re
 test('tells what got slower since yesterday, and shows a key only its own topics', async () => {
   const server = await recording();
   for (const runMs of [100, 3_000]) {
-    await server.queue.stop();
-    await server.pass(25 * HOUR);
-    await server.start(RECORDING);
+    await server.restart(RECORDING, 25 * HOUR);
     await work(server, 'mail/a', 10, runMs);
     await work(server, 'other', 10, 100);
     await server.pass(20_000);
@@ -279,7 +264,7 @@ test('compares a slow tenant that was not recorded yesterday with its prefix, un
   const server = await dayAfterWork('hooks/first', 10, 100);
   await work(server, 'hooks/second', 10, 30_000);
   await server.pass(20_000);
-  const trend = (await server.queue.trends()).trends.find(({ scope }) => scope === 'hooks/second')!;
+  const trend = await trendOf(server, 'hooks/second');
   expect(trend.baseline).toBe('hooks/*');
   expect(trend.recent.runMs! / trend.yesterday.runMs!).toBeGreaterThan(200);
   expect(await new ScopedQueue(server.queue, ['hooks/second']).trends()).toEqual({ trends: [] });
@@ -289,9 +274,7 @@ test('compares with the same time yesterday, not with a nightly batch; and a wee
   const server = await recording();
   const later = async (hours: number): Promise<void> => {
     await server.pass(20_000);
-    await server.queue.stop();
-    await server.pass(hours * HOUR);
-    await server.start(RECORDING);
+    await server.restart(RECORDING, hours * HOUR);
   };
   const mails = async (waitMs: number): Promise<void> => {
     for (let round = 0; round < 20; round++) await work(server, 'mail', waitMs, 10);
@@ -316,7 +299,7 @@ test('takes a few slow attempts among many for chance', async () => {
   const trendAfter = async (rounds: number, runMs: number) => {
     for (let round = 0; round < rounds; round++) await work(server, 'mail', 0, runMs);
     await server.pass(20_000);
-    return (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
+    return trendOf(server, 'mail');
   };
   await trendAfter(12, 100);
   const { recent, slowdowns } = await trendAfter(1, 5_000);
@@ -330,7 +313,7 @@ test('shows a slowdown, although the fast attempts before it outnumber the slow 
   await server.pass(600_000);
   for (let round = 0; round < 10; round++) await work(server, 'mail', 0, 10_000);
   await server.pass(STEP);
-  const { recent } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
+  const { recent } = await trendOf(server, 'mail');
   expect(recent.runMs).toBeGreaterThan(8_000);
 });
 
@@ -344,7 +327,7 @@ test.each([
   if (waiting > 0) await server.queue.enqueue('mail', tasksOf(waiting));
   await work(server, 'mail', 0, 20_000);
   await server.pass(STEP);
-  const { recent } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
+  const { recent } = await trendOf(server, 'mail');
   expect(recent.runMs! > 1_000).toBe(isSlower);
 });
 
@@ -356,7 +339,7 @@ async function withHourlyBatch(server: Server, minutes: number, runMs: number): 
     await server.queue.enqueue('jobs', tasksOf(isBatch ? 40 : 15));
     const leased = await server.queue.lease({ topics: ['jobs'], max: 100 });
     await server.pass(isBatch ? 20_000 : runMs);
-    await server.queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+    await ackAll(server.queue, leased);
     await server.pass(end - server.clock.environment.now());
   }
 }
@@ -368,11 +351,9 @@ test.each([
 ])('a batch in each hour %s', async (_, minutes, runMs, factor) => {
   const server = await recording();
   await withHourlyBatch(server, 120, 100);
-  await server.queue.stop();
-  await server.pass(22 * HOUR);
-  await server.start(RECORDING);
+  await server.restart(RECORDING, 22 * HOUR);
   await withHourlyBatch(server, minutes, runMs);
-  const { recent, yesterday } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'jobs')!;
+  const { recent, yesterday } = await trendOf(server, 'jobs');
   expect(recent.runMs! / yesterday.runMs! / factor).toBeCloseTo(1, 0);
 });
 
@@ -387,11 +368,10 @@ test('counts a finished job in whole hours, so that it may start earlier than ye
       for (let round = 0; round < rounds; round++) await work(server, 'job', 0, runMs);
       await server.pass(STEP);
     }
-    await server.queue.stop();
-    await server.pass((lateMs > 0 ? START + 24 * HOUR : START + 25 * HOUR + STEP) - server.clock.environment.now());
-    await server.start(RECORDING);
+    const restartAt = lateMs > 0 ? START + 24 * HOUR : START + 25 * HOUR + STEP;
+    await server.restart(RECORDING, restartAt - server.clock.now);
   }
-  const { recent, yesterday } = (await server.queue.trends()).trends.find(({ scope }) => scope === 'job')!;
+  const { recent, yesterday } = await trendOf(server, 'job');
   expect([recent.completed, recent.runMs]).toEqual([yesterday.completed, yesterday.runMs]);
 });
 
@@ -402,9 +382,7 @@ test('compares a nightly job hours after its run, and forgets a slow hour of a t
     [24, 3_000, ['nightly', 'steady']],
     [6, 100, ['steady']],
   ] as const) {
-    await server.queue.stop();
-    await server.pass(hoursLater * HOUR);
-    await server.start(RECORDING);
+    await server.restart(RECORDING, hoursLater * HOUR);
     for (const topic of topics) await work(server, topic, 10, runMs);
     await server.pass(20_000);
   }
@@ -414,7 +392,7 @@ test('compares a nightly job hours after its run, and forgets a slow hour of a t
 });
 
 const enqueueInEach = (server: Server, count: number, nameOf: (index: number) => string, tasks = 1) =>
-  Promise.all(Array.from({ length: count }, (_, index) => server.queue.enqueue(nameOf(index), tasksOf(tasks))));
+  Promise.all(times(count, (index) => server.queue.enqueue(nameOf(index), tasksOf(tasks))));
 
 test('counts a burst that comes after more small topics than an interval has room for', async () => {
   const server = await recording();
@@ -450,7 +428,7 @@ test('short prefixes that have become quiet make room for a busy longer one', as
 
 test('gives charts to a topic and a prefix that become the busiest, but not to those that only equal the others', async () => {
   const server = await recording();
-  const steady = Array.from({ length: 20 }, (_, index) => [`steady-${index}/a`, 2] as const);
+  const steady = times(20, (index) => [`steady-${index}/a`, 2] as const);
   for (let interval = 0; interval < 24; interval++) {
     const late = [['busiest/a', 6] as const, ['equal/a', interval % 6 === 0 ? 4 : 2] as const];
     const rates = interval < 6 ? steady : [...steady, ...late];
@@ -474,7 +452,7 @@ test('a busy topic keeps its chart when it gets so slow that all others have mor
     await enqueueInEach(server, 25, (tenant) => `tenant-${tenant}`, 6);
     const tasks = await server.queue.lease({ topics: ['slow'], max: 2 });
     await server.pass(9_000);
-    await server.queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    await ackAll(server.queue, tasks);
     await server.pass(1_000);
   }
   await server.pass(1_000);
@@ -486,8 +464,7 @@ test('a topic with the most new tasks keeps its chart when its workers stop', as
   for (let interval = 0; interval < 12; interval++) {
     await enqueueInEach(server, 25, (tenant) => `tenant/${tenant}`, 4);
     await server.queue.enqueue('stopped', tasksOf(6));
-    const tasks = await server.queue.lease({ topics: ['tenant/*'], max: 100 });
-    await server.queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    await ackAll(server.queue, await server.queue.lease({ topics: ['tenant/*'], max: 100 }));
     await server.pass(10_000);
   }
   await server.pass(1_000);
@@ -509,6 +486,6 @@ test("yesterday's busiest topic keeps its chart and its trend, also when it is t
   await server.pass(20_000);
   const { enqueued, completed } = await server.queue.history('mail', { span: '5m' });
   expect([sum(enqueued), sum(completed)]).toEqual([1, 1]);
-  const trend = (await server.queue.trends()).trends.find(({ scope }) => scope === 'mail')!;
+  const trend = await trendOf(server, 'mail');
   expect(trend.recent.runMs! / trend.yesterday.runMs!).toBeGreaterThan(20);
 });

@@ -2,10 +2,7 @@
  * A remote store answers a commit late. By then the caller got `outcome-unknown`, or the engine considers the store down.
  */
 import { expect, test, vi } from 'vitest';
-import { silentLogger } from '../../src/api/logger.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
-import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import type { Table } from '../../src/storage/tables.ts';
 import { fill, namesOf } from './support/parking.ts';
@@ -14,18 +11,16 @@ import { Server } from './support/server.ts';
 /** Starts a queue whose store stalls at the first commit that changes `table`. The test resumes the store through `answer`. */
 async function start(table: Table) {
   const server = new Server();
-  const store = new MemoryStore(server.tables, server.clock.environment.now);
+  const store = server.openStore({ shards: 2 });
   const answer = deferred<void>();
   const commit = store.commit.bind(store);
   let isBlocked = false;
-  const remote = Object.assign(store, { shards: 2 });
-  remote.commit = async (changes, trimmed) => {
+  store.commit = async (changes, trimmed) => {
     isBlocked ||= changes.some((change) => change.table === table);
     await (isBlocked ? answer.promise.finally(() => (isBlocked = false)) : null);
     return commit(changes, trimmed);
   };
-  const options = { ...server.clock.environment, soon: queueMicrotask, scanner: false as const };
-  const queue = await EngineQueue.start(remote, options, silentLogger);
+  const queue = await server.startOn(store, { scanner: false });
   const outlast = async (call: Promise<unknown>): Promise<void> => {
     const failed = expect(call).rejects.toMatchObject({ code: 'outcome-unknown' });
     await server.settle();

@@ -1,19 +1,19 @@
 /** After a restart, the cache lacks the message rows. A command on many tasks must load these rows in batches. */
 
-import { afterEach, expect, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import type { TaskInput } from '../../src/api/queue.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { State } from '../../src/engine/state/state.ts';
-import { Server } from './support/server.ts';
+import { type Server, started } from './support/server.ts';
 
 const TASKS = 1_000;
 
 const tasksWith = (more: Partial<TaskInput> = {}): TaskInput[] =>
   Array.from({ length: TASKS }, (_, payload) => ({ payload, messageId: `m${payload}`, ...more }));
 
-async function filled(more?: Partial<TaskInput>): Promise<Server> {
-  const server = new Server();
-  await (await server.start()).enqueue('a', tasksWith(more));
+async function filled(more?: Partial<TaskInput>) {
+  const server = await started();
+  await server.queue.enqueue('a', tasksWith(more));
   return server;
 }
 
@@ -23,8 +23,6 @@ async function takesFewDecisions(server: Server, work: () => Promise<unknown>): 
   await work();
   expect(decisions.mock.calls.length).toBeLessThan(TASKS / 10);
 }
-
-afterEach(() => void vi.restoreAllMocks());
 
 test('settlements and a redrive', async () => {
   const server = await filled();
@@ -37,8 +35,7 @@ test('settlements and a redrive', async () => {
 });
 
 test('calls that each name a thousand unknown topics take turns to load them', async () => {
-  const server = new Server();
-  await server.start();
+  const server = await started();
   server.store.holdRanges();
   const reads = vi.spyOn(server.store, 'readRange');
   for (let call = 0; call < 20; call++)
@@ -86,8 +83,7 @@ test('a lease beside a purge goes on to another topic, long before the purge is 
 });
 
 test('a waiting lease ends purged tasks in steps, and fails if the commit is refused', async () => {
-  const server = await filled();
-  const { queue, store } = server;
+  const { server, queue, store } = await filled();
   await queue.pause('a');
   const leased = queue.lease({ waitMs: 1_000 });
   await server.settle();

@@ -1,14 +1,13 @@
 /** The log lines about failed attempts. */
 import { expect, test } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
 import { started } from './support/server.ts';
 
 test('the log names the tasks of expired leases and of nacks, without reasons or message ids', async () => {
   const server = await started();
   const lines: (readonly [object, string])[] = [];
   const log = { ...silentLogger, warn: (fields: object, message: string) => void lines.push([fields, message]) };
-  const queue = await EngineQueue.start(server.store, { ...server.clock.environment, soon: queueMicrotask }, log);
+  const queue = await server.startOn(server.store, {}, log);
   const tasks = [1, 2, 3].map((payload) => ({ payload, messageId: `secret ${payload}` }));
   const ids = (await queue.enqueue('a', tasks)).map(({ id }, index) => `${id!.slice(0, 26)}.5.${index}`);
   const [first, second] = await queue.lease({ max: 3, worker: 'w', leaseMs: 60_000 });

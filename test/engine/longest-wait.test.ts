@@ -105,6 +105,5 @@ it('reads the first waiting task from the store if it is not cached', async () =
   await server.pass(HOUR);
   await add(server.queue, 'mail');
   await leaseOne(server.queue, 'mail');
-  await server.queue.stop();
-  expect(await waitsOf(await server.start())).toEqual([['mail', 0, 0]]);
+  expect(await waitsOf(await server.restart())).toEqual([['mail', 0, 0]]);
 });

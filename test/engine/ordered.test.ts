@@ -2,29 +2,22 @@
 import { expect, test, vi } from 'vitest';
 import type { LeaseRequest, SettingsPatch } from '../../src/api/queue.ts';
 import { State } from '../../src/engine/state/state.ts';
-import { leasesOf } from '../support/queue.ts';
+import { leasesOf, payloadsOf, withPayloads } from '../support/queue.ts';
 import { auditStore } from './support/audit.ts';
-import { Server } from './support/server.ts';
+import { type Server, started } from './support/server.ts';
 
 const SEVERAL = { max: 10, maxPerTopic: 10 } as const;
 
-async function started(patch: SettingsPatch = {}): Promise<Server> {
-  const server = new Server();
-  const queue = await server.start();
+async function withOrders(patch: SettingsPatch = {}) {
+  const { server, queue } = await started();
   await queue.configure('orders/*', { ordered: true, backoffMs: 1_000, leaseMs: 30_000, ...patch });
   return server;
 }
 
 const put = async (server: Server, ...payloads: number[]): Promise<readonly string[]> =>
-  (
-    await server.queue.enqueue(
-      'orders/1',
-      payloads.map((payload) => ({ payload })),
-    )
-  ).map(({ id }) => id!);
+  (await server.queue.enqueue('orders/1', withPayloads(payloads))).map(({ id }) => id!);
 
 const lease = (server: Server, request: LeaseRequest = {}) => server.queue.lease(request);
-const payloads = (tasks: readonly { readonly payload: unknown }[]) => tasks.map(({ payload }) => payload);
 const codes = async (server: Server) => (await server.queue.why('orders/1')).blockers.map(({ code }) => code);
 
 /** Leases and acks until the topic is empty. Returns the payloads in the order of delivery. */
@@ -33,13 +26,13 @@ async function drain(server: Server): Promise<readonly unknown[]> {
   for (;;) {
     const tasks = await lease(server, { max: 10 });
     if (tasks.length === 0) return done;
-    done.push(...payloads(tasks));
+    done.push(...payloadsOf(tasks));
     await server.queue.settle({ ack: leasesOf(tasks) });
   }
 }
 
 test('gives one task after the other, whatever their priorities, also to a long poll', async () => {
-  const server = await started();
+  const server = await withOrders();
   for (const [index, priority] of [1, 9, 5].entries()) {
     await server.queue.enqueue('orders/1', { payload: index, priority });
     await server.queue.enqueue('orders/2', { payload: index, priority });
@@ -53,12 +46,12 @@ test('gives one task after the other, whatever their priorities, also to a long 
   expect(await codes(server)).toEqual(['in-order']);
   const next = lease(server, { topics: ['orders/1'], priorities: [5], waitMs: 10_000 });
   await server.queue.settle({ ack: leasesOf(first) });
-  expect(payloads(await next)).toEqual([1]);
-  expect(payloads(await lease(server, { order: 'priority' }))).toEqual([1]);
+  expect(payloadsOf(await next)).toEqual([1]);
+  expect(payloadsOf(await lease(server, { order: 'priority' }))).toEqual([1]);
 });
 
 test('one call cannot complete a task behind one that it fails', async () => {
-  const server = await started();
+  const server = await withOrders();
   await put(server, 1, 2, 3);
   const [first, second, third] = leasesOf(await lease(server, SEVERAL));
   const { ack } = await server.queue.settle({ ack: [third!, first!], nack: [{ ...second!, delayMs: 0 }] });
@@ -67,7 +60,7 @@ test('one call cannot complete a task behind one that it fails', async () => {
 });
 
 test('a failed task keeps its place, also after a restart', async () => {
-  const server = await started();
+  const server = await withOrders();
   const [id] = await put(server, 1, 2);
   const [held] = await lease(server);
   await server.queue.settle({ nack: [{ leaseId: held!.leaseId, delayMs: 7_200_000 }] });
@@ -75,8 +68,7 @@ test('a failed task keeps its place, also after a restart', async () => {
     expect(await lease(server)).toEqual([]);
     const { blockers } = await server.queue.why('orders/1');
     expect(blockers).toMatchObject([{ code: 'in-order', until: expect.any(Number) }]);
-    await server.queue.stop();
-    await server.start();
+    await server.restart();
   }
   await server.queue.reschedule('orders/1', id!, { delayMs: 0 });
   const [again] = await lease(server);
@@ -91,10 +83,10 @@ test.each([
   ['nack', 2],
   ['release', 1],
 ] as const)('a %s also requeues the later tasks of the same lease call', async (kind, attempt) => {
-  const server = await started({ backoffMs: 0 });
+  const server = await withOrders({ backoffMs: 0 });
   await put(server, 1, 2, 3, 4, 5);
   const tasks = await lease(server, { max: 4, maxPerTopic: 4 });
-  expect(payloads(tasks)).toEqual([1, 2, 3, 4]);
+  expect(payloadsOf(tasks)).toEqual([1, 2, 3, 4]);
   const [first, second, third, fourth] = leasesOf(tasks);
   await server.queue.settle({ ack: [first!, third!] });
   expect((await server.queue.settle({ [kind]: [second!] }))[kind]).toMatchObject([{ ok: true }]);
@@ -119,7 +111,7 @@ test.each([
   ['nack', { priority: 9 }],
   ['release', { delayMs: 60_000 }],
 ] as const)('a %s with %j is refused for a task that was requeued with an earlier one', async (kind, more) => {
-  const server = await started();
+  const server = await withOrders();
   await put(server, 1, 2);
   const [first, second] = leasesOf(await lease(server, SEVERAL));
   const { [kind]: answers } = await server.queue.settle({ [kind]: [first!, { ...second!, ...more }] });
@@ -128,7 +120,7 @@ test.each([
 });
 
 test('with stopAtDead, a dead letter stops the topic, and comes first after a redrive', async () => {
-  const server = await started({ stopAtDead: true, maxAttempts: 1 });
+  const server = await withOrders({ stopAtDead: true, maxAttempts: 1 });
   const [, id] = await put(server, 1, 2, 3, 4);
   const tasks = await lease(server, { max: 3, maxPerTopic: 3 });
   const [first, second, third] = leasesOf(tasks);
@@ -137,7 +129,7 @@ test('with stopAtDead, a dead letter stops the topic, and comes first after a re
   expect(await lease(server)).toEqual([]);
   expect(await codes(server)).toEqual(['in-order']);
   await server.queue.redrive('orders/1');
-  expect(payloads(await lease(server))).toEqual([2]);
+  expect(payloadsOf(await lease(server))).toEqual([2]);
   await server.pass(31_000);
   expect(await lease(server)).toEqual([]);
   await server.queue.cancel('orders/1', id!);
@@ -145,7 +137,7 @@ test('with stopAtDead, a dead letter stops the topic, and comes first after a re
 });
 
 test('a topic goes on without its dead letters', async () => {
-  const server = await started({ maxAttempts: 1 });
+  const server = await withOrders({ maxAttempts: 1 });
   await put(server, 1, 2, 3);
   const tasks = await lease(server, { max: 2, maxPerTopic: 2 });
   const [first, second] = leasesOf(tasks);
@@ -156,8 +148,7 @@ test('a topic goes on without its dead letters', async () => {
 });
 
 test('tasks keep their places when they change, and delayed ones come in when they are due', async () => {
-  const server = await started();
-  const { queue } = server;
+  const { server, queue } = await withOrders();
   await queue.enqueue('orders/1', { payload: 'later', delayMs: 10_000 });
   const { id } = await queue.enqueue('orders/1', { payload: 1, messageId: 'a' });
   await put(server, 2, 3);
@@ -169,8 +160,7 @@ test('tasks keep their places when they change, and delayed ones come in when th
 });
 
 test('tasks that a topic had before it became ordered come first', async () => {
-  const server = new Server();
-  const queue = await server.start();
+  const { server, queue } = await started();
   for (const priority of [0, 9, 5]) await queue.enqueue('a', { payload: priority, priority });
   await queue.configure('a', { ordered: true });
   await queue.enqueue('a', { payload: 'new', priority: 9 });
@@ -178,7 +168,7 @@ test('tasks that a topic had before it became ordered come first', async () => {
 });
 
 test('a nack reads no other lease in a topic that became ordered with many leases', async () => {
-  const server = await started({ ordered: false });
+  const server = await withOrders({ ordered: false });
   const tasks = [];
   for (let call = 0; call < 2; call++) {
     await put(server, ...Array(1_000).keys());
@@ -194,18 +184,18 @@ test('a nack reads no other lease in a topic that became ordered with many lease
 });
 
 test('a suspect comes without the tasks that follow it, because its worker may give it back', async () => {
-  const server = await started();
+  const server = await withOrders();
   await put(server, 1, 2, 3);
   await lease(server, SEVERAL);
   await server.pass(40_000);
   const suspects = await lease(server, SEVERAL);
   expect(suspects).toMatchObject([{ payload: 1, lapses: 1 }]);
   await server.queue.settle({ ack: leasesOf(suspects) });
-  expect(payloads(await lease(server, SEVERAL))).toEqual([2, 3]);
+  expect(payloadsOf(await lease(server, SEVERAL))).toEqual([2, 3]);
 });
 
 test('a crash of the worker uses up the last attempt of only the first task of a lease', async () => {
-  const server = await started();
+  const server = await withOrders();
   await server.queue.configure('t', { ordered: true, maxAttempts: 1 });
   await server.queue.enqueue('t', Array(5).fill({ payload: 1 }));
   await server.queue.lease({ max: 5, maxPerTopic: 5, leaseMs: 1_000 });

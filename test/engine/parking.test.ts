@@ -1,14 +1,17 @@
 /** Memory is a cache: topics that are not resident keep all promises. Most servers here have no room for any topic. */
-import { expect, test, vi } from 'vitest';
+import { expect, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
+import { FREE_SLOT } from '../../src/engine/state/prefix-slots.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
+import { ackAll, nackAll, nackNext, tasksOf } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 import { auditStore } from './support/audit.ts';
+import { test } from './support/fixtures.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart, work } from './support/parking.ts';
 import { started } from './support/server.ts';
 
-test('a start loads no waiting topic, and knows the exact counts', async () => {
-  const server = await started();
+test('a start loads no waiting topic, and knows the exact counts', async ({ server }) => {
   await fill(server.queue, namesOf('a/', 300), 2);
   await fill(server.queue, namesOf('b/', 100), 1, { delayMs: MINUTE });
   const queue = await restart(server);
@@ -24,8 +27,7 @@ test('a start loads no waiting topic, and knows the exact counts', async () => {
 });
 
 test('topics stay within their budget, and all their tasks are delivered and deleted', async () => {
-  const server = await started({ topicBytes: 50_000 });
-  const { queue } = server;
+  const { server, queue } = await started({ topicBytes: 50_000 });
   await fill(queue, namesOf('now/', 300));
   await fill(queue, namesOf('later/', 300), 1, { delayMs: MINUTE });
   await server.pass(2 * MINUTE);
@@ -51,8 +53,7 @@ test.each([
   expect(new Set(served).size).toBe(120);
 });
 
-test('a new task of a small tenant is served at once beside parked topics, which get every second turn', async () => {
-  const server = await started();
+test('a small tenant is served at once beside parked topics, which get every second turn', async ({ server }) => {
   await fill(server.queue, namesOf('crawl/', 1_000), 3);
   const queue = await restart(server, { topicBytes: 100_000 });
   await work(queue, 5, { max: 50 });
@@ -75,8 +76,7 @@ test('named topics take turns, although each is evicted after its turn (Q8)', as
   expect(served).toEqual([...topics, ...topics]);
 });
 
-test('a lease by priority finds the highest priority among parked topics', async () => {
-  const server = await started();
+test('a lease by priority finds the highest priority among parked topics', async ({ server }) => {
   await fill(server.queue, namesOf('low/', 300), 1, { priority: 1 });
   await fill(server.queue, ['z'], 1, { priority: 8 });
   const queue = await restart(server);
@@ -90,13 +90,8 @@ test.each([[{ tierShare: 50 }], [{ buckets: 3 }], [{ weight: 3 }]])(
     const payloadsWith = async (options: Partial<EngineOptions>) => {
       const { queue } = await started(options);
       await queue.configure('a', settings);
-      await queue.enqueue(
-        'a',
-        Array.from({ length: 12 }, (_, payload) => ({
-          payload,
-          ...(!('buckets' in settings) && { priority: payload % 3 }),
-        })),
-      );
+      const tasks = 'buckets' in settings ? tasksOf(12) : times(12, (payload) => ({ payload, priority: payload % 3 }));
+      await queue.enqueue('a', tasks);
       const payloads: unknown[] = [];
       for (let call = 0; call < 12; call++) {
         const [task] = await queue.lease();
@@ -110,8 +105,7 @@ test.each([[{ tierShare: 50 }], [{ buckets: 3 }], [{ weight: 3 }]])(
   },
 );
 
-test('topics that a limit holds back are read once, and wake a waiting worker when it ends (Q9)', async () => {
-  const server = await started();
+test('topics that a limit holds back are read once, and wake a worker when it ends (Q9)', async ({ server }) => {
   await server.queue.configure('*', { cooldownMs: 10 * MINUTE });
   await fill(server.queue, namesOf('t/', 250), 2);
   await work(server.queue, 1, { max: 250, maxPerTopic: 1 });
@@ -162,8 +156,7 @@ test('a shorter retention reaches parked topics', async () => {
   expect(server.queue.status().activeTopics).toBe(0);
 });
 
-test('a start loads the topics with leases, so that it can end those of a worker', async () => {
-  const server = await started();
+test('a start loads the topics with leases, so that it can end those of a worker', async ({ server }) => {
   await fill(server.queue, namesOf('t/', 30), 2);
   await server.queue.lease({ max: 3, maxPerTopic: 1, leaseMs: 600 * MINUTE, worker: 'w' });
   await server.pass(5 * MINUTE);
@@ -174,8 +167,7 @@ test('a start loads the topics with leases, so that it can end those of a worker
   expect(queue.status()).toMatchObject({ leased: 0, ready: 60 });
 });
 
-test('a busy topic stores an earlier timer with the task that needs it', async () => {
-  const server = await started();
+test('a busy topic stores an earlier timer with the task that needs it', async ({ server }) => {
   for (const minutes of [60, 50, 40, 30, 20, 10, 1]) await fill(server.queue, ['a'], 1, { delayMs: minutes * MINUTE });
   const queue = await restart(server);
   await server.pass(2 * MINUTE);
@@ -198,11 +190,9 @@ test('a crash at any commit loses no timer', async () => {
 });
 
 test('lists, redrives and purges of a prefix reach parked topics', async () => {
-  const server = await started(NO_ROOM);
-  const { queue } = server;
+  const { server, queue } = await started(NO_ROOM);
   await fill(queue, [...namesOf('a/', 250), 'b']);
-  const leased = await queue.lease({ topics: ['a/0100', 'a/0249'], max: 2 });
-  await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true })) });
+  await nackAll(queue, await queue.lease({ topics: ['a/0100', 'a/0249'], max: 2 }), { dead: true });
   const first = await queue.topics({ prefix: 'a/', limit: 210 });
   const second = await queue.topics({ prefix: 'a/', after: first.after! });
   expect([...first.topics, ...second.topics].map(({ topic }) => topic)).toEqual(namesOf('a/', 250));
@@ -222,12 +212,11 @@ test('leases are refused when their topics fill the memory, and settlements free
     for (let call = 0; call < 8; call++) leased.push(...(await queue.lease({ max: 50 })));
   };
   await expect(leaseAll()).rejects.toMatchObject({ code: 'busy', detail: expect.stringContaining('for more leases') });
-  await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+  await ackAll(queue, leased);
   expect(await queue.lease()).toHaveLength(1);
 });
 
-test('the completion scanner restores the entries of a parked topic', async () => {
-  const server = await started();
+test('the completion scanner restores the entries of a parked topic', async ({ server }) => {
   await fill(server.queue, ['lane']);
   await fill(server.queue, ['timer'], 1, { delayMs: 1_000 });
   await server.queue.stop();
@@ -241,31 +230,26 @@ test('the completion scanner restores the entries of a parked topic', async () =
   expect(queue.status().repairs).toBe(2);
 });
 
-test('leases by priority take no lower priority while parked topics have a higher one', async () => {
-  const server = await started();
+test('leases by priority take no lower priority while parked topics have a higher one', async ({ server }) => {
   await fill(server.queue, namesOf('high/', 600), 1, { priority: 9 });
   await fill(server.queue, namesOf('low/', 100), 1, { priority: 1 });
   const queue = await restart(server);
-  const calls = Array.from({ length: 3 }, () => work(queue, 1, { order: 'priority', max: 150, waitMs: MINUTE }));
+  const calls = times(3, () => work(queue, 1, { order: 'priority', max: 150, waitMs: MINUTE }));
   expect((await Promise.all(calls)).flat().filter((topic) => topic.startsWith('low/'))).toEqual([]);
   expect(await work(queue, 12, { order: 'priority', max: 1_000 })).toContain('low/0099');
 });
 
-test('a lease over many prefixes loads few topics, and serves all prefixes', async () => {
-  const server = await started();
+test('a lease over many prefixes loads few topics, and serves all prefixes', async ({ server }) => {
   const prefixes = namesOf('p', 50).map((name) => `${name}/`);
-  await fill(
-    server.queue,
-    prefixes.flatMap((prefix) => namesOf(prefix, 20)),
-  );
+  const topics = prefixes.flatMap((prefix) => namesOf(prefix, 20));
+  await fill(server.queue, topics);
   const queue = await restart(server);
   const served = await work(queue, 5, { topics: prefixes.map((prefix) => `${prefix}*`), max: 20 });
   expect(new Set(served.map((topic) => topic.split('/')[0])).size).toBe(50);
   expect(queue.status().loads).toBeLessThan(400);
 });
 
-test('workers with overlapping selections starve no parked topic', async () => {
-  const server = await started();
+test('workers with overlapping selections starve no parked topic', async ({ server }) => {
   await fill(server.queue, namesOf('z/', 300));
   const queue = await restart(server, { topicBytes: 100_000 });
   await fill(queue, ['a/busy'], 100);
@@ -275,8 +259,7 @@ test('workers with overlapping selections starve no parked topic', async () => {
   expect(served.filter((topic) => topic.startsWith('z/')).length).toBeGreaterThanOrEqual(5);
 });
 
-test('a small tenant whose task waited at a restart is served at once when it gets another', async () => {
-  const server = await started();
+test('a small tenant whose task waited at a restart is served at once when it gets another', async ({ server }) => {
   await fill(server.queue, [...namesOf('crawl/', 1_000), 'small']);
   const queue = await restart(server, { topicBytes: 500_000 });
   await fill(queue, namesOf('busy/', 20), 50);
@@ -285,8 +268,7 @@ test('a small tenant whose task waited at a restart is served at once when it ge
   expect(await work(queue, 8, { max: 10 })).toContain('small');
 });
 
-test('a search through topics that are held back goes on after a restart, and ends with its last worker', async () => {
-  const server = await started();
+test('a search through blocked topics goes on after a restart, and ends with its last worker', async ({ server }) => {
   await fill(server.queue, namesOf('t/', 4_000));
   await server.queue.configure('t/*', { blockedUntil: server.clock.now + 600 * MINUTE });
   let late = 0;
@@ -309,19 +291,12 @@ test('a search through topics that are held back goes on after a restart, and en
 });
 
 test('the loads of a topic do not read what was completed behind a long retry, or reread tasks for each expiry', async () => {
-  const server = await started(NO_ROOM);
-  const { queue } = server;
+  const { server, queue } = await started(NO_ROOM);
   await fill(queue, ['a'], 1_000);
-  const [first] = await queue.lease();
-  await queue.settle({ nack: [{ leaseId: first!.leaseId, delayMs: 50 * MINUTE }] });
+  await nackNext(queue, { delayMs: 50 * MINUTE });
   await work(queue, 18, { max: 50 });
-  await queue.enqueue(
-    'b',
-    Array.from({ length: 1_000 }, (_, index) => ({
-      payload: 1,
-      ttlMs: index < 10 ? 1_000 * (index + 1) : 600 * MINUTE,
-    })),
-  );
+  const expiringSoon = times(10, (index) => ({ payload: 1, ttlMs: 1_000 * (index + 1) }));
+  await queue.enqueue('b', [...expiringSoon, ...tasksOf(990, { payload: 1, ttlMs: 600 * MINUTE })]);
   const reads = vi.spyOn(server.store, 'readRange');
   await work(queue, 5, { topics: ['a'] });
   await server.pass(MINUTE);
@@ -330,19 +305,10 @@ test('the loads of a topic do not read what was completed behind a long retry, o
   expect(rows.filter(({ topic }) => topic === 'b').length).toBeLessThan(3_500);
 });
 
-test('the completion scanner moves parked topics that were left in their lanes from before `ordered`', async () => {
-  const server = await started();
+test('the completion scanner moves parked topics left in their lanes from before `ordered`', async ({ server }) => {
   await fill(server.queue, namesOf('a/', 3), 1, { priority: 9 });
   await server.queue.stop();
-  const after = {
-    slot: 1,
-    incarnation: 1,
-    prefix: 'a/*',
-    version: 1,
-    settings: '{"ordered":true}',
-    generation: 0,
-    revision: 0,
-  };
+  const after = { ...FREE_SLOT, slot: 1, incarnation: 1, prefix: 'a/*', version: 1, settings: '{"ordered":true}' };
   server.tables.apply([{ table: 'prefix', before: null, after }]);
   const queue = await server.start({ ...NO_ROOM, scanner: { intervalMs: 10_000 } });
   await server.pass(MINUTE);
@@ -351,8 +317,7 @@ test('the completion scanner moves parked topics that were left in their lanes f
 });
 
 test("a peer's watch hears only of tasks that exist, also when its topics are evicted", async () => {
-  const server = await started(NO_ROOM);
-  const { queue } = server;
+  const { server, queue } = await started(NO_ROOM);
   await fill(queue, namesOf('t/', 3));
   expect(await queue.ready({ order: 'priority', max: 3 })).toEqual([0, 0, 0, 0, 0, 3, 0, 0, 0, 0]);
   await queue.ready({});

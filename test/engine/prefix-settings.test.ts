@@ -1,10 +1,8 @@
 /** All servers follow the settings of prefixes, and release those that are empty. */
-import { expect, onTestFinished, test } from 'vitest';
-import { silentLogger } from '../../src/api/logger.ts';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
 import { FREE_SLOT, PREFIXES_VERSION } from '../../src/engine/state/prefix-slots.ts';
-import { MemoryStore } from '../../src/storage/memory.ts';
+import type { MemoryStore } from '../../src/storage/memory.ts';
 import type { PrefixRow } from '../../src/storage/tables.ts';
 import { put } from '../storage/rows.ts';
 import { Server, started } from './support/server.ts';
@@ -14,26 +12,19 @@ const TOPIC = 'p/a';
 
 async function start() {
   const server = new Server();
-  const { environment } = server.clock;
-  const options = { ...environment, soon: queueMicrotask, scanner: false as const };
-  const storeOf = (shard: number) =>
-    Object.assign(new MemoryStore(server.tables, environment.now), { shards: 2, owns: (one: number) => one === shard });
+  const storeOf = (shard: number) => server.openStore({ shards: 2, owns: (one: number) => one === shard });
   const [store, ownerStore] = [storeOf(1), storeOf(0)];
   // Only the last store on the tables may commit.
   store.commit = (...args) => ownerStore.commit(...args);
-  const owner = await EngineQueue.start(ownerStore, options, silentLogger);
-  const peer = await EngineQueue.start(store, options, silentLogger);
+  const owner = await server.startOn(ownerStore, { scanner: false });
+  const peer = await server.startOn(store, { scanner: false });
   onTestFinished(async () => void (await Promise.all([owner.stop(), peer.stop()])));
-  const readPage = store.readPage.bind(store);
-  let pages = 0;
-  store.readPage = (table, ...rest) => {
-    pages += Number(table === 'prefix');
-    return readPage(table, ...rest);
-  };
+  const reads = vi.spyOn(store, 'readPage');
   /** Lets ten seconds pass. Returns the pages that the peer has read, and whether it has paused the topic. */
   const refresh = async () => {
-    pages = 0;
+    reads.mockClear();
     await server.pass(10_000);
+    const pages = reads.mock.calls.filter(([table]) => table === 'prefix').length;
     return { pages, isPaused: (await peer.configure(TOPIC, {})).settings.paused };
   };
   return { server, owner, peer, ownerStore, refresh };
@@ -68,7 +59,7 @@ test('Q10: a tenant can configure any number of prefixes in turn, also across re
     await server.queue.checkPrefixQuota(`a/${job}/*`, ['a/']);
     await server.queue.configure(`a/${job}/*`, { paused: true, ...(job % 2 === 0 && { ordered: true }) });
     await server.queue.configure(`a/${job}/*`, { paused: false, unset: ['ordered'] });
-    if (job % 3 === 0) await server.queue.stop().then(() => server.start(smallHeap));
+    if (job % 3 === 0) await server.restart(smallHeap);
     await server.pass(KNOBS.emptyPrefixMs);
   }
   expect(await prefixesIn(server.store)).toEqual(['']);

@@ -1,17 +1,18 @@
 /** Settings and counts of all topics below a prefix. */
-import { expect, test } from 'vitest';
+import { expect } from 'vitest';
 import type { SettingsPatch } from '../../src/api/queue.ts';
+import { ackAll } from '../support/queue.ts';
 import { auditStore } from './support/audit.ts';
+import { test } from './support/fixtures.ts';
 import { type Server, started } from './support/server.ts';
 
 async function work(server: Server, topics: readonly string[], tasks = 100): Promise<number> {
   const leased = await server.queue.lease({ topics, max: tasks });
-  await server.queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+  await ackAll(server.queue, leased);
   return leased.length;
 }
 
-test('settings of a prefix apply to existing topics, to later ones, and after a restart', async () => {
-  const server = await started();
+test('settings of a prefix apply to existing topics, to later ones, and after a restart', async ({ server }) => {
   await server.queue.enqueue('crawl/a', [{ payload: 1 }, { payload: 2 }]);
   await server.queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }]);
   const info = await server.queue.configure('crawl/*', { maxInFlight: 1 });
@@ -27,8 +28,7 @@ test('settings of a prefix apply to existing topics, to later ones, and after a 
   expect(blocker!.remedy).toContain("ebbmark set 'crawl/*' maxInFlight=2");
 });
 
-test('resuming a prefix wakes a waiting worker', async () => {
-  const server = await started();
+test('resuming a prefix wakes a waiting worker', async ({ server }) => {
   await server.queue.pause('crawl/*');
   await server.queue.enqueue('crawl/a', { payload: 1 });
   const leased = server.queue.lease({ waitMs: 1_000 });
@@ -41,8 +41,7 @@ test('resuming a prefix wakes a waiting worker', async () => {
   expect(await leased).toHaveLength(1);
 });
 
-test('the closest prefix wins, setting by setting, and a topic over all of them', async () => {
-  const { queue } = await started();
+test('the closest prefix wins, setting by setting, and a topic over all of them', async ({ queue }) => {
   await queue.configure('*', { leaseMs: 1_000, maxAttempts: 2, weight: 2 });
   await queue.configure('crawl/slow/*', { leaseMs: 3_000 });
   await queue.configure('crawl/*', { leaseMs: 2_000, maxAttempts: 3 });
@@ -63,8 +62,7 @@ test('the closest prefix wins, setting by setting, and a topic over all of them'
   await expect(queue.enqueue('crawl/*', { payload: 1 })).rejects.toMatchObject({ code: 'topic-invalid' });
 });
 
-test('counts of a prefix are exact after refused commits, restarts, and evictions', async () => {
-  const server = await started();
+test('counts of a prefix are exact after refused commits, restarts, and evictions', async ({ server }) => {
   const names = Array.from({ length: 20 }, (_, index) => `crawl/${index % 2 === 0 ? 'even/' : ''}${index}`);
   for (const name of names) await server.queue.enqueue(name, [{ payload: 1 }, { payload: 2, delayMs: 60_000 }]);
   server.store.failCommit(1);
@@ -74,8 +72,7 @@ test('counts of a prefix are exact after refused commits, restarts, and eviction
   for (let times = 0; times < 2; times++) {
     expect(await server.queue.topic('crawl/even/*')).toMatchObject({ counts: { ready: 0, delayed: 10 }, done: 10 });
     expect(await server.queue.topic('*')).toMatchObject({ counts: { ready: 10, delayed: 20 }, done: 10 });
-    await server.queue.stop();
-    await server.start({ spareTopics: 0 });
+    await server.restart({ spareTopics: 0 });
   }
   await server.pass(60_100);
   expect(await work(server, ['*'])).toBe(30);
@@ -87,8 +84,7 @@ test('counts of a prefix are exact after refused commits, restarts, and eviction
   expect(await server.queue.topic('none/*')).toMatchObject({ counts: { ready: 0 }, done: 0 });
 });
 
-test('waits until all topics below a prefix are drained', async () => {
-  const server = await started();
+test('waits until all topics below a prefix are drained', async ({ server }) => {
   await server.queue.enqueue('crawl/a', { payload: 1 });
   await server.queue.enqueue('crawl/b', { payload: 1 });
   await server.queue.enqueue('mail', { payload: 1 });
@@ -102,8 +98,7 @@ test('waits until all topics below a prefix are drained', async () => {
   expect(await drained).toBe(true);
 });
 
-test('a purge with `forget` lets a crawl begin anew, also in idle topics', async () => {
-  const server = await started();
+test('a purge with `forget` lets a crawl begin anew, also in idle topics', async ({ server }) => {
   await server.queue.configure('crawl/*', { dedupWindowMs: null, retentionMs: 300_000 });
   const page = { payload: 1, messageId: 'page' };
   const add = async (topic: string) => (await server.queue.enqueue(topic, [page]))[0];
@@ -118,8 +113,7 @@ test('a purge with `forget` lets a crawl begin anew, also in idle topics', async
   for (let times = 0; times < 2; times++) {
     for (const topic of ['crawl/a', 'crawl/b']) expect(await add(topic)).toMatchObject({ deduplicated: times > 0 });
     expect(await add('other/a')).toMatchObject({ deduplicated: true });
-    await server.queue.stop();
-    await server.start();
+    await server.restart();
   }
   // The worker of the old task cannot settle the new task.
   const { ack } = await server.queue.settle({ ack: [{ leaseId: held!.leaseId }] });

@@ -1,7 +1,9 @@
 /** Settled tasks stay in the store for their whole retention, whatever happens to the timers and the commits. */
-import { expect, test } from 'vitest';
+import { expect } from 'vitest';
 import { messageIdKey } from '../../src/core/message-keys.ts';
 import type { CheckpointRow } from '../../src/storage/tables.ts';
+import { ackAll, leasesOf } from '../support/queue.ts';
+import { test } from './support/fixtures.ts';
 import { NO_ROOM } from './support/parking.ts';
 import { Server, started } from './support/server.ts';
 
@@ -48,9 +50,8 @@ test('a task whose ack the store has refused is not deleted', async () => {
   expect(await storedIds()).toEqual([1]);
 });
 
-test('a hundred million settled tasks behind one open task are deleted in bounded memory', async () => {
-  const server = new Server();
-  await (await server.start()).enqueue('a', { payload: 'open' });
+test('a hundred million settled tasks behind one open task are deleted in bounded memory', async ({ server }) => {
+  await server.queue.enqueue('a', { payload: 'open' });
   const [task] = await server.queue.lease({ leaseMs: 43_200_000 });
   await server.queue.stop();
   const before = server.tables.find('checkpoint', { topic: 'a', tier: 5 }) as CheckpointRow;
@@ -68,11 +69,11 @@ test.each([false, true])('a shortened retention counts from each settlement (res
   await server.queue.configure('a', { retentionMs: 1_000 * RETENTION_MS });
   for (const pauseMs of [10 * RETENTION_MS, 0]) {
     await server.queue.enqueue('a', { payload: 1 });
-    await server.queue.settle({ ack: (await server.queue.lease()).map(({ leaseId }) => ({ leaseId })) });
+    await ackAll(server.queue, await server.queue.lease());
     await server.pass(pauseMs);
   }
   await server.queue.configure('a', { retentionMs: RETENTION_MS });
-  if (restarts) await server.queue.stop().then(() => server.start());
+  if (restarts) await server.restart();
   await server.pass(RETENTION_MS - 1);
   expect((await server.store.scan('task', null, 10)).map(({ id }) => id)).toContain(1);
   await server.pass(WINDOW_MS + 1);
@@ -88,8 +89,7 @@ test.each([{}, NO_ROOM])('tasks that end out of order are deleted, although no w
   expect(await server.store.scan('task', null, 2)).toMatchObject([{ payload: '"stays"' }]);
 });
 
-test('the cache does not serve a deleted task', async () => {
-  const server = await started();
+test('the cache does not serve a deleted task', async ({ server }) => {
   const id = (await server.queue.enqueue('a', { payload: 1 })).id!;
   await server.queue.cancel('a', id);
   await server.queue.task('a', id);
@@ -98,12 +98,11 @@ test('the cache does not serve a deleted task', async () => {
   await expect(server.queue.task('a', id)).rejects.toMatchObject({ code: 'task-not-found' });
 });
 
-test('the message id of a cancelled debounced task stays for as long as the earlier task runs', async () => {
-  const { queue, store } = await started();
+test('the message id of a cancelled debounced task stays while the earlier task runs', async ({ queue, store }) => {
   const debounce = () => queue.enqueue('a', { payload: 1, messageId: 'm', onDuplicate: 'debounce' });
   const keepUntil = async () => (await store.read('message', [{ topic: 'a', key: messageIdKey('m') }]))[0]!.keepUntil;
   await debounce();
-  const ack = (await queue.lease()).map(({ leaseId }) => ({ leaseId }));
+  const ack = leasesOf(await queue.lease());
   await queue.cancel('a', (await debounce()).id!);
   expect(await keepUntil()).toBeNull();
   await queue.settle({ ack });

@@ -1,14 +1,14 @@
 import { setImmediate } from 'node:timers/promises';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
+import { leasesOf, nackAll } from '../support/queue.ts';
+import { test } from './support/fixtures.ts';
 import { fill, MINUTE, namesOf, restart } from './support/parking.ts';
-import { Server } from './support/server.ts';
+import { Server, started } from './support/server.ts';
 
-test('a task that its worker keeps releasing does not starve other retries (Q5)', async () => {
-  const server = new Server();
-  const queue = await server.start();
+test('a task that its worker keeps releasing does not starve other retries (Q5)', async ({ server, queue }) => {
   await queue.enqueue('t', [{ payload: 'a' }, { payload: 'b' }]);
   const delivered = [];
   for (const max of [2, 1, 1, 1, 1]) {
@@ -21,13 +21,10 @@ test('a task that its worker keeps releasing does not starve other retries (Q5)'
   expect(delivered.join('')).toBe('ababab');
 });
 
-test('a topic keeps a bounded number of retries in memory, and a load of them lets other calls run (Q10)', async () => {
-  const server = new Server();
-  const queue = await server.start();
+test('retries in memory are bounded, and their load lets other calls run (Q10)', async ({ server, queue }) => {
   for (const priority of [1, 2, 3]) {
     await queue.enqueue('t', Array(1_000).fill({ payload: 1, priority }));
-    const tasks = await queue.lease({ max: 1_000 });
-    await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 60_000 })) });
+    await nackAll(queue, await queue.lease({ max: 1_000 }), { delayMs: 60_000 });
   }
   const { priorities } = await queue.cursors('t');
   expect(priorities.reduce((sum, { lag }) => sum + lag, 0)).toBe(KNOBS.retriesInPlace);
@@ -51,12 +48,10 @@ test('a topic keeps a bounded number of retries in memory, and a load of them le
 
 test('rare retries do not make a load read the settled tasks between them', async () => {
   setKnobs({ openRanges: 8, openRangeGap: 2, retriesInPlace: 50 });
-  onTestFinished(() => setKnobs());
-  const server = new Server();
-  const queue = await server.start();
+  const { server, queue } = await started();
   for (let round = 0; round < 40; round++) {
     await queue.enqueue('t', Array(30).fill({ payload: 1 }));
-    const [failed, ...ack] = (await queue.lease({ max: 30 })).map(({ leaseId }) => ({ leaseId }));
+    const [failed, ...ack] = leasesOf(await queue.lease({ max: 30 }));
     await queue.settle({ ack, nack: [{ ...failed!, delayMs: 60_000 }] });
   }
   const [log] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
@@ -72,7 +67,7 @@ test.each(['in a full cache', 'after a restart'])(
     const queue = when === 'after a restart' ? await restart(server, memory) : server.queue;
     await fill(queue, ['t'], 200);
     const tasks = await queue.lease({ topics: ['t'], max: 200 });
-    await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 60_000 })) });
+    await nackAll(queue, tasks, { delayMs: 60_000 });
     const [log] = await server.store.read('checkpoint', [{ topic: 't', tier: 5 }]);
     expect(log!.delayed).toBe(1);
   },
@@ -80,7 +75,6 @@ test.each(['in a full cache', 'after a restart'])(
 
 test('a server that inherits more leases than fit loads them as others end (Q10)', async () => {
   setKnobs({ stepBytes: 10_000, indexPageTopics: 20 });
-  onTestFinished(() => setKnobs());
   const server = new Server();
   await fill(await server.start(), namesOf('t/', 600));
   const tasks = await server.queue.lease({ max: 600, leaseMs: MINUTE });

@@ -1,14 +1,10 @@
 /** The rounds of the feeder reach each parked topic (Q8), and keep workers busy. */
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { pause } from '../../src/core/runtime.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
+import { ackAll } from '../support/queue.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart, work } from './support/parking.ts';
 import { started } from './support/server.ts';
-
-function useKnobs(knobs: Parameters<typeof setKnobs>[0]): void {
-  setKnobs(knobs);
-  onTestFinished(() => setKnobs({}));
-}
 
 test('a named topic gets turns beside a prefix that always has new topics', async () => {
   const server = await started();
@@ -31,7 +27,7 @@ test('a named topic that is always parked leaves turns for a prefix', async () =
 });
 
 test('selections with the same hash keep their places over restarts, and replace those of unused ones', async () => {
-  useKnobs({ roundSets: 1, roundsPerSet: 2 });
+  setKnobs({ roundSets: 1, roundsPerSet: 2 });
   const server = await started(NO_ROOM);
   for (const prefix of ['tenant16/', 'tenant41/', 'unused/']) await fill(server.queue, namesOf(prefix, 30), 5);
   await work(server.queue, 1, { topics: ['unused/*'] });
@@ -45,9 +41,8 @@ test('selections with the same hash keep their places over restarts, and replace
 });
 
 test('a round ends although topics with rising names arrive faster than they are served', async () => {
-  useKnobs({ admittedTopics: 0 });
-  const server = await started(NO_ROOM);
-  const { queue } = server;
+  setKnobs({ admittedTopics: 0 });
+  const { server, queue } = await started(NO_ROOM);
   await fill(queue, ['a'], 2);
   await fill(queue, namesOf('orders/0/', 300));
   const served: string[] = [];
@@ -60,7 +55,7 @@ test('a round ends although topics with rising names arrive faster than they are
 });
 
 test('a worker gets tasks while an old round skips the topics that came after its start', async () => {
-  useKnobs({ indexPageTopics: 10 });
+  setKnobs({ indexPageTopics: 10 });
   const server = await started(NO_ROOM);
   await fill(server.queue, ['a']);
   await work(server.queue, 1);
@@ -72,27 +67,33 @@ test('a worker gets tasks while an old round skips the topics that came after it
   expect(reads.mock.calls.length).toBeLessThan(10);
 });
 
-test('a lease by priority stays at a high tier whose topics the round skips (Q7)', async () => {
-  useKnobs({ indexPageTopics: 10 });
+/** Starts a round of priority 9, and then adds 300 topics of that priority, which the round skips. */
+async function withSkippedHighTier() {
+  setKnobs({ indexPageTopics: 10 });
   const server = await started(NO_ROOM);
   await fill(server.queue, ['a'], 1, { priority: 9 });
   await work(server.queue, 1, { order: 'priority' });
   await server.pass(MINUTE);
   await fill(server.queue, namesOf('high/', 300), 1, { priority: 9 });
+  return server;
+}
+
+test('a lease by priority stays at a high tier whose topics the round skips (Q7)', async () => {
+  const server = await withSkippedHighTier();
   await fill(server.queue, ['low'], 100, { priority: 1 });
   const queue = await restart(server, { topicBytes: 100_000 });
   expect(await work(queue, 5, { order: 'priority', max: 30, waitMs: 10_000 })).not.toContain('low');
 });
 
 test('a parked topic gets all turns of its weight, although its limit interrupts them', async () => {
-  useKnobs({ indexPageTopics: 4, admittedTopics: 0 });
+  setKnobs({ indexPageTopics: 4, admittedTopics: 0 });
   const { queue } = await started(NO_ROOM);
   await queue.configure('heavy', { weight: 3, maxInFlight: 1 });
   await fill(queue, ['heavy', ...namesOf('light/', 40)], 5);
   const served: string[] = [];
   for (let pair = 0; pair < 15; pair++) {
     const tasks = [...(await queue.lease()), ...(await queue.lease())];
-    await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    await ackAll(queue, tasks);
     served.push(...tasks.map(({ topic }) => topic));
   }
   expect(served.filter((topic) => topic === 'heavy')).toHaveLength(3);
@@ -107,7 +108,7 @@ test('a full cache remembers the empty topics that leases name', async () => {
 });
 
 test('a lease goes on to the next prefix if the topics in line for the first have run empty', async () => {
-  useKnobs({ admittedTopics: 0 });
+  setKnobs({ admittedTopics: 0 });
   const server = await started(NO_ROOM);
   await fill(server.queue, [...namesOf('a/', 3), ...namesOf('b/', 100)]);
   const topics = ['a/*', 'b/*'];
@@ -117,7 +118,7 @@ test('a lease goes on to the next prefix if the topics in line for the first hav
 });
 
 test('a new topic that has had its turn causes no further round', async () => {
-  useKnobs({ indexPageTopics: 10 });
+  setKnobs({ indexPageTopics: 10 });
   const server = await started();
   await server.queue.configure('held/*', { blockedUntil: server.clock.now + 60 * MINUTE });
   await server.queue.configure('new', { minIntervalMs: 60 * MINUTE });
@@ -137,7 +138,7 @@ test('a new topic that has had its turn causes no further round', async () => {
 });
 
 test("a small tenant's task overtakes a crawler that adds more topics than are served (Q10)", async () => {
-  useKnobs({ indexPageTopics: 20, newcomers: 5 });
+  setKnobs({ indexPageTopics: 20, newcomers: 5 });
   const { queue } = await started({ topicBytes: 200_000 });
   await fill(queue, namesOf('crawl/', 400));
   const served: string[] = [];
@@ -150,14 +151,11 @@ test("a small tenant's task overtakes a crawler that adds more topics than are s
 });
 
 test('the prefixes of a lease keep their order of turns over restarts', async () => {
-  useKnobs({ admittedTopics: 0 });
+  setKnobs({ admittedTopics: 0 });
   const server = await started(NO_ROOM);
   const prefixes = namesOf('p', 6);
-  await fill(
-    server.queue,
-    prefixes.map((prefix) => `${prefix}/t`),
-    5,
-  );
+  const topics = prefixes.map((prefix) => `${prefix}/t`);
+  await fill(server.queue, topics, 5);
   const served: string[] = [];
   for (let run = 0; run < 3; run++) {
     await server.pass(1);
@@ -167,12 +165,7 @@ test('the prefixes of a lease keep their order of turns over restarts', async ()
 });
 
 test("a peer's report shows a high tier whose topics the round skips (Q7)", async () => {
-  useKnobs({ indexPageTopics: 10 });
-  const server = await started(NO_ROOM);
-  await fill(server.queue, ['a'], 1, { priority: 9 });
-  await work(server.queue, 1, { order: 'priority' });
-  await server.pass(MINUTE);
-  await fill(server.queue, namesOf('high/', 300), 1, { priority: 9 });
+  const server = await withSkippedHighTier();
   await restart(server, { topicBytes: 100_000 });
   const reads = vi.spyOn(server.store, 'readActive');
   expect((await server.queue.ready({ order: 'priority' }))[9]).toBe(1);

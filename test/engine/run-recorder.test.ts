@@ -28,9 +28,7 @@ test('an outcome outlasts its task, a change of the schedule, and a restart', as
   await server.queue.settle({ ack: [{ leaseId: task!.leaseId }] });
   expect(await outcomes(server)).toEqual(['done']);
   await server.queue.setSchedule('nightly', { topic: 'reports', pattern: '0 0 * * *', payload: 2 });
-  await server.queue.stop();
-  await server.pass(24 * HOUR);
-  await server.start(RECORDING);
+  await server.restart(RECORDING, 24 * HOUR);
   expect(await outcomes(server)).toEqual(['done', null]);
   await expect(server.queue.task('reports', task!.id)).rejects.toMatchObject({ code: 'task-not-found' });
 });

@@ -2,29 +2,16 @@
 import { expect, test } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { readStatus, statusText } from '../../src/http/observability/status-page.ts';
+import { addDeadLetters } from '../support/queue.ts';
+import { NO_ROOM, namesOf } from './support/parking.ts';
 import { started } from './support/server.ts';
-
-const NO_ROOM = { topicBytes: 0, spareTopics: 0 };
-
-const namesOf = (prefix: string, count: number): string[] =>
-  Array.from({ length: count }, (_, index) => `${prefix}${String(index).padStart(4, '0')}`);
 
 /** Starts a server that has one task in each topic, and none of them in memory. */
 async function parked(topics: readonly string[], prepare?: (queue: Queue) => Promise<unknown>) {
   const server = await started();
   await Promise.all(topics.map((topic) => server.queue.enqueue(topic, { payload: 1 })));
   await prepare?.(server.queue);
-  await server.queue.stop();
-  return server.start(NO_ROOM);
-}
-
-async function fail(queue: Queue, topics: readonly string[], reason: string, tasks = 1): Promise<void> {
-  const input = Array.from({ length: tasks }, (_, payload) => ({ payload }));
-  for (const topic of topics) {
-    await queue.enqueue(topic, input);
-    const leased = await queue.lease({ topics: [topic], max: tasks });
-    await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true, reason })) });
-  }
+  return server.restart(NO_ROOM);
 }
 
 test('an API key gets the exact sums of its prefixes, and of no other topic', async () => {
@@ -83,11 +70,10 @@ test.each([
   ['parked', NO_ROOM],
 ])('a new failure gets a group beside a larger old one, in %s topics', async (_, options) => {
   const server = await started();
-  await fail(server.queue, namesOf('a/', 250), 'old fault', 2);
+  for (const topic of namesOf('a/', 250)) await addDeadLetters(server.queue, topic, 2, 'old fault');
   await server.pass(120_000);
-  await fail(server.queue, namesOf('a/z', 20), 'new fault');
-  await server.queue.stop();
-  const { dead, groups } = await (await server.start(options)).deadLetterSummary();
+  for (const topic of namesOf('a/z', 20)) await addDeadLetters(server.queue, topic, 1, 'new fault');
+  const { dead, groups } = await (await server.restart(options)).deadLetterSummary();
   expect({ dead, groups }).toMatchObject({
     dead: 520,
     groups: [{ reason: 'old fault' }, { reason: 'new fault', count: 20 }],

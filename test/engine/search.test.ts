@@ -1,13 +1,13 @@
 /** Finding tasks without knowing their topic, and the kinds of failures. */
-import { expect, test } from 'vitest';
+import { expect } from 'vitest';
 import { failureKind } from '../../src/core/reason.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
 import { mergeSums } from '../../src/engine/queries/merge-answers.ts';
-import { tasksOf } from '../support/queue.ts';
-import { Server, started } from './support/server.ts';
+import { addDeadLetters, nackNext, tasksOf } from '../support/queue.ts';
+import { test } from './support/fixtures.ts';
+import { Server } from './support/server.ts';
 
-test('finds a task by each form of its id, also after it has moved, and topics by a part of their names', async () => {
-  const { queue } = await started();
+test('finds a task by each form of its id, also after a move, and topics by part of their names', async ({ queue }) => {
   await queue.enqueue('crawl/a', [{ payload: 0 }, { payload: 0 }]);
   const tasks = await queue.enqueue('billing/Invoices', [
     { payload: 1, priority: 9 },
@@ -15,8 +15,7 @@ test('finds a task by each form of its id, also after it has moved, and topics b
     { payload: 3, delayMs: 60_000 },
     { payload: 4 },
   ]);
-  const [leased] = await queue.lease({ topics: ['billing/*'] });
-  await queue.settle({ nack: [{ leaseId: leased!.leaseId, dead: true }] });
+  await nackNext(queue, { dead: true }, { topics: ['billing/*'] });
   for (const { id } of tasks) {
     expect((await queue.search({ text: id! })).tasks, id!).toMatchObject([{ id, topic: 'billing/Invoices' }]);
     expect((await queue.findTasks({ contains: shortIdOf(id!).toLowerCase() })).tasks).toMatchObject([{ id }]);
@@ -32,14 +31,11 @@ test('finds a task by each form of its id, also after it has moved, and topics b
   expect((await queue.findTasks({}, ['crawl/'])).tasks.map(({ topic }) => topic)).toEqual(['crawl/a', 'crawl/a']);
 });
 
-test('Q10: reads a bounded number of topics, those with dead letters first, and says so', async () => {
-  const server = await started();
-  const { queue } = server;
+test('Q10: reads a bounded number of topics, those with dead letters first, and says so', async ({ server, queue }) => {
   await Promise.all(Array.from({ length: 5_100 }, (_, host) => queue.enqueue(`crawl/${host}`, { payload: host })));
   await server.pass(1_000);
   await queue.enqueue('mail', { payload: 'to ada', messageId: 'welcome-ada' });
-  const [leased] = await queue.lease({ topics: ['mail'] });
-  await queue.settle({ nack: [{ leaseId: leased!.leaseId, dead: true }] });
+  await nackNext(queue, { dead: true }, { topics: ['mail'] });
   const dead = { tasks: [{ state: 'dead' }] };
   expect(await queue.search({ text: 'welcome-ada' })).toMatchObject({
     ...dead,
@@ -54,8 +50,7 @@ test('Q10: reads a bounded number of topics, those with dead letters first, and 
   expect(all.searchedTopics).toBeLessThanOrEqual(100);
 });
 
-test('a group of dead letters with different names can be listed and discarded, within the prefixes of a key', async () => {
-  const { queue } = await started();
+test('a group of similar dead letters can be listed and discarded, within the prefixes of a key', async ({ queue }) => {
   for (const tenant of ['acme', 'globex', 'initech']) {
     await queue.enqueue(`hooks/${tenant}`, [{ payload: 1 }, { payload: 2 }]);
     const leased = await queue.lease({ topics: [`hooks/${tenant}`], max: 2 });
@@ -70,16 +65,8 @@ test('a group of dead letters with different names can be listed and discarded, 
   expect((await queue.topic('hooks/*')).counts.dead).toBe(3);
 });
 
-test('a discard with `topics` takes no more than their counts, the oldest first, also over several steps', async () => {
-  const { queue } = await started();
-  for (const topic of ['named', 'other']) {
-    await queue.enqueue(
-      topic,
-      Array.from({ length: 450 }, (_, payload) => ({ payload })),
-    );
-    const leased = await queue.lease({ topics: [topic], max: 450 });
-    await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true, reason: 'broken' })) });
-  }
+test('a discard with `topics` keeps to their counts, oldest first, also over several steps', async ({ queue }) => {
+  for (const topic of ['named', 'other']) await addDeadLetters(queue, topic, 450, 'broken');
   const discard = (count: number) =>
     queue.discardDeadLetters({ reason: 'broken', topics: [{ topic: 'named', count }] });
   await expect(discard(-1)).rejects.toMatchObject({ code: 'invalid-input' });
@@ -179,17 +166,14 @@ test.each([
   expect(kindOf('no mail for Ada', stack)).not.toBe(kindOf('no mail for Ada', stack.replace('12', '13')));
 });
 
-test('finds a text as the user sees it, although the stored JSON escapes or spaces it differently', async () => {
-  const { queue } = await started();
+test('finds a text as the user sees it, although its JSON escapes or spaces it differently', async ({ queue }) => {
   await queue.enqueue('files', { payload: { path: 'C:\\data\\a.pdf', to: 'ada' } });
-  const [task] = await queue.lease();
-  await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: 'relation "users" does not exist' }] });
+  await nackNext(queue, { reason: 'relation "users" does not exist' });
   for (const contains of ['relation "users"', 'C:\\data', '"to":"ada"', 'a.pdf", "to": "ada"'])
     expect((await queue.findTasks({ contains })).tasks, contains).toHaveLength(1);
 });
 
-test('a text matches the errors of a task, but not what the queue stores beside them', async () => {
-  const { queue } = await started();
+test('a text matches the errors of a task, but not what the queue stores beside them', async ({ queue }) => {
   const traceId = '0af7651916cd43dd8448eb211c80319c';
   const metadata = { traceparent: `00-${traceId}-b7ad6b7169203331-01`, tenant: 'acme' };
   await queue.enqueue('hooks', { payload: 'x', metadata }, { idempotencyKey: 'key' });
@@ -205,18 +189,11 @@ test('a text matches the errors of a task, but not what the queue stores beside 
     expect(await isFound(text), text).toBe(false);
 });
 
-test('a summary finds the dead letters between two large groups that were discarded', async () => {
-  const { queue } = await started();
-  for (const [reason, count] of [
-    ['first', 1],
-    ['gone', 1_000],
-    ['middle', 30],
-    ['gone', 1_000],
-  ] as const) {
-    await queue.enqueue('mail', tasksOf(count));
-    const leased = await queue.lease({ max: count });
-    await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true, reason })) });
-  }
+test('a summary finds the dead letters between two large groups that were discarded', async ({ queue }) => {
+  await addDeadLetters(queue, 'mail', 1, 'first');
+  await addDeadLetters(queue, 'mail', 1_000, 'gone');
+  await addDeadLetters(queue, 'mail', 30, 'middle');
+  await addDeadLetters(queue, 'mail', 1_000, 'gone');
   await queue.discardDeadLetters({ reason: 'gone' });
   expect((await queue.deadLetterSummary()).groups).toMatchObject([
     { reason: 'middle', count: 30 },
@@ -229,14 +206,9 @@ test('after a group of the newest dead letters has gone, the next summary shows 
   // Each reading moves this clock, so that scans seem slow and their results are cached.
   let readings = 0;
   const queue = await server.start({ monotonic: () => server.clock.environment.monotonic() + readings++ / 100 });
-  const kill = async (count: number, reason: string) => {
-    await queue.enqueue('mail', tasksOf(count));
-    const leased = await queue.lease({ max: count });
-    await queue.settle({ nack: leased.map(({ leaseId }) => ({ leaseId, dead: true, reason })) });
-  };
-  await kill(3, 'oldest');
-  await kill(2, 'older');
-  for (let batch = 0; batch < 10; batch++) await kill(100, 'new');
+  await addDeadLetters(queue, 'mail', 3, 'oldest');
+  await addDeadLetters(queue, 'mail', 2, 'older');
+  for (let batch = 0; batch < 10; batch++) await addDeadLetters(queue, 'mail', 100, 'new');
   const reasons = async () => (await queue.deadLetterSummary()).groups.map(({ reason }) => reason);
   expect(await reasons()).toEqual(['new']);
   await queue.discardDeadLetters({ reason: 'new' });
@@ -245,16 +217,13 @@ test('after a group of the newest dead letters has gone, the next summary shows 
   expect(await reasons()).toEqual(['older']);
 });
 
-test('finds a task once, although its message id and its uid both point to it', async () => {
-  const { queue } = await started();
+test('finds a task once, although its message id and its uid both point to it', async ({ queue }) => {
   const [task] = await queue.enqueue('mail', [{ payload: 1, messageId: 'invoice-7' }]);
-  const [leased] = await queue.lease({ topics: ['mail'] });
-  await queue.settle({ nack: [{ leaseId: leased!.leaseId, dead: true }] });
+  await nackNext(queue, { dead: true }, { topics: ['mail'] });
   expect((await queue.search({ text: task!.id! })).tasks).toHaveLength(1);
 });
 
-test('a merged prefix is a lower bound if a server has cut it off its list', async () => {
-  const { queue } = await started();
+test('a merged prefix is a lower bound if a server has cut it off its list', async ({ queue }) => {
   await Promise.all(Array.from({ length: 100 }, (_, at) => queue.enqueue(`f${at}/a`, { payload: 1 })));
   const full = await queue.topTopics({});
   const other = { ...full, prefixes: [{ ...full.prefixes[0]!, prefix: 'other/', topics: 2 }] };
@@ -264,8 +233,7 @@ test('a merged prefix is a lower bound if a server has cut it off its list', asy
   ]);
 });
 
-test('does not advise more workers for a task of a paused topic', async () => {
-  const { queue } = await started();
+test('does not advise more workers for a task of a paused topic', async ({ queue }) => {
   const [, second] = await queue.enqueue('mail', tasksOf(2));
   await queue.pause('mail');
   const { blockers } = await queue.why('mail', { task: second!.id! });
@@ -276,17 +244,13 @@ test('a redrive keeps the cached results of other tenants (Q10)', async () => {
   const server = new Server();
   let [ticks, tick] = [0, 1];
   const queue = await server.start({ monotonic: () => (ticks += tick / 100) });
-  const kill = async (topic: string) => {
-    await queue.enqueue(topic, { payload: 1 });
-    await queue.settle({ nack: (await queue.lease({})).map(({ leaseId }) => ({ leaseId, dead: true })) });
-  };
   const counts = () =>
     Promise.all([['a/1'], ['a/2'], ['b/']].map(async (only) => (await queue.deadLetterSummary({}, only)).dead));
-  for (const topic of ['a/1', 'a/2', 'b/1']) await kill(topic);
+  for (const topic of ['a/1', 'a/2', 'b/1']) await addDeadLetters(queue, topic, 1);
   expect(await counts()).toEqual([1, 1, 1]);
   // Stops the clock, so that no result expires.
   tick = 0;
-  await kill('b/1');
+  await addDeadLetters(queue, 'b/1', 1);
   await queue.redrive('a/*');
   expect(await counts()).toEqual([0, 0, 1]);
 });

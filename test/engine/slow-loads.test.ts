@@ -1,21 +1,18 @@
 /** A topic that takes long to load delays no other topic, and a slow read keeps no memory (Q10). */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { afterEach, expect, test, vi } from 'vitest';
+import { expect, vi } from 'vitest';
 import { pause } from '../../src/core/runtime.ts';
 import type { EngineOptions } from '../../src/engine/engine.ts';
 import { openRangesOf } from '../../src/engine/state/open-tasks.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { StoreDamagedError } from '../../src/storage/store.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
+import { releaseAll } from '../support/queue.ts';
+import { test } from './support/fixtures.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart } from './support/parking.ts';
 import { FaultyStore, type Server, started } from './support/server.ts';
 
 const HOUR = 60 * MINUTE;
-
-afterEach(() => {
-  setKnobs();
-  vi.restoreAllMocks();
-});
 
 /** Holds back the reads of a topic's tasks, also after a restart. */
 function holdTasksOf(topic: string) {
@@ -91,8 +88,7 @@ test('the timer reader moves on if a slow load finds a damaged row', async () =>
   await expect(queue.topic('evil/slow')).rejects.toThrow();
 });
 
-test('a load does not read the expired tasks behind a long lease', async () => {
-  const server = await started();
+test('a load does not read the expired tasks behind a long lease', async ({ server }) => {
   await fill(server.queue, ['t']);
   await server.queue.lease({ leaseMs: HOUR });
   for (let call = 0; call < 5; call++) await fill(server.queue, ['t'], 1_000, { ttlMs: 1 });
@@ -108,8 +104,7 @@ async function flood(server: Server): Promise<void> {
 
 test('eviction goes on during a slow read, which is then repeated', async () => {
   setKnobs({ pinnedBytes: 20_000 });
-  const server = await started({ ...NO_ROOM, cacheBytes: 0 });
-  const { queue } = server;
+  const { server, queue } = await started({ ...NO_ROOM, cacheBytes: 0 });
   const { id } = await queue.enqueue('t', { payload: 1, messageId: 'm' });
   const [held, read] = [deferred<void>(), server.store.read.bind(server.store)];
   let isFirst = true;
@@ -134,8 +129,7 @@ test('a call whose topics do not fit into memory together fails, and does not lo
   const topics = namesOf('t/', 40);
   await fill(server.queue, topics, 50);
   for (const topic of topics) {
-    const tasks = await server.queue.lease({ topics: [topic], max: 50 });
-    await server.queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, delayMs: HOUR / 2 })) });
+    await releaseAll(server.queue, await server.queue.lease({ topics: [topic], max: 50 }), { delayMs: HOUR / 2 });
   }
   const queue = await restart(server);
   const readRange = server.store.readRange.bind(server.store);
@@ -148,12 +142,10 @@ test('a call whose topics do not fit into memory together fails, and does not lo
   expect(await outcome).toMatchObject({ code: 'busy', detail: expect.stringContaining('name fewer topics') });
 });
 
-test('concurrent loads read one page at a time between pauses', async () => {
-  const server = await started();
+test('concurrent loads read one page at a time between pauses', async ({ server }) => {
   const topics = namesOf('t/', 20);
   await fill(server.queue, topics, 20);
-  const tasks = await server.queue.lease({ max: 400 });
-  await server.queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, delayMs: HOUR / 2 })) });
+  await releaseAll(server.queue, await server.queue.lease({ max: 400 }), { delayMs: HOUR / 2 });
   let [readsInTurn, most] = [0, 0];
   let turn: Promise<void> | null = null;
   const queue = await restart(server, { ...NO_ROOM, yieldToEventLoop: () => turn });

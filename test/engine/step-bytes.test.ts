@@ -1,10 +1,12 @@
 /** On Cassandra, the row of a task includes its payload. So the engine must bound the bytes that it reads at once (Q10). */
 import { describe, expect, test } from 'vitest';
-import { silentLogger } from '../../src/api/logger.ts';
 import type { TaskInput } from '../../src/api/queue.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
+import type { EngineQueue } from '../../src/engine/queue.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { allPages } from '../support/pages.ts';
+import { ackAll, leasesOf, payloadsOf, releaseAll } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 import { Server } from './support/server.ts';
 
 const MB = 1_000_000;
@@ -47,8 +49,8 @@ function meteredStore(server: Server, isInline: boolean) {
 
 async function start(server: Server, isInline = true) {
   const { store, load } = meteredStore(server, isInline);
-  const env = { ...server.clock.environment, soon: queueMicrotask, cacheBytes: MB };
-  return { queue: await EngineQueue.start(store, env, silentLogger), load, store };
+  const queue = await server.startOn(store, { cacheBytes: MB });
+  return { queue, load, store };
 }
 
 test.each<[string, number, number, Partial<TaskInput>, number]>([
@@ -76,14 +78,14 @@ test.each(['run out', 'are purged', 'are acknowledged'])(
     const server = new Server();
     const first = await start(server);
     const tasksWith = (more: Partial<TaskInput>) =>
-      Array.from({ length: 200 }, (_, at) => ({ payload: at, messageId: `m${at}`, maxAttempts: 1, ...more }));
+      times(200, (at) => ({ payload: at, messageId: `m${at}`, maxAttempts: 1, ...more }));
     await first.queue.enqueue('t', tasksWith({}));
     const leased = await first.queue.lease({ max: 200, leaseMs: 60_000 });
     await first.queue.enqueue('t', tasksWith({ payload, onDuplicate: 'debounce' }));
     await first.queue.stop();
     const { queue, load } = await start(server);
     if (how === 'are purged') await queue.purge('t');
-    if (how === 'are acknowledged') await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+    if (how === 'are acknowledged') await ackAll(queue, leased);
     const counts = { leased: 0, delayed: 0, ready: how === 'are purged' ? 0 : 200 };
     await expect.poll(() => server.pass(30_000).then(() => queue.status()), { timeout: 20_000 }).toMatchObject(counts);
     expect(load.peakUncommitted).toBeLessThan(40 * MB);
@@ -93,13 +95,12 @@ test.each(['run out', 'are purged', 'are acknowledged'])(
 test('reads stay small when a lease ends expired tasks, and each holds a large successor', async () => {
   const server = new Server();
   const { queue, load } = await start(server);
-  const tasksWith = (more: Partial<TaskInput>) =>
-    Array.from({ length: 200 }, (_, at) => ({ payload: at, messageId: `m${at}`, ...more }));
+  const tasksWith = (more: Partial<TaskInput>) => times(200, (at) => ({ payload: at, messageId: `m${at}`, ...more }));
   await queue.enqueue('t', tasksWith({ ttlMs: 1_000 }));
   const leased = await queue.lease({ max: 200 });
   await queue.enqueue('t', tasksWith({ payload, onDuplicate: 'debounce' }));
   await server.pass(2_000);
-  await queue.settle({ release: leased.map(({ leaseId }) => ({ leaseId })) });
+  await releaseAll(queue, leased);
   expect(await queue.lease()).toHaveLength(1);
   expect(load.peakUncommitted).toBeLessThan(20 * MB);
 });
@@ -134,7 +135,7 @@ test('one call acknowledges many large tasks in several steps', async () => {
   const first = await start(server);
   await first.queue.enqueue('a', Array(100).fill({ payload }));
   const ack = [];
-  while (ack.length < 100) ack.push(...(await first.queue.lease({ max: 100 })).map(({ leaseId }) => ({ leaseId })));
+  while (ack.length < 100) ack.push(...leasesOf(await first.queue.lease({ max: 100 })));
   await first.queue.stop();
   const { queue, load } = await start(server);
   expect((await queue.settle({ ack })).ack).toEqual(ack.map((item) => ({ ...item, ok: true })));
@@ -146,11 +147,10 @@ describe.each([
   ['in rows of their own', false],
 ])('with payloads %s', (_where, isInline) => {
   const TASKS = 200;
-  const inputs = Array.from({ length: TASKS }, (_, index) => ({ payload, messageId: `m${index}` }));
+  const inputs = times(TASKS, (index) => ({ payload, messageId: `m${index}` }));
   const leaseAll = async (queue: EngineQueue) => {
     const leases = [];
-    while (leases.length < TASKS)
-      leases.push(...(await queue.lease({ max: TASKS })).map(({ leaseId }) => ({ leaseId })));
+    while (leases.length < TASKS) leases.push(...leasesOf(await queue.lease({ max: TASKS })));
     return leases;
   };
   /** Stores 50 MB of tasks, and starts a server that has none of them in its cache. */
@@ -173,7 +173,7 @@ describe.each([
     );
     expect(results).toMatchObject(inputs.map(() => ({ replaced: true })));
     expect(load.peakUncommitted).toBeLessThan(20 * MB);
-    expect((await queue.lease({ max: TASKS })).map((task) => task.payload)).toEqual([...inputs.keys()]);
+    expect(payloadsOf(await queue.lease({ max: TASKS }))).toEqual([...inputs.keys()]);
   });
 
   test('a producer can repeat a call that took several steps, also after a failure between them', async () => {
@@ -194,9 +194,7 @@ describe.each([
     expect(await call()).toEqual(results);
     expect(load.peakUncommitted).toBeLessThan(20 * MB);
     for (const topic of ['a', 'b'])
-      expect((await queue.lease({ topics: [topic], max: 1_000 })).map((task) => task.payload)).toEqual([
-        ...inputs.keys(),
-      ]);
+      expect(payloadsOf(await queue.lease({ topics: [topic], max: 1_000 }))).toEqual([...inputs.keys()]);
   });
 
   test('one call releases many large tasks with new payloads in several steps', async () => {
@@ -218,17 +216,10 @@ describe.each([
     'concurrent lists share a budget, and miss no task (%s first)',
     async (order) => {
       const { queue, load, ids } = await restarted(async () => {});
-      const list = async () => {
-        const found = [];
-        for (
-          let page = await queue.tasks('a', { order });
-          ;
-          page = await queue.tasks('a', { order, after: page.after })
-        ) {
-          found.push(...page.tasks.map(({ id }) => id));
-          if (page.after === undefined) return found;
-        }
-      };
+      const list = async () =>
+        (await allPages((from) => queue.tasks('a', { order, ...from }))).flatMap(({ tasks }) =>
+          tasks.map(({ id }) => id),
+        );
       for (const found of await Promise.all(Array.from({ length: 20 }, list)))
         expect(found).toEqual(order === 'oldest' ? ids : ids.toReversed());
       expect(load.peakBytes).toBeLessThan(40 * MB);

@@ -1,19 +1,17 @@
 /** Large payloads, and binary results and progress. */
 import { setImmediate } from 'node:timers/promises';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { silentLogger } from '../../src/api/logger.ts';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import { Client } from '../../src/client/index.ts';
-import { EngineQueue } from '../../src/engine/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { MemoryStore } from '../../src/storage/memory.ts';
 import type { Change } from '../../src/storage/store.ts';
 import { serverForTest } from '../http/support/server.ts';
 import { opened } from '../storage/sqlite/support.ts';
-import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
+import { ackAll, releaseAll, tasksOf, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
-import { Server } from './support/server.ts';
+import { Server, started } from './support/server.ts';
 
 const MIB = 1024 * 1024;
 const bytes = (length: number, value: number) => new Uint8Array(length).fill(value);
@@ -60,10 +58,7 @@ test('a payload of 1 MiB follows its task through each state, and is deleted wit
 test('results and progress are JSON or bytes, small or large', async () => {
   const { queue } = await testQueue();
   const values = [bytes(3, 1), bytes(MIB, 2), 'r'.repeat(100_000), { a: 1 }];
-  await queue.enqueue(
-    't',
-    values.map((_, payload) => ({ payload })),
-  );
+  await queue.enqueue('t', tasksOf(values.length));
   const tasks = await queue.lease({ max: 10 });
   const position = bytes(9, 9);
   const progress = tasks.map(({ leaseId }) => ({ leaseId, position }));
@@ -135,7 +130,7 @@ test('a lease does not run out while its large result is being written, but othe
   const server = new Server();
   const { environment } = server.clock;
   const store = new SlowStore(server.tables, environment.now);
-  const queue = await EngineQueue.start(store, { ...environment, soon: queueMicrotask }, silentLogger);
+  const queue = await server.startOn(store);
   await queue.enqueue('t', [{ payload: 'reported' }, { payload: 'silent' }]);
   const [task] = await queue.lease({ max: 2, leaseMs: 1_000 });
   const settled = queue.settle({ ack: [{ leaseId: task!.leaseId, result: bytes(MIB, 1) }] });
@@ -160,10 +155,10 @@ test('a lease does not run out while its report waits for a later step of the ca
     }
   }
   const store = new SlowStore(server.tables, environment.now);
-  const queue = await EngineQueue.start(store, { ...environment, soon: queueMicrotask }, silentLogger);
+  const queue = await server.startOn(store);
   await queue.enqueue('t', tasksOf(1_000, { payload: 1 }));
   const tasks = await queue.lease({ max: 1_000, maxPerTopic: 1_000, leaseMs: 1_000 });
-  const settled = queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
+  const settled = releaseAll(queue, tasks);
   await server.pass(10_000);
   expect((await settled).release.filter(({ ok }) => ok)).toHaveLength(1_000);
   expect((await queue.tasks('t', { order: 'newest', limit: 1 })).tasks).toMatchObject([{ state: 'ready', attempt: 0 }]);
@@ -180,16 +175,11 @@ test('Q10: leases that share a commit parse their payloads after it, a few in ea
     }
   }
   const soon = (call: () => void) => void setImmediate().then(call);
-  const queue = await EngineQueue.start(
-    new HeldStore(server.tables, environment.now),
-    { ...environment, soon },
-    silentLogger,
-  );
+  const queue = await server.startOn(new HeldStore(server.tables, environment.now), { soon });
   onTestFinished(() => queue.stop());
   // Each payload stays in its row, and takes 450 KB after parsing.
   await queue.enqueue('t', tasksOf(100, { payload: Array(5_000).fill({}) }));
   const parse = vi.spyOn(JSON, 'parse');
-  onTestFinished(() => parse.mockRestore());
   const parsed = () => parse.mock.calls.filter(([text]) => text.startsWith('[{},')).length;
   const { promise, resolve } = deferred<void>();
   mayCommit = promise;
@@ -206,10 +196,7 @@ test('Q10: leases that share a commit parse their payloads after it, a few in ea
 test.each(['nack', 'release'] as const)(
   'a full store refuses a %s only if it makes the payload larger',
   async (kind) => {
-    const server = new Server();
-    const { environment } = server.clock;
-    const store = new MemoryStore(server.tables, environment.now);
-    const queue = await EngineQueue.start(store, { ...environment, soon: queueMicrotask }, silentLogger);
+    const { queue, store } = await started();
     await queue.enqueue('t', { payload: 'abc' });
     const [{ leaseId }] = (await queue.lease({ max: 1 })) as [LeasedTask];
     vi.spyOn(store, 'isFull').mockReturnValue(true);

@@ -1,11 +1,12 @@
 /** One API key cannot take the memory or the time that other keys need for their leases (Q10). */
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { pause } from '../../src/core/runtime.ts';
 import { Feeder } from '../../src/engine/parking/feeder.ts';
 import type { TaskRow } from '../../src/storage/tables.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
+import { ackAll, releaseAll } from '../support/queue.ts';
 import { fill, MINUTE, NO_ROOM, namesOf, restart } from './support/parking.ts';
 import { started } from './support/server.ts';
 
@@ -37,7 +38,7 @@ test('the leases of a key pin only its share of the memory, also if their topics
   await expect(leaseAll()).rejects.toMatchObject(refusal);
   expect(held.length).toBeLessThan(25);
   expect(await queue.lease({ topics: ['good'], key: GOOD })).toHaveLength(1);
-  await queue.settle({ ack: held.map(({ leaseId }) => ({ leaseId })) });
+  await ackAll(queue, held);
   expect(await lease()).toHaveLength(1);
 });
 
@@ -63,8 +64,7 @@ test('a lease by priority names at most 100 prefixes', async () => {
 });
 
 test('a change of a prefix wakes only its own workers, and wide ones over several commits', async () => {
-  const server = await withParkedTopics();
-  const { queue, store } = server;
+  const { server, queue, store } = await withParkedTopics();
   const wide = { topics: prefixesOf('evil/', 100), order: 'priority', waitMs: MINUTE, key: EVIL } as const;
   const calls = Array.from({ length: 20 }, () => queue.lease(wide));
   await server.pass(1_000);
@@ -95,12 +95,10 @@ test('a load that fails leaves no prefix in memory', async () => {
 });
 
 test('a key is charged for the retries of its topics, also within one lease call', async () => {
-  const server = await started({ topicBytes: 500_000 });
-  const { queue } = server;
+  const { queue } = await started({ topicBytes: 500_000 });
   for (const topic of namesOf('evil/', 8)) {
     await fill(queue, [topic], 700);
-    const tasks = await queue.lease({ topics: [topic], max: 699 });
-    await queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 30 * MINUTE })) });
+    await releaseAll(queue, await queue.lease({ topics: [topic], max: 699 }), { delayMs: 30 * MINUTE });
   }
   await fill(queue, ['good']);
   expect(await queue.lease({ topics: ['evil/*'], max: 8, key: EVIL })).toHaveLength(4);
@@ -109,13 +107,12 @@ test('a key is charged for the retries of its topics, also within one lease call
 
 test('a key is charged for a topic that grows after its first lease, also after a restart', async () => {
   const options = { topicBytes: 300_000 };
-  const server = await started(options);
-  const { queue } = server;
+  const { server, queue } = await started(options);
   const lease = (max: number) => server.queue.lease({ max, key: EVIL });
   await fill(queue, ['evil/t'], 1_000);
   await fill(queue, ['evil/t'], 1_000);
   await lease(1);
-  await queue.settle({ release: (await lease(1_000)).map(({ leaseId }) => ({ leaseId, delayMs: MINUTE })) });
+  await releaseAll(queue, await lease(1_000), { delayMs: MINUTE });
   await lease(500);
   const refusal = { code: 'busy', detail: expect.stringContaining('its share') };
   await expect(lease(1)).rejects.toMatchObject(refusal);
@@ -124,14 +121,13 @@ test('a key is charged for a topic that grows after its first lease, also after 
 });
 
 test('a topic that becomes ordered again and again keeps a bounded number of retries in memory', async () => {
-  const server = await started();
-  const { queue } = server;
+  const { server, queue } = await started();
   for (let round = 0; round < 4; round++) {
     await queue.configure('t', { ordered: false });
     await fill(queue, ['t'], 1_000);
     const tasks = await queue.lease({ max: 1_000 });
     await queue.configure('t', { ordered: true });
-    await queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, delayMs: 600 * MINUTE })) });
+    await releaseAll(queue, tasks, { delayMs: 600 * MINUTE });
   }
   const { counts } = await queue.topic('t');
   expect(counts.ready + counts.delayed).toBe(4_000);
@@ -141,13 +137,11 @@ test('a topic that becomes ordered again and again keeps a bounded number of ret
 
 test.each(['retries', 'expiries'])("another tenant's %s do not wait for the end of 200 busy topics", async (what) => {
   setKnobs({ stepRows: 1 });
-  onTestFinished(() => setKnobs());
-  const server = await started();
-  const { queue, store, clock } = server;
+  const { server, queue, store, clock } = await started();
   const makeDue = async (topics: readonly string[], tasks: number, ms: number): Promise<void> => {
     await fill(queue, topics, tasks, what === 'expiries' ? { ttlMs: ms } : {});
     const leased = what === 'retries' ? await queue.lease({ topics, max: 1_000 }) : [];
-    if (leased.length > 0) await queue.settle({ release: leased.map(({ leaseId }) => ({ leaseId, delayMs: ms })) });
+    if (leased.length > 0) await releaseAll(queue, leased, { delayMs: ms });
   };
   await makeDue(namesOf('evil/', 200), 5, MINUTE);
   await makeDue(['good/t'], 1, MINUTE + 50);

@@ -1,5 +1,5 @@
 /** A backlog of due timers delays only its own tenant, also if all topics are parked (Q10). */
-import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { beforeEach, expect, test, vi } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { pause } from '../../src/core/runtime.ts';
 import { setKnobs } from '../simulation/world/knobs.ts';
@@ -10,7 +10,6 @@ import { type Server, started } from './support/server.ts';
 const BACKLOG = 800;
 
 beforeEach(() => setKnobs({ serviceBacklog: 20, indexPageTopics: 20, lookaheadRows: 50, lookaheadTopics: 10 }));
-afterEach(() => setKnobs());
 
 /** Parks all topics. The promoter then takes two seconds for each 200 topics below `slow`. */
 async function restartSlowly(server: Server, slow: string): Promise<void> {

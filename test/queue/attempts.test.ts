@@ -1,9 +1,10 @@
 /** How attempts end, what counts as one, and what the queue keeps of them. */
-import { describe, expect, test } from 'vitest';
+import { describe, expect } from 'vitest';
 import type { LeasedTask, Queue } from '../../src/api/queue.ts';
 import { ATTEMPT_ERROR } from '../../src/core/bounds.ts';
 import { leasesOf, testQueue } from '../support/queue.ts';
 import { tempDir } from '../support/temp.ts';
+import { test } from './fixtures.ts';
 
 const HOUR_MS = 3_600_000;
 
@@ -40,8 +41,7 @@ describe.each([
   });
 });
 
-test('a watch of live leases ends with its wait, and a forged lease has ended at once', async () => {
-  const { queue, env } = await testQueue();
+test('a watch of live leases ends with its wait, and a forged lease has ended at once', async ({ queue, env }) => {
   await queue.enqueue('t', { payload: 1 });
   const { leaseId } = await leaseOne(queue);
   const watching = queue.watchLeases({ leaseIds: [leaseId], waitMs: 1_000 });
@@ -52,8 +52,7 @@ test('a watch of live leases ends with its wait, and a forged lease has ended at
   await expect(queue.watchLeases({ leaseIds: [] })).rejects.toMatchObject({ code: 'invalid-input' });
 });
 
-test("a task's time-out overrides the topic's, and the retry waits for its back-off", async () => {
-  const { queue, env } = await testQueue();
+test("a task's time-out overrides the topic's, and the retry waits for its back-off", async ({ queue, env }) => {
   await queue.configure('t', { maxRunMs: 1_000, backoffMs: 60_000 });
   const { id } = await queue.enqueue('t', { payload: 1, maxRunMs: 9_000 });
   expect(await leaseOne(queue)).toMatchObject({ maxRunMs: 9_000, leaseUntil: env.now() + 9_000 });
@@ -65,16 +64,14 @@ test("a task's time-out overrides the topic's, and the retry waits for its back-
   });
 });
 
-test('an extension tells the time-out that the topic got meanwhile', async () => {
-  const { queue } = await testQueue();
+test('an extension tells the time-out that the topic got meanwhile', async ({ queue }) => {
   await queue.enqueue('t', { payload: 1 });
   const { leaseId } = await leaseOne(queue);
   await queue.configure('t', { maxRunMs: 8_000 });
   expect((await queue.settle({ extend: [{ leaseId, leaseMs: 30_000 }] })).extend).toMatchObject([{ maxRunMs: 8_000 }]);
 });
 
-test('an operator ends only a running attempt', async () => {
-  const { queue } = await testQueue();
+test('an operator ends only a running attempt', async ({ queue }) => {
   await queue.enqueue('t', { payload: 1 });
   const { id } = await leaseOne(queue);
   expect(await queue.endAttempt('t', id, { reason: 'it hangs' })).toMatchObject({
@@ -84,8 +81,7 @@ test('an operator ends only a running attempt', async () => {
   await expect(queue.endAttempt('t', id)).rejects.toMatchObject({ code: 'task-not-leased' });
 });
 
-test('a change with a precondition spares a task that has moved on', async () => {
-  const { queue, env } = await testQueue();
+test('a change with a precondition spares a task that has moved on', async ({ queue, env }) => {
   await queue.enqueue('t', { payload: 1 });
   const { id, leaseId } = await leaseOne(queue);
   const runningSince = async () => (await queue.task('t', id)).attempts.at(-1)!.leasedAt;
@@ -135,8 +131,7 @@ test.each([{}, { maxRunMs: 5_000 }])('a lease counts the attempts that ended wit
   expect(await leaseOne(queue)).toMatchObject({ attempt: 5, lapses: 2 });
 });
 
-test('each attempt keeps its error, within bounds', async () => {
-  const { queue } = await testQueue();
+test('each attempt keeps its error, within bounds', async ({ queue }) => {
   const { id } = await queue.enqueue('t', { payload: 1, maxAttempts: 2 });
   const cause = { name: 'Error', code: 'ECONNREFUSED', message: 'refused' };
   const long = { name: 'TypeError', stack: 'x'.repeat(9_000), causes: Array(9).fill(cause) };

@@ -1,9 +1,11 @@
 /** The embedded queue validates input that bypasses the types, as the HTTP API does. */
-import { expect, test } from 'vitest';
+import { expect } from 'vitest';
 import type { LeaseRequest, SettleRequest } from '../../src/api/queue.ts';
 import { Client } from '../../src/client/index.ts';
 import { openQueue } from '../../src/index.ts';
+import { started } from '../engine/support/server.ts';
 import { testQueue } from '../support/queue.ts';
+import { test } from './fixtures.ts';
 
 // Bypasses the compiler, like a caller in plain JavaScript.
 const untyped = <T>(value: unknown): T => value as T;
@@ -36,8 +38,7 @@ test.each<[input: unknown, message: RegExp]>([
   await expect(openQueue(untyped(input))).rejects.toThrow(message);
 });
 
-test('options of a client, of its subscribers and of its waits', async () => {
-  const { queue } = await testQueue();
+test('options of a client, of its subscribers and of its waits', async ({ queue }) => {
   expect(() => new Client(queue, untyped<object>({ retryMS: 5 }))).toThrow(
     /"retryMS" is not a field of a client's options/,
   );
@@ -53,10 +54,29 @@ test('options of a client, of its subscribers and of its waits', async () => {
   await client.close();
 });
 
-test('options are refused if they are no object, or have an unknown field or a flag of another type', async () => {
-  const { queue } = await testQueue();
+test('options are refused if they are no object, or have an unknown field or a mistyped flag', async ({ queue }) => {
   const { id } = await queue.enqueue('t', { payload: 1 });
   await expect(queue.cancel('t', id!, untyped('spam'))).rejects.toThrow('is not an object with the options of cancel');
   await expect(queue.redrive('t', untyped({ id: [id] }))).rejects.toThrow('is not a field of the options of redrive');
   await expect(queue.purge('t', untyped({ forget: 'true' }))).rejects.toThrow('/forget: "true" is not true or false');
+});
+
+const INVALID = { code: 'invalid-input' };
+
+test.each(['p/t', 'p/q/*'])('%s cannot unset a setting whose inherited value conflicts', async (name) => {
+  const { queue } = await started();
+  await queue.configure(name, { backoffMs: 8_000_000, maxBackoffMs: 9_000_000 });
+  await expect(queue.configure(name, { unset: ['maxBackoffMs'] })).rejects.toMatchObject(INVALID);
+  await queue.configure('p/*', { maxBackoffMs: 8_500_000 });
+  expect((await queue.configure(name, { unset: ['maxBackoffMs'] })).settings.maxBackoffMs).toBe(8_500_000);
+});
+
+test('a rate needs a burst', async () => {
+  const { queue } = await started();
+  await expect(queue.configure('t', { rate: { tasks: 1, perMs: 1_000 } as never })).rejects.toMatchObject(INVALID);
+});
+
+test.each(['after', 'prefix'])('the list of topics refuses null as %s', async (field) => {
+  const { queue } = await started();
+  await expect(queue.topics({ [field]: null })).rejects.toMatchObject(INVALID);
 });

@@ -1,15 +1,14 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect } from 'vitest';
 import type { LeasedTask, TaskInput } from '../../src/api/queue.ts';
-import { ackAll, leasesOf, type TestQueue, testQueue } from '../support/queue.ts';
+import { ackAll, leasesOf, payloadsOf, type TestQueue, tasksOf, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
+import { test } from './fixtures.ts';
 
 const debounce = ({ queue }: TestQueue, payload: number, fields: Partial<TaskInput> = {}) =>
   queue.enqueue('t', { payload, messageId: 'doc', onDuplicate: 'debounce', ...fields });
-const payloads = (tasks: readonly LeasedTask[]) => tasks.map(({ payload }) => payload);
 const leaseAll = (world: TestQueue) => world.lease({ max: 10, leaseMs: 3_600_000 });
 
-test('each burst runs once, with its last payload', async () => {
-  const world = await testQueue();
+test('each burst runs once, with its last payload', async ({ world }) => {
   for (const burst of [10, 20]) {
     for (const payload of [burst, burst + 1]) {
       await debounce(world, payload, { delayMs: 1_000 });
@@ -18,21 +17,19 @@ test('each burst runs once, with its last payload', async () => {
     }
     await world.env.advance(200);
     const tasks = await leaseAll(world);
-    expect(payloads(tasks)).toEqual([burst + 1]);
+    expect(payloadsOf(tasks)).toEqual([burst + 1]);
     await ackAll(world.queue, tasks);
   }
 });
 
-test('`why` names no time for a task that waits for the running one', async () => {
-  const world = await testQueue();
+test('`why` names no time for a task that waits for the running one', async ({ world }) => {
   await debounce(world, 1);
   await leaseAll(world);
   await debounce(world, 2);
   expect((await world.queue.why('t')).blockers).toMatchObject([{ code: 'no-ready-task', until: null }]);
 });
 
-test('a task waits at most maxDelayMs, and then keeps its turn', async () => {
-  const world = await testQueue();
+test('a task waits at most maxDelayMs, and then keeps its turn', async ({ world }) => {
   const timing = { delayMs: 1_000, maxDelayMs: 2_500 };
   for (const payload of [1, 2, 3]) {
     await debounce(world, payload, timing);
@@ -41,11 +38,10 @@ test('a task waits at most maxDelayMs, and then keeps its turn', async () => {
   }
   await world.queue.enqueue('t', { payload: 'later' });
   await debounce(world, 4, timing);
-  expect(payloads(await leaseAll(world))).toEqual([4, 'later']);
+  expect(payloadsOf(await leaseAll(world))).toEqual([4, 'later']);
 });
 
-test('a publish does not shorten the back-off of a failed task', async () => {
-  const world = await testQueue();
+test('a publish does not shorten the back-off of a failed task', async ({ world }) => {
   await debounce(world, 1);
   const [task] = await leaseAll(world);
   await world.queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 60_000 }] });
@@ -53,7 +49,7 @@ test('a publish does not shorten the back-off of a failed task', async () => {
   await world.env.advance(59_000);
   expect(await leaseAll(world)).toEqual([]);
   await world.env.advance(2_000);
-  expect(payloads(await leaseAll(world))).toEqual([2]);
+  expect(payloadsOf(await leaseAll(world))).toEqual([2]);
 });
 
 describe('a task that is published while it runs', () => {
@@ -77,20 +73,19 @@ describe('a task that is published while it runs', () => {
     expect(await leaseAll(world)).toMatchObject([{ id: next.id, payload: 3 }]);
   });
 
-  test('waits for the retries of the running one, and for its own delay', async () => {
-    const world = await testQueue();
+  test('waits for the retries of the running one, and for its own delay', async ({ world }) => {
     await debounce(world, 1);
     const running = await leaseAll(world);
     await debounce(world, 2, { delayMs: 1_000 });
     await debounce(world, 3, { delayMs: 5_000 });
     await world.queue.settle({ release: leasesOf(running) });
     const retried = await leaseAll(world);
-    expect(payloads(retried)).toEqual([1]);
+    expect(payloadsOf(retried)).toEqual([1]);
     await ackAll(world.queue, retried);
     await world.env.advance(4_000);
     expect(await leaseAll(world)).toEqual([]);
     await world.env.advance(1_100);
-    expect(payloads(await leaseAll(world))).toEqual([3]);
+    expect(payloadsOf(await leaseAll(world))).toEqual([3]);
   });
 
   test.each(['debounce', 'again'] as const)(
@@ -103,12 +98,11 @@ describe('a task that is published while it runs', () => {
       await debounce(world, 3, { onDuplicate });
       expect(await leaseAll(world)).toEqual([]);
       await ackAll(world.queue, running);
-      expect(payloads(await leaseAll(world))).toEqual([3]);
+      expect(payloadsOf(await leaseAll(world))).toEqual([3]);
     },
   );
 
-  test('is cancelled by a purge', async () => {
-    const world = await testQueue();
+  test('is cancelled by a purge', async ({ world }) => {
     await debounce(world, 1);
     const running = await leaseAll(world);
     const next = await debounce(world, 2);
@@ -117,17 +111,12 @@ describe('a task that is published while it runs', () => {
     expect(await world.queue.drained('t')).toBe(true);
     expect(await world.queue.task('t', next.id!)).toMatchObject({ state: 'cancelled' });
     await debounce(world, 3);
-    expect(payloads(await leaseAll(world))).toEqual([3]);
+    expect(payloadsOf(await leaseAll(world))).toEqual([3]);
   });
 });
 
-test('a held task that outlives a purge with `forget` is still replaced, and runs after its predecessor', async () => {
-  const world = await testQueue();
-  const { queue } = world;
-  await queue.enqueue(
-    'other',
-    Array.from({ length: 1_000 }, () => ({ payload: 0 })),
-  );
+test('a held task that outlives a purge with `forget` is still replaced, and still waits', async ({ world, queue }) => {
+  await queue.enqueue('other', tasksOf(1_000));
   // The purge lists its topics first, and frees the ids last. So it spares the tasks that arrive in between.
   const purged = queue.purge('*', { forget: true });
   await queue.topic('other');
@@ -138,7 +127,7 @@ test('a held task that outlives a purge with `forget` is still replaced, and run
   expect(await debounce(world, 3)).toMatchObject({ deduplicated: true, replaced: true });
   expect(await leaseAll(world)).toEqual([]);
   await ackAll(queue, running);
-  expect(payloads(await leaseAll(world))).toEqual([3]);
+  expect(payloadsOf(await leaseAll(world))).toEqual([3]);
 });
 
 test.each(['replace', 'debounce'] as const)('%s drops the progress of the old payload', async (onDuplicate) => {
@@ -150,8 +139,7 @@ test.each(['replace', 'debounce'] as const)('%s drops the progress of the old pa
   expect(await leaseAll(world)).toMatchObject([{ payload: 2, progress: null }]);
 });
 
-test('a task that arrives during a purge with `forget`, and stays, keeps its message id', async () => {
-  const { queue } = await testQueue();
+test('a task that arrives during a purge with `forget`, and stays, keeps its message id', async ({ queue }) => {
   await queue.enqueue('p/old', { payload: 1 });
   const enqueue = () => queue.enqueue('p/new', { payload: 1, messageId: 'm' });
   const [, { id }] = await Promise.all([queue.purge('p/*', { forget: true }), enqueue()]);

@@ -1,19 +1,19 @@
-import Database from 'better-sqlite3';
-import { describe, expect, test } from 'vitest';
+import { describe, expect } from 'vitest';
 import type { Queue, TopicTask } from '../../src/api/queue.ts';
 import { RECEIPT_MS } from '../../src/core/bounds.ts';
 import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
 import { started } from '../engine/support/server.ts';
-import { ackAll, testQueue } from '../support/queue.ts';
+import { countIn } from '../storage/sqlite/support.ts';
+import { ackAll, payloadsOf, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
+import { test } from './fixtures.ts';
 
 const spread = (count: number, from = 0): TopicTask[] =>
   Array.from({ length: count }, (_, at) => ({ topic: `t/${(from + at) % 3}`, payload: from + at }));
 const at = (sequence: number, id = 'p') => ({ producer: { id, sequence } });
 const ready = async (queue: Pick<Queue, 'topic'>) => (await queue.topic('t/*')).counts.ready;
 
-test('one call enqueues into many topics in order, and refuses each task on its own', async () => {
-  const { queue } = await testQueue();
+test('one call enqueues into many topics in order, and refuses each task on its own', async ({ queue }) => {
   await queue.configure('t/full', { maxWaiting: 1 });
   const results = await queue.enqueueMany([
     ...spread(6),
@@ -28,7 +28,7 @@ test('one call enqueues into many topics in order, and refuses each task on its 
     ...['topic-invalid', 'invalid-input', 'topic-invalid'],
   ]);
   expect(results[9]).toMatchObject({ detail: expect.stringContaining('/tasks/9/priority') });
-  expect((await queue.lease({ topics: ['t/1'], max: 9 })).map(({ payload }) => payload)).toEqual([1, 4]);
+  expect(payloadsOf(await queue.lease({ topics: ['t/1'], max: 9 }))).toEqual([1, 4]);
 });
 
 describe('Q6 a producer', () => {
@@ -52,13 +52,12 @@ describe('Q6 a producer', () => {
     expect(await ready(world.queue)).toBe(0);
   });
 
-  test('gets the first answer again for a duplicate, also after its dedup window', async () => {
-    const { queue, lease } = await testQueue();
+  test('gets the first answer again for a duplicate, also after its dedup window', async ({ queue }) => {
     await queue.configure('t/0', { dedupWindowMs: 0 });
     const tasks = [{ topic: 't/0', payload: 1, messageId: 'm' }];
     await queue.enqueueMany(tasks);
     const first = await queue.enqueueMany(tasks, at(0));
-    await ackAll(queue, await lease());
+    await ackAll(queue, await queue.lease());
     expect(await queue.enqueueMany(tasks, at(0))).toEqual(first);
     expect(await ready(queue)).toBe(0);
   });
@@ -85,8 +84,7 @@ describe('Q6 a producer', () => {
     expect([ids.size, await ready(queue)]).toEqual([6, 6]);
   });
 
-  test('is refused a late copy of an older call, and a number that comes with another task', async () => {
-    const { queue } = await testQueue();
+  test('is refused a late copy of an older call, and a number that comes with another task', async ({ queue }) => {
     await queue.enqueueMany(spread(2), at(0));
     await queue.enqueueMany(spread(2, 2), at(2));
     const reused = { code: 'sequence-reused', detail: expect.stringContaining('{"sequence": 4}') };
@@ -96,8 +94,7 @@ describe('Q6 a producer', () => {
     expect(await ready(queue)).toBe(4);
   });
 
-  test('shares no receipt with another tenant, and keeps its numbers beside forbidden tasks', async () => {
-    const { queue } = await testQueue();
+  test('shares no receipt with another tenant, and keeps its numbers beside forbidden tasks', async ({ queue }) => {
     const [one, other] = [new ScopedQueue(queue, ['t/0']), new ScopedQueue(queue, ['t/1'])];
     const first = await one.enqueueMany(spread(6), at(0));
     expect(first.map(({ id }) => id !== null)).toEqual([true, false, false, true, false, false]);
@@ -114,15 +111,11 @@ describe('Q6 a producer', () => {
     for (let from = 0; from < 300; from += 100) await queue.enqueueMany(spread(100, from), at(from));
     await queue.enqueueMany([{ topic: 't/0', payload: 1, priority: 77 }], at(0, 'refused'));
     await queue.stop();
-    const db = new Database(path, { readonly: true });
-    const rows = ['producer', 'message'].map((table) => db.prepare(`SELECT count(*) FROM ${table}`).pluck().get());
-    db.close();
-    expect(rows).toEqual([1, 0]);
+    expect([countIn(path, 'producer'), countIn(path, 'message')]).toEqual([1, 0]);
   });
 });
 
-test('a full ordered topic refuses the later tasks of a call too, and other topics accept theirs', async () => {
-  const { queue } = await testQueue();
+test('a full ordered topic refuses the later tasks of a call too; other topics accept theirs', async ({ queue }) => {
   await queue.configure('t/*', { ordered: true, maxWaitingBytes: 1_000 });
   const payloads = ['x'.repeat(300), 'x'.repeat(600), 'would fit'];
   const tasks = [...payloads.map((payload) => ({ topic: 't/full', payload })), { topic: 't/other', payload: 1 }];

@@ -48,12 +48,16 @@ function newWorld() {
   };
 }
 
+function oneServer() {
+  const world = newWorld();
+  return { ...world, ...world.server() };
+}
+
 const INPUT: KeyInput = { name: 'mailer', roles: ['consume'] };
 
 describe('a key', () => {
   it('is returned once, and stored as a hash', async () => {
-    const { tables, server } = newWorld();
-    const { keys } = server();
+    const { tables, keys } = oneServer();
     const made = await keys.createKey({
       ...INPUT,
       roles: ['admin', 'produce'],
@@ -81,8 +85,7 @@ describe('a key', () => {
   });
 
   it('is valid until it expires, by the clock of the store', async () => {
-    const { env, server } = newWorld();
-    const { keys } = server();
+    const { env, keys } = oneServer();
     const { key } = await keys.createKey({ ...INPUT, ttlMs: 1_000 });
     await env.advance(999);
     expect(await keys.check(key)).not.toBeNull();
@@ -93,15 +96,14 @@ describe('a key', () => {
   });
 
   it('is invalid with a wrong secret, a wrong id or a typo', async () => {
-    const { keys } = newWorld().server();
+    const { keys } = oneServer();
     const [one, two] = [await keys.createKey(INPUT), await keys.createKey(INPUT)];
     const other = two.key.replace(two.id, one.id);
     for (const text of ['', one.id, other, `${one.key}0`, one.key.slice(1)]) expect(await keys.check(text)).toBeNull();
   });
 
   it('keeps the time of its first revocation', async () => {
-    const { env, server } = newWorld();
-    const { keys } = server();
+    const { env, keys } = oneServer();
     const { id, key } = await keys.createKey(INPUT);
     const revoked = await keys.revokeKey(id);
     expect(revoked).toMatchObject({ id, revokedAt: env.now() });
@@ -129,7 +131,7 @@ describe('a key', () => {
     [{ ...INPUT, ttlMs: 0 }, '/ttlMs'],
     [{ ...INPUT, role: 'admin' }, '/role'],
   ])('is refused where it breaks a rule: %j', async (input, path) => {
-    const { keys } = newWorld().server();
+    const { keys } = oneServer();
     await expect(keys.createKey(input as KeyInput)).rejects.toMatchObject({
       issues: [{ path, message: expect.stringContaining('for example: ') }],
     });
@@ -139,8 +141,7 @@ describe('a key', () => {
 
 describe('lists', () => {
   it('are listed by creation time, page by page', async () => {
-    const { env, server } = newWorld();
-    const { keys } = server();
+    const { env, keys } = oneServer();
     const ids: string[] = [];
     for (let index = 0; index < 5; index++) {
       ids.push((await keys.createKey(INPUT)).id);
@@ -153,8 +154,7 @@ describe('lists', () => {
   });
 
   it('drop a key a month after its end, when the next key is created', async () => {
-    const { env, tables, server } = newWorld();
-    const { keys } = server();
+    const { env, tables, keys } = oneServer();
     const revoked = await keys.createKey(INPUT);
     await keys.createKey({ ...INPUT, name: 'expires', ttlMs: 1 });
     await keys.createKey({ ...INPUT, name: 'stays' });
@@ -168,8 +168,7 @@ describe('lists', () => {
   });
 
   it('have a maximum size, and ended keys make room', async () => {
-    const { tables, server } = newWorld();
-    const { keys } = server();
+    const { tables, keys } = oneServer();
     const rows = Array.from(
       { length: KEYS },
       (): KeyRow => ({
@@ -249,8 +248,7 @@ describe('several servers', () => {
   });
 
   it('cache keys instead of reading them for each call', async () => {
-    const { env, server } = newWorld();
-    const { keys, way } = server();
+    const { env, keys, way } = oneServer();
     const { key } = await keys.createKey(INPUT);
     way.reads = 0;
     for (let index = 0; index < 100; index++) await Promise.all([keys.check(key), keys.check('ebb_x'), keys.check('')]);
@@ -261,8 +259,7 @@ describe('several servers', () => {
   });
 
   it('ignore a stale answer of the store', async () => {
-    const { env, server } = newWorld();
-    const { keys, way } = server();
+    const { env, keys, way } = oneServer();
     const { id, key } = await keys.createKey(INPUT);
     await env.advance(REVOKED_BY_MS);
     // Read the store now, but deliver the answer later.
@@ -289,8 +286,7 @@ describe('store failures', () => {
   ])(
     '%s: cached keys work for five minutes, then all calls are refused until the store returns',
     async (_what, trouble) => {
-      const { env, server } = newWorld();
-      const { keys, way } = server();
+      const { env, keys, way } = oneServer();
       const { key } = await keys.createKey(INPUT);
       const check = async () => {
         const checking = keys.check(key).then(
@@ -315,8 +311,7 @@ describe('store failures', () => {
   );
 
   it('at the start: no key can be verified', async () => {
-    const { server } = newWorld();
-    const { keys, way } = server();
+    const { keys, way } = oneServer();
     way.carrier = outOfReach;
     await expect(keys.check('')).rejects.toMatchObject({ code: 'store-unavailable' });
     await expect(keys.hasAny()).rejects.toMatchObject({ code: 'store-unavailable' });
@@ -331,8 +326,7 @@ describe('store failures', () => {
   });
 
   it('a create call whose answer was lost makes only one key', async () => {
-    const { tables, server } = newWorld();
-    const { keys, way } = server();
+    const { tables, keys, way } = oneServer();
     let lost = 1;
     way.carrier = async (run) => {
       const answer = run();

@@ -1,54 +1,50 @@
 /** Tests the quotas on a topic's waiting tasks, and the size limit of an embedded store. */
-import { describe, expect, test } from 'vitest';
-import type { EnqueueResult, TaskInput } from '../../src/api/queue.ts';
-import { ackAll, testQueue } from '../support/queue.ts';
+import { describe, expect } from 'vitest';
+import type { EnqueueResult, Queue, TaskInput } from '../../src/api/queue.ts';
+import { ackAll, tasksOf, testQueue, withPayloads } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
+import { test } from './fixtures.ts';
 
-const some = (count: number, task: Partial<TaskInput> = {}): TaskInput[] =>
-  Array.from({ length: count }, (_, index) => ({ payload: index, ...task }));
 const codes = (results: readonly EnqueueResult[]) => results.map((result) => (result.id === null ? result.code : 'in'));
+const outcomesOf = async (queue: Queue, tasks: readonly TaskInput[]) => codes(await queue.enqueue('t', tasks));
 /** The size of a task with this payload, as the quota counts it. */
 const sizeOf = (payload: string): number => 120 + JSON.stringify(payload).length;
 
 describe('a quota of tasks', () => {
-  test('counts ready and delayed tasks, and refuses each excess task separately', async () => {
-    const { queue } = await testQueue();
+  test('counts ready and delayed tasks, and refuses each excess task separately', async ({ queue }) => {
     await queue.configure('t', { maxWaiting: 3 });
     const first = await queue.enqueue('t', [{ payload: 1 }, { payload: 2, delayMs: 60_000 }]);
     expect(codes(first)).toEqual(['in', 'in']);
-    const more = await queue.enqueue('t', some(3));
+    const more = await queue.enqueue('t', tasksOf(3));
     expect(codes(more)).toEqual(['in', 'topic-full', 'topic-full']);
     expect(more[1]).toMatchObject({ detail: '3 tasks are waiting in the topic, and its quota is 3 (maxWaiting)' });
     await expect(queue.enqueue('t', { payload: 9 })).rejects.toMatchObject({ code: 'topic-full' });
-    expect(codes(await queue.enqueue('another', some(5)))).toEqual(Array(5).fill('in'));
+    expect(codes(await queue.enqueue('another', tasksOf(5)))).toEqual(Array(5).fill('in'));
     expect(queue.status()).toMatchObject({ enqueued: 8, refused: 3 });
   });
 
-  test('does not count leased tasks, and never refuses a retry', async () => {
-    const { queue, env } = await testQueue();
+  test('does not count leased tasks, and never refuses a retry', async ({ queue, env }) => {
     await queue.configure('t', { maxWaiting: 2, backoffMs: 1_000, maxBackoffMs: 1_000 });
-    await queue.enqueue('t', some(2));
+    await queue.enqueue('t', tasksOf(2));
     const leased = await queue.lease({ max: 2, leaseMs: 5_000 });
-    expect(codes(await queue.enqueue('t', some(3)))).toEqual(['in', 'in', 'topic-full']);
+    expect(await outcomesOf(queue, tasksOf(3))).toEqual(['in', 'in', 'topic-full']);
     // One task returns by a nack, the other by an expired lease. Then four tasks wait, although the quota is two.
     await queue.settle({ nack: [{ leaseId: leased[0]!.leaseId }] });
     await env.advance(10_000);
     expect((await queue.topic('t')).counts).toMatchObject({ ready: 4, delayed: 0, leased: 0 });
-    expect(codes(await queue.enqueue('t', some(1)))).toEqual(['topic-full']);
+    expect(await outcomesOf(queue, tasksOf(1))).toEqual(['topic-full']);
     await ackAll(queue, await queue.lease({ max: 3 }));
-    expect(codes(await queue.enqueue('t', some(2)))).toEqual(['in', 'topic-full']);
+    expect(await outcomesOf(queue, tasksOf(2))).toEqual(['in', 'topic-full']);
   });
 
-  test('holds under concurrent calls', async () => {
-    const { queue } = await testQueue();
+  test('holds under concurrent calls', async ({ queue }) => {
     await queue.configure('t', { maxWaiting: 100 });
-    const results = await Promise.all(Array.from({ length: 60 }, () => queue.enqueue('t', some(3))));
+    const results = await Promise.all(Array.from({ length: 60 }, () => queue.enqueue('t', tasksOf(3))));
     expect(results.flatMap(codes).filter((code) => code === 'in')).toHaveLength(100);
     expect((await queue.topic('t')).counts.ready).toBe(100);
   });
 
-  test('a known message id, or idempotency key, gets its task also where the topic is full', async () => {
-    const { queue } = await testQueue();
+  test('a known message id, or idempotency key, gets its task also where the topic is full', async ({ queue }) => {
     await queue.configure('t', { maxWaiting: 2 });
     const named = await queue.enqueue('t', { payload: 1, messageId: 'a' });
     const keyed = await queue.enqueue('t', [{ payload: 2 }], { idempotencyKey: 'k' });
@@ -72,22 +68,21 @@ describe('a quota of tasks', () => {
     expect((await queue.topic('t')).counts.ready).toBe(2);
   });
 
-  test('may be set, raised and removed at any time', async () => {
-    const { queue, env } = await testQueue();
-    const ids = (await queue.enqueue('t', some(5))).map(({ id }) => id!);
+  test('may be set, raised and removed at any time', async ({ queue, env }) => {
+    const ids = (await queue.enqueue('t', tasksOf(5))).map(({ id }) => id!);
     await queue.configure('t', { maxWaiting: 4 });
-    expect(codes(await queue.enqueue('t', some(1)))).toEqual(['topic-full']);
+    expect(await outcomesOf(queue, tasksOf(1))).toEqual(['topic-full']);
     await queue.cancel('t', ids[4]!);
     await queue.cancel('t', ids[3]!);
-    expect(codes(await queue.enqueue('t', some(2)))).toEqual(['in', 'topic-full']);
+    expect(await outcomesOf(queue, tasksOf(2))).toEqual(['in', 'topic-full']);
     await queue.configure('t', { maxWaiting: 6 });
-    expect(codes(await queue.enqueue('t', some(3)))).toEqual(['in', 'in', 'topic-full']);
+    expect(await outcomesOf(queue, tasksOf(3))).toEqual(['in', 'in', 'topic-full']);
     const purged = queue.purge('t');
     await env.advance(5);
     await purged;
-    expect(codes(await queue.enqueue('t', some(7)))).toEqual([...Array(6).fill('in'), 'topic-full']);
+    expect(await outcomesOf(queue, tasksOf(7))).toEqual([...Array(6).fill('in'), 'topic-full']);
     await queue.configure('t', { maxWaiting: null });
-    expect(codes(await queue.enqueue('t', some(9)))).toEqual(Array(9).fill('in'));
+    expect(await outcomesOf(queue, tasksOf(9))).toEqual(Array(9).fill('in'));
   });
 
   test.each([
@@ -102,8 +97,7 @@ describe('a quota of tasks', () => {
     });
   });
 
-  test('a schedule skips a firing into a full topic, and fires again at its next time', async () => {
-    const { queue, env } = await testQueue();
+  test('a schedule skips a firing into a full topic, and fires again at its next time', async ({ queue, env }) => {
     await queue.configure('t', { maxWaiting: 1 });
     await queue.enqueue('t', { payload: 'first' });
     await queue.setSchedule('every-minute', { topic: 't', pattern: '* * * * *', payload: 'tick' });
@@ -127,16 +121,16 @@ test('the count of waiting tasks is exact after a restart', async () => {
   const it = await testQueue({ path: tempFile() });
   await it.queue.configure('t', { maxWaiting: 11_000, maxWaitingBytes: 10_000_000 });
   const ids: string[] = [];
-  for (let index = 0; index < 11; index++) ids.push(...(await it.queue.enqueue('t', some(1_000))).map(({ id }) => id!));
+  for (let index = 0; index < 11; index++)
+    ids.push(...(await it.queue.enqueue('t', tasksOf(1_000))).map(({ id }) => id!));
   for (const index of [10, 5_000, 10_990]) await it.queue.cancel('t', ids[index]!);
   const queue = await it.restart();
   expect((await queue.topic('t')).counts.ready).toBe(10_997);
-  expect(codes(await queue.enqueue('t', some(4)))).toEqual(['in', 'in', 'in', 'topic-full']);
+  expect(await outcomesOf(queue, tasksOf(4))).toEqual(['in', 'in', 'in', 'topic-full']);
 });
 
 describe('a quota of bytes', () => {
-  test('counts payloads, ready and delayed, and accepts each task that still fits', async () => {
-    const { queue, env } = await testQueue();
+  test('counts payloads, ready and delayed, and accepts each task that still fits', async ({ queue, env }) => {
     const large = 'x'.repeat(1_000);
     await queue.configure('t', { maxWaitingBytes: 2 * sizeOf(large) + sizeOf('s') });
     const results = await queue.enqueue('t', [
@@ -148,20 +142,15 @@ describe('a quota of bytes', () => {
     ]);
     expect(codes(results)).toEqual(['in', 'in', 'topic-full', 'in', 'topic-full']);
     await ackAll(queue, await queue.lease({ max: 1 }));
-    expect(codes(await queue.enqueue('t', [{ payload: large }, { payload: 's' }]))).toEqual(['in', 'topic-full']);
+    expect(await outcomesOf(queue, [{ payload: large }, { payload: 's' }])).toEqual(['in', 'topic-full']);
     await env.advance(2_000);
     expect((await queue.topic('t')).counts).toMatchObject({ ready: 3, delayed: 0 });
-    expect(codes(await queue.enqueue('t', some(1)))).toEqual(['topic-full']);
+    expect(await outcomesOf(queue, tasksOf(1))).toEqual(['topic-full']);
     await ackAll(queue, await queue.lease({ max: 3 }));
-    expect(codes(await queue.enqueue('t', [{ payload: large }, { payload: large }, { payload: 's' }]))).toEqual([
-      'in',
-      'in',
-      'in',
-    ]);
+    expect(await outcomesOf(queue, withPayloads([large, large, 's']))).toEqual(['in', 'in', 'in']);
   });
 
-  test('a task larger than the whole quota gets its own error', async () => {
-    const { queue } = await testQueue();
+  test('a task larger than the whole quota gets its own error', async ({ queue }) => {
     await queue.configure('t', { maxWaitingBytes: 500 });
     const [result] = await queue.enqueue('t', [{ payload: 'x'.repeat(500) }]);
     expect(result).toMatchObject({ id: null, code: 'payload-too-large' });
@@ -175,11 +164,7 @@ describe('a quota of bytes', () => {
     const waiting = Array.from({ length: 25 }, (_, index) => 'x'.repeat(index)).slice(state === 'ready' ? 13 : 0);
     const bytes = waiting.reduce((sum, payload) => sum + sizeOf(payload), 0);
     await queue.configure('t', { maxWaitingBytes: bytes + sizeOf('y') });
-    expect(codes(await queue.enqueue('t', [{ payload: 'yy' }, { payload: 'y' }, { payload: '' }]))).toEqual([
-      'topic-full',
-      'in',
-      'topic-full',
-    ]);
+    expect(await outcomesOf(queue, withPayloads(['yy', 'y', '']))).toEqual(['topic-full', 'in', 'topic-full']);
   });
 });
 
@@ -207,11 +192,10 @@ describe('a store with a size limit', () => {
     const answers = await ackAll(queue, [...tasks, ...(await queue.lease())]);
     expect(answers.ack.every(({ ok }) => ok)).toBe(true);
     await env.advance(700_000);
-    expect(codes(await queue.enqueue('t', [{ payload }]))).toEqual(['in']);
+    expect(await outcomesOf(queue, [{ payload }])).toEqual(['in']);
   });
 
-  test('a schedule counts the runs that a full topic has refused as missed', async () => {
-    const { queue, env } = await testQueue();
+  test('a schedule counts the runs that a full topic has refused as missed', async ({ queue, env }) => {
     await queue.configure('ticks', { maxWaiting: 2 });
     await queue.setSchedule('s', { topic: 'ticks', pattern: '* * * * *', payload: 'tick' });
     await env.advance(300_000);

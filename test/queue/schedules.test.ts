@@ -1,11 +1,12 @@
 /** Tests schedules: their firing times, exactly one task for each firing, and invalid input. */
-import { describe, expect, test } from 'vitest';
+import { describe, expect } from 'vitest';
 import { timetableOf } from '../../src/api/cron.ts';
 import type { Queue, ScheduleInput } from '../../src/api/queue.ts';
 import { dueFirings, scheduleInputOf, type Timetable } from '../../src/core/schedule.ts';
 import { firedFor as firedForIn, seconds } from '../support/firings.ts';
-import { testQueue } from '../support/queue.ts';
+import { payloadsOf, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
+import { test } from './fixtures.ts';
 
 /** The initial time of the test clock: 22:13:20 UTC. */
 const START = 1_700_000_000_000;
@@ -14,8 +15,7 @@ const iso = (at: number): string => new Date(at).toISOString();
 const at = (text: string): number => Date.parse(text);
 const firedFor = (queue: Queue, topic = 't') => firedForIn(queue, topic);
 
-test('a list by prefix has exactly the schedules that begin with it, page by page', async () => {
-  const { queue } = await testQueue();
+test('a list by prefix has exactly the schedules that begin with it, page by page', async ({ queue }) => {
   for (const name of ['a', 'b', 'b/1', 'b/2', 'c']) await queue.setSchedule(name, EVERY_SECOND);
   const list = async (request: Parameters<Queue['schedules']>[0]) =>
     (await queue.schedules(request)).schedules.map(({ name }) => name);
@@ -26,24 +26,28 @@ test('a list by prefix has exactly the schedules that begin with it, page by pag
 });
 
 describe('a schedule', () => {
-  test('that is paused does not fire, and does not catch up when it resumes', async () => {
-    const { queue, env } = await testQueue();
+  test('that is paused does not fire, and does not catch up when it resumes', async ({ queue, env }) => {
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(2_000);
     expect(await queue.setSchedule('s', { ...EVERY_SECOND, paused: true })).toMatchObject({
-      ...{ paused: true, fired: 2, nextAt: null, next: [] },
+      paused: true,
+      fired: 2,
+      nextAt: null,
+      next: [],
     });
     await env.advance(10_000);
     expect(await queue.setSchedule('s', { ...EVERY_SECOND, payload: 'new' })).toMatchObject({ paused: true });
     expect(await queue.setSchedule('s', { ...EVERY_SECOND, paused: false })).toMatchObject({
-      ...{ paused: false, fired: 2, missed: 0, nextAt: START + 13_000 },
+      paused: false,
+      fired: 2,
+      missed: 0,
+      nextAt: START + 13_000,
     });
     await env.advance(1_000);
     expect(await firedFor(queue)).toEqual([1, 2, 13].map((second) => START + 1_000 * second));
   });
 
-  test('puts a task into its topic at each time of its pattern, in its time zone', async () => {
-    const { queue, env } = await testQueue();
+  test('puts a task into its topic at each time of its pattern, in its time zone', async ({ queue, env }) => {
     const input: ScheduleInput = {
       topic: 'reports',
       pattern: '30 8 * * MON-FRI',
@@ -87,8 +91,7 @@ describe('a schedule', () => {
     expect(queue.status()).toMatchObject({ firings: 1, firingsMissed: 0 });
   });
 
-  test('may have seconds, and bytes', async () => {
-    const { queue, env } = await testQueue();
+  test('may have seconds, and bytes', async ({ queue, env }) => {
     await queue.setSchedule('tick', { ...EVERY_SECOND, pattern: '*/5 * * * * *', payload: new Uint8Array([1, 2]) });
     await env.advance(15_000);
     expect(await firedFor(queue)).toEqual([START + 5_000, START + 10_000, START + 15_000]);
@@ -96,8 +99,7 @@ describe('a schedule', () => {
     expect((await queue.schedule('tick')).payload).toEqual(new Uint8Array([1, 2]));
   });
 
-  test('is unchanged by an identical update', async () => {
-    const { queue, env } = await testQueue();
+  test('is unchanged by an identical update', async ({ queue, env }) => {
     const made = await queue.setSchedule('tick', { ...EVERY_SECOND, payload: new Uint8Array([1, 2]) });
     await env.advance(1_500);
     const again = await queue.setSchedule('tick', { ...EVERY_SECOND, payload: new Uint8Array([1, 2]) });
@@ -106,8 +108,7 @@ describe('a schedule', () => {
     expect(await firedFor(queue)).toEqual(seconds(START, START + 3_000));
   });
 
-  test('that is changed continues from its last firing', async () => {
-    const { queue, env } = await testQueue();
+  test('that is changed continues from its last firing', async ({ queue, env }) => {
     await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '0 * * * *' });
     await env.advance(40 * 60_000);
     // It is 22:53:20. The old pattern has not fired yet, and the new pattern does not catch up on past minutes.
@@ -122,16 +123,14 @@ describe('a schedule', () => {
     expect(await queue.schedule('s')).toMatchObject({ fired: 2, missed: 0 });
   });
 
-  test('that moves to another topic forgets the id of its last task', async () => {
-    const { queue, env } = await testQueue();
+  test('that moves to another topic forgets the id of its last task', async ({ queue, env }) => {
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(1_000);
     expect((await queue.setSchedule('s', { ...EVERY_SECOND, payload: 2 })).lastRuns).toHaveLength(1);
     expect(await queue.setSchedule('s', { ...EVERY_SECOND, topic: 'u' })).toMatchObject({ fired: 1, lastRuns: [] });
   });
 
-  test('that was read and is set again overwrites no later change or deletion', async () => {
-    const { queue, env } = await testQueue();
+  test('that was read and is set again overwrites no later change or deletion', async ({ queue, env }) => {
     const stale = { ...scheduleInputOf(await queue.setSchedule('s', EVERY_SECOND)), paused: true };
     await env.advance(1);
     const pause = { ...scheduleInputOf(await queue.setSchedule('s', { ...EVERY_SECOND, payload: 2 })), paused: true };
@@ -143,8 +142,7 @@ describe('a schedule', () => {
     await expect(queue.setSchedule('s', pause)).rejects.toMatchObject({ code: 'schedule-not-found' });
   });
 
-  test('that is deleted stops firing and keeps its tasks; its name can be reused', async () => {
-    const { queue, env } = await testQueue();
+  test('that is deleted stops firing and keeps its tasks; its name can be reused', async ({ queue, env }) => {
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(2_000);
     await queue.deleteSchedule('s');
@@ -157,16 +155,14 @@ describe('a schedule', () => {
     expect(await firedFor(queue)).toEqual([START + 1_000, START + 2_000, START + 6_000]);
   });
 
-  test('puts its tasks into a topic that is paused', async () => {
-    const { queue, env } = await testQueue();
+  test('puts its tasks into a topic that is paused', async ({ queue, env }) => {
     await queue.pause('t');
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(2_000);
     expect((await queue.topic('t')).counts.ready).toBe(2);
   });
 
-  test('reports a refused firing, and continues', async () => {
-    const { queue, env } = await testQueue();
+  test('reports a refused firing, and continues', async ({ queue, env }) => {
     await queue.configure('t', { bands: [1, 101] });
     await queue.setSchedule('s', { ...EVERY_SECOND, priority: 500 });
     await env.advance(1_000);
@@ -180,19 +176,17 @@ describe('a schedule', () => {
     expect(await queue.schedule('s')).toMatchObject({ fired: 2, refusal: null });
   });
 
-  test('fires together with many others that are due at the same time', async () => {
-    const { queue, env } = await testQueue();
+  test('fires together with many others that are due at the same time', async ({ queue, env }) => {
     const names = Array.from({ length: 300 }, (_, index) => `s${index}`);
     for (const name of names) await queue.setSchedule(name, { ...EVERY_SECOND, pattern: '0 23 * * *', payload: name });
     await env.advance(at('2023-11-14T23:00:00Z') - START + 500);
     const tasks = await queue.lease({ max: 1_000 });
-    expect(new Set(tasks.map(({ payload }) => payload))).toEqual(new Set(names));
+    expect(new Set(payloadsOf(tasks))).toEqual(new Set(names));
     expect(tasks).toHaveLength(300);
   });
 });
 
-test('a schedule that fired while the clock was a day ahead goes on once it is set again', async () => {
-  const { queue, env } = await testQueue();
+test('a schedule that fired while the clock was a day ahead goes on once it is set again', async ({ queue, env }) => {
   env.correct(86_400_000);
   await queue.setSchedule('s', EVERY_SECOND);
   await env.advance(2_500);
@@ -222,9 +216,7 @@ describe('firings that were missed', () => {
     const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', EVERY_SECOND);
     await env.advance(1_000);
-    await queue.stop();
-    await env.advance(50_000);
-    const again = await restart();
+    const again = await restart(50_000);
     await env.advance(1_000);
     expect(await firedFor(again)).toEqual(seconds(START, START + 52_000));
     expect(again.status()).toMatchObject({ firings: 51, firingsMissed: 0 });
@@ -233,9 +225,7 @@ describe('firings that were missed', () => {
   test('are counted after a long outage, and the last is caught up', async () => {
     const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '0 * * * *' });
-    await queue.stop();
-    await env.advance(3 * 86_400_000);
-    const again = await restart();
+    const again = await restart(3 * 86_400_000);
     await env.advance(100);
     expect((await firedFor(again)).map(iso)).toEqual(['2023-11-17T22:00:00.000Z']);
     expect(await again.schedule('s')).toMatchObject({ fired: 1, missed: 71, firedUpTo: at('2023-11-17T22:00:00Z') });
@@ -246,9 +236,7 @@ describe('firings that were missed', () => {
     const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.setSchedule('s', { ...EVERY_SECOND, pattern: '0 * * * *', catchUpMs: 3 * 3_600_000 });
     await queue.setSchedule('last', { ...EVERY_SECOND, topic: 'last', pattern: '0 * * * *', catchUpMs: 0 });
-    await queue.stop();
-    await env.advance(86_400_000);
-    const again = await restart();
+    const again = await restart(86_400_000);
     await env.advance(100);
     const hours = ['2023-11-15T20:00:00.000Z', '2023-11-15T21:00:00.000Z', '2023-11-15T22:00:00.000Z'];
     expect((await firedFor(again)).map(iso)).toEqual(hours);
@@ -304,30 +292,19 @@ describe('when a pattern fires', () => {
     return found;
   };
 
-  test('a time that is skipped in spring: right after the gap', () => {
-    expect(times('30 2 * * *', 'Europe/Berlin', '2025-03-29T12:00:00Z', 2)).toEqual([
-      '2025-03-30T01:00:00Z',
-      '2025-03-31T00:30:00Z',
-    ]);
-    expect(times('30 2,14 * * *', 'Europe/Berlin', '2025-03-30T00:00:00Z', 2)).toEqual([
-      '2025-03-30T01:00:00Z',
-      '2025-03-30T12:30:00Z',
-    ]);
+  test.each([
+    ['30 2 * * *', '2025-03-29T12:00:00Z', ['2025-03-30T01:00:00Z', '2025-03-31T00:30:00Z']],
+    ['30 2,14 * * *', '2025-03-30T00:00:00Z', ['2025-03-30T01:00:00Z', '2025-03-30T12:30:00Z']],
+  ])('a time that is skipped in spring: right after the gap (%s)', (pattern, from, expected) => {
+    expect(times(pattern, 'Europe/Berlin', from, 2)).toEqual(expected);
   });
 
-  test('a time that comes twice in autumn: the first time', () => {
-    expect(times('30 2 * * *', 'Europe/Berlin', '2025-10-25T12:00:00Z', 2)).toEqual([
-      '2025-10-26T00:30:00Z',
-      '2025-10-27T01:30:00Z',
-    ]);
-    expect(times('30 2,14 * * *', 'Europe/Berlin', '2025-10-25T20:00:00Z', 2)).toEqual([
-      '2025-10-26T00:30:00Z',
-      '2025-10-26T13:30:00Z',
-    ]);
-    expect(times('30 1 * * *', 'America/New_York', '2025-11-01T12:00:00Z', 2)).toEqual([
-      '2025-11-02T05:30:00Z',
-      '2025-11-03T06:30:00Z',
-    ]);
+  test.each([
+    ['30 2 * * *', 'Europe/Berlin', '2025-10-25T12:00:00Z', ['2025-10-26T00:30:00Z', '2025-10-27T01:30:00Z']],
+    ['30 2,14 * * *', 'Europe/Berlin', '2025-10-25T20:00:00Z', ['2025-10-26T00:30:00Z', '2025-10-26T13:30:00Z']],
+    ['30 1 * * *', 'America/New_York', '2025-11-01T12:00:00Z', ['2025-11-02T05:30:00Z', '2025-11-03T06:30:00Z']],
+  ])('a time that comes twice in autumn: the first time (%s)', (pattern, timeZone, from, expected) => {
+    expect(times(pattern, timeZone, from, 2)).toEqual(expected);
   });
 
   test('with a wildcard or a step: whenever that is, both times too', () => {
@@ -401,8 +378,7 @@ describe('input that is refused', () => {
     expect((await queue.schedules()).schedules).toEqual([]);
   });
 
-  test('a payload that is too large, an invalid topic, a non-object', async () => {
-    const { queue } = await testQueue();
+  test('a payload that is too large, an invalid topic, a non-object', async ({ queue }) => {
     const set = (input: unknown) => queue.setSchedule('s', input as ScheduleInput);
     await expect(set({ ...good, payload: 'x'.repeat(256 * 1024) })).rejects.toMatchObject({
       code: 'payload-too-large',

@@ -1,10 +1,10 @@
 /** Tests the figures on waiting tasks and leases in a server's status. */
-import { expect, test } from 'vitest';
-import { ackAll, testQueue } from '../support/queue.ts';
+import { expect } from 'vitest';
+import { ackAll, nackNext, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
+import { test } from './fixtures.ts';
 
-test('how long the oldest ready task has waited, at the most', async () => {
-  const { queue, env } = await testQueue();
+test('how long the oldest ready task has waited, at the most', async ({ queue, env }) => {
   const oldest = () => queue.status().oldestReadyMs;
   expect(oldest()).toBeNull();
   await queue.enqueue('a', { payload: 1 });
@@ -20,17 +20,14 @@ test('how long the oldest ready task has waited, at the most', async () => {
   expect(oldest()).toBe(0);
 });
 
-test('a retry waits from when it came back; dead letters do not wait', async () => {
-  const { queue, env } = await testQueue();
+test('a retry waits from when it came back; dead letters do not wait', async ({ queue, env }) => {
   await queue.configure('t', { maxAttempts: 2 });
   await queue.enqueue('t', { payload: 1 });
   await env.advance(5_000);
-  const [task] = await queue.lease();
-  await queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 0 }] });
+  await nackNext(queue, { delayMs: 0 });
   await env.advance(2_000);
   expect(queue.status().oldestReadyMs).toBe(2_000);
-  const [again] = await queue.lease();
-  await queue.settle({ nack: [{ leaseId: again!.leaseId }] });
+  await nackNext(queue);
   await env.advance(2_000);
   expect(queue.status()).toMatchObject({ dead: 1, oldestReadyMs: null });
 });
@@ -44,14 +41,11 @@ test('is known after a restart', async () => {
   expect((await restart()).status().oldestReadyMs).toBe(5_000);
 });
 
-test('the number of open leases follows leases, settlements and expiries', async () => {
-  const { queue, env } = await testQueue();
+test('the number of open leases follows leases, settlements and expiries', async ({ queue, env }) => {
   const held = (): number => queue.status().leased;
   expect(held()).toBe(0);
-  await queue.enqueue(
-    't',
-    Array.from({ length: 8 }, (_, n) => ({ payload: n, messageId: `m${n}` })),
-  );
+  const inputs = Array.from({ length: 8 }, (_, n) => ({ payload: n, messageId: `m${n}` }));
+  await queue.enqueue('t', inputs);
   await queue.configure('t', { maxAttempts: 1 });
   const tasks = await queue.lease({ max: 8, leaseMs: 10_000 });
   expect(held()).toBe(8);

@@ -1,20 +1,21 @@
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { EnqueueResult } from '../../src/api/queue.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { manualEnvironment } from '../support/manual-environment.ts';
 import { allPages } from '../support/pages.ts';
-import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
+import { ackAll, nackAll, nackNext, payloadsOf, tasksOf, testQueue } from '../support/queue.ts';
 import { tempFile } from '../support/temp.ts';
+import { times } from '../support/times.ts';
+import { test } from './fixtures.ts';
 
 const idOf = (result: EnqueueResult): string => {
   if (result.id === null) throw new Error(result.detail);
   return result.id;
 };
 
-test('the id of a delayed task is valid only in its own topic', async () => {
-  const { queue } = await testQueue();
+test('the id of a delayed task is valid only in its own topic', async ({ queue }) => {
   const id = idOf(await queue.enqueue('mine', { payload: 1, delayMs: 5_000 }));
   expect(await queue.task('mine', id)).toMatchObject({ topic: 'mine', state: 'delayed' });
   const calls = [queue.task('other', id), queue.cancel('other', id), queue.reschedule('other', id, { priority: 1 })];
@@ -27,31 +28,24 @@ test('the id of a delayed task is valid only in its own topic', async () => {
 });
 
 describe('enqueue and lease', () => {
-  test('serves the highest priority of a topic first, in order within it', async () => {
-    const { queue } = await testQueue();
-    await queue.enqueue(
-      'p',
-      [3, 9, 0, 9, 5].map((priority, index) => ({ payload: index, priority })),
-    );
+  test('serves the highest priority of a topic first, in order within it', async ({ queue }) => {
+    const inputs = [3, 9, 0, 9, 5].map((priority, index) => ({ payload: index, priority }));
+    await queue.enqueue('p', inputs);
     const tasks = await queue.lease({ max: 10 });
-    expect(tasks.map((task) => task.payload)).toEqual([1, 3, 4, 0, 2]);
+    expect(payloadsOf(tasks)).toEqual([1, 3, 4, 0, 2]);
   });
 
-  test('maps wider priorities onto tiers by bands', async () => {
-    const { queue } = await testQueue();
+  test('maps wider priorities onto tiers by bands', async ({ queue }) => {
     await queue.configure('p', { bands: [1, 101, 1001] });
-    await queue.enqueue(
-      'p',
-      [5, 5000, 100, 101].map((priority) => ({ payload: priority, priority })),
-    );
+    const inputs = [5, 5000, 100, 101].map((priority) => ({ payload: priority, priority }));
+    await queue.enqueue('p', inputs);
     const tasks = await queue.lease({ max: 10 });
-    expect(tasks.map((task) => task.payload)).toEqual([5000, 101, 5, 100]);
+    expect(payloadsOf(tasks)).toEqual([5000, 101, 5, 100]);
     expect(tasks.map((task) => task.priority)).toEqual([5000, 101, 5, 100]);
     await expect(queue.enqueue('p', { payload: 0, priority: 0 })).rejects.toMatchObject({ code: 'invalid-input' });
   });
 
-  test('goes round the topics', async () => {
-    const { queue } = await testQueue();
+  test('goes round the topics', async ({ queue }) => {
     for (const topic of ['a', 'b', 'c']) await queue.enqueue(topic, tasksOf(5, { payload: topic }));
     const seen: string[] = [];
     for (let index = 0; index < 6; index++) seen.push((await queue.lease())[0]!.topic);
@@ -60,8 +54,7 @@ describe('enqueue and lease', () => {
     expect((await queue.lease({ max: 6 })).map((task) => task.topic).sort()).toEqual(['a', 'a', 'b', 'b', 'c', 'c']);
   });
 
-  test('leaves tasks that arrive during a lease call to the next call', async () => {
-    const { queue } = await testQueue();
+  test('leaves tasks that arrive during a lease call to the next call', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     let isOver = false;
     const publishing = (async () => {
@@ -73,34 +66,29 @@ describe('enqueue and lease', () => {
     expect(tasks.length).toBeLessThan(5);
   });
 
-  test('takes tiers first across topics when asked to', async () => {
-    const { queue } = await testQueue();
+  test('takes tiers first across topics when asked to', async ({ queue }) => {
     await queue.enqueue('a', [{ payload: 'a1', priority: 1 }]);
     await queue.enqueue('b', [
       { payload: 'b9', priority: 9 },
       { payload: 'b8', priority: 8 },
     ]);
     const tasks = await queue.lease({ max: 2, order: 'priority' });
-    expect(tasks.map((task) => task.payload).sort()).toEqual(['b8', 'b9']);
+    expect(payloadsOf(tasks).sort()).toEqual(['b8', 'b9']);
   });
 
-  test('leases by name, by prefix, by tier, and no more than asked of a topic', async () => {
-    const { queue } = await testQueue();
+  test('leases by name, by prefix, by tier, and no more than asked of a topic', async ({ queue }) => {
     for (const topic of ['eu-1', 'eu-2', 'us-1']) {
-      await queue.enqueue(
-        topic,
-        [1, 2, 3].map((index) => ({ payload: index, priority: index })),
-      );
+      const inputs = [1, 2, 3].map((index) => ({ payload: index, priority: index }));
+      await queue.enqueue(topic, inputs);
     }
     expect((await queue.lease({ topics: ['us-1'], max: 1 })).map((task) => task.topic)).toEqual(['us-1']);
     const europe = await queue.lease({ topics: ['eu-*'], max: 10, maxPerTopic: 1 });
     expect(europe.map((task) => task.topic).sort()).toEqual(['eu-1', 'eu-2']);
     const low = await queue.lease({ priorities: [1], max: 10 });
-    expect(low.map((task) => task.payload)).toEqual([1, 1, 1]);
+    expect(payloadsOf(low)).toEqual([1, 1, 1]);
   });
 
-  test('leases ahead neither tasks of topics with limits nor last attempts', async () => {
-    const { queue } = await testQueue();
+  test('leases ahead neither tasks of topics with limits nor last attempts', async ({ queue }) => {
     const ready: readonly (readonly [string, object])[] = [
       ['limited', { maxInFlight: 5 }],
       ['short', { maxRunMs: 1_000 }],
@@ -118,8 +106,7 @@ describe('enqueue and lease', () => {
     expect(await queue.lease({ max: 8 })).toHaveLength(6);
   });
 
-  test('a long poll wakes when a task arrives, and ends when its time is over', async () => {
-    const { queue, env } = await testQueue();
+  test('a long poll wakes when a task arrives, and ends when its time is over', async ({ queue, env }) => {
     const woken = queue.lease({ topics: ['later'], waitMs: 10_000 });
     const ended = queue.lease({ topics: ['never'], waitMs: 1_000 });
     await env.advance(500);
@@ -129,8 +116,7 @@ describe('enqueue and lease', () => {
     expect(await ended).toEqual([]);
   });
 
-  test('a call whose caller went away while it waited takes nothing', async () => {
-    const { queue, env } = await testQueue();
+  test('a call whose caller went away while it waited takes nothing', async ({ queue, env }) => {
     const gone = new AbortController();
     const call = queue.lease({ waitMs: 10_000, signal: gone.signal });
     await env.advance(10);
@@ -157,8 +143,7 @@ describe('enqueue and lease', () => {
     },
   );
 
-  test('spreads tasks over buckets that are leased in turn', async () => {
-    const { queue } = await testQueue();
+  test('spreads tasks over buckets that are leased in turn', async ({ queue }) => {
     await queue.configure('spread', { buckets: 3 });
     await queue.enqueue('spread', tasksOf(6));
     const cursors = await queue.cursors('spread');
@@ -171,32 +156,28 @@ describe('enqueue and lease', () => {
     for (let index = 0; index < 10; index++)
       await queue.enqueue(
         's',
-        Array.from({ length: 5 }, (_, at) => ({ payload: index * 5 + at })),
+        times(5, (at) => ({ payload: index * 5 + at })),
       );
     const payloads: unknown[] = [];
     for (let tasks = await queue.lease({ max: 4 }); tasks.length > 0; tasks = await queue.lease({ max: 4 })) {
-      payloads.push(...tasks.map((task) => task.payload));
+      payloads.push(...payloadsOf(tasks));
       await ackAll(queue, tasks);
     }
-    expect(payloads).toEqual(Array.from({ length: 50 }, (_, index) => index));
+    expect(payloads).toEqual(times(50, (index) => index));
   });
 });
 
 describe('answers and turns', () => {
-  test('buckets are leased in turn, one by one as well', async () => {
-    const { queue } = await testQueue();
+  test('buckets are leased in turn, one by one as well', async ({ queue }) => {
     await queue.configure('spread', { buckets: 3 });
-    await queue.enqueue(
-      'spread',
-      Array.from({ length: 30 }, (_, index) => ({ payload: index % 3 })),
-    );
+    const inputs = times(30, (index) => ({ payload: index % 3 }));
+    await queue.enqueue('spread', inputs);
     const seen: unknown[] = [];
     for (let index = 0; index < 9; index++) seen.push((await queue.lease())[0]!.payload);
     expect([0, 1, 2].map((bucket) => seen.filter((payload) => payload === bucket).length)).toEqual([3, 3, 3]);
   });
 
-  test('an answer is bounded in bytes, of a lease and of a listing', async () => {
-    const { queue } = await testQueue();
+  test('an answer is bounded in bytes, of a lease and of a listing', async ({ queue }) => {
     for (const topic of ['a', 'b', 'c']) {
       for (let index = 0; index < 10; index++) await queue.enqueue(topic, tasksOf(3, { payload: 'x'.repeat(250_000) }));
     }
@@ -210,8 +191,7 @@ describe('answers and turns', () => {
 });
 
 describe('delays and times to live', () => {
-  test('a task that nobody leases ends with its time to live', async () => {
-    const { queue, env } = await testQueue();
+  test('a task that nobody leases ends with its time to live', async ({ queue, env }) => {
     const task = { payload: 1, ttlMs: 5_000, messageId: 'x' };
     const id = idOf(await queue.enqueue('x', task));
     await queue.enqueue('x', [{ payload: 2, ttlMs: 60_000 }, { payload: 3 }]);
@@ -227,8 +207,7 @@ describe('delays and times to live', () => {
     });
   });
 
-  test('a delayed task that was cancelled can be looked at for the retention', async () => {
-    const { queue, env } = await testQueue();
+  test('a delayed task that was cancelled can be looked at for the retention', async ({ queue, env }) => {
     const id = idOf(await queue.enqueue('d', { payload: 1, delayMs: 5_000 }));
     await queue.cancel('d', id, { reason: 'no' });
     await env.advance(1_800_000);
@@ -237,8 +216,7 @@ describe('delays and times to live', () => {
     await expect(queue.task('d', id)).rejects.toMatchObject({ code: 'task-not-found' });
   });
 
-  test('a delayed task comes at its time, not before, and keeps its id', async () => {
-    const { queue, env } = await testQueue();
+  test('a delayed task comes at its time, not before, and keeps its id', async ({ queue, env }) => {
     const id = idOf(await queue.enqueue('d', { payload: 1, delayMs: 60_000 }));
     expect(await queue.task('d', id)).toMatchObject({ state: 'delayed', dueAt: env.now() + 60_000 });
     await env.advance(59_999);
@@ -259,28 +237,25 @@ describe('delays and times to live', () => {
     const again = await restart();
     expect((await again.topic('d')).counts).toMatchObject({ ready: 0, delayed: 2 });
     await env.advance(61_000);
-    expect((await again.lease({ max: 5 })).map((task) => task.payload)).toEqual([1]);
+    expect(payloadsOf(await again.lease({ max: 5 }))).toEqual([1]);
     await env.advance(1_000_000);
-    expect((await again.lease({ max: 5 })).map((task) => task.payload)).toContain(2);
+    expect(payloadsOf(await again.lease({ max: 5 }))).toContain(2);
   });
 
-  test('a task past its time to live is not handed out', async () => {
-    const { queue, env } = await testQueue();
+  test('a task past its time to live is not handed out', async ({ queue, env }) => {
     const id = idOf(await queue.enqueue('x', { payload: 1, ttlMs: 1_000 }));
     await queue.enqueue('x', { payload: 2 });
     await env.advance(1_000);
     expect((await queue.task('x', id)).state).toBe('expired');
-    expect((await queue.lease({ max: 5 })).map((task) => task.payload)).toEqual([2]);
+    expect(payloadsOf(await queue.lease({ max: 5 }))).toEqual([2]);
     expect(await queue.task('x', id)).toMatchObject({ state: 'expired', reason: 'its time to live is over' });
   });
 });
 
 describe('settling', () => {
-  test('ack with a result; a repeated ack is good, another settlement is not', async () => {
-    const { queue } = await testQueue();
+  test('ack with a result; a repeated ack is good, another settlement is not', async ({ queue }) => {
     const id = idOf(await queue.enqueue('s', { payload: 1 }));
-    const [task] = await queue.lease();
-    const { leaseId } = task!;
+    const { leaseId } = (await queue.lease())[0]!;
     expect((await queue.settle({ ack: [{ leaseId, result: { ok: [1] } }] })).ack).toEqual([{ leaseId, ok: true }]);
     expect((await queue.settle({ ack: [{ leaseId }] })).ack[0]!.ok).toBe(true);
     expect((await queue.settle({ nack: [{ leaseId }] })).nack[0]).toMatchObject({ ok: false, code: 'lease-lost' });
@@ -290,8 +265,7 @@ describe('settling', () => {
     expect(await queue.task('s', id)).toMatchObject({ state: 'done', result: { ok: [1] }, attempt: 1 });
   });
 
-  test('a lost lease settles nothing', async () => {
-    const { queue, env } = await testQueue();
+  test('a lost lease settles nothing', async ({ queue, env }) => {
     await queue.enqueue('s', { payload: 1 });
     const [stale] = await queue.lease({ leaseMs: 1_000 });
     await env.advance(3_000);
@@ -320,8 +294,7 @@ describe('settling', () => {
     expect((await ackAll(queue, [fresh!])).ack[0]!.ok).toBe(true);
   });
 
-  test('a late ack succeeds until the task is requeued', async () => {
-    const { queue, env } = await testQueue();
+  test('a late ack succeeds until the task is requeued', async ({ queue, env }) => {
     await queue.enqueue('s', { payload: 1 });
     const [task] = await queue.lease({ leaseMs: 1_000 });
     await env.advance(1_050);
@@ -330,8 +303,7 @@ describe('settling', () => {
     expect(await queue.lease()).toEqual([]);
   });
 
-  test('a stalled task is back within its lease time and two seconds', async () => {
-    const { queue, env } = await testQueue();
+  test('a stalled task is back within its lease time and two seconds', async ({ queue, env }) => {
     await queue.enqueue('s', { payload: 1 });
     await queue.lease({ leaseMs: 5_000 });
     await env.advance(4_999);
@@ -340,12 +312,10 @@ describe('settling', () => {
     expect((await queue.lease())[0]).toMatchObject({ attempt: 2 });
   });
 
-  test('nack waits for the backoff, or as long as it says, and counts an attempt', async () => {
-    const { queue, env } = await testQueue();
+  test('nack waits for the backoff, or as long as it says, and counts an attempt', async ({ queue, env }) => {
     await queue.configure('n', { backoffMs: 10_000, maxBackoffMs: 60_000 });
     const id = idOf(await queue.enqueue('n', { payload: 1 }));
-    const [first] = await queue.lease();
-    await queue.settle({ nack: [{ leaseId: first!.leaseId, reason: 'no luck' }] });
+    await nackNext(queue, { reason: 'no luck' });
     await env.advance(4_999);
     expect(await queue.lease()).toEqual([]);
     await env.advance(5_501);
@@ -366,8 +336,7 @@ describe('settling', () => {
     async (end) => {
       const { queue } = await testQueue();
       const id = idOf(await queue.enqueue('s', { payload: 1 }));
-      const [task] = await queue.lease();
-      const { leaseId } = task!;
+      const { leaseId } = (await queue.lease())[0]!;
       const settled = await queue.settle({
         progress: [{ leaseId, position: 17 }],
         extend: [{ leaseId, leaseMs: 60_000 }],
@@ -378,22 +347,17 @@ describe('settling', () => {
     },
   );
 
-  test('a nack beside extensions of the same lease is not refused', async () => {
-    const { queue } = await testQueue();
+  test('a nack beside extensions of the same lease is not refused', async ({ queue }) => {
     await queue.enqueue('s', { payload: 1 });
-    const [task] = await queue.lease();
-    const { leaseId } = task!;
-    const calls = Array.from({ length: 5 }, (_, index) =>
-      queue.settle({ extend: [{ leaseId, leaseMs: 60_000 + index }] }),
-    );
+    const { leaseId } = (await queue.lease())[0]!;
+    const calls = times(5, (index) => queue.settle({ extend: [{ leaseId, leaseMs: 60_000 + index }] }));
     const nacked = await queue.settle({ nack: [{ leaseId, dead: true }] });
     await Promise.all(calls);
     expect(nacked.nack[0]!.ok).toBe(true);
     expect((await queue.topic('s')).counts).toMatchObject({ leased: 0, dead: 1 });
   });
 
-  test('progress goes along to the next attempt', async () => {
-    const { queue, env } = await testQueue();
+  test('progress goes along to the next attempt', async ({ queue, env }) => {
     await queue.enqueue('p', { payload: 1 });
     const [first] = await queue.lease({ leaseMs: 1_000 });
     await queue.settle({ progress: [{ leaseId: first!.leaseId, position: { offset: 42 } }] });
@@ -401,8 +365,7 @@ describe('settling', () => {
     expect((await queue.lease())[0]).toMatchObject({ attempt: 2, progress: { offset: 42 } });
   });
 
-  test('an extended lease lasts; maxRunMs bounds it', async () => {
-    const { queue, env } = await testQueue();
+  test('an extended lease lasts; maxRunMs bounds it', async ({ queue, env }) => {
     await queue.configure('e', { maxRunMs: 10_000 });
     await queue.enqueue('e', { payload: 1 });
     const [task] = await queue.lease({ leaseMs: 2_000 });
@@ -431,8 +394,7 @@ describe('settling', () => {
     const [slow] = await queue.lease({ leaseMs: 10_000 });
     await queue.enqueue('busy', tasksOf(500));
     const dead = await queue.lease({ max: 100, leaseMs: 3_000 });
-    const done = await queue.lease({ max: 400 });
-    await ackAll(queue, done);
+    await ackAll(queue, await queue.lease({ max: 400 }));
     for (let index = 0; index < 5; index++) {
       await env.advance(1_000);
       await queue.settle({ extend: [{ leaseId: slow!.leaseId, leaseMs: 10_000 }] });
@@ -455,13 +417,11 @@ describe('settling', () => {
 });
 
 describe('dead letters', () => {
-  test('after its attempts a task is dead, can be listed, and redriven', async () => {
-    const { queue } = await testQueue();
+  test('after its attempts a task is dead, can be listed, and redriven', async ({ queue }) => {
     await queue.configure('d', { maxAttempts: 2, backoffMs: 0 });
     const id = idOf(await queue.enqueue('d', { payload: 1 }));
     for (let index = 0; index < 2; index++) {
-      const [task] = await queue.lease();
-      await queue.settle({ nack: [{ leaseId: task!.leaseId, reason: `try ${index}` }] });
+      await nackNext(queue, { reason: `try ${index}` });
     }
     expect(await queue.lease()).toEqual([]);
     expect((await queue.topic('d')).counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 1 });
@@ -473,23 +433,21 @@ describe('dead letters', () => {
     expect((await queue.topic('d')).counts).toEqual({ ready: 0, delayed: 0, leased: 1, dead: 0 });
   });
 
-  test('redrive of some, and refusal where another task owns the id', async () => {
-    const { queue, env } = await testQueue();
+  test('redrive of some, and refusal where another task owns the id', async ({ queue, env }) => {
     await queue.configure('d', { maxAttempts: 1, dedupWindowMs: 1_000 });
     const ids: string[] = [];
     for (const messageId of ['a', 'b', 'c']) ids.push(idOf(await queue.enqueue('d', { payload: 1, messageId })));
-    await queue.settle({ nack: (await queue.lease({ max: 3 })).map(({ leaseId }) => ({ leaseId })) });
+    await nackAll(queue, await queue.lease({ max: 3 }));
     await env.advance(2_000);
     await queue.enqueue('d', { payload: 2, messageId: 'b' });
     expect(await queue.redrive('d', { ids: [ids[0]!] })).toEqual({ redriven: 1, refused: [] });
     expect(await queue.redrive('d')).toMatchObject({ redriven: 1, refused: [{ code: 'task-replaced' }] });
   });
 
-  test('dead letters expire after their own retention', async () => {
-    const { queue, env } = await testQueue();
+  test('dead letters expire after their own retention', async ({ queue, env }) => {
     await queue.configure('d', { maxAttempts: 1, deadRetentionMs: 300_000 });
     await queue.enqueue('d', { payload: 1 });
-    await queue.settle({ nack: [{ leaseId: (await queue.lease())[0]!.leaseId }] });
+    await nackNext(queue);
     await env.advance(299_000);
     expect((await queue.topic('d')).counts.dead).toBe(1);
     await env.advance(3_000);
@@ -498,16 +456,13 @@ describe('dead letters', () => {
 });
 
 describe('message ids', () => {
-  test('a known id answers with its task, also in one call, also when calls race', async () => {
-    const { queue } = await testQueue();
+  const duplicateOf = (id: string) => ({ id, deduplicated: true, settled: false });
+
+  test('a known id answers with its task, also in one call, also when calls race', async ({ queue }) => {
     const first = await queue.enqueue('m', { payload: 1, messageId: 'x' });
-    expect(await queue.enqueue('m', { payload: 2, messageId: 'x' })).toEqual({
-      id: idOf(first),
-      deduplicated: true,
-      settled: false,
-    });
+    expect(await queue.enqueue('m', { payload: 2, messageId: 'x' })).toEqual(duplicateOf(idOf(first)));
     const racing = await Promise.all(
-      Array.from({ length: 20 }, () =>
+      times(20, () =>
         queue.enqueue('m', [
           { payload: 1, messageId: 'y' },
           { payload: 2, messageId: 'z' },
@@ -522,16 +477,11 @@ describe('message ids', () => {
     expect((await queue.topic('m')).counts).toMatchObject({ ready: 0, leased: 3 });
   });
 
-  test('the window counts from the settlement', async () => {
-    const { queue, env } = await testQueue();
+  test('the window counts from the settlement', async ({ queue, env }) => {
     await queue.configure('m', { dedupWindowMs: 60_000 });
     const id = idOf(await queue.enqueue('m', { payload: 1, messageId: 'x' }));
     await env.advance(120_000);
-    expect(await queue.enqueue('m', { payload: 1, messageId: 'x' })).toEqual({
-      id,
-      deduplicated: true,
-      settled: false,
-    });
+    expect(await queue.enqueue('m', { payload: 1, messageId: 'x' })).toEqual(duplicateOf(id));
     await ackAll(queue, await queue.lease());
     await env.advance(59_000);
     expect(await queue.enqueue('m', { payload: 1, messageId: 'x' })).toEqual({ id, deduplicated: true, settled: true });
@@ -542,11 +492,10 @@ describe('message ids', () => {
     expect((await queue.lease()).length).toBe(1);
   });
 
-  test('again makes a new task once the old one is settled', async () => {
-    const { queue } = await testQueue();
+  test('again makes a new task once the old one is settled', async ({ queue }) => {
     const task = { payload: 1, messageId: 'x', onDuplicate: 'again' } as const;
     const id = idOf(await queue.enqueue('m', task));
-    expect(await queue.enqueue('m', task)).toEqual({ id, deduplicated: true, settled: false });
+    expect(await queue.enqueue('m', task)).toEqual(duplicateOf(id));
     await ackAll(queue, await queue.lease());
     expect(await queue.enqueue('m', task)).toMatchObject({ deduplicated: false });
     const [leased] = await queue.lease();
@@ -554,8 +503,7 @@ describe('message ids', () => {
     expect((await ackAll(queue, [leased!])).ack[0]!.ok).toBe(true);
   });
 
-  test('replace changes payload and priority of a waiting task, also of a delayed one', async () => {
-    const { queue, env } = await testQueue();
+  test('replace changes payload and priority of a waiting task, also of a delayed one', async ({ queue, env }) => {
     const id = idOf(await queue.enqueue('m', { payload: 'old', messageId: 'x', priority: 1 }));
     await queue.enqueue('m', { payload: 'other', priority: 5 });
     expect(await queue.enqueue('m', { payload: 'new', messageId: 'x', priority: 9, onDuplicate: 'replace' })).toEqual({
@@ -569,11 +517,10 @@ describe('message ids', () => {
     await queue.enqueue('m', { payload: 'old', messageId: 'd', delayMs: 60_000 });
     await queue.enqueue('m', { payload: 'new', messageId: 'd', onDuplicate: 'replace' });
     await env.advance(61_000);
-    expect((await queue.lease({ max: 5 })).map((task) => task.payload)).toEqual(expect.arrayContaining(['new']));
+    expect(payloadsOf(await queue.lease({ max: 5 }))).toEqual(expect.arrayContaining(['new']));
   });
 
-  test('a delayed task can be replaced several times at once, and be what it was', async () => {
-    const { queue } = await testQueue();
+  test('a delayed task can be replaced several times at once, and be what it was', async ({ queue }) => {
     const put = (delayMs: number) =>
       queue.enqueue('m', { payload: 1, messageId: 'x', delayMs, onDuplicate: 'replace' });
     await put(1_000);
@@ -582,8 +529,7 @@ describe('message ids', () => {
     expect((await queue.tasks('m', { state: 'delayed' })).tasks).toHaveLength(1);
   });
 
-  test('replace says so where the task keeps its old payload', async () => {
-    const { queue } = await testQueue();
+  test('replace says so where the task keeps its old payload', async ({ queue }) => {
     const id = idOf(await queue.enqueue('m', { payload: 'old', messageId: 'x' }));
     const replace = { payload: 'new', messageId: 'x', onDuplicate: 'replace' } as const;
     expect(await queue.enqueue('m', [replace, replace])).toEqual([
@@ -596,8 +542,7 @@ describe('message ids', () => {
     expect(await queue.enqueue('m', replace)).toEqual({ id, deduplicated: true, settled: true, replaced: false });
   });
 
-  test('an idempotency key makes a repeated call safe', async () => {
-    const { queue } = await testQueue();
+  test('an idempotency key makes a repeated call safe', async ({ queue }) => {
     const call = () => queue.enqueue('k', [{ payload: 1 }, { payload: 2 }], { idempotencyKey: 'call-17' });
     const first = await call();
     expect((await call()).map(({ id, deduplicated }) => [id, deduplicated])).toEqual(first.map(({ id }) => [id, true]));
@@ -606,8 +551,7 @@ describe('message ids', () => {
 });
 
 describe('admin calls', () => {
-  test('cancel of a ready, a delayed and a leased task', async () => {
-    const { queue } = await testQueue();
+  test('cancel of a ready, a delayed and a leased task', async ({ queue }) => {
     const [leased, ready, delayed] = (
       await queue.enqueue('c', [{ payload: 1 }, { payload: 2 }, { payload: 3, delayMs: 60_000 }])
     ).map(idOf);
@@ -624,8 +568,7 @@ describe('admin calls', () => {
     expect(await queue.lease()).toEqual([]);
   });
 
-  test('reschedule changes priority and due time of a waiting task', async () => {
-    const { queue, env } = await testQueue();
+  test('reschedule changes priority and due time of a waiting task', async ({ queue, env }) => {
     const [a, b] = (await queue.enqueue('r', [{ payload: 'a' }, { payload: 'b', delayMs: 600_000 }])).map(idOf);
     await queue.enqueue('r', { payload: 'c', priority: 8 });
     expect(await queue.reschedule('r', a!, { priority: 9 })).toMatchObject({ id: a, priority: 9, state: 'ready' });
@@ -638,8 +581,7 @@ describe('admin calls', () => {
     expect((await queue.lease({ max: 5 })).map((task) => task.id)).toContain(b);
   });
 
-  test('waits for a result', async () => {
-    const { queue, env } = await testQueue();
+  test('waits for a result', async ({ queue, env }) => {
     const id = idOf(await queue.enqueue('w', { payload: 1 }));
     const waiting = queue.task('w', id, { waitMs: 30_000 });
     const early = queue.task('w', id, { waitMs: 1_000 });
@@ -669,10 +611,8 @@ describe('admin calls', () => {
 
   test('lists tasks by state, page by page', async () => {
     const { queue } = await testQueue({ segmentSize: 10 });
-    await queue.enqueue(
-      'l',
-      Array.from({ length: 30 }, (_, index) => ({ payload: index, priority: index % 3 })),
-    );
+    const inputs = times(30, (index) => ({ payload: index, priority: index % 3 }));
+    await queue.enqueue('l', inputs);
     await ackAll(queue, await queue.lease({ max: 8 }));
     await queue.lease({ max: 5 });
     await queue.enqueue('l', { payload: 'later', delayMs: 9_000 });
@@ -687,17 +627,10 @@ describe('admin calls', () => {
     ]);
     expect((await queue.tasks('l', { limit: 1000 })).tasks.length).toBe(31);
   });
-
-  test('a topic that was never used is not there, and a read does not create it', async () => {
-    const { queue } = await testQueue();
-    await expect(queue.topic('nothing')).rejects.toMatchObject({ code: 'topic-not-found' });
-    expect((await queue.topics()).topics).toEqual([]);
-  });
 });
 
 describe('topics', () => {
-  test('pause, resume', async () => {
-    const { queue, env } = await testQueue();
+  test('pause, resume', async ({ queue, env }) => {
     await queue.enqueue('t', { payload: 1 });
     await queue.pause('t');
     const waiting = queue.lease({ waitMs: 10_000 });
@@ -707,29 +640,25 @@ describe('topics', () => {
     expect((await waiting).length).toBe(1);
   });
 
-  test('purge ends waiting and leased tasks', async () => {
-    const { queue, env } = await testQueue();
+  test('purge ends waiting and leased tasks', async ({ queue, env }) => {
     await queue.enqueue('t', [{ payload: 1 }, { payload: 2 }, { payload: 3 }, { payload: 4, delayMs: 1_000 }]);
     const [acked, nacked] = await queue.lease({ max: 2 });
-    const purge = queue.purge('t');
-    await env.advance(1);
-    await purge;
+    await Promise.all([queue.purge('t'), env.advance(1)]);
     await queue.enqueue('t', { payload: 'new' });
     expect((await ackAll(queue, [acked!])).ack[0]!.ok).toBe(false);
     expect((await queue.settle({ nack: [{ leaseId: nacked!.leaseId, delayMs: 0 }] })).nack[0]!.ok).toBe(false);
     await env.advance(2_000);
-    expect((await queue.lease({ max: 10 })).map((task) => task.payload)).toEqual(['new']);
+    expect(payloadsOf(await queue.lease({ max: 10 }))).toEqual(['new']);
     expect((await queue.topic('t')).counts).toEqual({ ready: 0, delayed: 0, leased: 1, dead: 0 });
   });
 
-  test('a purge ends nothing that is enqueued after it, though the clock was ahead and is set back', async () => {
-    const { queue, env } = await testQueue();
+  test('a purge ends no later task, though the clock was ahead and is set back', async ({ queue, env }) => {
     env.correct(3_600_000);
     await queue.enqueue('t', { payload: 'old' });
     await queue.purge('t');
     env.correct(-3_600_000);
     await queue.enqueue('t', { payload: 'new', messageId: 'x' });
-    expect((await queue.lease({ max: 10 })).map((task) => task.payload)).toEqual(['new']);
+    expect(payloadsOf(await queue.lease({ max: 10 }))).toEqual(['new']);
     await queue.enqueue('t', { payload: 'purged as well' });
     await queue.purge('t');
     expect(await queue.lease()).toEqual([]);
@@ -739,20 +668,18 @@ describe('topics', () => {
     const { queue, env, restart } = await testQueue({ path: tempFile() });
     await queue.configure('t', { maxAttempts: 1 });
     await queue.enqueue('t', { payload: 'dead' });
-    await queue.settle({ nack: [{ leaseId: (await queue.lease())[0]!.leaseId }] });
-    const tasks = Array.from({ length: 500 }, (_, index) => ({ payload: index, messageId: `m${index}` }));
+    await nackNext(queue);
+    const tasks = times(500, (index) => ({ payload: index, messageId: `m${index}` }));
     const [first] = await queue.enqueue('t', tasks);
     await queue.enqueue('t', { payload: 'later', delayMs: 3_600_000 });
-    const purge = queue.purge('t');
-    await env.advance(1);
-    await purge;
+    await Promise.all([queue.purge('t'), env.advance(1)]);
     expect((await queue.topic('t')).counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 0 });
     expect(await queue.drained('t', { timeoutMs: 0 })).toBe(true);
     await expect(queue.cancel('t', first!.id!)).rejects.toMatchObject({ code: 'task-settled' });
     expect(await queue.enqueue('t', { payload: 'new', messageId: 'm0', onDuplicate: 'again' })).toMatchObject({
       deduplicated: false,
     });
-    expect((await queue.lease({ max: 5 })).map((task) => task.payload)).toEqual(['new']);
+    expect(payloadsOf(await queue.lease({ max: 5 }))).toEqual(['new']);
     expect(await queue.redrive('t')).toMatchObject({ redriven: 0 });
     const again = await restart();
     expect((await again.topic('t')).counts).toEqual({ ready: 0, delayed: 0, leased: 1, dead: 0 });
@@ -771,8 +698,7 @@ describe('topics', () => {
     await expect(again.purge('never')).rejects.toMatchObject({ code: 'topic-not-found' });
   });
 
-  test('a read of a missing topic fails, and leaves nothing in memory', async () => {
-    const { queue } = await testQueue();
+  test('a read of a missing topic fails, and leaves nothing in memory', async ({ queue }) => {
     const noTopic = { code: 'topic-not-found' };
     const id = idOf(await queue.enqueue('t', { payload: 1, messageId: 'x' }));
     const calls = [queue.topic('typo'), queue.tasks('typo'), queue.cursors('typo'), queue.why('typo')];
@@ -780,11 +706,11 @@ describe('topics', () => {
     await expect(queue.task('typo', id)).rejects.toMatchObject({ code: 'task-not-found' });
     await expect(queue.taskByMessageId('typo', 'x')).rejects.toMatchObject({ code: 'task-not-found' });
     expect(queue.status().activeTopics).toBe(1);
+    expect((await queue.topics()).topics).toMatchObject([{ topic: 't' }]);
     expect((await queue.busiest()).map(({ topic }) => topic)).toEqual(['t']);
   });
 
-  test('drained resolves when nothing waits, is delayed or leased', async () => {
-    const { queue, env } = await testQueue();
+  test('drained resolves when nothing waits, is delayed or leased', async ({ queue, env }) => {
     await queue.enqueue('t', [{ payload: 1 }, { payload: 2, delayMs: 1_000 }]);
     const drained = queue.drained('t');
     expect(await Promise.race([queue.drained('t', { timeoutMs: 0 }), env.advance(1).then(() => 'still')])).not.toBe(
@@ -827,8 +753,7 @@ describe('topics', () => {
     await ackAll(queue, [slow!]);
   });
 
-  test('limits: in flight, interval, cooldown, rate, block', async () => {
-    const { queue, env } = await testQueue();
+  test('limits: in flight, interval, cooldown, rate, block', async ({ queue, env }) => {
     const fill = (topic: string) => queue.enqueue(topic, tasksOf(10));
     for (const topic of ['flight', 'interval', 'cooldown', 'rate', 'block']) await fill(topic);
     const leased = async (topic: string) => (await queue.lease({ topics: [topic], max: 10 })).length;
@@ -879,10 +804,8 @@ describe('topics', () => {
   test('everything is there after a restart', async () => {
     const { queue, env, restart } = await testQueue({ path: tempFile(), segmentSize: 10 });
     await queue.configure('t', { maxInFlight: 30 });
-    await queue.enqueue(
-      't',
-      Array.from({ length: 40 }, (_, index) => ({ payload: index, messageId: `m${index}` })),
-    );
+    const inputs = times(40, (index) => ({ payload: index, messageId: `m${index}` }));
+    await queue.enqueue('t', inputs);
     await ackAll(queue, await queue.lease({ max: 15 }));
     const held = await queue.lease({ max: 10 });
     const before = await queue.cursors('t');

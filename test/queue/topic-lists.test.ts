@@ -4,6 +4,7 @@ import type { Queue } from '../../src/api/queue.ts';
 import { openQueue } from '../../src/open.ts';
 import { allPages } from '../support/pages.ts';
 import { tasksOf } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 
 const TOPICS = 11_000;
 const nameOf = (index: number): string => `t${(index * 7_919) % TOPICS}`;
@@ -12,9 +13,7 @@ let queue: Queue;
 beforeAll(async () => {
   queue = await openQueue({ store: 'sqlite::memory:' });
   for (let at = 0; at < TOPICS; at += 1_000) {
-    await Promise.all(
-      Array.from({ length: 1_000 }, (_, index) => queue.enqueue(nameOf(at + index), { payload: index })),
-    );
+    await Promise.all(times(1_000, (index) => queue.enqueue(nameOf(at + index), { payload: index })));
   }
 });
 afterAll(() => queue.stop());
@@ -22,7 +21,7 @@ afterAll(() => queue.stop());
 test('pages go through all names in their order, each once', async () => {
   const pages = await allPages((from) => queue.topics({ limit: 1_000, ...from }));
   const names = pages.flatMap((page) => page.topics.map(({ topic }) => topic));
-  expect(names).toEqual(Array.from({ length: TOPICS }, (_, index) => `t${index}`).sort());
+  expect(names).toEqual(times(TOPICS, (index) => `t${index}`).sort());
   const some = await queue.topics({ prefix: 't109', limit: 5 });
   expect(some.topics.map(({ topic }) => topic)).toEqual(['t109', 't1090', 't10900', 't10901', 't10902']);
   expect(some.after).toBe('t10902');

@@ -1,7 +1,8 @@
 /** Tests how leases are divided: among topics by weight, and among tiers by share. */
-import { describe, expect, test } from 'vitest';
+import { describe, expect } from 'vitest';
 import type { LeasedTask, Queue } from '../../src/api/queue.ts';
 import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
+import { test } from './fixtures.ts';
 
 async function drawn(queue: Queue, leases: number, max = 1): Promise<readonly LeasedTask[]> {
   const tasks: LeasedTask[] = [];
@@ -35,16 +36,14 @@ describe('weight', () => {
     expect(Object.fromEntries(counts)).toEqual({ a: 10, b: 30, c: 20 });
   });
 
-  test('of an empty topic delays no other topic', async () => {
-    const { queue } = await testQueue();
+  test('of an empty topic delays no other topic', async ({ queue }) => {
     await queue.configure('heavy', { weight: 1_000 });
     await queue.enqueue('heavy', tasksOf(2));
     await queue.enqueue('light', tasksOf(2));
     expect((await drawn(queue, 4)).map(({ topic }) => topic)).toEqual(['heavy', 'heavy', 'light', 'light']);
   });
 
-  test('a named lease counts as a turn, too', async () => {
-    const { queue } = await testQueue();
+  test('a named lease counts as a turn, too', async ({ queue }) => {
     await queue.enqueue('a', tasksOf(3));
     await queue.enqueue('b', tasksOf(3));
     await queue.lease({ topics: ['a'] });
@@ -53,8 +52,7 @@ describe('weight', () => {
 });
 
 describe('tierShare', () => {
-  test('lets no tier starve', async () => {
-    const { queue } = await testQueue();
+  test('lets no tier starve', async ({ queue }) => {
     await queue.configure('t', { tierShare: 20 });
     for (const priority of [9, 5, 0]) await queue.enqueue('t', tasksOf(200, { priority }));
     const counts = countsOf(await drawn(queue, 100), ({ priority }) => priority);
@@ -63,14 +61,12 @@ describe('tierShare', () => {
     expect(Math.abs(counts.get(5)! - counts.get(0)!)).toBeLessThanOrEqual(1);
   });
 
-  test('is off by default', async () => {
-    const { queue } = await testQueue();
+  test('is off by default', async ({ queue }) => {
     for (const priority of [9, 0]) await queue.enqueue('t', tasksOf(50, { priority }));
     expect(new Set((await drawn(queue, 50)).map(({ priority }) => priority))).toEqual(new Set([9]));
   });
 
-  test('keeps to the tiers that a lease asks for', async () => {
-    const { queue } = await testQueue();
+  test('keeps to the tiers that a lease asks for', async ({ queue }) => {
     await queue.configure('t', { tierShare: 50 });
     for (const priority of [9, 5, 0]) await queue.enqueue('t', tasksOf(20, { priority }));
     for (let index = 0; index < 10; index++) {

@@ -1,19 +1,18 @@
 /** Tests `why`, which explains why a topic or a task is not being leased. */
-import { describe, expect, test } from 'vitest';
+import { describe, expect } from 'vitest';
 import type { Explanation, SettingsPatch } from '../../src/api/queue.ts';
-import { ackAll, tasksOf, testQueue } from '../support/queue.ts';
+import { ackAll, nackNext, tasksOf, testQueue, withPayloads } from '../support/queue.ts';
+import { test } from './fixtures.ts';
 
 const codes = ({ blockers }: Explanation): readonly string[] => blockers.map(({ code }) => code);
 
 describe('a topic', () => {
-  test('without blockers', async () => {
-    const { queue } = await testQueue();
+  test('without blockers', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     expect(await queue.why('t')).toMatchObject({ topic: 't', task: null, servable: true, blockers: [] });
   });
 
-  test('whose workers ask only for other priorities', async () => {
-    const { queue } = await testQueue();
+  test('whose workers ask only for other priorities', async ({ queue }) => {
     const [low] = await queue.enqueue('t', [{ payload: 1, priority: 2 }]);
     const diagnosis = async () => [
       (await queue.why('t')).hasWorkers,
@@ -29,11 +28,6 @@ describe('a topic', () => {
     expect((await diagnosis()).slice(0, 2)).toEqual([true, false]);
     await queue.lease({ topics: ['t'], priorities: [2, 9] });
     expect((await diagnosis()).slice(0, 2)).toEqual([true, true]);
-  });
-
-  test('that was never used', async () => {
-    const { queue } = await testQueue();
-    await expect(queue.why('t')).rejects.toMatchObject({ code: 'topic-not-found' });
   });
 
   test.each<readonly [code: string, patch: SettingsPatch, lasts: number | null]>([
@@ -57,8 +51,7 @@ describe('a topic', () => {
     expect(await queue.lease()).toHaveLength(1);
   });
 
-  test('that cools down, or is blocked', async () => {
-    const { queue, env } = await testQueue();
+  test('that cools down, or is blocked', async ({ queue, env }) => {
     await queue.configure('t', { cooldownMs: 1_000, maxInFlight: 1 });
     await env.advance(2_000);
     await queue.enqueue('t', [{ payload: 1 }, { payload: 2 }]);
@@ -68,13 +61,9 @@ describe('a topic', () => {
     expect(codes(await queue.why('t'))).toEqual(['blocked', 'cooldown']);
   });
 
-  test('at its maxInFlight names the workers', async () => {
-    const { queue, env } = await testQueue();
+  test('at its maxInFlight names the workers', async ({ queue, env }) => {
     await queue.configure('t', { maxInFlight: 2 });
-    await queue.enqueue(
-      't',
-      [1, 2, 3].map((payload) => ({ payload })),
-    );
+    await queue.enqueue('t', withPayloads([1, 2, 3]));
     const tasks = await queue.lease({ max: 3, worker: 'w-1', leaseMs: 20_000 });
     const [blocker] = (await queue.why('t')).blockers;
     expect(blocker).toMatchObject({
@@ -84,8 +73,7 @@ describe('a topic', () => {
     });
   });
 
-  test('without ready tasks gives its counts and the next due time', async () => {
-    const { queue, env } = await testQueue();
+  test('without ready tasks gives its counts and the next due time', async ({ queue, env }) => {
     await queue.enqueue('t', [{ payload: 1, delayMs: 90_000 }, { payload: 2 }]);
     await queue.lease();
     expect(await queue.why('t')).toMatchObject({
@@ -100,16 +88,13 @@ describe('a topic', () => {
     });
   });
 
-  test('without ready tasks counts the end of a back-off as a due time', async () => {
-    const { queue, env } = await testQueue();
+  test('without ready tasks counts the end of a back-off as a due time', async ({ queue, env }) => {
     await queue.enqueue('t', [{ payload: 1, delayMs: 90_000 }, { payload: 2 }]);
-    const [task] = await queue.lease();
-    await queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 5_000 }] });
+    await nackNext(queue, { delayMs: 5_000 });
     expect((await queue.why('t')).blockers).toMatchObject([{ until: env.now() + 5_000 }]);
   });
 
-  test('with more leases than a lowered limit suggests a limit that lets a task out', async () => {
-    const { queue } = await testQueue();
+  test('with more leases than a lowered limit suggests a limit that lets a task out', async ({ queue }) => {
     await queue.enqueue('t', tasksOf(4));
     await queue.lease({ max: 3 });
     await queue.configure('t', { maxInFlight: 1 });
@@ -118,8 +103,7 @@ describe('a topic', () => {
 });
 
 describe('a task', () => {
-  test('that waits behind others', async () => {
-    const { queue } = await testQueue();
+  test('that waits behind others', async ({ queue }) => {
     const [first, , low] = await queue.enqueue('t', [{ payload: 1 }, { payload: 2 }, { payload: 3, priority: 1 }]);
     expect(await queue.why('t', { task: first!.id! })).toMatchObject({
       servable: true,
@@ -131,8 +115,7 @@ describe('a task', () => {
     expect(codes(await queue.why('t', { task: low!.id! }))).toEqual(['paused', 'behind-others']);
   });
 
-  test('that is a retry behind new tasks, or a new task behind a retry', async () => {
-    const { queue, env } = await testQueue();
+  test('that is a retry behind new tasks, or a new task behind a retry', async ({ queue, env }) => {
     const [retry] = await queue.enqueue('t', tasksOf(4));
     const [leased] = await queue.lease({});
     const detailOf = async (id: string) => (await queue.why('t', { task: id })).blockers[0]?.detail;
@@ -149,18 +132,15 @@ describe('a task', () => {
     expect(await queue.lease({})).toMatchObject([{ id: retry!.id }]);
   });
 
-  test('that expires before its retry', async () => {
-    const { queue } = await testQueue();
+  test('that expires before its retry', async ({ queue }) => {
     const { id } = await queue.enqueue('t', { payload: 1, ttlMs: 60_000 });
-    const [task] = await queue.lease({});
-    await queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 120_000 }] });
+    await nackNext(queue, { delayMs: 120_000 });
     expect(await queue.why('t', { task: id! })).toMatchObject({
       blockers: [{ code: 'not-due', detail: 'It will expire before its retry is due.' }],
     });
   });
 
-  test('that is leased, delayed, dead, or settled', async () => {
-    const { queue, env } = await testQueue();
+  test('that is leased, delayed, dead, or settled', async ({ queue, env }) => {
     await queue.configure('t', { maxAttempts: 1 });
     const { id } = await queue.enqueue('t', { payload: 1 });
     const [task] = await queue.lease({ worker: 'w', leaseMs: 5_000 });
@@ -192,8 +172,7 @@ describe('a task', () => {
     await expect(queue.why('t', { task: 'nonsense' })).rejects.toMatchObject({ code: 'task-not-found' });
   });
 
-  test('proposes commands that are safe to copy, whatever the topic is called', async () => {
-    const { queue } = await testQueue();
+  test('proposes commands that are safe to copy, whatever the topic is called', async ({ queue }) => {
     await queue.pause("$(id)'s");
     const { blockers } = await queue.why("$(id)'s");
     expect(blockers[0]!.remedy).toBe(`ebbmark resume '$(id)'\\''s'`);

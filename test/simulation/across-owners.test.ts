@@ -1,18 +1,16 @@
 /** A call that spans three owners behaves as on one server, also during a failover. */
-import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { EventWaits } from '../../src/engine/scheduling/event-waits.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
+import { ackAll, nackAll } from '../support/queue.ts';
+import { inCluster, ROOMY } from './story.ts';
 import { setKnobs } from './world/knobs.ts';
 import { FAILOVER_MS } from './world/servers.ts';
 
 const SHARDS = 6;
-const CLUSTER = {
-  ...{ servers: 3, shards: SHARDS, timeScale: 1_000, restartMs: 60_000, topicBytes: 2 ** 30 },
-  budgets: { cacheBytes: 2 ** 26, spareTopics: 1_000 },
-};
+const CLUSTER = { servers: 3, shards: SHARDS, timeScale: 1_000, restartMs: 60_000, ...ROOMY };
 
 /** One topic of each server. */
 const topicsOf = async (queue: Queue, prefix = 'p/'): Promise<readonly string[]> =>
@@ -21,8 +19,7 @@ const topicsOf = async (queue: Queue, prefix = 'p/'): Promise<readonly string[]>
   );
 
 async function failAll(queue: Queue): Promise<void> {
-  const tasks = await queue.lease({ max: 100 });
-  await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, dead: true, reason: 'r' })) });
+  await nackAll(queue, await queue.lease({ max: 100 }), { dead: true, reason: 'r' });
 }
 
 describe.each([1, 2])('while server %d fails over', (victim) => {
@@ -30,8 +27,7 @@ describe.each([1, 2])('while server %d fails over', (victim) => {
   const afterKill = (
     check: (queue: Queue, topics: readonly string[], sleep: (ms: number) => Promise<void>) => Promise<void>,
   ) =>
-    inCalmCluster(CLUSTER, async (loop, { running }) => {
-      const { queue } = running[0]!;
+    inCluster(CLUSTER, async ({ queue, loop, running }) => {
       const topics = await topicsOf(queue);
       await fill(queue, topics, 10);
       await failAll(queue);
@@ -70,7 +66,7 @@ describe.each([1, 2])('while server %d fails over', (victim) => {
     }));
 
   test('Q10: an answered watch of leases leaves no retries behind', () =>
-    inCalmCluster(CLUSTER, async (loop, { running }) => {
+    inCluster(CLUSTER, async ({ loop, running }) => {
       const { queue, process } = running[0]!;
       await fill(queue, await topicsOf(queue));
       const leaseIds = (await queue.lease({ max: 3 })).map(({ leaseId }) => leaseId);
@@ -82,11 +78,9 @@ describe.each([1, 2])('while server %d fails over', (victim) => {
     }));
 
   test('a wait for a drain ends in time, and leaves no long poll behind', () =>
-    inCalmCluster(CLUSTER, async (loop, { running }) => {
-      const { queue } = running[0]!;
+    inCluster(CLUSTER, async ({ queue, loop, running }) => {
       await fill(queue, await topicsOf(queue));
       const until = vi.spyOn(EventWaits.prototype, 'until');
-      onTestFinished(() => until.mockRestore());
       const [startedAt, waiting] = [loop.now, queue.drained('p/*', { timeoutMs: 40_000 })];
       await loop.sleep(20_000);
       running[victim]!.process.exit('kill');
@@ -103,7 +97,7 @@ test.each([
   ['redrive', (queue: Queue) => queue.redrive('p/*')],
   ['discard', (queue: Queue) => queue.discardDeadLetters({ reason: 'r' })],
 ])('a %s reaches the new owners, through a server that does not know yet that it is fenced', (_, call) =>
-  inCalmCluster(CLUSTER, async (loop, { running: [fenced, other] }) => {
+  inCluster(CLUSTER, async ({ loop, running: [fenced, other] }) => {
     const { queue } = other!;
     const topics = await topicsOf(queue);
     fenced!.process.pause();
@@ -117,8 +111,7 @@ test.each([
 );
 
 test('Q8: leases by priority go round the owners', () =>
-  inCalmCluster(CLUSTER, async (_, { running }) => {
-    const { queue } = running[0]!;
+  inCluster(CLUSTER, async ({ queue }) => {
     const topics = await topicsOf(queue);
     await fill(queue, topics, 10);
     const served: string[] = [];
@@ -127,7 +120,7 @@ test('Q8: leases by priority go round the owners', () =>
   }));
 
 test('Q8: an ordered topic behind a slow link does not starve', () =>
-  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, { running: [near, far] }, { network }) => {
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [near, far], network }) => {
     const { queue, process } = near!;
     await queue.configure('p/*', { ordered: true });
     await fill(queue, await topicsOf(queue), 60);
@@ -135,14 +128,13 @@ test('Q8: an ordered topic behind a slow link does not starve', () =>
     for (let call = 0; call < 50; call++) {
       const tasks = await queue.lease({ max: 5 });
       await loop.sleep(200);
-      await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+      await ackAll(queue, tasks);
     }
     expect(far!.queue.status().ready).toBeLessThan(55);
   }));
 
 test('a limited urgent topic does not hide the lower priorities of its owner', () =>
-  inCalmCluster(CLUSTER, async (_, { running }) => {
-    const { queue } = running[0]!;
+  inCluster(CLUSTER, async ({ queue }) => {
     const [[urgent], [middle, low]] = [await topicsOf(queue, 'urgent/'), await topicsOf(queue)];
     await queue.configure(urgent!, { maxInFlight: 1 });
     for (const [topic, priority] of [
@@ -155,8 +147,7 @@ test('a limited urgent topic does not hide the lower priorities of its owner', (
   }));
 
 test.each([1, 2])('Q8: calls that only prefetch take no turn from a limited topic, on %d servers', (servers) =>
-  inCalmCluster({ ...CLUSTER, servers }, async (_, { running }) => {
-    const { queue } = running[0]!;
+  inCluster({ ...CLUSTER, servers }, async ({ queue }) => {
     const limited = await topicsOf(queue, 'limited/');
     await queue.configure('limited/*', { maxInFlight: 100 });
     await queue.configure('p/*', { weight: 2 });
@@ -168,7 +159,7 @@ test.each([1, 2])('Q8: calls that only prefetch take no turn from a limited topi
 );
 
 test('a stopping server passes on the tasks of a long poll that it has aborted', () =>
-  inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra: { faults } }) => {
+  inCluster({ ...CLUSTER, servers: 1 }, async ({ loop, servers, cassandra: { faults } }) => {
     const [{ queue }, stopping] = [servers.running[0]!, new AbortController()];
     await fill(queue, ['t']);
     faults.delay = () => 100;
@@ -180,7 +171,7 @@ test('a stopping server passes on the tasks of a long poll that it has aborted',
   }));
 
 test('a long poll survives two failovers that lie more than `ownerWaitMs` apart', () =>
-  inCalmCluster(CLUSTER, async (loop, { running: [first, ...others] }) => {
+  inCluster(CLUSTER, async ({ loop, running: [first, ...others] }) => {
     await fill(first!.queue, await topicsOf(first!.queue));
     const waiting = first!.queue.drained('p/*', { timeoutMs: 60_000 }).catch((error: unknown) => error);
     for (const [index, { process }] of others.entries()) {
@@ -191,13 +182,11 @@ test('a long poll survives two failovers that lie more than `ownerWaitMs` apart'
   }));
 
 test.each(['redrive', 'purge'] as const)('a stop does not wait for the end of a %s', (call) =>
-  inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra: { faults } }) => {
-    const { queue } = servers.running[0]!;
+  inCluster({ ...CLUSTER, servers: 1 }, async ({ queue, loop, servers, cassandra: { faults } }) => {
     await fill(queue, namesOf('p/', 30));
     await failAll(queue);
     faults.delay = () => 10;
     setKnobs({ indexPageTopics: 4 });
-    onTestFinished(() => setKnobs());
     const running = queue[call]('p/*').catch((error: unknown) => error);
     while (queue.status().dead > 28) await loop.sleep(10);
     await servers.stopAll();
@@ -206,7 +195,7 @@ test.each(['redrive', 'purge'] as const)('a stop does not wait for the end of a 
 );
 
 test('a server that was frozen beyond the dedup window does not repeat an unanswered enqueue', () =>
-  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, { running: [frozen, other] }, { network }) => {
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [frozen, other], network }) => {
     const [{ queue }, dedupWindowMs] = [other!, 120_000];
     const index = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
     const topic = (await topicsOf(queue))[index]!;
@@ -221,7 +210,7 @@ test('a server that was frozen beyond the dedup window does not repeat an unansw
     network.lostAnswers = 0;
     const tasks = await queue.lease({ topics: [topic], max: 2 });
     expect(tasks).toHaveLength(2);
-    await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    await ackAll(queue, tasks);
     await loop.sleep(dedupWindowMs + 1_000);
     frozen!.process.resume();
     expect(await calls).toMatchObject(Array(2).fill({ reason: { code: 'outcome-unknown' } }));
@@ -230,8 +219,7 @@ test('a server that was frozen beyond the dedup window does not repeat an unansw
 
 test("Q8: on a slow store, a peer's fast leases do not make those of its parked topics time out", () => {
   const tight = { ...CLUSTER, servers: 2, topicBytes: 0, budgets: { ...CLUSTER.budgets, spareTopics: 0 } };
-  return inCalmCluster(tight, async (loop, { running }, { cassandra: { faults } }) => {
-    const { queue } = running[0]!;
+  return inCluster(tight, async ({ queue, loop, cassandra: { faults } }) => {
     const peer = (await queue.servers()).findIndex(({ status }) => status?.startedAt !== queue.status().startedAt);
     const [busy, parked] = [(await topicsOf(queue))[peer]!, (await topicsOf(queue, 'parked/'))[peer]!];
     await fill(queue, [busy, parked], 150);
@@ -251,8 +239,7 @@ test("Q8: on a slow store, a peer's fast leases do not make those of its parked 
 });
 
 test('Q8: owners that are empty at regular intervals take no turn from an owner with a backlog', () =>
-  inCalmCluster({ ...CLUSTER, servers: 4 }, async (loop, { running }) => {
-    const { queue } = running[0]!;
+  inCluster({ ...CLUSTER, servers: 4 }, async ({ queue, loop }) => {
     const here = (await queue.servers()).findIndex(({ status }) => status?.startedAt === queue.status().startedAt);
     const topics = await topicsOf(queue);
     const [often, backlog, seldom] = topics.toSpliced(here, 1);
@@ -270,8 +257,7 @@ test('Q8: owners that are empty at regular intervals take no turn from an owner 
   }));
 
 test('Q8: leases by priority go round the owners, although each task has an urgent successor', () =>
-  inCalmCluster({ ...CLUSTER, servers: 2 }, async (_, { running }) => {
-    const { queue } = running[0]!;
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ queue, running }) => {
     const topics = await topicsOf(queue);
     await fill(queue, topics, 10);
     for (let call = 0; call < 10; call++) {
@@ -283,7 +269,7 @@ test('Q8: leases by priority go round the owners, although each task has an urge
   }));
 
 test('a prefix is not drained while failing tasks enqueue their successors at other owners', () =>
-  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, { running: [waiter, worker] }, { network }) => {
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running: [waiter, worker], network }) => {
     const { queue } = worker!;
     const topics = await topicsOf(queue);
     await fill(queue, [topics[0]!]);

@@ -2,13 +2,12 @@
 import { expect, test, vi } from 'vitest';
 import { JOURNAL, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
+import { inCluster } from './story.ts';
 import { MemoryDatabase, tokenOfRow } from './wide-column/memory-database.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
 import { DAY_MS } from './world/deployment.ts';
 
 test('overlapping changes of the topic fire no time twice', () =>
-  inCalmCluster({ servers: 2, shards: 4 }, async (loop, servers, { cassandra }) => {
-    const queue = servers.running[0]!.queue!;
+  inCluster({ servers: 2, shards: 4 }, async ({ queue, loop, cassandra }) => {
     cassandra.faults.delay = () => 5;
     for (let earlyMs = 0; earlyMs < 90; earlyMs += 4) {
       const name = `s${earlyMs}`;
@@ -27,8 +26,7 @@ test('overlapping changes of the topic fire no time twice', () =>
   }));
 
 test('a schedule can be paused although its firings take longer than its period', () =>
-  inCalmCluster({ servers: 1, shards: 4 }, async (loop, servers, { cassandra }) => {
-    const queue = servers.running[0]!.queue!;
+  inCluster({ servers: 1, shards: 4 }, async ({ queue, loop, cassandra }) => {
     const input = { topic: 't', pattern: '* * * * * *', payload: 1 };
     await queue.setSchedule('s', input);
     cassandra.faults.delay = () => 200;
@@ -38,7 +36,7 @@ test('a schedule can be paused although its firings take longer than its period'
   }));
 
 test.each(['a', 'b'])('an owner that freezes for two days while it fires into %s does not repeat the firing', (topic) =>
-  inCalmCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async (loop, servers, { cassandra }) => {
+  inCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async ({ loop, servers, cassandra }) => {
     const { status } = (await servers.running[0]!.queue.servers()).find(({ shards }) => shards.includes(0))!;
     const owner = servers.running.find(({ queue }) => queue.status().startedAt === status!.startedAt)!;
     const { queue } = servers.running.find((server) => server !== owner)!;
@@ -63,7 +61,7 @@ test.each(['a', 'b'])('an owner that freezes for two days while it fires into %s
 );
 
 test("a new owner fires into the topics of a peer whose time is still ahead after a jump of the database's clock", () =>
-  inCalmCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async (loop, servers, { cassandra }) => {
+  inCluster({ servers: 2, shards: 2, timeScale: 1_000 }, async ({ loop, servers, cassandra }) => {
     cassandra.clockErrors.fill(-3_600_000);
     await loop.sleep(15_000);
     const { status } = (await servers.running[0]!.queue.servers()).find(({ shards }) => shards.includes(0))!;
@@ -79,7 +77,7 @@ test("a new owner fires into the topics of a peer whose time is still ahead afte
   }));
 
 test('a schedule goes on if its deletion is refused while a new owner reads the schedules', () =>
-  inCalmCluster({ servers: 1, shards: 2, timeScale: 1_000 }, async (loop, servers, { cassandra: { data } }) => {
+  inCluster({ servers: 1, shards: 2, timeScale: 1_000 }, async ({ loop, servers, data }) => {
     await servers.direct((queue) => queue.setSchedule('s', { topic: 't', pattern: '*/20 * * * * *', payload: 1 }));
     const ranges = vi.spyOn(data, 'readRange').mockImplementation((query) => {
       if (query.table === wideTableOf('schedule')) throw new StoreUnavailableError('time-out');

@@ -1,26 +1,27 @@
 /** A lasting fault of one partition or one link harms only the shards that depend on it, also while servers come and go. */
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import type { Cells, WideTable } from '../../src/storage/cassandra/wide-column.ts';
 import { ACTIVE, JOURNAL, WAKE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
+import { ackAll } from '../support/queue.ts';
+import { times } from '../support/times.ts';
+import { inCluster, ROOMY } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
 import { DAY_MS } from './world/deployment.ts';
 import { setKnobs } from './world/knobs.ts';
 import { FAILOVER_MS, type Running, type Servers } from './world/servers.ts';
 
 const SHARDS = 12;
 const CLUSTER = { shards: SHARDS, timeScale: 1_000, restartMs: 5 };
-/** Keeps all topics in memory, so that a server accepts tasks that it cannot write. */
-const ROOMY = { topicBytes: 2 ** 30, budgets: { cacheBytes: 2 ** 26, spareTopics: 1_000 } };
-const ALL_SHARDS = Array.from({ length: SHARDS }, (_, shard) => shard);
+const ALL_SHARDS = times(SHARDS, (shard) => shard);
 /** A server gives its highest shard away first. */
 const SHARD = SHARDS - 1;
 
 const topicIn = (shard: number, prefix: string): string =>
   namesOf(prefix, 200).find((name) => shardOf(name, SHARDS) === shard)!;
+const topicPerShard = (prefix: string) => ALL_SHARDS.map((shard) => topicIn(shard, prefix));
 const TOPIC = topicIn(SHARD, 'affected/');
 
 /** The shards in which a task cannot be enqueued, or not be leased by its prefix, through a server. */
@@ -51,8 +52,7 @@ const PARTITIONS: readonly (readonly [string, WideTable, (row: Cells) => boolean
 
 describe.each(Object.keys(EVENTS))('a server %s', (event) => {
   test.each(PARTITIONS)('while the partition of %s lacks a quorum', (_what, table, matches) =>
-    inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra: { data } }) => {
-      const { queue } = servers.running[0]!;
+    inCluster({ ...CLUSTER, servers: 1 }, async ({ queue, loop, servers, data }) => {
       await queue.enqueue(TOPIC, [{ payload: 1 }, { payload: 2, delayMs: 20_000 }]);
       await loop.sleep(3_000);
       const lost = data
@@ -62,10 +62,7 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
       expect(lost).not.toEqual([]);
       await queue.enqueue(TOPIC, { payload: 3, delayMs: 10_000 });
       // Unwritten rows of healthy partitions share requests with those of the affected one.
-      await fill(
-        queue,
-        ALL_SHARDS.map((shard) => topicIn(shard, 'new')),
-      );
+      await fill(queue, topicPerShard('new'));
       data.hasQuorum = (token) => !lost.includes(token);
       EVENTS[event]!(servers);
       await loop.sleep(20_000);
@@ -83,7 +80,7 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
     ['a running', 'refused'],
     ['a running', 'silent'],
   ] as const)('while the journal of %s server lacks a quorum (%s)', (whose, noQuorum) =>
-    inCalmCluster({ ...CLUSTER, servers: 3 }, async (loop, servers, { cassandra }) => {
+    inCluster({ ...CLUSTER, servers: 3 }, async ({ loop, servers, cassandra }) => {
       const { data } = Object.assign(cassandra, { noQuorum });
       servers.running[0]!.process.exit('kill');
       await servers.untilHealthy();
@@ -108,7 +105,7 @@ describe.each(Object.keys(EVENTS))('a server %s', (event) => {
 test.each([0, 600, 1_200, 1_800])(
   'a frozen server fails over in time while the journal of another times out (+%d ms)',
   (phaseMs) =>
-    inCalmCluster({ ...CLUSTER, servers: 3 }, async (loop, servers, { cassandra }) => {
+    inCluster({ ...CLUSTER, servers: 3 }, async ({ loop, servers, cassandra }) => {
       const { queue } = servers.running[2]!;
       const all = await queue.servers();
       const [silent, frozen] = servers.running.map(
@@ -126,18 +123,14 @@ test.each([0, 600, 1_200, 1_800])(
 );
 
 test('a settle call does not wait for a topic that has long had no owner', () =>
-  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, servers, { cassandra: { data } }) => {
-    const { queue } = servers.running[0]!;
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ queue, loop, data }) => {
     const other = (await queue.servers()).find(({ status }) => status?.startedAt !== queue.status().startedAt)!;
-    await fill(
-      queue,
-      ALL_SHARDS.map((shard) => topicIn(shard, 't')),
-    );
+    await fill(queue, topicPerShard('t'));
     const tasks = await queue.lease({ max: SHARDS, leaseMs: 600_000 });
     data.hasQuorum = (token) => token !== tokenOfRow(JOURNAL, { server: other.name });
     await loop.sleep(FAILOVER_MS);
     const startedAt = loop.now;
-    const { ack } = await queue.settle({ ack: tasks.map(({ leaseId }) => ({ leaseId })) });
+    const { ack } = await ackAll(queue, tasks);
     expect(loop.now - startedAt).toBeLessThan(1_000);
     expect(ack.map((item) => item.ok || item.code)).toEqual(
       tasks.map(({ topic }) => !other.shards.includes(shardOf(topic, SHARDS)) || 'store-unavailable'),
@@ -146,9 +139,7 @@ test('a settle call does not wait for a topic that has long had no owner', () =>
 
 test('a server refuses new tasks when the rows that it cannot write fill its buffer', () => {
   setKnobs({ unwrittenBytes: 100_000 });
-  onTestFinished(() => setKnobs());
-  return inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
-    const { queue } = servers.running[0]!;
+  return inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ queue, loop, data }) => {
     await fill(queue, [TOPIC]);
     data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
     await fill(queue, [TOPIC], 400);
@@ -160,7 +151,7 @@ test('a server refuses new tasks when the rows that it cannot write fill its buf
 });
 
 test('a server keeps a shard whose rows wait behind the failed write of another shard', () =>
-  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
+  inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ loop, servers, data }) => {
     const [{ queue }, topics] = [servers.running[0]!, [topicIn(1, 'affected/'), TOPIC]];
     await fill(queue, topics);
     await loop.sleep(3_000);
@@ -174,8 +165,7 @@ test.each([1, 3])(
   '%d servers go on if a partition refuses more rows than a journal can carry',
   { timeout: 120_000 },
   (count) =>
-    inCalmCluster({ ...CLUSTER, servers: count, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
-      const { queue } = servers.running[0]!;
+    inCluster({ ...CLUSTER, servers: count, ...ROOMY }, async ({ queue, loop, servers, data }) => {
       await fill(queue, [TOPIC]);
       data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
       for (let task = 0; task < 26; task++) await queue.enqueue(TOPIC, { payload: 'x'.repeat(500_000) });
@@ -192,8 +182,7 @@ test.each([1, 3])(
 );
 
 test('a schedule fires on time beside many schedules whose topic has no owner', { timeout: 120_000 }, () =>
-  inCalmCluster({ ...CLUSTER, servers: 2, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
-    const { queue } = servers.running[0]!;
+  inCluster({ ...CLUSTER, servers: 2, ...ROOMY }, async ({ queue, loop, servers, data }) => {
     const { name, shards } = (await queue.servers()).find(({ shards }) => !shards.includes(0))!;
     const set = (name: string, shard: number, pattern: string) =>
       queue.setSchedule(name, { topic: topicIn(shard, 't'), pattern, payload: 1 });
@@ -207,8 +196,7 @@ test('a schedule fires on time beside many schedules whose topic has no owner', 
 
 test('a failover replays a large partition in time on a distant database', () => {
   setKnobs({ batchRows: 1 });
-  onTestFinished(() => setKnobs());
-  return inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra: { faults } }) => {
+  return inCluster({ ...CLUSTER, servers: 1 }, async ({ loop, servers, cassandra: { faults } }) => {
     faults.rates = { ...faults.rates, delayMs: 25 };
     await fill(servers.running[0]!.queue, [TOPIC], 1_000);
     const killedAt = loop.now;
@@ -220,8 +208,7 @@ test('a failover replays a large partition in time on a distant database', () =>
 
 test('a failover replays a large partition in time, although one write in 50 times out', () => {
   setKnobs({ batchRows: 1 });
-  onTestFinished(() => setKnobs());
-  return inCalmCluster({ ...CLUSTER, servers: 1 }, async (loop, servers, { cassandra }) => {
+  return inCluster({ ...CLUSTER, servers: 1 }, async ({ loop, servers, cassandra }) => {
     await fill(servers.running[0]!.queue, [TOPIC], 1_000);
     const [killedAt, flaky] = [loop.now, tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 })];
     cassandra.noQuorum = 'silent';
@@ -233,8 +220,7 @@ test('a failover replays a large partition in time, although one write in 50 tim
 });
 
 test('large payloads for a partition that times out do not delay the commits of other topics', () =>
-  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra }) => {
-    const { queue } = servers.running[0]!;
+  inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ queue, loop, servers, cassandra }) => {
     await fill(queue, [TOPIC, 'other']);
     cassandra.noQuorum = 'silent';
     cassandra.data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
@@ -249,7 +235,7 @@ test('large payloads for a partition that times out do not delay the commits of 
   }));
 
 test('the scanner walks the other slices of the checkpoints while one lacks a quorum', () =>
-  inCalmCluster({ ...CLUSTER, servers: 1, timeScale: 1 }, async (loop, servers, { cassandra: { data } }) => {
+  inCluster({ ...CLUSTER, servers: 1, timeScale: 1 }, async ({ loop, servers, data }) => {
     await fill(servers.running[0]!.queue, [TOPIC]);
     await loop.sleep(3_000);
     data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('checkpoint'), { topic: TOPIC, segment: 0 });
@@ -261,7 +247,7 @@ test('the scanner walks the other slices of the checkpoints while one lacks a qu
   }));
 
 test('a failover and leases by priority go on while the reads of four urgent topics time out', () =>
-  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra }) => {
+  inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ loop, servers, cassandra }) => {
     const urgent = namesOf('urgent/', 4);
     await servers.running[0]!.queue.enqueueMany(urgent.map((topic) => ({ topic, payload: 1, priority: 9 })));
     await fill(servers.running[0]!.queue, ['other'], 20);
@@ -292,7 +278,7 @@ test('a failover and leases by priority go on while the reads of four urgent top
   }));
 
 test.each([3, 4])('if %d servers are cut in pairs, two of them serve all topics', (count) =>
-  inCalmCluster({ ...CLUSTER, servers: count }, async (loop, servers, { network }) => {
+  inCluster({ ...CLUSTER, servers: count }, async ({ loop, servers, network }) => {
     const processes = servers.running.map(({ process }) => process);
     for (let index = 1; index < count; index += 2) network.setFault(processes[index - 1]!, processes[index]!, 'silent');
     await loop.sleep(30_000);
@@ -301,7 +287,7 @@ test.each([3, 4])('if %d servers are cut in pairs, two of them serve all topics'
 );
 
 test('a failover does not wait for a shard with many silent partitions', () =>
-  inCalmCluster({ ...CLUSTER, ...ROOMY, servers: 1 }, async (loop, servers, { cassandra }) => {
+  inCluster({ ...CLUSTER, ...ROOMY, servers: 1 }, async ({ loop, servers, cassandra }) => {
     const { queue, process } = servers.running[0]!;
     const silent = namesOf('p/', 200 * SHARDS).filter((name) => shardOf(name, SHARDS) === SHARD);
     await fill(queue, silent);
@@ -315,16 +301,15 @@ test('a failover does not wait for a shard with many silent partitions', () =>
   }));
 
 test('large enqueues to one topic do not each wait out a time-out of a silent store', () =>
-  inCalmCluster({ servers: 1, timeScale: 1_000, topicBytes: 2 ** 30 }, async (loop, { running }, { cassandra }) => {
-    const { queue } = running[0]!;
+  inCluster({ servers: 1, timeScale: 1_000, topicBytes: 2 ** 30 }, async ({ queue, loop, cassandra }) => {
     await queue.enqueue('t', { payload: 1 });
     cassandra.outages.set(null, 'silent');
-    const calls = Array.from({ length: 6 }, () => queue.enqueue('t', { payload: 'x'.repeat(140_000) }));
+    const calls = times(6, () => queue.enqueue('t', { payload: 'x'.repeat(140_000) }));
     expect(await loop.within(36_000, Promise.allSettled(calls))).toBe(true);
   }));
 
 test('a server stops in time while a schedule fires into a topic of a frozen peer', () =>
-  inCalmCluster({ ...CLUSTER, servers: 2 }, async (loop, { running }) => {
+  inCluster({ ...CLUSTER, servers: 2 }, async ({ loop, running }) => {
     const all = await running[0]!.queue.servers();
     const peer = all.find(({ shards }) => !shards.includes(0))!;
     const frozen = running.find(({ queue }) => queue.status().startedAt === peer.status?.startedAt)!;
@@ -341,7 +326,7 @@ test.each([
   ['another', 1, 9_000],
   ['that', SHARD, FAILOVER_MS],
 ])('a silent index of one shard delays no failover, if %s shard fills the journal', (_which, busy, maxMs) =>
-  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra }) => {
+  inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ loop, servers, cassandra }) => {
     const { queue, process } = servers.running[0]!;
     const lost = ALL_SHARDS.map((lane) => tokenOfRow(ACTIVE, { shard: SHARD, lane }));
     cassandra.noQuorum = 'silent';
@@ -359,7 +344,7 @@ test.each([
 test('a timer fires on time beside many shards whose timers lack a quorum', () => {
   const shards = 32;
   const parksAll = { topicBytes: 0, budgets: { cacheBytes: 0, spareTopics: 0 } };
-  return inCalmCluster({ ...CLUSTER, ...parksAll, shards, servers: 1 }, async (loop, servers, { cassandra }) => {
+  return inCluster({ ...CLUSTER, ...parksAll, shards, servers: 1 }, async ({ loop, servers, cassandra }) => {
     const period = Math.floor(cassandra.now() / KNOBS.timerPeriodMs);
     const others = [...Array(shards).keys()].filter((shard) => shard !== shardOf('t', shards));
     const lost = others.map((shard) => tokenOfRow(WAKE, { shard, period }));
@@ -374,8 +359,7 @@ test('a timer fires on time beside many shards whose timers lack a quorum', () =
 });
 
 test('a stored pause is not reported as refused if the counts of its prefix lack a quorum', () =>
-  inCalmCluster({ ...CLUSTER, servers: 1 }, async (_loop, servers, { cassandra: { data } }) => {
-    const { queue } = servers.running[0]!;
+  inCluster({ ...CLUSTER, servers: 1 }, async ({ queue, data }) => {
     data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('prefixCount'), { prefix: 'affected/*' });
     await expect(queue.pause('affected/*')).rejects.toMatchObject({ code: 'outcome-unknown' });
     data.hasQuorum = () => true;
@@ -383,8 +367,7 @@ test('a stored pause is not reported as refused if the counts of its prefix lack
   }));
 
 test.each([7, 70])('%d payloads that neither their partition nor a record can take delay no other topic', (count) =>
-  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
-    const { queue } = servers.running[0]!;
+  inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ queue, loop, data }) => {
     await fill(queue, [TOPIC]);
     data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
     // A quotation mark takes four bytes in a record.
@@ -400,16 +383,15 @@ test.each([7, 70])('%d payloads that neither their partition nor a record can ta
 );
 
 test('concurrent calls share no commit whose unwritable content exceeds a record', () =>
-  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
-    const { queue } = servers.running[0]!;
+  inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ queue, loop, data }) => {
     await fill(queue, [TOPIC]);
     data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('task'), { topic: TOPIC, segment: 0 });
-    const calls = Array.from({ length: 70 }, () => queue.enqueue(TOPIC, { payload: '"'.repeat(50_000) }));
+    const calls = times(70, () => queue.enqueue(TOPIC, { payload: '"'.repeat(50_000) }));
     expect(await loop.within(1_000, Promise.all(calls))).toBe(true);
   }));
 
 test('a replay after weeks restores no row that another owner has deleted in between', () =>
-  inCalmCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async (loop, servers, { cassandra: { data } }) => {
+  inCluster({ ...CLUSTER, servers: 1, ...ROOMY }, async ({ loop, servers, data }) => {
     const [{ queue, process }, stalled] = [servers.running[0]!, topicIn(0, 't')];
     // The stalled partition keeps all later records of the journal needed.
     await fill(queue, [stalled]);

@@ -1,19 +1,12 @@
 /** A commit can succeed or fail after its caller has got `outcome-unknown`. Timers and wake-ups must follow that outcome. */
-import { expect, onTestFinished, test } from 'vitest';
-import { inCalmCluster } from './world/calm-cluster.ts';
+import { expect, test } from 'vitest';
+import { inCluster, ROOMY } from './story.ts';
 import { setKnobs } from './world/knobs.ts';
 
-const CLUSTER = {
-  servers: 1,
-  shards: 2,
-  timeScale: 1_000,
-  topicBytes: 2 ** 30,
-  budgets: { cacheBytes: 2 ** 26, spareTopics: 1_000 },
-};
+const CLUSTER = { servers: 1, shards: 2, timeScale: 1_000, ...ROOMY };
 
 test('a worker gets the tasks of a prefix whose pause is refused late', () =>
-  inCalmCluster(CLUSTER, async (loop, servers, { cassandra: { outages, beforeRequest } }) => {
-    const { queue } = servers.running[0]!;
+  inCluster(CLUSTER, async ({ queue, loop, cassandra: { outages, beforeRequest } }) => {
     await queue.enqueue('p/t', { payload: 1 });
     await queue.configure('p/*', { maxAttempts: 3 });
     // A heartbeat hangs, and the pause waits behind it. Then the database refuses the pause.
@@ -32,13 +25,11 @@ test('a worker gets the tasks of a prefix whose pause is refused late', () =>
   }));
 
 test('a schedule fires if it is set during its deletion, and that commit succeeds late', () =>
-  inCalmCluster(CLUSTER, async (loop, servers, { cassandra: { outages, beforeRequest, faults } }) => {
-    const { queue } = servers.running[0]!;
+  inCluster(CLUSTER, async ({ queue, loop, cassandra: { outages, beforeRequest, faults } }) => {
     await queue.setSchedule('s', { topic: 't', pattern: '0 0 1 1 *', payload: 1 });
     faults.delay = () => 5;
     // The deletion gets a record of its own, between the read of `setSchedule` and its change.
     setKnobs({ recordBytes: 1 });
-    onTestFinished(() => setKnobs());
     let commits = 0;
     beforeRequest.add((_sender, proposal) => {
       if (proposal !== undefined && ++commits === 2) loop.after(1, () => void queue.deleteSchedule('s'));

@@ -2,8 +2,8 @@
 import { expect, test } from 'vitest';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { inCluster, type Story } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
 import { LEASE_GRACE_MS } from './world/deployment.ts';
 
 const SHARDS = 4;
@@ -11,32 +11,27 @@ const TOPICS = Array.from({ length: 20 }, (_, index) => `t${index}`);
 /** Its shard is the last that a server gives away. */
 const TOPIC = TOPICS.find((name) => shardOf(name, SHARDS) === 0)!;
 
-/** Leases a task for five seconds on a single server. @returns whether it is still leased after the story */
-const isLeasedAfter = (story: Parameters<typeof inCalmCluster<void>>[1]) =>
-  inCalmCluster(
-    { servers: 1, shards: SHARDS, timeScale: 1_000, topicBytes: 2 ** 30 },
-    async (loop, servers, deployment) => {
-      const { queue } = servers.running[0]!;
-      await loop.sleep(LEASE_GRACE_MS);
-      await queue.enqueueMany(TOPICS.map((topic) => ({ topic, payload: 1 })));
-      expect(await queue.lease({ topics: [TOPIC], leaseMs: 5_000 })).toHaveLength(1);
-      await story(loop, servers, deployment);
-      return (await queue.topic(TOPIC)).counts.leased === 1;
-    },
-  );
+/** Leases a task for five seconds on a single server, and checks the count of leases after the story. */
+const expectLeaseTo = (fate: 'last' | 'run out', story: Story) =>
+  inCluster({ servers: 1, shards: SHARDS, timeScale: 1_000, topicBytes: 2 ** 30 }, async (cluster) => {
+    const { loop, queue } = cluster;
+    await loop.sleep(LEASE_GRACE_MS);
+    await queue.enqueueMany(TOPICS.map((topic) => ({ topic, payload: 1 })));
+    expect(await queue.lease({ topics: [TOPIC], leaseMs: 5_000 })).toHaveLength(1);
+    await story(cluster);
+    expect((await queue.topic(TOPIC)).counts.leased).toBe(fate === 'last' ? 1 : 0);
+  });
 
-test('a lease outlasts a long outage of the store', async () => {
-  const isLeased = await isLeasedAfter(async (loop, _, { cassandra }) => {
+test('a lease outlasts a long outage of the store', () =>
+  expectLeaseTo('last', async ({ loop, cassandra }) => {
     cassandra.outages.set(null, 'refused');
     await loop.sleep(120_000);
     cassandra.outages.clear();
     await loop.sleep(3_000);
-  });
-  expect(isLeased).toBe(true);
-});
+  }));
 
 test("a lease runs out on a server whose machine's clock is an hour ahead", () =>
-  inCalmCluster({ servers: 3, shards: SHARDS, timeScale: 1_000, aheadMs: -3_600_000 }, async (loop, servers) => {
+  inCluster({ servers: 3, shards: SHARDS, timeScale: 1_000, aheadMs: -3_600_000 }, async ({ loop, servers }) => {
     expect(servers.running.some(({ process }) => process.environment.now() > servers.clock + 60_000)).toBe(true);
     const { queue } = servers.running[0]!;
     await queue.enqueueMany(TOPICS.map((topic) => ({ topic, payload: 1 })));
@@ -45,27 +40,23 @@ test("a lease runs out on a server whose machine's clock is an hour ahead", () =
     expect((await queue.topic('*')).counts.leased).toBe(0);
   }));
 
-test('a lease runs out while other shards keep moving', async () => {
-  const isLeased = await isLeasedAfter(async (loop, servers) => {
+test('a lease runs out while other shards keep moving', () =>
+  expectLeaseTo('run out', async ({ loop, servers }) => {
     for (let round = 0; round < 3; round++) {
       servers.add();
       await loop.sleep(3_000);
       await servers.stop(servers.running[1]!, { isReplaced: false });
     }
-  });
-  expect(isLeased).toBe(false);
-});
+  }));
 
-test('a lease runs out on a store whose commits are always late', async () => {
-  const isLeased = await isLeasedAfter(async (loop, { running }, { cassandra }) => {
+test('a lease runs out on a store whose commits are always late', () =>
+  expectLeaseTo('run out', async ({ loop, running, cassandra }) => {
     cassandra.faults.delay = () => 1_100;
     for (const end = loop.now + 150_000; loop.now < end; ) await running[0]!.queue.enqueue(TOPIC, { payload: 1 });
-  });
-  expect(isLeased).toBe(false);
-});
+  }));
 
-test('a lease runs out while large payloads go to silent partitions', async () => {
-  const isLeased = await isLeasedAfter(async (loop, { running }, { cassandra }) => {
+test('a lease runs out while large payloads go to silent partitions', () =>
+  expectLeaseTo('run out', async ({ loop, running, cassandra }) => {
     const topics = TOPICS.filter((name) => name !== TOPIC).slice(0, 5);
     await loop.sleep(2_000);
     const silent = topics.map((topic) => tokenOfRow(wideTableOf('task'), { topic, segment: 0 }));
@@ -73,15 +64,13 @@ test('a lease runs out while large payloads go to silent partitions', async () =
     cassandra.data.hasQuorum = (token) => !silent.includes(token);
     for (const topic of topics)
       await Promise.all([running[0]!.queue.enqueue(topic, { payload: 'x'.repeat(20_000) }), loop.sleep(2_000)]);
-  });
-  expect(isLeased).toBe(false);
-});
+  }));
 
 test.each([
   ['no forged lease ids', 0],
   ['forged lease ids', 30],
 ])('a worker keeps its lease while the new owner cannot read the topic, with %s', (_, calls) =>
-  inCalmCluster({ servers: 1, shards: SHARDS, timeScale: 1_000 }, async (loop, servers, { cassandra }) => {
+  inCluster({ servers: 1, shards: SHARDS, timeScale: 1_000 }, async ({ loop, servers, cassandra }) => {
     await servers.direct((queue) => queue.enqueue(TOPIC, { payload: 1 }));
     const [task] = await servers.direct((queue) => queue.lease({ topics: [TOPIC], leaseMs: 5_000 }));
     await servers.stopAll();
@@ -105,10 +94,9 @@ test.each([
 );
 
 test.each([1, 4, 7])('the scanner leaves a lease of %d s to the reaper when its grace ends', (seconds) =>
-  inCalmCluster(
+  inCluster(
     { servers: 1, shards: 2, timeScale: 0.05, topicBytes: 2 ** 30 },
-    async (loop, { running }, { cassandra: { faults } }) => {
-      const { queue } = running[0]!;
+    async ({ queue, loop, cassandra: { faults } }) => {
       await queue.enqueue(TOPIC, { payload: 1 });
       await queue.lease({ leaseMs: 1_000 * seconds });
       for (let call = 0; call < 70; call++, await loop.sleep(1_000)) {

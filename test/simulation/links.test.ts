@@ -1,8 +1,8 @@
 /** Which servers own the shards while links are slow or cut, and what becomes of the calls on these links. */
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
+import { inCluster } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
 import { SimulatedConnection } from './world/keyspace/connection.ts';
 import type { LinkFault, Network } from './world/keyspace/network.ts';
 import type { Running } from './world/servers.ts';
@@ -18,7 +18,7 @@ function setLinks(network: Network, one: Running, others: readonly Running[], fa
 }
 
 test('an overloaded server keeps its shards, and all servers stay ready', () =>
-  inCalmCluster(cluster(3), async (loop, { running }, { network }) => {
+  inCluster(cluster(3), async ({ loop, running, network }) => {
     setLinks(network, running[0]!, running.slice(1), 'overloaded');
     for (let second = 0; second < 40; second++) {
       await loop.sleep(1_000);
@@ -31,7 +31,7 @@ test.each([
   { others: 'reach each other', between: null, shares: [0, 3, 3] },
   { others: 'cannot reach each other', between: 'refused' as const, shares: [6, 0, 0] },
 ])('a server that is cut off has become the only member, and two others that $others return', ({ between, shares }) =>
-  inCalmCluster(cluster(3), async (loop, { running }, { network, cassandra }) => {
+  inCluster(cluster(3), async ({ loop, running, network, cassandra }) => {
     const others = running.slice(1);
     setLinks(network, running[0]!, others, 'silent');
     for (const { process } of others) cassandra.outages.set(process, 'refused');
@@ -45,7 +45,7 @@ test.each([
 );
 
 test.each([1, 2])('after a join by a majority, a later cut of the link to server %i moves shards only once', (index) =>
-  inCalmCluster(cluster(3), async (loop, { running }, { network, cassandra }) => {
+  inCluster(cluster(3), async ({ loop, running, network, cassandra }) => {
     const [first, ...others] = running;
     setLinks(network, first!, others, 'silent');
     for (const { process } of others) cassandra.outages.set(process, 'refused');
@@ -62,7 +62,7 @@ test.each([1, 2])('after a join by a majority, a later cut of the link to server
 );
 
 test('a server does not join again while it could not accept its shards', () =>
-  inCalmCluster(cluster(2), async (loop, { running }, { network, cassandra }) => {
+  inCluster(cluster(2), async ({ loop, running, network, cassandra }) => {
     setLinks(network, running[0]!, running.slice(1), 'refused');
     await loop.sleep(20_000);
     cassandra.data.hasQuorum = (token) => token !== tokenOfRow(wideTableOf('prefix'), { shard: 0 });
@@ -72,7 +72,7 @@ test('a server does not join again while it could not accept its shards', () =>
   }));
 
 test('three servers join one after the other, past two members that are cut off', () =>
-  inCalmCluster(cluster(5), async (loop, { running }, { network, cassandra }) => {
+  inCluster(cluster(5), async ({ loop, running, network, cassandra }) => {
     const majority = running.slice(2);
     for (const member of running.slice(0, 2)) setLinks(network, member, majority, 'silent');
     for (const { process } of majority) cassandra.outages.set(process, 'refused');
@@ -86,12 +86,11 @@ test('three servers join one after the other, past two members that are cut off'
   }));
 
 test.each([0, 1])('the slow first try of a write through server %i does not overwrite a later write', (index) =>
-  inCalmCluster(cluster(2), async (loop, { running }, { network }) => {
+  inCluster(cluster(2), async ({ loop, running, network }) => {
     const [caller, other] = [running[index]!, running[1 - index]!];
     const replace = (payload: string) => caller.queue.enqueue('t', { payload, messageId: 'm', onDuplicate: 'replace' });
     const { read } = SimulatedConnection.prototype;
     const reads = vi.spyOn(SimulatedConnection.prototype, 'read');
-    onTestFinished(() => reads.mockRestore());
     await caller.queue.enqueue('t', { payload: 'other', messageId: 'other' });
     reads.mockImplementation(async function (this: SimulatedConnection, query) {
       if (query.table.name !== 'message') return read.call(this, query);
@@ -108,7 +107,7 @@ test.each([0, 1])('the slow first try of a write through server %i does not over
 );
 
 test('a forwarded purge ends if its owner withdraws before the caller has noticed the cut', () =>
-  inCalmCluster(cluster(5), async (loop, { running }, { network }) => {
+  inCluster(cluster(5), async ({ loop, running, network }) => {
     const [caller, owner, ...others] = running;
     setLinks(network, owner!, others, 'silent');
     await loop.sleep(4_000);

@@ -1,33 +1,28 @@
 /** Changes stay in memory until the database has them. So a server must refuse them during a long outage (Q10). */
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
 import { ACTIVE, wideTableOf } from '../../src/storage/cassandra/wide-tables.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
+import { inCluster, ROOMY } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
 import { setKnobs } from './world/knobs.ts';
 
-const CLUSTER = {
-  ...{ servers: 1, shards: 2, timeScale: 1_000, topicBytes: 2 ** 30 },
-  budgets: { cacheBytes: 2 ** 26, spareTopics: 1_000 },
-};
+const CLUSTER = { servers: 1, shards: 2, timeScale: 1_000, ...ROOMY };
 
 const isOutsideIndex = (token: number): boolean =>
   [0, 1].every((shard) => token !== tokenOfRow(ACTIVE, { shard, lane: 5 }));
 
 test('calls add no commits once the store has been silent for long, and succeed again afterwards', () =>
-  inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { outages } }) => {
-    const { queue } = running[0]!;
+  inCluster(CLUSTER, async ({ queue, loop, cassandra: { outages } }) => {
     const replace = () => queue.enqueue('t', { messageId: 'm', onDuplicate: 'replace', payload: loop.now });
     await replace();
     outages.set(null, 'silent');
     await expect(replace()).rejects.toMatchObject({ code: 'outcome-unknown' });
     await loop.sleep(30_000);
     const commit = vi.spyOn(CassandraStore.prototype, 'commit');
-    onTestFinished(() => commit.mockRestore());
     for (const call of [replace, () => queue.topic('t'), () => queue.lease({ topics: ['other'] })])
       await expect(call()).rejects.toMatchObject({ code: 'store-unavailable' });
     await loop.sleep(60_000);
@@ -39,9 +34,7 @@ test('calls add no commits once the store has been silent for long, and succeed 
 
 test('a full row buffer refuses the results of a topic whose rows the tables refuse, and no others', () => {
   setKnobs({ unwrittenBytes: 200_000 });
-  onTestFinished(() => setKnobs());
-  return inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { data } }) => {
-    const { queue } = running[0]!;
+  return inCluster(CLUSTER, async ({ queue, loop, data }) => {
     await fill(queue, ['healthy']);
     const [healthy] = await queue.lease({ topics: ['healthy'] });
     await loop.sleep(3_000);
@@ -63,9 +56,7 @@ test('a full row buffer refuses the results of a topic whose rows the tables ref
 
 test('the retries of many small topics count for the size of the row buffer', () => {
   setKnobs({ unwrittenBytes: 200_000 });
-  onTestFinished(() => setKnobs());
-  return inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { data } }) => {
-    const { queue } = running[0]!;
+  return inCluster(CLUSTER, async ({ queue, loop, data }) => {
     data.hasQuorum = isOutsideIndex;
     await fill(queue, namesOf('t/', 30));
     await loop.sleep(3_000);
@@ -78,9 +69,7 @@ test('the retries of many small topics count for the size of the row buffer', ()
 
 test('a full row buffer gives a waiting worker no task whose result it would refuse', () => {
   setKnobs({ unwrittenBytes: 200_000 });
-  onTestFinished(() => setKnobs());
-  return inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { data } }) => {
-    const { queue } = running[0]!;
+  return inCluster(CLUSTER, async ({ queue, loop, data }) => {
     await queue.configure('t', { minIntervalMs: 2_000 });
     data.hasQuorum = isOutsideIndex;
     await fill(queue, ['t'], 2);
@@ -96,11 +85,9 @@ test('a full row buffer gives a waiting worker no task whose result it would ref
 
 test('slow tables get a bounded number of writes at a time, and all rows in the end', () => {
   setKnobs({ unwrittenBytes: 200_000 });
-  onTestFinished(() => setKnobs());
-  return inCalmCluster(CLUSTER, async (loop, { running }, { cassandra: { data } }) => {
+  return inCluster(CLUSTER, async ({ loop, running, data }) => {
     const { write } = TableWriter.prototype;
     const writes = vi.spyOn(TableWriter.prototype, 'write');
-    onTestFinished(() => writes.mockRestore());
     writes.mockImplementation(function (this: TableWriter, ...args) {
       return loop.sleep(1_900).then(() => write.apply(this, args));
     });
@@ -114,9 +101,7 @@ test('slow tables get a bounded number of writes at a time, and all rows in the 
 
 test('while stalled writes use up their budget, a server keeps its shards, and can revoke a key', () => {
   setKnobs({ unwrittenBytes: 200_000 });
-  onTestFinished(() => setKnobs());
-  return inCalmCluster(CLUSTER, async (loop, servers, { cassandra: { data } }) => {
-    const { queue } = servers.running[0]!;
+  return inCluster(CLUSTER, async ({ queue, loop, servers, data }) => {
     const { id } = await queue.keys.createKey({ name: 'k', roles: ['produce'] });
     data.hasQuorum = (token) => token !== tokenOfRow(ACTIVE, { shard: 0, lane: 5 });
     const topics = namesOf('t', 150).toSorted((a, b) => shardOf(a, 2) - shardOf(b, 2));

@@ -1,11 +1,11 @@
 /** Q10: finished work leaves nothing behind, anywhere in a server. The seeds check only topics, rows and timers. */
 
 import { LRUCache } from 'lru-cache';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { Activity } from '../../src/engine/history/activity.ts';
 import { HistoryRecorder } from '../../src/engine/services/history-recorder.ts';
 import { countReachable } from '../support/reachable.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
+import { inCluster } from './story.ts';
 import { RETENTION_MS } from './world/deployment.ts';
 import { EventLoop } from './world/event-loop.ts';
 import { SimulatedConnection } from './world/keyspace/connection.ts';
@@ -48,11 +48,10 @@ async function visit(queue: ServerQueue, tenant: number): Promise<void> {
 
 test('no field of a server grows with the tenants that have left', { timeout: 300_000 }, async () => {
   setKnobs(SMALLEST_KNOBS);
-  onTestFinished(() => setKnobs());
   const budgets = { cacheBytes: 0, spareTopics: 0 };
   // Each cached feed has up to one round for each shard. With more shards, that bounded number varies by a leak's size.
   const cluster = { servers: 2, shards: 2, topicBytes: 0, timeScale: 30, budgets };
-  const rounds = await inCalmCluster(cluster, async (loop, servers) => {
+  const rounds = await inCluster(cluster, async ({ loop, servers }) => {
     await servers.direct((queue) => queue.configure('*', { retentionMs: RETENTION_MS, dedupWindowMs: 1_000 }));
     const counts: ReadonlyMap<string, number>[] = [];
     for (let tenant = 1; tenant <= ROUNDS * TENANTS; tenant++) {

@@ -1,8 +1,8 @@
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { ACTIVE } from '../../src/storage/cassandra/wide-tables.ts';
+import { inCluster } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
 import { setKnobs } from './world/knobs.ts';
 
 const tasksIn = (prefix: string, count: number, priority: number) =>
@@ -10,9 +10,8 @@ const tasksIn = (prefix: string, count: number, priority: number) =>
 
 test("`order: 'priority'` finds a parked topic behind several pages of stale index entries, on any server", async () => {
   setKnobs({ indexPageTopics: 2, deletionsPerMarker: 1, prioritySteps: 20, searchSteps: 2 });
-  onTestFinished(() => setKnobs());
   const budgets = { cacheBytes: 0, spareTopics: 0 };
-  const [task] = await inCalmCluster({ servers: 2, shards: 2, topicBytes: 0, budgets }, async (loop, servers) => {
+  const [task] = await inCluster({ servers: 2, shards: 2, topicBytes: 0, budgets }, async ({ loop, servers }) => {
     await servers.direct((queue) => queue.enqueueMany(tasksIn('a/', 20, 9)));
     await loop.sleep(10_000);
     await servers.direct((queue) => queue.purge('a/*'));
@@ -27,10 +26,7 @@ test("`order: 'priority'` finds a parked topic behind several pages of stale ind
 test("`order: 'priority'` does not wait while the shards skip topics that are held back", async () => {
   setKnobs({ indexPageTopics: 4, admittedTopics: 2 });
   const reads = vi.spyOn(CassandraStore.prototype, 'readActive');
-  onTestFinished(() => reads.mockRestore());
-  onTestFinished(() => setKnobs());
-  await inCalmCluster({ servers: 1, shards: 2, topicBytes: 0, timeScale: 1_000 }, async (loop, { running }) => {
-    const { queue } = running[0]!;
+  await inCluster({ servers: 1, shards: 2, topicBytes: 0, timeScale: 1_000 }, async ({ queue, loop }) => {
     const lease = (max: number) => queue.lease({ order: 'priority', max, waitMs: 10_000, leaseMs: 600_000 });
     await queue.enqueueMany(tasksIn('a/', 20, 9));
     await lease(1);
@@ -45,8 +41,7 @@ test("`order: 'priority'` does not wait while the shards skip topics that are he
 
 test("`order: 'priority'` does not block a server while the index of one priority is silent", () => {
   const cluster = { servers: 2, shards: 2, topicBytes: 0, budgets: { cacheBytes: 0, spareTopics: 0 } };
-  return inCalmCluster(cluster, async (loop, { running }, { cassandra }) => {
-    const { queue } = running[0]!;
+  return inCluster(cluster, async ({ queue, loop, cassandra }) => {
     await queue.enqueueMany([...tasksIn('a/', 8, 9), ...tasksIn('b/', 8, 5)]);
     await loop.sleep(10_000);
     cassandra.noQuorum = 'silent';

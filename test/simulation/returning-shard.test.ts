@@ -1,12 +1,12 @@
 /** A shard goes to another server and returns, while a read or a write is under way. No task is missed or damaged. */
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { shardOf } from '../../src/core/message-keys.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
 import { TableWriter } from '../../src/storage/cassandra/table-writer.ts';
 import { fill, namesOf } from '../engine/support/parking.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
+import { inCluster } from './story.ts';
 import { setKnobs } from './world/knobs.ts';
 import type { Servers } from './world/servers.ts';
 
@@ -20,13 +20,10 @@ const { readActive } = CassandraStore.prototype;
 /** Holds back the answer to the next read of the active index. @returns a function that delivers it */
 function holdNextRead(): () => void {
   const { promise, resolve } = deferred<void>();
-  const spy = vi.spyOn(CassandraStore.prototype, 'readActive').mockImplementationOnce(function (
-    this: CassandraStore,
-    ...args
-  ) {
+  const spy = vi.spyOn(CassandraStore.prototype, 'readActive');
+  spy.mockImplementationOnce(function (this: CassandraStore, ...args) {
     return readActive.apply(this, args).finally(() => promise);
   });
-  onTestFinished(() => spy.mockRestore());
   return resolve;
 }
 
@@ -40,7 +37,7 @@ async function lendShard(servers: Servers, meanwhile: () => Promise<void>): Prom
 }
 
 test('a warm-up', () =>
-  inCalmCluster(CLUSTER, async (loop, servers) => {
+  inCluster(CLUSTER, async ({ loop, servers }) => {
     await servers.stopAll();
     const answers = [holdNextRead()];
     await servers.start(1);
@@ -58,9 +55,7 @@ test('a warm-up', () =>
 
 test('a purge of a prefix', () => {
   setKnobs({ indexPageTopics: 8 });
-  onTestFinished(() => setKnobs());
-  return inCalmCluster(CLUSTER, async (loop, servers) => {
-    const { queue } = servers.running[0]!;
+  return inCluster(CLUSTER, async ({ queue, loop, servers }) => {
     await fill(queue, TOPICS);
     const answers = [holdNextRead()];
     const purging = queue.purge('t/*');
@@ -77,7 +72,7 @@ test('a purge of a prefix', () => {
 });
 
 test('Q1: the late first try of a purge, whose caller has retried it at the next owner and stopped', () =>
-  inCalmCluster({ ...CLUSTER, servers: 3, shards: 3 }, async (loop, servers, { network }) => {
+  inCluster({ ...CLUSTER, servers: 3, shards: 3 }, async ({ loop, servers, network }) => {
     // The highest shard is the first to return.
     const topics = TOPICS.filter((topic) => shardOf(topic, 3) === 2);
     await fill(servers.running[0]!.queue, topics);
@@ -95,21 +90,17 @@ test('Q1: the late first try of a purge, whose caller has retried it at the next
   }));
 
 test('a large payload that is written ahead, while the other owner replaces it', () =>
-  inCalmCluster(CLUSTER, async (_loop, servers) => {
-    const { queue } = servers.running[0]!;
+  inCluster(CLUSTER, async ({ queue, servers }) => {
     const topic = TOPICS.find((name) => shardOf(name, CLUSTER.shards) === 1)!;
     const replaceBy = async (letter: string): Promise<void> => {
       await queue.enqueue(topic, { messageId: 'm', onDuplicate: 'replace', payload: letter.repeat(200_000) });
     };
     await replaceBy('a');
     const [{ writePart }, answer] = [TableWriter.prototype, deferred<void>()];
-    const spy = vi.spyOn(TableWriter.prototype, 'writePart').mockImplementationOnce(function (
-      this: TableWriter,
-      ...args
-    ) {
+    const spy = vi.spyOn(TableWriter.prototype, 'writePart');
+    spy.mockImplementationOnce(function (this: TableWriter, ...args) {
       return writePart.apply(this, args).finally(() => answer.promise);
     });
-    onTestFinished(() => spy.mockRestore());
     const replacing = replaceBy('b');
     await lendShard(servers, () => replaceBy('c'));
     answer.resolve();
@@ -122,17 +113,14 @@ test('a large payload that is written ahead, while the other owner replaces it',
 
 test('a settle call whose topic moves between two steps repeats only the reports that are left', () => {
   setKnobs({ stepBytes: 1_000, largeRowBytes: 100 });
-  onTestFinished(() => setKnobs());
   const budgets = { ...CLUSTER.budgets, isTenantActive: () => true };
-  return inCalmCluster({ ...CLUSTER, budgets }, async (loop, servers) => {
-    const { queue } = servers.running[0]!;
+  return inCluster({ ...CLUSTER, budgets }, async ({ queue, loop, servers }) => {
     const topic = TOPICS.find((name) => shardOf(name, CLUSTER.shards) === 1)!;
     const leaseOne = async () => ({ leaseId: (await queue.lease({ topics: [topic], leaseMs: 600_000 }))[0]!.leaseId });
     await queue.enqueue(topic, Array(2).fill({ payload: 'x'.repeat(2_000) }));
     const release = [await leaseOne(), await leaseOne()];
     const secondStep = deferred<void>();
-    const spy = vi.spyOn(StepScheduler.prototype, 'turn').mockReturnValueOnce(secondStep.promise);
-    onTestFinished(() => spy.mockRestore());
+    vi.spyOn(StepScheduler.prototype, 'turn').mockReturnValueOnce(secondStep.promise);
     const settling = queue.settle({ release });
     await loop.sleep(100);
     expect(queue.status().leased).toBe(1);

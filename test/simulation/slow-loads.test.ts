@@ -1,22 +1,19 @@
 /** Services skip a topic whose load is slow. They must not skip it for ever, although each load ends with its eviction. */
-import { afterEach, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { fill, MINUTE, namesOf, work } from '../engine/support/parking.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
+import { releaseAll } from '../support/queue.ts';
+import { inCluster } from './story.ts';
 import type { EventLoop } from './world/event-loop.ts';
 import { setKnobs } from './world/knobs.ts';
-
-afterEach(() => setKnobs());
 
 /** Runs a story on a server without room for topics. The topic `slow` has 100 open tasks, and each takes a read. */
 function withSlowTopic<T>(story: (queue: Queue, loop: EventLoop) => Promise<T>): Promise<T> {
   setKnobs({ readAheadTasks: 1, slowLoadMs: 1, admittedTopics: 0, indexPageTopics: 4 });
   const budgets = { cacheBytes: 0, spareTopics: 0 };
-  return inCalmCluster({ servers: 1, shards: 2, topicBytes: 0, budgets, timeScale: 1_000 }, async (loop, servers) => {
-    const { queue } = servers.running[0]!;
+  return inCluster({ servers: 1, shards: 2, topicBytes: 0, budgets, timeScale: 1_000 }, async ({ queue, loop }) => {
     await fill(queue, ['slow'], 100);
-    const tasks = await queue.lease({ topics: ['slow'], max: 100 });
-    await queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) });
+    await releaseAll(queue, await queue.lease({ topics: ['slow'], max: 100 }));
     await loop.sleep(5_000);
     return story(queue, loop);
   });

@@ -1,11 +1,10 @@
-import { expect, onTestFinished, test, vi } from 'vitest';
-import { inCalmCluster } from './world/calm-cluster.ts';
+import { expect, test, vi } from 'vitest';
+import { inCluster } from './story.ts';
 import { SimulatedConnection } from './world/keyspace/connection.ts';
 
 test('an enqueue whose reads outlast the recovery from a suspension is refused, and its retry gets the right time', async () => {
-  onTestFinished(() => void vi.restoreAllMocks());
   const { read } = SimulatedConnection.prototype;
-  await inCalmCluster({ servers: 1, shards: 2 }, async (loop, servers) => {
+  await inCluster({ servers: 1, shards: 2 }, async ({ loop, servers }) => {
     const enqueue = () =>
       servers.direct((queue) => queue.enqueue('new', [{ payload: 1, messageId: 'm', ttlMs: 60_000 }]));
     await servers.freezeAll(600_000, true);

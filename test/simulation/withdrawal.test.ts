@@ -1,19 +1,16 @@
 /** A server writes its address when it joins, and when it withdraws. Such a write can be applied, and still time out. */
-import { afterEach, expect, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { SERVER } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
-import { inCalmCluster } from './world/calm-cluster.ts';
+import { inCluster } from './story.ts';
 import { SimulatedConnection } from './world/keyspace/connection.ts';
 import { type LinkFault, Network } from './world/keyspace/network.ts';
 import type { Servers } from './world/servers.ts';
 
-afterEach(() => void vi.restoreAllMocks());
-
 /** Runs a story on two servers. `setLinks` acts on the links of the newest one. @returns the shards of each server */
 function sharesAfter(story: (servers: Servers, setLinks: (fault: LinkFault | null) => void) => Promise<void>) {
   const listen = vi.spyOn(Network.prototype, 'listen');
-  return inCalmCluster({ servers: 2, shards: 8, timeScale: 1_000 }, async (loop, servers) => {
-    const network = listen.mock.contexts[0] as Network;
+  return inCluster({ servers: 2, shards: 8, timeScale: 1_000 }, async ({ loop, servers, network }) => {
     await story(servers, (fault) => {
       const [newest, ...others] = listen.mock.calls.map(([, process]) => process).toReversed();
       for (const other of others) {

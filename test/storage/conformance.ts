@@ -6,7 +6,7 @@ import type { CheckpointPage } from '../../src/storage/checkpoint-walk.ts';
 import type { ActivePage, TimerEntry, TimerPage } from '../../src/storage/indexes.ts';
 import { type Change, FencedError, type Store, StoreUnavailableError } from '../../src/storage/store.ts';
 import { type ApiKeyRow, type DelayedRow, type Rows, TABLES, type Table } from '../../src/storage/tables.ts';
-import { common, delayed, log, message, put, task } from './rows.ts';
+import { common, delayed, insertAll, log, message, put, task } from './rows.ts';
 
 export interface Opened {
   readonly store: Store;
@@ -229,10 +229,7 @@ export function storeConformance(name: string, open: () => Promise<Opened>): voi
 
     it('keeps durable commits over a crash, and refuses calls after a close', async () => {
       const rows = Array.from({ length: 3 }, (_, id) => task(`crash ${randomUUID()}`, id));
-      await store.commit(
-        rows.map((row) => put('task', null, row)),
-        [],
-      );
+      await insertAll(store, 'task', rows);
       const before = store;
       store = await opened.restart();
       expect(await store.read('task', rows)).toEqual(rows);

@@ -1,9 +1,15 @@
 /** Rows for tests of stores. */
 import { randomUUID } from 'node:crypto';
-import type { Change } from '../../src/storage/store.ts';
+import type { Change, Store } from '../../src/storage/store.ts';
 import type { CheckpointRow, DelayedRow, MessageRow, Table, TaskRow } from '../../src/storage/tables.ts';
 
 export const put = (table: Table, before: object | null, after: object): Change => ({ table, before, after }) as Change;
+
+/** Inserts rows in one commit. */
+export function insertAll(store: Store, table: Table, rows: readonly object[]): Promise<void> {
+  const changes = rows.map((row) => put(table, null, row));
+  return store.commit(changes, []);
+}
 
 export const common = {
   version: 1,
@@ -42,33 +48,29 @@ export const message = (key: string): MessageRow => ({
   ...{ settledAt: null, keepUntil: null, generation: 3, heldBy: null, heldDueAt: null },
 });
 export const log = (topic: string, tier: number): CheckpointRow => ({
-  ...{
-    topic,
-    tier,
-    version: 3,
-    nextId: 2 ** 40,
-    scanCursor: 7,
-    completionCursor: 6,
-    trimmed: 5,
-    ready: 4,
-    delayed: 3,
-    leased: 2,
-    purgedReady: 2,
-    purgedDelayed: 1,
-  },
-  ...{
-    bytes: 2 ** 41,
-    wakeAt: 1_700_000_000_000,
-    largeBytes: 5_000,
-    largeUntil: 1,
-    lastLeaseCall: 8,
-    lane: tier,
-    listedAt: 1_700_000_000_005,
-    timerAt: 1_700_000_000_025,
-    openRanges: '[0,1,500]',
-    trimMarks: '[1700000000000,0]',
-    readySince: 1_700_000_000_004,
-    leasedAt: 1_700_000_000_001,
-    settledAt: 1_700_000_000_002,
-  },
+  topic,
+  tier,
+  version: 3,
+  nextId: 2 ** 40,
+  scanCursor: 7,
+  completionCursor: 6,
+  trimmed: 5,
+  ready: 4,
+  delayed: 3,
+  leased: 2,
+  purgedReady: 2,
+  purgedDelayed: 1,
+  bytes: 2 ** 41,
+  wakeAt: 1_700_000_000_000,
+  largeBytes: 5_000,
+  largeUntil: 1,
+  lastLeaseCall: 8,
+  lane: tier,
+  listedAt: 1_700_000_000_005,
+  timerAt: 1_700_000_000_025,
+  openRanges: '[0,1,500]',
+  trimMarks: '[1700000000000,0]',
+  readySince: 1_700_000_000_004,
+  leasedAt: 1_700_000_000_001,
+  settledAt: 1_700_000_000_002,
 });

@@ -1,10 +1,11 @@
 import { expect, onTestFinished } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
-import type { LeasedTask, LeaseRequest, Queue, TaskInput } from '../../src/api/queue.ts';
+import type { LeasedTask, LeaseRequest, Queue, SettleRequest, TaskInput } from '../../src/api/queue.ts';
 import { auditStore } from '../../src/audit/audit.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
 import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import { type ManualEnvironment, manualEnvironment } from './manual-environment.ts';
+import { times } from './times.ts';
 
 export interface TestQueue {
   readonly queue: Queue;
@@ -66,6 +67,31 @@ export const leasesOf = (tasks: readonly { readonly leaseId: string }[]) => task
 export const ackAll = (queue: Pick<Queue, 'settle'>, tasks: readonly LeasedTask[]) =>
   queue.settle({ ack: leasesOf(tasks) });
 
+type Report<Kind extends 'nack' | 'release'> = Omit<NonNullable<SettleRequest[Kind]>[number], 'leaseId'>;
+
+export const nackAll = (queue: Pick<Queue, 'settle'>, tasks: readonly LeasedTask[], report: Report<'nack'> = {}) =>
+  queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, ...report })) });
+
+export const releaseAll = (queue: Pick<Queue, 'settle'>, tasks: readonly LeasedTask[], report?: Report<'release'>) =>
+  queue.settle({ release: tasks.map(({ leaseId }) => ({ leaseId, ...report })) });
+
+/** Leases one task and completes it. @throws if no task is ready */
+export const ackNext = async (queue: Queue, request?: LeaseRequest) =>
+  ackAll(queue, [(await queue.lease(request))[0]!]);
+
+/** Leases one task and fails it. @throws if no task is ready */
+export const nackNext = async (queue: Queue, report?: Report<'nack'>, request?: LeaseRequest) =>
+  nackAll(queue, [(await queue.lease(request))[0]!], report);
+
+export async function addDeadLetters(queue: Queue, topic: string, count: number, reason = 'broken'): Promise<void> {
+  await queue.enqueue(topic, tasksOf(count));
+  await nackAll(queue, await queue.lease({ topics: [topic], max: count }), { dead: true, reason });
+}
+
 /** Returns `count` tasks with the payloads 0, 1, 2, …, unless `fields` has a payload. */
 export const tasksOf = (count: number, fields: Partial<TaskInput> = {}): TaskInput[] =>
-  Array.from({ length: count }, (_, payload) => ({ payload, ...fields }));
+  times(count, (payload) => ({ payload, ...fields }));
+
+export const withPayloads = (payloads: readonly TaskInput['payload'][]) => payloads.map((payload) => ({ payload }));
+
+export const payloadsOf = (tasks: readonly { readonly payload: unknown }[]) => tasks.map(({ payload }) => payload);

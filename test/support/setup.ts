@@ -1,11 +1,17 @@
 /** Runs before each test file. */
 import fc from 'fast-check';
-import { afterAll, vi } from 'vitest';
+import { afterAll, afterEach, vi } from 'vitest';
+import { setKnobs } from '../simulation/world/knobs.ts';
+
+// Spies and knobs last for one test.
+afterEach(() => {
+  vi.restoreAllMocks();
+  setKnobs();
+});
 
 // The next file may run in the same process.
 afterAll(() => {
   vi.useRealTimers();
-  vi.restoreAllMocks();
   vi.unstubAllEnvs();
   vi.unstubAllGlobals();
 });

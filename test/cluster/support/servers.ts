@@ -16,6 +16,7 @@ import type { Mutation, RowsQuery, WideColumnDatabase } from '../../../src/stora
 import { StoreUnavailableError } from '../../../src/storage/store.ts';
 import { connectTo } from '../../cassandra/memory-keyspace.ts';
 import { MemoryDatabase } from '../../simulation/wide-column/memory-database.ts';
+import type { ManualEnvironment } from '../../support/manual-environment.ts';
 
 const SHARDS = 6;
 export const SOON = { timeout: 30_000, interval: 10 };
@@ -51,6 +52,9 @@ export async function startServers(count: number, options: ServerOptions = {}) {
 
   return {
     servers,
+    /** The first two servers: tests call `entry`, which forwards to `owner`. */
+    entry: servers[0]!,
+    owner: servers[1]!,
     tables,
 
     /** Fails the next batches that have a matching mutation. */
@@ -129,4 +133,12 @@ async function startServer(database: WideColumnDatabase, options: ServerOptions)
   /** The number of calls of a method that this server has made to its peers, and that have ended. */
   const peerCalls = (method: string): number => queue.measures().peerCalls.get(method)?.seconds.count ?? 0;
   return { queue, transport, budgets: http.budgets, url, peerCalls };
+}
+
+/** Starts a queue with two shards. The database shows the time of `env`, and the start needs that time to pass. */
+export function startOnManualClock(env: ManualEnvironment & { soon: typeof setImmediate }, direct: WideColumnDatabase) {
+  const readClocks = async () => [{ theirs: env.now(), sentAt: env.monotonic(), answeredAt: env.monotonic() }];
+  const connection = { database: { ...direct, readClocks }, runtime: { ...env, wall: env.now }, log: silentLogger };
+  const open = () => startKeyspace(connection, { shards: 2, consistency: 'global', isNew: true });
+  return ClusterQueue.start(open, { env, log: silentLogger, transport: new HttpTransport({}, silentLogger) });
 }

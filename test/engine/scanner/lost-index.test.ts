@@ -2,8 +2,6 @@
 import { describe, expect, test } from 'vitest';
 import type { LeaseRequest } from '../../../src/api/queue.ts';
 import { TYPICAL_TOPIC_BYTES } from '../../../src/engine/state/topic.ts';
-import { MemoryStore } from '../../../src/storage/memory.ts';
-import type { Change } from '../../../src/storage/store.ts';
 import { NO_ROOM } from '../support/parking.ts';
 import { started } from '../support/server.ts';
 
@@ -34,12 +32,7 @@ describe.each(Object.entries(MEMORIES))('memory: %s', (_name, memory) => {
       await server.queue.enqueue('p/ready', { payload: 3, priority: 9 });
       await server.queue.enqueue('p/delayed', { payload: 4, delayMs: 20_000 });
       await server.queue.stop();
-      const store = new MemoryStore(server.tables, () => 0);
-      for (const before of await store.scan(table, null, 100))
-        await store.commit(
-          [{ table, before, after: { ...before, ...patch, version: before.version + 1 } } as Change],
-          [],
-        );
+      for (const row of await server.openStore({}).scan(table, null, 100)) server.damage(table, row, () => patch);
 
       const queue = await server.start({ ...memory, scanner: { intervalMs: 30_000 } });
       if (isRead) for (const name of ['ready', 'leased', 'delayed']) await queue.cursors(`p/${name}`);

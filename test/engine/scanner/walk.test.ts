@@ -1,7 +1,5 @@
-import { expect, onTestFinished, test, vi } from 'vitest';
-import { silentLogger } from '../../../src/api/logger.ts';
+import { expect, test, vi } from 'vitest';
 import { Feeder } from '../../../src/engine/parking/feeder.ts';
-import { EngineQueue } from '../../../src/engine/queue.ts';
 import { NO_REPAIRS } from '../../../src/engine/scanner-messages.ts';
 import { Scheduler } from '../../../src/engine/scheduling/scheduler.ts';
 import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
@@ -10,14 +8,14 @@ import { OpenTasks } from '../../../src/engine/state/open-tasks.ts';
 import { Residents } from '../../../src/engine/state/residents.ts';
 import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../../src/storage/store.ts';
 import { DELAYED_TIER } from '../../../src/storage/tables.ts';
+import { ackAll } from '../../support/queue.ts';
 import { NO_ROOM } from '../support/parking.ts';
 import { FaultyStore, Server, started } from '../support/server.ts';
 
 const SCANNER = { rowsPerSecond: 100, intervalMs: 60_000 };
 
-async function serverWith(topics: number): Promise<Server> {
-  const server = new Server();
-  const queue = await server.start({ scanner: SCANNER });
+async function serverWith(topics: number) {
+  const { server, queue } = await started({ scanner: SCANNER });
   await Promise.all(Array.from({ length: topics }, (_, index) => queue.enqueue(`t/${index}`, { payload: index })));
   return server;
 }
@@ -33,8 +31,7 @@ function loseFirstTimer(server: Server, timers: Scheduler['timers'], name: keyof
 }
 
 test('a pass stays within its budget of rows, and the next pass waits for the interval', async () => {
-  const server = await serverWith(1_000);
-  const { queue } = server;
+  const { server, queue } = await serverWith(1_000);
   expect((await queue.cursors('t/0')).scanner).toEqual({ lastPass: null, repairs: NO_REPAIRS, lastRepairAt: null });
   await server.pass(80_000);
   const { lastPass, repairs } = (await queue.cursors('t/0')).scanner;
@@ -49,16 +46,14 @@ test('a pass stays within its budget of rows, and the next pass waits for the in
 test('a pass goes on after a restart where it was', async () => {
   const server = await serverWith(1_000);
   await server.pass(25_000);
-  await server.queue.stop();
-  const queue = await server.start({ scanner: SCANNER });
+  const queue = await server.restart({ scanner: SCANNER });
   await server.pass(60_000);
   expect(queue.status().scannedRows).toBe(3 * (1_000 - 2 * 199));
   expect((await queue.cursors('t/0')).scanner.lastPass).not.toBeNull();
 });
 
 test('a store that fails delays the pass, and causes no repair', async () => {
-  const server = await serverWith(1);
-  const { queue, store } = server;
+  const { server, queue, store } = await serverWith(1);
   await queue.lease({ leaseMs: 1_000 });
   store.isFailing = true;
   await server.pass(120_000);
@@ -81,16 +76,10 @@ test('the scanner loads an active topic that a start has skipped', async () => {
 });
 
 test('a retry that its queue has lost holds up no other topic, and the scanner restores it', async () => {
-  const server = await serverWith(1);
-  const { queue } = server;
+  const { server, queue } = await serverWith(1);
   const [task] = await queue.lease();
-  const track = vi.spyOn(OpenTasks.prototype, 'track').mockImplementation(function (
-    this: OpenTasks,
-    _,
-    after,
-    __,
-    undo,
-  ) {
+  const track = vi.spyOn(OpenTasks.prototype, 'track');
+  track.mockImplementation(function (this: OpenTasks, _, after, __, undo) {
     this.set(after.id, Number.POSITIVE_INFINITY, undo);
   });
   await queue.settle({ release: [{ leaseId: task!.leaseId }] });
@@ -105,12 +94,10 @@ test('a retry that its queue has lost holds up no other topic, and the scanner r
 test('the scanner recovers a lost wake-up of a parked topic in memory', async () => {
   const server = await serverWith(1);
   await server.queue.pause('t/0');
-  await server.queue.stop();
-  const queue = await server.start({ ...NO_ROOM, scanner: SCANNER });
+  const queue = await server.restart({ ...NO_ROOM, scanner: SCANNER });
   expect(await queue.lease({ topics: ['t/*'] })).toEqual([]);
   const offer = vi.spyOn(Scheduler.prototype, 'offer').mockImplementation(() => {});
-  const evict = vi.spyOn(Residents.prototype, 'evict').mockImplementation(() => {});
-  onTestFinished(() => evict.mockRestore());
+  vi.spyOn(Residents.prototype, 'evict').mockImplementation(() => {});
   await queue.resume('t/0');
   offer.mockRestore();
   expect(await queue.lease({ topics: ['t/*'] })).toEqual([]);
@@ -120,8 +107,7 @@ test('the scanner recovers a lost wake-up of a parked topic in memory', async ()
 });
 
 test('the scanner recovers a lost wake-up of an evicted topic with a limit and a distant timer', async () => {
-  const server = await started({ ...NO_ROOM, scanner: SCANNER });
-  const { queue } = server;
+  const { server, queue } = await started({ ...NO_ROOM, scanner: SCANNER });
   await queue.configure('t/*', { paused: true, minIntervalMs: 1_000 });
   await queue.enqueue('t/0', { payload: 1, ttlMs: 86_400_000 });
   expect(await queue.lease({ topics: ['t/*'] })).toEqual([]);
@@ -138,8 +124,8 @@ test('a slow warm-up after a takeover causes no repair', async () => {
   const server = new Server();
   let isOwner = true;
   const { environment } = server.clock;
-  const store = Object.assign(new FaultyStore(server.tables, environment.now), { owns: () => isOwner });
-  const queue = await EngineQueue.start(store, { ...environment, soon: queueMicrotask, scanner: false }, silentLogger);
+  const store: FaultyStore = Object.assign(new FaultyStore(server.tables, environment.now), { owns: () => isOwner });
+  const queue = await server.startOn(store, { scanner: false });
   await queue.enqueue('t', { payload: 1, delayMs: 1_000 });
   queue.releaseShards(() => (isOwner = false));
   await server.pass(10_000);
@@ -158,8 +144,7 @@ test('a slow warm-up after a takeover causes no repair', async () => {
 test('the scanner recovers a topic that the warm-up has left parked', async () => {
   const server = await serverWith(1);
   const admit = vi.spyOn(Scheduler.prototype, 'admit').mockReturnValue();
-  await server.queue.stop();
-  const queue = await server.start({ scanner: SCANNER });
+  const queue = await server.restart({ scanner: SCANNER });
   admit.mockRestore();
   await server.pass(20_000);
   expect(await queue.lease()).toHaveLength(1);
@@ -183,8 +168,7 @@ test('after one repair, a lost system timer delays no further lease', async () =
 test('a cancelled delayed task causes no repair after a restart', async () => {
   const server = await serverWith(1);
   await server.queue.cancel('t/0', (await server.queue.enqueue('t/0', { payload: 1, delayMs: 1_000 })).id!);
-  await server.queue.stop();
-  const queue = await server.start({ scanner: SCANNER });
+  const queue = await server.restart({ scanner: SCANNER });
   await queue.enqueue('t/0', { payload: 2, delayMs: 600_000 });
   await server.pass(120_000);
   expect(queue.status().repairs).toBe(0);
@@ -203,8 +187,7 @@ test('the scanner recovers the timer of a delayed task in a topic that keeps cha
 });
 
 test('a log with many leased tasks costs a pass a bounded number of rows', async () => {
-  const server = await serverWith(0);
-  const { queue } = server;
+  const { server, queue } = await serverWith(0);
   for (let call = 0; call < 4; call++) {
     await queue.enqueue('t/0', Array(1_000).fill({ payload: 1 }));
     await queue.lease({ max: 1_000, leaseMs: 3_600_000 });
@@ -229,8 +212,7 @@ test('the scanner counts a lost index entry, although loading its topic would re
 });
 
 test('the scanner restores the index entry of a topic that keeps changing', async () => {
-  const server = await serverWith(1);
-  const { queue, store } = server;
+  const { server, queue, store } = await serverWith(1);
   let isMissing = true;
   store.checkpoints.unindexed = async (logs) =>
     isMissing ? (await store.read('checkpoint', logs)).filter((row) => row !== null) : [];
@@ -250,7 +232,6 @@ test('topics with unreadable tasks neither stop a pass nor count as repaired', a
   await server.queue.stop();
   const { readRange } = FaultyStore.prototype;
   const read = vi.spyOn(FaultyStore.prototype, 'readRange');
-  onTestFinished(() => read.mockRestore());
   read.mockImplementation(async function (this: FaultyStore, table, from, limit) {
     if (table === 'task' && from.topic !== 't/2') throw new StoreDamagedError('the payload of a task is missing');
     return readRange.call(this, table, from, limit);
@@ -268,13 +249,9 @@ test('topics with unreadable tasks neither stop a pass nor count as repaired', a
 test("the scanner finds a topic whose lane is missing from its shard's list of lanes", async () => {
   const server = await serverWith(1);
   await server.queue.stop();
-  const store = new FaultyStore(server.tables, server.clock.environment.now);
   const key = { prefix: '*', shard: 0 };
-  const before = (await store.read('prefixCount', [key]))[0]!;
-  await store.commit(
-    [{ table: 'prefixCount', before, after: { ...before, lanes: 0, version: before.version + 1 } }],
-    [],
-  );
+  const before = (await server.openStore({}).read('prefixCount', [key]))[0]!;
+  server.damage('prefixCount', key, () => ({ lanes: 0 }));
   const queue = await server.start({ ...NO_ROOM, scanner: SCANNER });
   await server.pass(150_000);
   expect(await server.store.read('prefixCount', [key])).toMatchObject([{ lanes: before.lanes }]);
@@ -286,10 +263,7 @@ test('the scanner finds a stored timer that is set too late', async () => {
   const server = await serverWith(0);
   await server.queue.enqueue('t/0', { payload: 1, delayMs: 30_000 });
   await server.queue.stop();
-  const store = new FaultyStore(server.tables, server.clock.environment.now);
-  const before = (await store.read('checkpoint', [{ topic: 't/0', tier: DELAYED_TIER }]))[0]!;
-  const after = { ...before, timerAt: before.timerAt! + 86_400_000, version: before.version + 1 };
-  await store.commit([{ table: 'checkpoint', before, after }], []);
+  server.damage('checkpoint', { topic: 't/0', tier: DELAYED_TIER }, (row) => ({ timerAt: row.timerAt! + 86_400_000 }));
   const queue = await server.start({ ...NO_ROOM, scanner: SCANNER });
   await server.pass(150_000);
   expect(queue.status().repairs).toBe(1);
@@ -312,8 +286,7 @@ test.each([
   ['without a timer', {}],
   ['with a timer', { ttlMs: 86_400_000 }],
 ])('the scanner recovers an evicted topic %s of which the feeder was not told', async (_, options) => {
-  const server = await started({ ...NO_ROOM, scanner: SCANNER });
-  const { queue } = server;
+  const { server, queue } = await started({ ...NO_ROOM, scanner: SCANNER });
   await queue.pause('paused');
   await queue.enqueue('paused', { payload: 1 });
   await server.pass(1_000);
@@ -330,8 +303,7 @@ test.each([
 });
 
 test('a pass loads no healthy topic that has settings of its own', async () => {
-  const server = await started({ ...NO_ROOM, scanner: SCANNER });
-  const { queue } = server;
+  const { server, queue } = await started({ ...NO_ROOM, scanner: SCANNER });
   await queue.enqueue('t/0', { payload: 1, priority: 9 });
   await queue.configure('t/0', { ordered: true });
   await server.pass(70_000);
@@ -341,8 +313,7 @@ test('a pass loads no healthy topic that has settings of its own', async () => {
 });
 
 test.each(['expiry', 'retention'])('the scanner replaces the lost %s timer of a busy topic', async (kind) => {
-  const server = await serverWith(0);
-  const { queue } = server;
+  const { server, queue } = await serverWith(0);
   const update = vi.spyOn(Scheduler.prototype, 'update');
   await queue.configure('t', { retentionMs: 300_000 });
   const { timers } = update.mock.contexts[0] as Scheduler;
@@ -350,7 +321,7 @@ test.each(['expiry', 'retention'])('the scanner replaces the lost %s timer of a 
   loseFirstTimer(server, timers, kind === 'expiry' ? 'waiting' : 'trims');
   for (let round = 0; round < 200; round++) {
     await queue.enqueue('t', { payload: round, ttlMs: 1_000 });
-    if (kind === 'retention') await queue.settle({ ack: (await queue.lease()).map(({ leaseId }) => ({ leaseId })) });
+    if (kind === 'retention') await ackAll(queue, await queue.lease());
     await server.pass(500);
   }
   expect((await queue.cursors('t')).scanner.repairs).toEqual({ ...NO_REPAIRS, timers: 1 });
@@ -361,8 +332,7 @@ test('the scanner counts no repair for a delayed task whose row is lost', async 
   await server.queue.enqueue('t', { payload: 1, delayMs: 5_000 });
   const [row] = await server.store.scan('delayed', null, 1);
   await server.store.commit([{ table: 'delayed', before: row!, after: null }], []);
-  await server.queue.stop();
-  const queue = await server.start({ scanner: SCANNER });
+  const queue = await server.restart({ scanner: SCANNER });
   await server.pass(200_000);
   expect(queue.status().repairs).toBe(0);
 });

@@ -25,7 +25,4 @@ export async function work(queue: Queue, calls: number, request: LeaseRequest = 
   return topics;
 }
 
-export async function restart(server: Server, options = NO_ROOM): Promise<Queue> {
-  await server.queue.stop();
-  return server.start(options);
-}
+export const restart = (server: Server, options = NO_ROOM): Promise<Queue> => server.restart(options);

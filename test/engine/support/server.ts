@@ -4,7 +4,7 @@ import { silentLogger } from '../../../src/api/logger.ts';
 import type { EngineOptions } from '../../../src/engine/engine.ts';
 import { EngineQueue } from '../../../src/engine/queue.ts';
 import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
-import { type Change, StoreUnavailableError, type TrimmedRange } from '../../../src/storage/store.ts';
+import { type Change, type Store, StoreUnavailableError, type TrimmedRange } from '../../../src/storage/store.ts';
 import type { KeyOf, Rows, Table } from '../../../src/storage/tables.ts';
 import { VirtualClock } from '../../../src/testing/virtual-clock.ts';
 
@@ -101,6 +101,8 @@ export class FaultyStore extends MemoryStore {
 }
 
 export class Server {
+  /** Lets a test write `const { server, queue } = await started(options)`. */
+  readonly server: Server = this;
   readonly clock: VirtualClock;
   tables: MemoryTables;
   store!: FaultyStore;
@@ -114,9 +116,32 @@ export class Server {
   /** Starts a new engine on the same tables. The old engine is not stopped, which simulates a crash. */
   async start(options: Partial<EngineOptions> = {}): Promise<EngineQueue> {
     this.store = new FaultyStore(this.tables, this.clock.environment.now);
-    const context = { ...this.clock.environment, soon: queueMicrotask, scanner: false as const, ...options };
-    this.queue = await EngineQueue.start(this.store, context, silentLogger);
+    this.queue = await this.startOn(this.store, { scanner: false, ...options });
     return this.queue;
+  }
+
+  /** Stops the engine, and starts a new one `downMs` later. */
+  async restart(options: Partial<EngineOptions> = {}, downMs = 0): Promise<EngineQueue> {
+    await this.queue.stop();
+    if (downMs > 0) await this.pass(downMs);
+    return this.start(options);
+  }
+
+  /** Starts an engine on this server's clock, but on a store of the test. */
+  startOn(store: Store, options: Partial<EngineOptions> = {}, log = silentLogger): Promise<EngineQueue> {
+    return EngineQueue.start(store, { ...this.clock.environment, soon: queueMicrotask, ...options }, log);
+  }
+
+  /** Opens another store on the tables, which fences the earlier ones. */
+  openStore<Overrides extends Partial<Store>>(overrides: Overrides): MemoryStore & Overrides {
+    return Object.assign(new MemoryStore(this.tables, this.clock.environment.now), overrides);
+  }
+
+  /** Changes a stored row without the engine's knowledge. */
+  damage<T extends Table>(table: T, key: KeyOf<T>, patchOf: (row: Rows[T]) => Partial<Rows[T]>): void {
+    const before = this.tables.find(table, key) as Rows[T];
+    const after = { ...before, ...patchOf(before), version: before.version + 1 };
+    this.tables.apply([{ table, before, after } as Change]);
   }
 
   async pass(ms: number): Promise<void> {
@@ -131,7 +156,7 @@ export class Server {
   }
 }
 
-export async function started(options?: Parameters<Server['start']>[0]): Promise<Server> {
+export async function started(options?: Partial<EngineOptions>): Promise<Server> {
   const server = new Server();
   await server.start(options);
   return server;

@@ -10,6 +10,8 @@ const LEASE_MS = 1_000;
 const id = (index: number, messageId?: string): string =>
   `01HF7YAT00000000000000000${index}${messageId === undefined ? `.5.${index}` : `~${Buffer.from(messageId).toString('base64url')}`}`;
 
+type Input = Partial<Calls['enqueue']['args']['tasks'][number]['input']>;
+
 /** Builds a history call by call. All times are simulation times. */
 class HistoryBuilder {
   readonly calls: AnyCall[] = [];
@@ -45,20 +47,14 @@ class HistoryBuilder {
   }
 
   /** Enqueues a task whose token is `index`. */
-  put(
-    at: number,
-    index: number,
-    input: Partial<Calls['enqueue']['args']['tasks'][number]['input']> = {},
-    known?: number,
-  ): this {
-    const sent = { token: index, input: { payload: { t: index }, ...input } };
+  put(at: number, index: number, input: Input = {}, known?: number): this {
     const own = id(known ?? index, input.messageId);
-    return this.call(
-      'enqueue',
-      at,
-      { topic: 't', tasks: [sent] },
-      ok([{ id: own, deduplicated: known !== undefined }]),
-    );
+    return this.enqueue(at, index, ok([{ id: own, deduplicated: known !== undefined }]), input);
+  }
+
+  /** Adds an enqueue call of one task, with any answer. */
+  enqueue(at: number, token: number, answer: Answer<Calls['enqueue']['value']>, input: Input = {}, topic = 't'): this {
+    return this.call('enqueue', at, { topic, tasks: [{ token, input: { payload: { t: token }, ...input } }] }, answer);
   }
 
   /** Adds a lease call that returns these tasks. */
@@ -172,8 +168,10 @@ const cursor = (changed: Partial<PriorityCursors>): PriorityCursors => ({
   ...changed,
 });
 
+/** A task that is enqueued at time 0. */
+const enqueued = (input: Input = {}): HistoryBuilder => new HistoryBuilder().put(0, 1, input);
 /** A task that is enqueued, and leased at time 10. */
-const leased = (): HistoryBuilder => new HistoryBuilder().put(0, 1).lease(10, [{ index: 1 }]);
+const leased = (): HistoryBuilder => enqueued().lease(10, [{ index: 1 }]);
 const acked = (): HistoryBuilder => leased().settle(20, 'ack', 'lease-1-10');
 const whole = (): HistoryBuilder => acked().finalListing({ 1: 'done' });
 /** The first lease has expired, and another worker has the task. */
@@ -208,21 +206,17 @@ test('a good history passes', () => {
 });
 
 describe('Q1: no lost and no phantom tasks', () => {
-  test.each([
-    ['ready', 'ready'],
-    ['delayed', 'delayed'],
-    ['leased', 'leased'],
-  ] as const)('a task that is %s in the end', (_, state) => {
-    expect(new HistoryBuilder().put(0, 1).finalListing({ 1: state }).broken()).toEqual(['Q1 loss']);
+  test.each(['ready', 'delayed', 'leased'] as const)('a task that is %s in the end', (state) => {
+    expect(enqueued().finalListing({ 1: state }).broken()).toEqual(['Q1 loss']);
   });
 
   test.each(['done', 'dead', 'expired', 'cancelled'] as const)('a task that is %s without a cause', (state) => {
-    expect(new HistoryBuilder().put(0, 1).finalListing({ 1: state }).broken()).toEqual(['Q1 loss']);
+    expect(enqueued().finalListing({ 1: state }).broken()).toEqual(['Q1 loss']);
   });
 
   test('a missing task', () => {
-    expect(new HistoryBuilder().put(0, 1).finalListing({}).broken()).toEqual(['Q1 loss']);
-    const asked = new HistoryBuilder().put(0, 1).finalListing({});
+    expect(enqueued().finalListing({}).broken()).toEqual(['Q1 loss']);
+    const asked = enqueued().finalListing({});
     asked.call('task', 100_002, { topic: 't', id: id(1) }, { kind: 'refused', code: 'task-not-found' });
     expect(asked.broken()).toEqual(['Q1 loss']);
   });
@@ -233,8 +227,7 @@ describe('Q1: no lost and no phantom tasks', () => {
   });
 
   test('an acknowledged task that ends in another state', () => {
-    const story = acked();
-    expect(story.finalListing({ 1: 'dead' }, { attempt: 3 }).broken()).toEqual(['Q1 loss']);
+    expect(acked().finalListing({ 1: 'dead' }, { attempt: 3 }).broken()).toEqual(['Q1 loss']);
   });
 
   test('a cancelled task that ends in another state', () => {
@@ -249,29 +242,18 @@ describe('Q1: no lost and no phantom tasks', () => {
     ['other metadata', { metadata: { a: 'b' } }],
     ['another message id', { messageId: 'x', id: id(1) }],
   ])('a delivery with %s', (_, changed) => {
-    expect(
-      new HistoryBuilder()
-        .put(0, 1)
-        .lease(10, [{ index: 1, ...changed }])
-        .broken(),
-    ).toContain('Q1 nowhere');
+    const story = enqueued().lease(10, [{ index: 1, ...changed }]);
+    expect(story.broken()).toContain('Q1 nowhere');
   });
 
   test('a delivery of a task that was refused', () => {
-    const story = new HistoryBuilder();
-    story.call(
-      'enqueue',
-      0,
-      { topic: 't', tasks: [{ token: 1, input: { payload: { t: 1 } } }] },
-      { kind: 'refused', code: 'store-unavailable' },
-    );
+    const story = new HistoryBuilder().enqueue(0, 1, { kind: 'refused', code: 'store-unavailable' });
     expect(story.lease(10, [{ index: 1 }]).broken()).toEqual(['Q1 nowhere']);
   });
 
   test('a delivery of a task that was purged', () => {
     const story = (purgedAt: number) =>
-      new HistoryBuilder()
-        .put(0, 1)
+      enqueued()
         .call('purge', purgedAt, { topic: 't' }, ok(null))
         .lease(100, [{ index: 1 }])
         .finalListing({ 1: 'cancelled' });
@@ -280,22 +262,18 @@ describe('Q1: no lost and no phantom tasks', () => {
   });
 
   test('a delivery after an enqueue with an unknown outcome passes', () => {
-    const story = new HistoryBuilder();
-    story.call('enqueue', 0, { topic: 't', tasks: [{ token: 1, input: { payload: { t: 1 } } }] }, lost);
-    expect(
-      story
-        .lease(10, [{ index: 1 }])
-        .settle(20, 'ack', 'lease-1-10')
-        .finalListing({ 1: 'done' })
-        .broken(),
-    ).toEqual([]);
+    const story = new HistoryBuilder().enqueue(0, 1, lost);
+    expect(completedAt(story, 10).broken()).toEqual([]);
   });
 });
 
 describe('Q2 and Q3: one lease, one settlement', () => {
-  test('two leases at once', () => {
-    const story = leased().lease(500, [{ index: 1, attempt: 2 }]);
-    expect(story.broken()).toEqual(['Q2']);
+  test.each([
+    ['two leases at once', leased().lease(500, [{ index: 1, attempt: 2 }]), ['Q2']],
+    ['a lease that ends in two ways', acked().settle(30, 'nack', 'lease-1-10'), ['Q3']],
+    ['a repeated ack passes', whole().settle(2_000, 'ack', 'lease-1-10'), []],
+  ])('%s', (_, story, rules) => {
+    expect(story.broken()).toEqual(rules);
   });
 
   test('a second lease during an extension', () => {
@@ -307,13 +285,11 @@ describe('Q2 and Q3: one lease, one settlement', () => {
   });
 
   test('a settlement with a stale lease', () => {
-    const story = leasedAgain();
-    expect(story.settle(1_600, 'ack', 'lease-1-10').finalListing({ 1: 'done' }).broken()).toEqual(['Q3']);
+    expect(leasedAgain().settle(1_600, 'ack', 'lease-1-10').finalListing({ 1: 'done' }).broken()).toEqual(['Q3']);
   });
 
   test.each(['nack', 'release', 'extend'] as const)('%s after another worker has leased the task', (kind) => {
-    const story = leasedAgain();
-    expect(story.settle(1_600, kind, 'lease-1-10').broken()).toContain('Q3');
+    expect(leasedAgain().settle(1_600, kind, 'lease-1-10').broken()).toContain('Q3');
   });
 
   test('a settlement of a cancelled task', () => {
@@ -322,21 +298,9 @@ describe('Q2 and Q3: one lease, one settlement', () => {
     expect(story.settle(20, 'nack', 'lease-1-10').broken()).toEqual(['Q3']);
   });
 
-  test('a lease that ends in two ways', () => {
-    const story = acked().settle(30, 'nack', 'lease-1-10');
-    expect(story.broken()).toEqual(['Q3']);
-  });
-
   test('a task handed out after it was acknowledged', () => {
-    expect(
-      whole()
-        .lease(2_000, [{ index: 1, attempt: 2 }])
-        .broken(),
-    ).toContain('Q3');
-  });
-
-  test('a repeated ack passes', () => {
-    expect(whole().settle(2_000, 'ack', 'lease-1-10').broken()).toEqual([]);
+    const story = whole().lease(2_000, [{ index: 1, attempt: 2 }]);
+    expect(story.broken()).toContain('Q3');
   });
 });
 
@@ -364,43 +328,31 @@ describe('Q4: cursors', () => {
 });
 
 describe('Q5: ready tasks are delivered', () => {
-  test('an empty lease while a task was ready', () => {
-    const story = new HistoryBuilder().put(0, 1).lease(3_000, []);
-    expect(completedAt(story, 4_000).broken()).toEqual(['Q5']);
-  });
-
-  test('a stalled task that is not back in time', () => {
-    const story = leased().lease(5_000, []);
-    expect(completedAt(story, 6_000, 2).broken()).toEqual(['Q5']);
-  });
-
-  test('a delayed task that is late', () => {
-    const story = new HistoryBuilder().put(0, 1, { delayMs: 1_000 }).lease(3_000, []);
-    expect(completedAt(story, 4_000).broken()).toEqual(['Q5']);
+  test.each([
+    ['an empty lease while a task was ready', completedAt(enqueued().lease(3_000, []), 4_000)],
+    ['a stalled task that is not back in time', completedAt(leased().lease(5_000, []), 6_000, 2)],
+    ['a delayed task that is late', completedAt(enqueued({ delayMs: 1_000 }).lease(3_000, []), 4_000)],
+  ])('%s', (_, story) => {
+    expect(story.broken()).toEqual(['Q5']);
   });
 });
 
 describe('Q6: message ids', () => {
   const two = (input: object = {}): HistoryBuilder =>
-    new HistoryBuilder()
-      .put(0, 1, { messageId: 'm' })
+    enqueued({ messageId: 'm' })
       .lease(10, [{ index: 1, messageId: 'm' }])
       .settle(20, 'ack', 'lease-1-10')
       .put(100, 2, { messageId: 'm', ...input });
 
   test('two tasks at once', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1, { messageId: 'm' })
-      .put(100, 2, { messageId: 'm', onDuplicate: 'again' });
+    const story = enqueued({ messageId: 'm' }).put(100, 2, { messageId: 'm', onDuplicate: 'again' });
     story.lease(200, [{ index: 1, messageId: 'm' }]);
     expect(story.broken()).toEqual(['Q6']);
   });
 
   test('two at once, unless a lost delivery may have settled the first', () => {
     const story = (leaseTookMs: number): HistoryBuilder => {
-      const told = new HistoryBuilder()
-        .put(0, 1, { messageId: 'm' })
-        .put(100, 2, { messageId: 'm', onDuplicate: 'again' });
+      const told = enqueued({ messageId: 'm' }).put(100, 2, { messageId: 'm', onDuplicate: 'again' });
       told.calm = false;
       return told.call('lease', 10, { waitMs: 500 }, ok([]), leaseTookMs);
     };
@@ -436,8 +388,7 @@ describe('Q6: message ids', () => {
 
 describe('Q7 and Q8: order', () => {
   test('a lower priority while a higher one was ready', () => {
-    const story = new HistoryBuilder()
-      .put(0, 1, { priority: 9 })
+    const story = enqueued({ priority: 9 })
       .put(0, 2, { priority: 3 })
       .lease(3_000, [{ index: 2, priority: 3 }]);
     story
@@ -449,18 +400,13 @@ describe('Q7 and Q8: order', () => {
 
   test('a topic that is skipped repeatedly, unless its higher priorities are served or its task is leased', () => {
     const story = (isServed: boolean): HistoryBuilder => {
-      const told = new HistoryBuilder().put(0, 1, { priority: 0 });
+      const told = enqueued({ priority: 0 });
       told.settings.set('u', told.settings.get('t')!);
       for (let index = 0; index < 12; index++) {
         const token = 100 + index;
         const own = `01HF7YAT0000000000000000${index + 10}.5.${index}`;
         const topic = isServed && index % 4 === 0 ? 't' : 'u';
-        told.call(
-          'enqueue',
-          2,
-          { topic, tasks: [{ token, input: { payload: { t: token } } }] },
-          ok([{ id: own, deduplicated: false }]),
-        );
+        told.enqueue(2, token, ok([{ id: own, deduplicated: false }]), {}, topic);
         told.lease(2_000 + index * 10, [{ index: token, topic, id: own }]);
       }
       return told.lease(4_000, [{ index: 1, priority: 0 }]);
@@ -477,12 +423,11 @@ describe('Q7 and Q8: order', () => {
   });
 
   test('more than was asked for', () => {
-    const story = new HistoryBuilder().put(0, 1).put(0, 2);
+    const story = enqueued().put(0, 2);
     expect(story.lease(10, [{ index: 1 }, { index: 2 }], { max: 1 }).broken()).toEqual(['lease']);
-    const other = new HistoryBuilder().put(0, 1).lease(10, [{ index: 1 }], { topics: ['u', 'x*'] });
+    const other = enqueued().lease(10, [{ index: 1 }], { topics: ['u', 'x*'] });
     expect(other.broken()).toEqual(['lease']);
-    const many = new HistoryBuilder()
-      .put(0, 1)
+    const many = enqueued()
       .put(0, 2)
       .lease(10, [{ index: 1 }, { index: 2 }], { max: 5, maxPerTopic: 1 });
     expect(many.broken()).toEqual(['lease']);
@@ -491,7 +436,7 @@ describe('Q7 and Q8: order', () => {
 
 describe('Q9: limits', () => {
   const limited = (patch: Partial<TopicSettings>): HistoryBuilder => {
-    const story = new HistoryBuilder().put(0, 1).put(0, 2);
+    const story = enqueued().put(0, 2);
     story.settings.set('t', { ...story.settings.get('t')!, ...patch });
     return story;
   };
@@ -576,12 +521,8 @@ describe('Q9: limits', () => {
 
 describe('times and counts', () => {
   test('a delayed task that comes early', () => {
-    expect(
-      new HistoryBuilder()
-        .put(0, 1, { delayMs: 500 })
-        .lease(100, [{ index: 1 }])
-        .broken(),
-    ).toEqual(['early']);
+    const story = enqueued({ delayMs: 500 }).lease(100, [{ index: 1 }]);
+    expect(story.broken()).toEqual(['early']);
   });
   test('a nacked task that returns early', () => {
     const story = leased().settle(20, 'nack', 'lease-1-10', { delayMs: 500 });
@@ -599,15 +540,11 @@ describe('times and counts', () => {
     expect(story.lease(100, [{ index: 1, attempt: 2 }]).broken()).toEqual(['attempts']);
   });
   test('more attempts than a task has', () => {
-    expect(
-      new HistoryBuilder()
-        .put(0, 1, { maxAttempts: 1 })
-        .lease(10, [{ index: 1, attempt: 2 }])
-        .broken(),
-    ).toContain('attempts');
+    const story = enqueued({ maxAttempts: 1 }).lease(10, [{ index: 1, attempt: 2 }]);
+    expect(story.broken()).toContain('attempts');
   });
   test('drained, followed by a delivery', () => {
-    const story = new HistoryBuilder().put(0, 1);
+    const story = enqueued();
     story.call('drained', 10, { topic: 't', timeoutMs: 0 }, ok(true)).lease(20, [{ index: 1 }]);
     expect(story.broken()).toEqual(['drained']);
   });
@@ -617,8 +554,7 @@ describe('times and counts', () => {
     expect(story.broken()).toEqual(['counts']);
   });
   test('counts that include an unacknowledged task from the final listing', () => {
-    const sent = { token: 1, input: { payload: { t: 1 } } };
-    const story = new HistoryBuilder().call('enqueue', 0, { topic: 't', tasks: [sent] }, lost);
+    const story = new HistoryBuilder().enqueue(0, 1, lost);
     story.call('counts', 100_000, { topic: 't' }, ok({ ready: 1, delayed: 0, leased: 0, dead: 0 }), 0.5);
     expect(story.finalListing({ 1: 'ready' }).broken()).toEqual([]);
   });

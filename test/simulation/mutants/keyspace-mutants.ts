@@ -61,14 +61,14 @@ export const KEYSPACE_MUTANTS: readonly Mutant[] = [
     'a server that dies right after opening its journal leaves it behind for ever',
     'ttlS: UNUSED_TTL_S',
     'ttlS: 0',
-    { test: 'test/cassandra/journal-expiry.test.ts' },
+    { test: 'test/cassandra/journal.test.ts' },
   ),
   onKeyspace(
     'journal-expires',
     'the journal of a running server expires after a day',
     '{ revision: time, open: true,',
     '{ revision: time,',
-    { test: 'test/cassandra/journal-expiry.test.ts' },
+    { test: 'test/cassandra/journal.test.ts' },
   ),
   onKeyspace(
     'suspension-unnoticed',

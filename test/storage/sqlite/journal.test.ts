@@ -1,28 +1,21 @@
-/** Updates of many logs wait in the journal. Reads, crashes and refused commits must not show the difference. */
-import { copyFileSync } from 'node:fs';
-import { join } from 'node:path';
-import Database from 'better-sqlite3';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { MemoryStore, MemoryTables } from '../../../src/storage/memory.ts';
 import type { Change, Store, TrimmedRange } from '../../../src/storage/store.ts';
 import type { TaskRow } from '../../../src/storage/tables.ts';
-import { testQueue } from '../../support/queue.ts';
-import { tempDir, tempFile } from '../../support/temp.ts';
-import { log, put, task } from '../rows.ts';
+import { nackAll, testQueue } from '../../support/queue.ts';
+import { tempFile } from '../../support/temp.ts';
+import { insertAll, log, put, task } from '../rows.ts';
 import { range } from './fill.ts';
-import { opened } from './support.ts';
+import { afterCrash, countIn, opened } from './support.ts';
 
 const TOPICS = range(0, 10).map((index) => `t${index}`);
+const LOGS = TOPICS.map((topic) => ({ topic, tier: 5 }));
 const TASKS = 70;
 const ALL = 1_000_000;
 
 const tasksOf = (store: Store, topic: string) => store.readRange('task', { topic, tier: 5, id: 0 }, ALL);
-const logsOf = (store: Store) =>
-  store.read(
-    'checkpoint',
-    TOPICS.map((topic) => ({ topic, tier: 5 })),
-  );
+const logsOf = (store: Store) => store.read('checkpoint', LOGS);
 const contentOf = async (store: Store) => ({
   tasks: await Promise.all(TOPICS.map((topic) => tasksOf(store, topic))),
   logs: await logsOf(store),
@@ -44,19 +37,7 @@ const next = <R extends { readonly version: number }>(
 const touchLogs = async (store: Store): Promise<Change[]> =>
   (await logsOf(store)).map((row) => next('checkpoint', row!, { scanCursor: row!.scanCursor + 1 }));
 
-/** The file as a crash would leave it now. */
-function afterCrash(path: string): string {
-  const copy = join(tempDir(), 'copy.db');
-  for (const end of ['', '-wal']) copyFileSync(path + end, copy + end);
-  return copy;
-}
-
-function recordsIn(path: string): number {
-  const db = new Database(path);
-  const count = db.prepare<[], number>('SELECT count(*) FROM journal').pluck().get()!;
-  db.close();
-  return count;
-}
+const recordsIn = (path: string): number => countIn(path, 'journal');
 
 const step = fc.record({
   topics: fc.oneof(fc.constant(TOPICS), fc.subarray(TOPICS, { minLength: 1 })),
@@ -139,7 +120,7 @@ test('tasks of many topics that move together keep their large payloads when the
   const payload = 'x'.repeat(5_000);
   for (const topic of TOPICS) await queue.enqueue(topic, { payload });
   const tasks = await queue.lease({ max: TOPICS.length });
-  await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, dead: true })) });
+  await nackAll(queue, tasks, { dead: true });
   await env.advance(2 * 3_600_000);
   for (const { topic, id } of tasks) expect(await queue.task(topic, id)).toMatchObject({ state: 'dead', payload });
 });
@@ -151,16 +132,11 @@ test('Q10: the journal is bounded by the size of its rows, also if their updates
   await store.commit(firstRows(0), []);
   for (const id of range(0, 40)) {
     const rows = TOPICS.map((topic) => ({ ...task(topic, id), progress }));
-    await store.commit(
-      rows.map((row) => put('task', null, row)),
-      [],
-    );
+    await insertAll(store, 'task', rows);
     await store.commit([...(await touchLogs(store)), ...rows.map((row) => next('task', row, { attempt: 7 }))], []);
   }
   const copy = afterCrash(path);
-  const db = new Database(copy);
-  const deferred = db.prepare<[], number>('SELECT count(*) FROM task WHERE attempt <> 7').pluck().get()!;
-  db.close();
+  const deferred = countIn(copy, 'task WHERE attempt <> 7');
   expect(deferred * progress.length).toBeLessThan(18_000_000);
   expect((await tasksOf(opened(copy), 't0')).map(({ attempt }) => attempt)).toEqual(Array(40).fill(7));
 });

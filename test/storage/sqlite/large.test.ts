@@ -1,20 +1,12 @@
 /** Very large content goes into the file in pieces, ahead of its commit. */
 import { randomBytes } from 'node:crypto';
-import Database from 'better-sqlite3';
 import { expect, test } from 'vitest';
 import { ackAll, testQueue } from '../../support/queue.ts';
 import { tempFile } from '../../support/temp.ts';
 import { common, put } from '../rows.ts';
-import { opened } from './support.ts';
+import { countIn, opened } from './support.ts';
 
 const MIB = 1024 * 1024;
-
-function piecesIn(path: string): number {
-  const db = new Database(path);
-  const count = db.prepare<[], number>('SELECT count(*) FROM piece').pluck().get()!;
-  db.close();
-  return count;
-}
 
 test('a small task overtakes a large one of another topic, but not of its own', async () => {
   const { queue } = await testQueue();
@@ -60,14 +52,14 @@ test('pieces keep every character, and are deleted when their content is replace
   await it.queue.enqueue('t', { payload: randomBytes(MIB), messageId: 'm' });
   await it.queue.enqueue('t', { payload: text, messageId: 'm', onDuplicate: 'replace' });
   await it.queue.stop();
-  expect(piecesIn(path)).toBe(2);
+  expect(countIn(path, 'piece')).toBe(2);
   const queue = await it.restart();
   const tasks = await queue.lease();
   expect(tasks[0]!.payload === text).toBe(true);
   await ackAll(queue, tasks);
   await it.env.advance(700_000);
   await queue.stop();
-  expect(piecesIn(path)).toBe(0);
+  expect(countIn(path, 'piece')).toBe(0);
 });
 
 test('pieces that no commit names are deleted after a restart, and all others stay', async () => {
@@ -80,12 +72,12 @@ test('pieces that no commit names are deleted after a restart, and all others st
   await store.file!.reclaim();
   await store.commit([kept], []);
   await store.close();
-  expect(piecesIn(path)).toBe(4);
+  expect(countIn(path, 'piece')).toBe(4);
   const again = opened(path);
   await again.file!.reclaim();
   expect((await again.read('content', [rowOf('a')]))[0]!.value === rowOf('a').value).toBe(true);
   await again.close();
-  expect(piecesIn(path)).toBe(2);
+  expect(countIn(path, 'piece')).toBe(2);
 });
 
 test('pieces that no commit names are deleted once their write is released', async () => {
@@ -97,5 +89,5 @@ test('pieces that no commit names are deleted once their write is released', asy
   ahead.release();
   await store.file!.reclaim();
   await store.close();
-  expect(piecesIn(path)).toBe(0);
+  expect(countIn(path, 'piece')).toBe(0);
 });

@@ -7,7 +7,7 @@ import { EngineQueue } from '../../../src/engine/queue.ts';
 import { eventually } from '../../http/support/server.ts';
 import { tempFile } from '../../support/temp.ts';
 import { fill, idsOf } from './fill.ts';
-import { opened } from './support.ts';
+import { afterCrash, opened } from './support.ts';
 
 it('refuses changes, is not ready and says so, until the same file is back', async () => {
   const path = tempFile();
@@ -43,11 +43,10 @@ it('refuses changes, is not ready and says so, until the same file is back', asy
 });
 
 it('replaces a deleted log, so that a crash loses no commit', async () => {
-  const [path, crashed] = [tempFile(), tempFile()];
+  const path = tempFile();
   const store = opened(path);
   await fill(store, 0, 1);
   rmSync(`${path}-wal`);
   await fill(store, 1, 1);
-  for (const end of ['', '-wal']) copyFileSync(path + end, crashed + end);
-  expect(await idsOf(opened(crashed))).toEqual([0, 1]);
+  expect(await idsOf(opened(afterCrash(path)))).toEqual([0, 1]);
 });

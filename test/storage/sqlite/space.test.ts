@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { compactSqliteStore } from '../../../src/storage/sqlite/replace.ts';
 import { eventually } from '../../http/support/server.ts';
-import { ackAll, testQueue } from '../../support/queue.ts';
+import { ackAll, tasksOf, testQueue } from '../../support/queue.ts';
 import { tempDir, tempFile } from '../../support/temp.ts';
 import { fill, idsOf, range, trim } from './fill.ts';
 import { contents, opened } from './support.ts';
@@ -18,11 +18,7 @@ it('is given back after a drain, once the retention is over, and the log with it
   const { queue, env } = await testQueue({ path });
   await queue.configure('t', { retentionMs: 300_000 });
   const before = queue.status().space!;
-  for (let n = 0; n < TASKS; n += 1_000)
-    await queue.enqueue(
-      't',
-      range(0, 1_000).map(() => ({ payload: 'x'.repeat(BYTES) })),
-    );
+  for (let n = 0; n < TASKS; n += 1_000) await queue.enqueue('t', tasksOf(1_000, { payload: 'x'.repeat(BYTES) }));
   const filled = queue.status().space!;
   expect(filled.bytes).toBeGreaterThan(TASKS * BYTES);
   for (let some = await queue.lease({ max: 1_000 }); some.length > 0; some = await queue.lease({ max: 1_000 }))

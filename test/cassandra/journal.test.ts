@@ -1,10 +1,10 @@
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { systemRuntime } from '../../src/storage/cassandra/cql/system-runtime.ts';
-import { Journal, readRevisions } from '../../src/storage/cassandra/journal.ts';
+import { closeJournal, Journal, readRevisions } from '../../src/storage/cassandra/journal.ts';
 import { JOURNAL } from '../../src/storage/cassandra/wide-tables.ts';
-import { OutcomeUnknownError } from '../../src/storage/store.ts';
+import { FencedError, OutcomeUnknownError, StoreUnavailableError } from '../../src/storage/store.ts';
 import { MemoryDatabase } from '../simulation/wide-column/memory-database.ts';
-import { connectTo } from './memory-keyspace.ts';
+import { connectTo, memoryKeyspace } from './memory-keyspace.ts';
 
 test('a journal expires after a day, unless it has had a commit', async () => {
   let now = Date.now();
@@ -26,4 +26,32 @@ test('an unanswered commit does not count as refused if its journal has been del
     return { kind: 'unknown', error: new Error('timed out') };
   };
   await expect(journal.append('[]', journal.nextTime(), 0)).rejects.toThrow(OutcomeUnknownError);
+});
+
+async function newJournal() {
+  const { keyspace } = await memoryKeyspace();
+  const clock = { ms: 0 };
+  const journal = await Journal.open({ ...keyspace, runtime: { ...keyspace.runtime, wall: () => clock.ms } }, Date.now);
+  await journal.append(null, journal.nextTime(), 0);
+  return { journal, clock, fence: () => closeJournal(keyspace, journal.name) };
+}
+
+type World = Awaited<ReturnType<typeof newJournal>>;
+const DOUBTS: readonly (readonly [string, (world: World) => unknown])[] = [
+  ['a day of silence', ({ clock }) => (clock.ms += 86_400_000)],
+  [
+    'a failed write',
+    ({ journal }) => journal.whileOpen(() => Promise.reject(new StoreUnavailableError('reset'))).catch(() => {}),
+  ],
+];
+
+test.each(DOUBTS)('after %s, a server writes to the tables only if it is not fenced', async (_, doubt) => {
+  const world = await newJournal();
+  const write = vi.fn(async () => {});
+  await doubt(world);
+  await world.journal.whileOpen(write);
+  await world.fence();
+  await doubt(world);
+  await expect(world.journal.whileOpen(write)).rejects.toThrow(FencedError);
+  expect(write).toHaveBeenCalledOnce();
 });
