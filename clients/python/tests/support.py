@@ -189,7 +189,8 @@ class Proxy:
         self._answers.set()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
-        threading.Thread(target=self._accept, daemon=True).start()
+        self._acceptor = threading.Thread(target=self._accept, daemon=True)
+        self._acceptor.start()
 
     def accepted(self) -> int:
         """The number of connections so far, including closed ones."""
@@ -214,6 +215,7 @@ class Proxy:
     def close(self) -> None:
         _shut(self._listener)  # Closing alone does not end an `accept` that is under way.
         self._listener.close()
+        self._acceptor.join(PATIENCE)  # Otherwise a connection that it has just accepted would survive the cut.
         self.release()
         self.cut()
         for one in self._sockets:

@@ -77,7 +77,7 @@ def test_hung_handlers_are_reported_and_replaced_up_to_a_bound(
         publish("hangs")
         assert client.result(topic, publish("works")) is False
         assert subscriber.health() == client.health() == (False, 0, 1)
-        assert "the worker is unhealthy" in caplog.text
+        eventually(lambda: "the worker is unhealthy" in caplog.text)
         publish("hangs")
         waiting = publish("works")
         eventually(lambda: subscriber.health().hung == 2)
@@ -328,6 +328,7 @@ def test_a_task_with_a_time_out_goes_back_if_it_comes_too_late_for_its_batch(
         return lease(core, json.dumps(json.loads(body) | {"waitMs": 20_000}).encode(), 20, stop)
 
     monkeypatch.setattr(Core, "lease", prolong)
+    monkeypatch.setattr("ebbmark._leasing._PREFETCH_SECONDS", 2 * PATIENCE)
     may_end = threading.Event()
     subscriber = client.subscriber(topic, prefetch=10)
     client.publisher().publish(topic, 1)
@@ -337,7 +338,7 @@ def test_a_task_with_a_time_out_goes_back_if_it_comes_too_late_for_its_batch(
 
     with in_background(client, lambda: subscriber.run_batch(handle, wait=0.2)):
         eventually(lambda: subscriber.health().running == 1)
-        late = client.publisher().publish(topic, 2, max_run=0.8, max_attempts=1)
+        late = client.publisher().publish(topic, 2, max_run=3600, max_attempts=1)
         eventually(lambda: any(one.ended_at for one in client.task(topic, late.id).attempts))
         may_end.set()
         assert late.result() is None

@@ -72,8 +72,8 @@ def test_only_the_task_of_a_killed_worker_returns_early(client: Client, server: 
         client.publisher().publish(topic, payload)
     with running(START + STAYS, server.url, topic) as worker:
         assert worker.line() == "ready"
-        worker.process.kill()
         killed_at = time.monotonic()
+        worker.process.kill()
         task = client.subscriber(topic).next_task(timeout=PATIENCE)
         assert time.monotonic() - killed_at > 0.9
         assert (task.payload, task.attempt) == ("of the parent", 2)
