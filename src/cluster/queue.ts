@@ -131,7 +131,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
     return this.#self.session?.queue.leasedCount ?? 0;
   }
 
-  busiest: Queue['busiest'] = () => this.#self.joined.queue.busiest();
+  busiest: Queue['busiest'] = async () => this.#self.joined.queue.busiest();
 
   /** Does an HTTP server's part in the cluster, for a program without one: answers peers, and ends revoked keys' leases. */
   async listen(host: string, port: number): Promise<void> {

@@ -1,10 +1,11 @@
 /** /metrics follows the Prometheus conventions, counts correctly, and names no topic. */
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { Distribution } from '../../src/api/measures.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
 import { Budgets } from '../../src/http/overload/budgets.ts';
 import { limitsFrom } from '../../src/http/overload/sizing.ts';
 import { VERSION } from '../../src/http/version.ts';
+import { openLocalQueue } from '../../src/open.ts';
 import { testQueue } from '../support/queue.ts';
 import { type Family, lint, parseMetrics, type Sample, sampleOf } from './support/prometheus.ts';
 import { serverForTest, type TestServer, tasksPath } from './support/server.ts';
@@ -174,4 +175,10 @@ test('budget metrics appear only if the process has budgets', async () => {
   for (const family of families.values()) expect({ [family.name]: lint(family) }).toEqual({ [family.name]: [] });
   const none = parseMetrics(await metricsOf(queue).read());
   expect(none.get('ebbmark_connections')?.samples).toEqual([]);
+});
+
+test('has metrics while the server cannot open its keyspace', async () => {
+  const queue = await openLocalQueue({ store: 'cassandra://127.0.0.1:1/ebbmark', reachMs: 1 });
+  onTestFinished(() => queue.stop());
+  expect(await metricsOf(queue).read()).toMatch(/^ebbmark_ready 0$/m);
 });
