@@ -3,6 +3,7 @@ import { type Command, Option } from 'commander';
 import { OPERATIONS } from '../api/operations/index.ts';
 import { optionFields } from '../api/operations/operation.ts';
 import { type Schema, traitsOf } from '../api/schemas/schema.ts';
+import { definedFields } from '../core/fields.ts';
 import { durationMs, instant, integer, json, prefixFilter, several } from './arguments.ts';
 
 export const kebabCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
@@ -24,7 +25,7 @@ export function addApiFlags(
     if (!command.options.some(({ long }) => long === option.long)) command.addOption(option);
   return () => {
     const given = flags.map(({ field, option }) => [field, command.getOptionValue(option.attributeName())]);
-    return Object.fromEntries(given.filter(([, value]) => value !== undefined));
+    return definedFields(Object.fromEntries(given));
   };
 }
 

@@ -18,17 +18,12 @@ export async function audit(options: AuditFlags, env: Environment): Promise<void
   const { address, options: open } = readStoreSettings(options, env);
   if (address.kind === 'sqlite' && !existsSync(address.path)) throw noStore(address);
   const progress = new Progress('rows');
-  try {
-    const auditOptions = { repair, limit, progress: (rows: number) => progress.show(rows) };
-    const report = await auditAt({ ...open, migrate: false, log: WARNINGS }, auditOptions).catch((error: unknown) =>
-      refuse(error, address),
-    );
-    progress.end();
-    print(options, report, () => reportText(report, repair));
-    if (report.repaired < report.found) process.exitCode = EXIT.failed;
-  } finally {
-    progress.end();
-  }
+  const auditOptions = { repair, limit, progress: (rows: number) => progress.show(rows) };
+  const report = await auditAt({ ...open, migrate: false, log: WARNINGS }, auditOptions)
+    .catch((error: unknown) => refuse(error, address))
+    .finally(() => progress.end());
+  print(options, report, () => reportText(report, repair));
+  if (report.repaired < report.found) process.exitCode = EXIT.failed;
 }
 
 function refuse(error: unknown, address: StoreAddress): never {

@@ -42,13 +42,8 @@ export async function backup(file: string, options: FileFlags, env: Environment)
   }
 }
 
-async function backupOfServer(queue: HttpQueue, file: string, copy: CopyOptions): Promise<SavedCopy> {
-  try {
-    return await saveBackup(queue, file, copy);
-  } finally {
-    queue.close();
-  }
-}
+const backupOfServer = (queue: HttpQueue, file: string, copy: CopyOptions): Promise<SavedCopy> =>
+  saveBackup(queue, file, copy).finally(() => queue.close());
 
 export async function restore(file: string, options: FileFlags, env: Environment): Promise<void> {
   const { address } = readStoreSettings(options, env);

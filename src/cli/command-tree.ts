@@ -40,22 +40,22 @@ export function createProgram(env: Environment): Command {
 
   program.commandsGroup('Server:');
   addServeCommand(program, env);
-  addStatusCommand(program, { env });
-  addServersCommand(program, { env });
+  addStatusCommand(program, env);
+  addServersCommand(program, env);
   program.commandsGroup('Tasks:');
-  addEnqueueCommand(program, { env });
-  addLeaseCommands(program, { env });
-  addTaskCommands(program, { env });
-  addIngestCommand(program, { env });
+  addEnqueueCommand(program, env);
+  addLeaseCommands(program, env);
+  addTaskCommands(program, env);
+  addIngestCommand(program, env);
   program.commandsGroup('Topics:');
-  addTopicCommands(program, { env });
+  addTopicCommands(program, env);
   program.commandsGroup('Schedules and API keys:');
-  addScheduleCommands(program, { env });
-  addKeyCommands(program, { env });
+  addScheduleCommands(program, env);
+  addKeyCommands(program, env);
   program.commandsGroup('Further calls of the API, which print JSON:');
-  addOperationCommands(program, { env });
+  addOperationCommands(program, env);
   program.commandsGroup('Store:');
-  addStoreCommands(program, { env });
+  addStoreCommands(program, env);
 
   examples(
     program,

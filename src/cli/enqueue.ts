@@ -2,16 +2,21 @@
 import { isUtf8 } from 'node:buffer';
 import { open, readFile } from 'node:fs/promises';
 import { createInterface } from 'node:readline';
+import { buffer } from 'node:stream/consumers';
 import { type Command, Option } from 'commander';
-import type { EnqueueOptions, EnqueueResult, JsonValue, OnDuplicate, TaskInput, TaskPayload } from '../api/queue.ts';
+import { systemTimers } from '../api/environment.ts';
+import type { EnqueueResult, JsonValue, OnDuplicate, TaskInput, TaskPayload } from '../api/queue.ts';
 import { show } from '../core/errors.ts';
+import { definedFields } from '../core/fields.ts';
+import { within } from '../core/runtime.ts';
 import { safeText } from '../core/text.ts';
 import { durationMs, instant, integer, json, pair, parseJson, positive, topicName } from './arguments.ts';
+import type { Environment } from './config/settings.ts';
 import type { Connection } from './connect.ts';
 import { CommandError, usage } from './failure.ts';
 import { note, print, word } from './output.ts';
 import { Progress } from './progress.ts';
-import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue } from './shared-flags.ts';
+import { examples, partlyRefused, type QueueOptions, withQueue } from './shared-flags.ts';
 import { TOPIC } from './topic-commands.ts';
 
 interface EnqueueFlags extends QueueOptions {
@@ -38,7 +43,7 @@ const IDLE_MS = 5;
 /** The command lists at most this many refused lines, and counts the others. */
 const MAX_LISTED_REFUSALS = 20;
 
-export function addEnqueueCommand(program: Command, context: CliContext): void {
+export function addEnqueueCommand(program: Command, env: Environment): void {
   const command = program
     .command('enqueue')
     .description('Put a task into a topic. The first task creates the topic.')
@@ -71,7 +76,7 @@ export function addEnqueueCommand(program: Command, context: CliContext): void {
     )
     .option('--idempotency-key <key>', 'Repeating the command with the same key adds no second task.')
     .option('--metadata <name=value>', 'Metadata for the worker. Repeat it for more.', pair);
-  withQueue(command, context, enqueue);
+  withQueue(command, env, enqueue);
   examples(
     command,
     'ebbmark enqueue mail/welcome \'{"to": "ada@example.org"}\'',
@@ -103,28 +108,16 @@ async function enqueue(
   if (options.bytes && options.file === undefined)
     throw usage('--bytes needs --file; for example: --file cat.png --bytes');
   const task = { ...rest, payload: payload !== undefined ? payload : await payloadOf(options) };
-  const result = (await queue.enqueue(topic, [task], keyOf(options)))[0]!;
+  const result = (await queue.enqueue(topic, [task], definedFields({ idempotencyKey: options.idempotencyKey })))[0]!;
   print(options, result, () => resultText(result));
   if (result.id === null) partlyRefused([result.code]);
 }
 
 function restOf(options: EnqueueFlags): Omit<TaskInput, 'payload'> {
-  return {
-    ...(options.priority === undefined ? {} : { priority: options.priority }),
-    ...(options.messageId === undefined ? {} : { messageId: options.messageId }),
-    ...(options.delay === undefined ? {} : { delayMs: options.delay }),
-    ...(options.maxDelay === undefined ? {} : { maxDelayMs: options.maxDelay }),
-    ...(options.maxRun === undefined ? {} : { maxRunMs: options.maxRun }),
-    ...(options.runAt === undefined ? {} : { runAt: options.runAt }),
-    ...(options.maxAttempts === undefined ? {} : { maxAttempts: options.maxAttempts }),
-    ...(options.onDuplicate === undefined ? {} : { onDuplicate: options.onDuplicate }),
-    ...(options.ttl === undefined ? {} : { ttlMs: options.ttl }),
-    ...(options.metadata === undefined ? {} : { metadata: options.metadata }),
-  };
+  const { priority, messageId, runAt, maxAttempts, onDuplicate, metadata, delay, maxDelay, maxRun, ttl } = options;
+  const durations = { delayMs: delay, maxDelayMs: maxDelay, maxRunMs: maxRun, ttlMs: ttl };
+  return definedFields({ priority, messageId, runAt, maxAttempts, onDuplicate, metadata, ...durations });
 }
-
-const keyOf = ({ idempotencyKey }: EnqueueFlags): EnqueueOptions =>
-  idempotencyKey === undefined ? {} : { idempotencyKey };
 
 function resultText(result: EnqueueResult): string {
   if (result.id === null) return `Refused: ${result.code}: ${safeText(result.detail, 500)}`;
@@ -136,7 +129,7 @@ function resultText(result: EnqueueResult): string {
 /** Reads the payload from the file that `--file` names. */
 export async function payloadOf(options: Pick<EnqueueFlags, 'file' | 'bytes'>): Promise<TaskPayload> {
   const path = options.file!;
-  const bytes = await (path === '-' ? standardInput() : readFile(path)).catch((error: Error) => {
+  const bytes = await (path === '-' ? buffer(process.stdin) : readFile(path)).catch((error: Error) => {
     throw new CommandError(`${path} cannot be read: ${error.message}`);
   });
   if (options.bytes) return new Uint8Array(bytes);
@@ -152,12 +145,6 @@ export async function payloadOf(options: Pick<EnqueueFlags, 'file' | 'bytes'>): 
 function textOf(bytes: Buffer): string {
   if (!isUtf8(bytes)) throw new RangeError('It is not UTF-8; convert it, for example with iconv');
   return bytes.toString('utf8').replace(/^\uFEFF/, '');
-}
-
-async function standardInput(): Promise<Buffer> {
-  const chunks: Buffer[] = [];
-  for await (const chunk of process.stdin) chunks.push(chunk as Buffer);
-  return Buffer.concat(chunks);
 }
 
 async function enqueueLines(
@@ -214,10 +201,7 @@ async function* flushingWhenIdle(lines: AsyncIterable<string>, flush: () => Prom
   try {
     for (;;) {
       const next = iterator.next();
-      let timer: NodeJS.Timeout | undefined;
-      const idle = new Promise<'idle'>((resolve) => (timer = setTimeout(resolve, IDLE_MS, 'idle')));
-      if ((await Promise.race([next, idle])) === 'idle') await flush();
-      clearTimeout(timer);
+      if ((await within(systemTimers, IDLE_MS, next, null)) === null) await flush();
       const { done, value } = await next;
       if (done) return;
       yield value;

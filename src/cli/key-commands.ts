@@ -1,24 +1,19 @@
 /** Commands on API keys: create, list, revoke. */
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import type { KeyCalls, KeyInput } from '../api/keys.ts';
+import type { KeyCalls } from '../api/keys.ts';
 import { keyFromEnvironment } from '../client/key.ts';
 import { type ApiKey, endOf, keyIdOf, ROLES, type Role } from '../core/api-key.ts';
 import { QueueError } from '../core/errors.ts';
+import { definedFields } from '../core/fields.ts';
 import { duration, safeText } from '../core/text.ts';
 import { durationMs, positive, several, topicPrefix } from './arguments.ts';
+import type { Environment } from './config/settings.ts';
 import { connectKeys, type KeyConnection } from './connect.ts';
 import { keysAreOff, usage } from './failure.ts';
-import { note, print, shortTime, table } from './output.ts';
-import {
-  type CliContext,
-  examples,
-  flagsOf,
-  type QueueOptions,
-  withConnectionFlags,
-  withWide,
-} from './shared-flags.ts';
+import { type ListOptions, note, type PageRequest, print, printList, shortTime } from './output.ts';
+import { examples, flagsOf, type QueueOptions, withConnectionFlags, withWide } from './shared-flags.ts';
 
-export function addKeyCommands(program: Command, context: CliContext): void {
+export function addKeyCommands(program: Command, env: Environment): void {
   const keys = program.command('keys').description('Manage API keys: create, list, revoke.').helpCommand(false);
 
   const create = keys
@@ -42,7 +37,7 @@ export function addKeyCommands(program: Command, context: CliContext): void {
     .option('--rate <n>', 'Most requests a second to each server (default: no limit).', positive)
     .option('--burst <n>', 'With --rate: most requests at once (default: as --rate).', positive)
     .option('--description <text>', 'Notes for people.');
-  withKeys(create, context, 'create', createKey);
+  withKeys(create, env, 'create', createKey);
   examples(
     create,
     'ebbmark keys create me --role admin --role produce --role consume --store sqlite:./ebbmark.db',
@@ -60,14 +55,14 @@ For that, put an admin key for all topics into EBBMARK_KEY, or the path of its f
     .description('List API keys, also those that ended in the last month.')
     .option('--limit <n>', 'Most keys to list.', positive, 100)
     .option('--after <id>', 'Continue the list behind this key.');
-  withKeys(withWide(list), context, 'use', listKeys);
+  withKeys(withWide(list), env, 'use', listKeys);
   examples(list, 'ebbmark keys list');
 
   const revoke = keys
     .command('revoke')
     .description('Revoke an API key. It ends at once on this server, and within five seconds on others.')
     .argument('<id>', 'Id of the key, as ebbmark keys list shows it; or the key itself.');
-  withKeys(revoke, context, 'use', async (calls, options: QueueOptions, id: string) => {
+  withKeys(revoke, env, 'use', async (calls, options: QueueOptions, id: string) => {
     const revoked = await calls.revokeKey(keyIdOf(id) ?? id);
     print(options, revoked, () => `${revoked.id} (${safeText(revoked.name)}) is revoked.`);
   });
@@ -77,7 +72,7 @@ For that, put an admin key for all topics into EBBMARK_KEY, or the path of its f
 /** Sets the action of an API key command: connects, runs `work`, and disconnects. */
 function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
   command: Command,
-  { env }: CliContext,
+  env: Environment,
   purpose: 'create' | 'use',
   work: (keys: KeyCalls, options: O, ...args: A) => Promise<unknown>,
 ): void {
@@ -95,7 +90,7 @@ function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
 }
 
 /** Adds instructions to a `forbidden` error for a call without a key. That error means that the server runs without keys. */
-async function withHint(error: unknown, { server }: KeyConnection, env: CliContext['env']): Promise<unknown> {
+async function withHint(error: unknown, { server }: KeyConnection, env: Environment): Promise<unknown> {
   const isOff = error instanceof QueueError && error.code === 'forbidden' && keyFromEnvironment(env) === null;
   return isOff && server !== null ? keysAreOff(server.url, (await server.status()).queue.store) : error;
 }
@@ -113,15 +108,12 @@ async function createKey(calls: KeyCalls, options: CreateFlags, name: string): P
   const { role: roles, prefix, expires, rate, burst, description } = options;
   if (burst !== undefined && rate === undefined)
     throw usage('--burst needs --rate; for example: --rate 100 --burst 200');
-  const input: KeyInput = {
+  const made = await calls.createKey({
     name,
     roles,
-    ...(description === undefined ? {} : { description }),
-    ...(prefix === undefined ? {} : { prefixes: prefix }),
-    ...(rate === undefined ? {} : { rate: { perSecond: rate, ...(burst === undefined ? {} : { burst }) } }),
-    ...(expires === undefined ? {} : { ttlMs: expires }),
-  };
-  const made = await calls.createKey(input);
+    ...definedFields({ description, prefixes: prefix, ttlMs: expires }),
+    ...(rate !== undefined && { rate: { perSecond: rate, ...definedFields({ burst }) } }),
+  });
   // Standard output has only the key, so that a script can take it.
   print(options, made, () => made.key);
   if (!options.json)
@@ -130,41 +122,25 @@ async function createKey(calls: KeyCalls, options: CreateFlags, name: string): P
     );
 }
 
-async function listKeys(
-  calls: KeyCalls,
-  options: QueueOptions & { readonly limit: number; readonly after?: string },
-): Promise<void> {
-  const found: ApiKey[] = [];
-  let after = options.after;
-  do {
-    const limit = Math.min(options.limit - found.length, 1000);
-    const page = await calls.listKeys({ limit, ...(after === undefined ? {} : { after }) });
-    found.push(...page.keys);
-    after = page.after;
-  } while (after !== undefined && found.length < options.limit);
-  print(options, after === undefined ? { keys: found } : { keys: found, after }, () =>
-    table(
-      {
-        nothing: 'There are no API keys.',
-        heads: ['id', 'name', 'roles', 'topics', 'rate', 'age', 'ends', ''],
-        cut: ['name', 'topics'],
-        rows: found.map((key) => [
-          key.id,
-          safeText(key.name),
-          key.roles.join(' '),
-          topicsText(key),
-          key.rate === null
-            ? null
-            : `${key.rate.perSecond}/s${key.rate.burst === key.rate.perSecond ? '' : `, burst ${key.rate.burst}`}`,
-          duration(Date.now() - key.createdAt),
-          shortTime(endOf(key)),
-          key.revokedAt === null ? '' : 'revoked',
-        ]),
-      },
-      options,
-    ),
-  );
-  if (after !== undefined && !options.json) note(`There are more keys: --limit N, or --after ${after}`);
+function listKeys(calls: KeyCalls, options: ListOptions): Promise<void> {
+  const readPage = (page: PageRequest) => calls.listKeys(page);
+  return printList('keys', options, readPage, (found) => ({
+    nothing: 'There are no API keys.',
+    heads: ['id', 'name', 'roles', 'topics', 'rate', 'age', 'ends', ''],
+    cut: ['name', 'topics'],
+    rows: found.map((key) => [
+      key.id,
+      safeText(key.name),
+      key.roles.join(' '),
+      topicsText(key),
+      key.rate === null
+        ? null
+        : `${key.rate.perSecond}/s${key.rate.burst === key.rate.perSecond ? '' : `, burst ${key.rate.burst}`}`,
+      duration(Date.now() - key.createdAt),
+      shortTime(endOf(key)),
+      key.revokedAt === null ? '' : 'revoked',
+    ]),
+  }));
 }
 
 function role(text: string): Role {

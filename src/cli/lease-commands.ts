@@ -2,18 +2,20 @@
 import { type Command, Option } from 'commander';
 import type { JsonValue, LeasedTask, LeaseOrder, SettleItem, TaskChange } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
+import { definedFields } from '../core/fields.ts';
 import { safeText, time } from '../core/text.ts';
 import { durationMs, integer, json, positive, several, topicSelector } from './arguments.ts';
+import type { Environment } from './config/settings.ts';
 import type { Connection } from './connect.ts';
 import { queueFailure } from './failure.ts';
 import { brief, facts, note, print, word } from './output.ts';
-import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
+import { examples, partlyRefused, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
 import { chosenMessageId, shortId } from './task-id.ts';
 import { whyText } from './topic-commands.ts';
 
 const LEASE = 'Lease id, as ebbmark lease shows it.';
 
-export function addLeaseCommands(program: Command, context: CliContext): void {
+export function addLeaseCommands(program: Command, env: Environment): void {
   const lease = program
     .command('lease')
     .summary('Take tasks to work on them by hand.')
@@ -39,7 +41,7 @@ export function addLeaseCommands(program: Command, context: CliContext): void {
       durationMs,
     )
     .option('--worker <name>', 'Your name, which others see beside the task.', 'ebbmark-cli');
-  withQueue(withWide(lease), context, leaseTasks);
+  withQueue(withWide(lease), env, leaseTasks);
   examples(lease, 'ebbmark lease mail/welcome --lease 5m', "ebbmark lease 'mail/*' --max 10 --wait 30s --json");
 
   const ack = program
@@ -47,14 +49,10 @@ export function addLeaseCommands(program: Command, context: CliContext): void {
     .description('Complete leased tasks.')
     .argument('<lease-id...>', LEASE)
     .option('--result <json>', 'Result to keep with the task.', json);
-  withQueue(
-    ack,
-    context,
-    async (connection, options: QueueOptions & { result?: JsonValue }, ids: readonly string[]) => {
-      const result = options.result === undefined ? {} : { result: options.result };
-      settled(options, (await connection.queue.settle({ ack: ids.map((leaseId) => ({ leaseId, ...result })) })).ack);
-    },
-  );
+  withQueue(ack, env, async ({ queue }, options: QueueOptions & { result?: JsonValue }, ids: readonly string[]) => {
+    const items = ids.map((leaseId) => ({ leaseId, ...definedFields({ result: options.result }) }));
+    settled(options, (await queue.settle({ ack: items })).ack);
+  });
   examples(ack, 'ebbmark ack kq0Zr1….5.0.mail/welcome --result \'{"sent": true}\'');
 
   const nack = program
@@ -64,7 +62,7 @@ export function addLeaseCommands(program: Command, context: CliContext): void {
     .option('--delay <time>', "Retry after this time (default: the topic's back-off).", durationMs)
     .option('--reason <text>', 'Why the task failed.')
     .option('--dead', 'Do not retry: make the tasks dead letters.');
-  withQueue(withChange(nack), context, nackTasks);
+  withQueue(withChange(nack), env, nackTasks);
   examples(nack, "ebbmark nack kq0Zr1….5.0.mail/welcome --reason 'mailbox full' --delay 10m");
 
   const extend = program
@@ -74,7 +72,7 @@ export function addLeaseCommands(program: Command, context: CliContext): void {
     .requiredOption('--lease <time>', 'Time to work on the tasks, from now on.', durationMs);
   withQueue(
     extend,
-    context,
+    env,
     async ({ queue }, options: QueueOptions & { readonly lease: number }, ids: readonly string[]) => {
       const items = ids.map((leaseId) => ({ leaseId, leaseMs: options.lease }));
       settled(options, (await queue.settle({ extend: items })).extend);
@@ -87,7 +85,7 @@ export function addLeaseCommands(program: Command, context: CliContext): void {
     .description('Give leased tasks back without counting an attempt.')
     .argument('<lease-id...>', LEASE)
     .option('--delay <time>', 'Snooze the tasks for this time (default: none).', durationMs);
-  withQueue(withChange(release), context, async ({ queue }, options: ChangeOptions, ids: readonly string[]) => {
+  withQueue(withChange(release), env, async ({ queue }, options: ChangeOptions, ids: readonly string[]) => {
     const items = ids.map((leaseId) => ({ leaseId, ...changeOf(options) }));
     settled(options, (await queue.settle({ release: items })).release);
   });
@@ -107,16 +105,9 @@ async function leaseTasks(
   },
   topics: readonly string[] = [],
 ): Promise<void> {
-  const tasks = await queue.lease({
-    max: options.max,
-    worker: options.worker,
-    ...(topics.length === 0 ? {} : { topics }),
-    ...(options.maxPerTopic === undefined ? {} : { maxPerTopic: options.maxPerTopic }),
-    ...(options.priority === undefined ? {} : { priorities: options.priority }),
-    ...(options.order === undefined ? {} : { order: options.order }),
-    ...(options.wait === undefined ? {} : { waitMs: options.wait }),
-    ...(options.lease === undefined ? {} : { leaseMs: options.lease }),
-  });
+  const { max, worker, maxPerTopic, order, priority: priorities, wait: waitMs, lease: leaseMs } = options;
+  const request = definedFields({ max, worker, maxPerTopic, priorities, order, waitMs, leaseMs });
+  const tasks = await queue.lease(topics.length === 0 ? request : { ...request, topics });
   print(options, { tasks }, () =>
     tasks.length === 0 ? 'Nothing is ready.' : tasks.map((task) => leasedText(task, options)).join('\n\n'),
   );
@@ -148,22 +139,15 @@ const withChange = (command: Command): Command =>
     .option('--priority <n>', 'Give the tasks another priority.', integer)
     .option('--payload <json>', 'Give the tasks another payload.', json);
 
-const changeOf = ({ delay, priority, payload }: ChangeOptions): TaskChange & { delayMs?: number } => ({
-  ...(delay === undefined ? {} : { delayMs: delay }),
-  ...(priority === undefined ? {} : { priority }),
-  ...(payload === undefined ? {} : { payload }),
-});
+const changeOf = ({ delay, priority, payload }: ChangeOptions): TaskChange & { delayMs?: number } =>
+  definedFields({ delayMs: delay, priority, payload });
 
 async function nackTasks(
   { queue }: Connection,
   options: ChangeOptions & { readonly reason?: string; readonly dead?: boolean },
   ids: readonly string[],
 ): Promise<void> {
-  const how = {
-    ...(options.reason === undefined ? {} : { reason: options.reason }),
-    ...(options.dead ? { dead: true } : {}),
-    ...changeOf(options),
-  };
+  const how = { ...definedFields({ reason: options.reason, dead: options.dead }), ...changeOf(options) };
   settled(options, (await queue.settle({ nack: ids.map((leaseId) => ({ leaseId, ...how })) })).nack);
 }
 

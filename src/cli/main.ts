@@ -4,7 +4,7 @@ import { QueueError } from '../core/errors.ts';
 import { createProgram } from './command-tree.ts';
 import { ConfigError } from './config/read.ts';
 import type { Environment } from './config/settings.ts';
-import { CommandError, EXIT, exitOf, queueFailure, unreachable } from './failure.ts';
+import { CommandError, EXIT, exitOf, queueFailure, unreachable, usage } from './failure.ts';
 import { note } from './output.ts';
 
 /**
@@ -29,24 +29,17 @@ function fail(error: unknown, args: readonly string[], env: Environment): number
     if (error.code !== 'commander.help') note(usageText(error, args, env));
     return EXIT.usage;
   }
-  if (error instanceof ConfigError) {
-    note(error.message);
-    return EXIT.usage;
-  }
-  if (error instanceof CommandError) {
-    note(error.message);
-    return error.exitCode;
-  }
-  if (error instanceof ConnectionError) {
-    note(unreachable(error));
-    return EXIT.failed;
-  }
-  if (error instanceof QueueError) {
-    note(queueFailure(error));
-    return exitOf([error.code]);
-  }
-  note(error instanceof Error ? error.message : String(error));
-  return EXIT.failed;
+  const { message, exitCode } = asCommandError(error);
+  note(message);
+  return exitCode;
+}
+
+function asCommandError(error: unknown): CommandError {
+  if (error instanceof CommandError) return error;
+  if (error instanceof ConfigError) return usage(error.message);
+  if (error instanceof ConnectionError) return new CommandError(unreachable(error));
+  if (error instanceof QueueError) return new CommandError(queueFailure(error), exitOf([error.code]));
+  return new CommandError(error instanceof Error ? error.message : String(error));
 }
 
 /** Reformats an error of commander like all other errors: the name, the value, the rule, and an example. */

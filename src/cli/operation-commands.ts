@@ -7,9 +7,10 @@ import { invoke, OPERATIONS } from '../api/operations/index.ts';
 import { takesOptions } from '../api/operations/operation.ts';
 import { CLIENT_OPERATIONS, type ClientOperation } from '../client/operations.ts';
 import { addApiFlags, kebabCase, plain } from './api-flags.ts';
+import type { Environment } from './config/settings.ts';
 import { usage } from './failure.ts';
 import { print, word } from './output.ts';
-import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue } from './shared-flags.ts';
+import { examples, partlyRefused, type QueueOptions, withQueue } from './shared-flags.ts';
 import { wholeId } from './task-id.ts';
 
 /** The operations with hand-written commands, which print tables, accept short ids, or parse special notations. */
@@ -20,17 +21,17 @@ const HAND_WRITTEN: ReadonlySet<string> = new Set<ClientOperation>([
   'servers',
 ]);
 
-export function addOperationCommands(program: Command, context: CliContext): void {
-  for (const name of CLIENT_OPERATIONS) if (!HAND_WRITTEN.has(name)) addCommand(program, context, name);
+export function addOperationCommands(program: Command, env: Environment): void {
+  for (const name of CLIENT_OPERATIONS) if (!HAND_WRITTEN.has(name)) addCommand(program, env, name);
 }
 
-function addCommand(program: Command, context: CliContext, name: ClientOperation): void {
+function addCommand(program: Command, env: Environment, name: ClientOperation): void {
   const operation = OPERATIONS[name];
   const { summary, params = [], route } = operation;
   const command = program.command(kebabCase(name)).description(`${summary}.`);
   for (const param of params) command.argument(`<${param.name}>`, plain(param.schema.description));
   const fields = addApiFlags(command, name);
-  withQueue(command, context, async ({ queue }, options: QueueOptions, ...args: string[]) => {
+  withQueue(command, env, async ({ queue }, options: QueueOptions, ...args: string[]) => {
     if (route === 'server' && options.store !== undefined)
       throw usage(`Only a running server answers this command; for example: ebbmark ${command.name()} --url URL`);
     if (params[1]?.name === 'id') args[1] = await wholeId(queue, args[0]!, args[1]!);

@@ -2,6 +2,7 @@
 
 import type { QueueLogger } from '../api/logger.ts';
 import type { TaskPayload } from '../api/queue.ts';
+import { definedFields } from '../core/fields.ts';
 import { shellWord } from '../core/shell-word.ts';
 import { columns, count, safeText, time } from '../core/text.ts';
 
@@ -68,6 +69,30 @@ export function table({ nothing, heads, cut = [], rows }: Table, { wide = false 
     shown.map((at) => heads[at]!),
     rows.map((row) => shown.map((at) => fitted(row[at]!, at))),
   );
+}
+
+export type PageRequest = { readonly limit: number; readonly after?: string };
+export type ListOptions = OutputOptions & PageRequest;
+
+/** Reads the pages of a list up to `--limit`, and prints them as one. @param name the field of a page that has the items */
+export async function printList<
+  Name extends string,
+  Page extends Record<Name, readonly unknown[]> & { after?: string },
+>(
+  name: Name,
+  options: ListOptions,
+  readPage: (request: PageRequest) => Promise<Page>,
+  tableOf: (items: readonly Page[Name][number][]) => Table,
+): Promise<void> {
+  const items: Page[Name][number][] = [];
+  let { after } = options;
+  do {
+    const page = await readPage({ limit: Math.min(options.limit - items.length, 1000), ...definedFields({ after }) });
+    items.push(...page[name]);
+    after = page.after;
+  } while (after !== undefined && items.length < options.limit);
+  print(options, { [name]: items, after }, () => table(tableOf(items), options));
+  if (after !== undefined && !options.json) note(`There are more ${name}: --limit N, or --after ${word(after)}`);
 }
 
 const widthOf = (cell: Cell): number =>

@@ -1,16 +1,17 @@
 /** Commands on schedules: set, show, list, pause, resume, delete. */
 import type { Command } from 'commander';
-import type { JsonValue, ScheduleInfo, ScheduleSummary } from '../api/queue.ts';
+import type { JsonValue, ScheduleInfo } from '../api/queue.ts';
 import { scheduleInputOf } from '../core/schedule.ts';
 import { safeText, time } from '../core/text.ts';
 import { durationText } from '../core/units.ts';
 import { addApiFlags } from './api-flags.ts';
 import { durationMs, integer, json, pair, positive, topicName } from './arguments.ts';
+import type { Environment } from './config/settings.ts';
 import type { Connection } from './connect.ts';
 import { payloadOf } from './enqueue.ts';
 import { usage } from './failure.ts';
-import { brief, facts, note, print, shortTime, table, word } from './output.ts';
-import { type CliContext, examples, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
+import { brief, facts, type ListOptions, type PageRequest, print, printList, shortTime } from './output.ts';
+import { examples, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
 import { shortId } from './task-id.ts';
 import { TOPIC } from './topic-commands.ts';
 
@@ -18,7 +19,7 @@ const NAME = 'Name of the schedule.';
 /** The maximum number of payload characters to show. */
 const BRIEF = 200;
 
-export function addScheduleCommands(program: Command, context: CliContext): void {
+export function addScheduleCommands(program: Command, env: Environment): void {
   const schedule = program
     .command('schedule')
     .description('Enqueue tasks at the times of a cron pattern: set, show, list, pause, resume, delete.')
@@ -53,7 +54,7 @@ export function addScheduleCommands(program: Command, context: CliContext): void
   const fields = addApiFlags(set, 'setSchedule', ['topic', 'pattern', 'payload']);
   withQueue(
     set,
-    context,
+    env,
     async ({ queue }, options: SetFlags, name: string, topic: string, pattern: string, given?: JsonValue) => {
       if (given !== undefined && options.file !== undefined)
         throw usage('Give one payload: as an argument or with --file, not both.');
@@ -72,7 +73,7 @@ export function addScheduleCommands(program: Command, context: CliContext): void
     .command('show')
     .description('Show when a schedule runs next, when it ran last, and what it missed.')
     .argument('<name>', NAME);
-  withQueue(show, context, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(show, env, async ({ queue }, options: QueueOptions, name: string) => {
     const info = await queue.schedule(name);
     print(options, info, () => scheduleText(info));
   });
@@ -84,7 +85,7 @@ export function addScheduleCommands(program: Command, context: CliContext): void
     .option('--limit <n>', 'Most schedules to list.', positive, 100)
     .option('--after <name>', 'Continue the list behind this schedule.');
   const filters = addApiFlags(list, 'schedules', ['limit', 'after']);
-  withQueue(withWide(list), context, (connection, options: ListFlags) => listSchedules(connection, options, filters()));
+  withQueue(withWide(list), env, (connection, options: ListOptions) => listSchedules(connection, options, filters()));
   examples(list, 'ebbmark schedule list');
 
   for (const verb of ['pause', 'resume'] as const) {
@@ -96,7 +97,7 @@ export function addScheduleCommands(program: Command, context: CliContext): void
           : 'Go on with a paused schedule. Runs in between are not made up for.',
       )
       .argument('<name>', NAME);
-    withQueue(change, context, async ({ queue }, options: QueueOptions, name: string) => {
+    withQueue(change, env, async ({ queue }, options: QueueOptions, name: string) => {
       const input = scheduleInputOf(await queue.schedule(name));
       const info = await queue.setSchedule(name, { ...input, paused: verb === 'pause' });
       print(options, info, () => scheduleText(info));
@@ -108,7 +109,7 @@ export function addScheduleCommands(program: Command, context: CliContext): void
     .command('delete')
     .description('Delete a schedule. The tasks that it has enqueued stay.')
     .argument('<name>', NAME);
-  withQueue(remove, context, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(remove, env, async ({ queue }, options: QueueOptions, name: string) => {
     await queue.deleteSchedule(name);
     print(options, { name, deleted: true }, () => `${safeText(name)} is deleted.`);
   });
@@ -120,41 +121,23 @@ interface SetFlags extends QueueOptions {
   readonly bytes?: boolean;
 }
 
-type ListFlags = QueueOptions & { readonly limit: number; readonly after?: string };
-
-async function listSchedules({ queue }: Connection, options: ListFlags, filters: object): Promise<void> {
-  const found: ScheduleSummary[] = [];
-  let after = options.after;
-  do {
-    const page = await queue.schedules({
-      ...filters,
-      limit: Math.min(options.limit - found.length, 1000),
-      ...(after === undefined ? {} : { after }),
-    });
-    found.push(...page.schedules);
-    after = page.after;
-  } while (after !== undefined && found.length < options.limit);
-  print(options, after === undefined ? { schedules: found } : { schedules: found, after }, () =>
-    table(
-      {
-        nothing: 'There are no schedules.',
-        heads: ['schedule', 'topic', 'pattern', 'time zone', 'next run', 'runs', 'missed', ''],
-        cut: ['topic', 'pattern', 'time zone'],
-        rows: found.map((one) => [
-          safeText(one.name),
-          safeText(one.topic),
-          safeText(one.pattern),
-          safeText(one.timeZone),
-          shortTime(one.nextAt),
-          one.fired,
-          one.missed,
-          one.paused ? 'paused' : one.refusal === null ? '' : 'refused',
-        ]),
-      },
-      options,
-    ),
-  );
-  if (after !== undefined && !options.json) note(`There are more schedules: --limit N, or --after ${word(after)}`);
+function listSchedules({ queue }: Connection, options: ListOptions, filters: object): Promise<void> {
+  const readPage = (page: PageRequest) => queue.schedules({ ...filters, ...page });
+  return printList('schedules', options, readPage, (found) => ({
+    nothing: 'There are no schedules.',
+    heads: ['schedule', 'topic', 'pattern', 'time zone', 'next run', 'runs', 'missed', ''],
+    cut: ['topic', 'pattern', 'time zone'],
+    rows: found.map((one) => [
+      safeText(one.name),
+      safeText(one.topic),
+      safeText(one.pattern),
+      safeText(one.timeZone),
+      shortTime(one.nextAt),
+      one.fired,
+      one.missed,
+      one.paused ? 'paused' : one.refusal === null ? '' : 'refused',
+    ]),
+  }));
 }
 
 function scheduleText(info: ScheduleInfo): string {

@@ -1,12 +1,12 @@
 /** `ebbmark servers`: lists the servers of a store. */
 import type { Command } from 'commander';
 import { safeText } from '../core/text.ts';
-import { COMMAND_SETTINGS, type Flags } from './config/settings.ts';
+import { COMMAND_SETTINGS, type Environment, type Flags } from './config/settings.ts';
 import { remoteQueue } from './connect.ts';
 import { type OutputOptions, print, shortTime, table } from './output.ts';
-import { type CliContext, examples, flagsOf, withSettings } from './shared-flags.ts';
+import { examples, flagsOf, withSettings } from './shared-flags.ts';
 
-export function addServersCommand(program: Command, { env }: CliContext): void {
+export function addServersCommand(program: Command, env: Environment): void {
   const command = program.command('servers').description('List the servers of the store, with their shards and tasks.');
   withSettings(command.option('--json', 'Print JSON.'), COMMAND_SETTINGS).action(
     async (options: Flags & OutputOptions) => {

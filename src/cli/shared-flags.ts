@@ -6,10 +6,6 @@ import { type Connection, connect } from './connect.ts';
 import { EXIT, exitOf } from './failure.ts';
 import type { OutputOptions } from './output.ts';
 
-export interface CliContext {
-  readonly env: Environment;
-}
-
 /** Options of every command that works with a queue. */
 export type QueueOptions = OutputOptions & Pick<Flags, (typeof COMMAND_SETTINGS)[number] | 'store'>;
 
@@ -62,7 +58,7 @@ export const withWide = (command: Command): Command =>
 /** Makes a command work with a queue: adds its options, connects before its work, and disconnects afterwards. */
 export function withQueue<O extends QueueOptions, A extends readonly unknown[]>(
   command: Command,
-  { env }: CliContext,
+  env: Environment,
   work: (connection: Connection, options: O, ...args: A) => Promise<unknown>,
 ): Command {
   return withConnectionFlags(command).action(async (...all: unknown[]) => {

@@ -6,9 +6,15 @@ import type { Command } from 'commander';
 import { positive } from './arguments.ts';
 import type { AuditFlags } from './audit.ts';
 import type { FileFlags } from './backup-restore-compact.ts';
-import { CASSANDRA_SETTINGS, COMMAND_SETTINGS, type Flags, STORE_SETTINGS } from './config/settings.ts';
+import {
+  CASSANDRA_SETTINGS,
+  COMMAND_SETTINGS,
+  type Environment,
+  type Flags,
+  STORE_SETTINGS,
+} from './config/settings.ts';
 import type { CopyFlags } from './copy.ts';
-import { type CliContext, examples, flagsOf, withSettings } from './shared-flags.ts';
+import { examples, flagsOf, withSettings } from './shared-flags.ts';
 
 const STORE_HELP = {
   about: { store: 'sqlite:PATH, or cassandra://HOST/KEYSPACE (default: sqlite:./ebbmark.db).' },
@@ -18,7 +24,7 @@ const FILE_HELP = { about: { store: 'The SQLite store, such as sqlite:./ebbmark.
 
 const work = () => import('./backup-restore-compact.ts');
 
-export function addStoreCommands(program: Command, { env }: CliContext): void {
+export function addStoreCommands(program: Command, env: Environment): void {
   const migrate = withSettings(
     program.command('migrate').description('Create a store, if it is missing.'),
     STORE_SETTINGS,

@@ -4,10 +4,11 @@ import { TASK_STATES, type TaskInfo, type TaskState } from '../api/queue.ts';
 import { duration, safeText, time } from '../core/text.ts';
 import { addApiFlags } from './api-flags.ts';
 import { durationMs, integer, positive, topicName } from './arguments.ts';
+import type { Environment } from './config/settings.ts';
 import type { Connection } from './connect.ts';
 import { usage } from './failure.ts';
-import { brief, facts, note, print, shortTime, table, word } from './output.ts';
-import { type CliContext, examples, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
+import { brief, facts, type ListOptions, type PageRequest, print, printList, shortTime, table } from './output.ts';
+import { examples, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
 import { chosenMessageId, shortId, wholeId } from './task-id.ts';
 import { TOPIC } from './topic-commands.ts';
 
@@ -15,7 +16,7 @@ import { TOPIC } from './topic-commands.ts';
 const BRIEF = 60;
 const TASK = 'Id of the task, as ebbmark tasks shows it.';
 
-export function addTaskCommands(program: Command, context: CliContext): void {
+export function addTaskCommands(program: Command, env: Environment): void {
   const tasks = program
     .command('tasks')
     .description('List the tasks of a topic.')
@@ -24,7 +25,7 @@ export function addTaskCommands(program: Command, context: CliContext): void {
     .option('--limit <n>', 'Most tasks to list.', positive, 100)
     .option('--after <cursor>', 'Continue an earlier list.');
   const filters = addApiFlags(tasks, 'tasks', ['limit', 'after']);
-  withQueue(withWide(tasks), context, (connection, options: ListFlags, topic: string) =>
+  withQueue(withWide(tasks), env, (connection, options: ListFlags, topic: string) =>
     listTasks(connection, options, topic, filters()),
   );
   examples(tasks, 'ebbmark tasks mail/welcome', 'ebbmark tasks mail/welcome --state dead');
@@ -36,7 +37,7 @@ export function addTaskCommands(program: Command, context: CliContext): void {
     .argument('[id]', TASK)
     .option('--message-id <id>', 'Find the task by its message id instead.')
     .option('--wait <time>', 'Wait for its result, at most 60s (default: do not wait).', durationMs);
-  withQueue(withWide(task), context, showTask);
+  withQueue(withWide(task), env, showTask);
   examples(
     task,
     'ebbmark task mail/welcome 01JC3V5H8N6N3Q0QAZ0S9QF6YD --wait 30s',
@@ -50,7 +51,7 @@ export function addTaskCommands(program: Command, context: CliContext): void {
     .argument('<id>', TASK)
     .option('--reason <text>', 'Why you cancel it.');
   const cancelFields = addApiFlags(cancel, 'cancel');
-  withQueue(cancel, context, async ({ queue }, options: QueueOptions, topic: string, id: string) => {
+  withQueue(cancel, env, async ({ queue }, options: QueueOptions, topic: string, id: string) => {
     const info = await queue.cancel(topic, await wholeId(queue, topic, id), cancelFields());
     print(options, info, () => `${shortId(info.id)} is ${info.state}.`);
   });
@@ -64,7 +65,7 @@ export function addTaskCommands(program: Command, context: CliContext): void {
     .option('--priority <n>', '0–9; 9 is the most urgent.', integer)
     .option('--delay <time>', 'Start after this time; 0s starts it now.', durationMs);
   const change = addApiFlags(reschedule, 'reschedule');
-  withQueue(reschedule, context, async ({ queue }, options: QueueOptions, topic: string, id: string) => {
+  withQueue(reschedule, env, async ({ queue }, options: QueueOptions, topic: string, id: string) => {
     if (!['priority', 'delay', 'runAt'].some((flag) => flag in options))
       throw usage('Give --priority or --delay or --run-at; for example: --priority 9');
     const info = await queue.reschedule(topic, await wholeId(queue, topic, id), change());
@@ -93,46 +94,30 @@ function taskState(text: string): TaskState {
   throw usage(`--state: ${JSON.stringify(text)} is not one of ${TASK_STATES.join(', ')}; for example: --state dead`);
 }
 
-type ListFlags = QueueOptions & { readonly state?: TaskState; readonly limit: number; readonly after?: string };
+type ListFlags = ListOptions & { readonly state?: TaskState };
 
-async function listTasks({ queue }: Connection, options: ListFlags, topic: string, filters: object): Promise<void> {
-  const found: TaskInfo[] = [];
-  let after = options.after;
-  do {
-    const page = await queue.tasks(topic, {
-      limit: Math.min(options.limit - found.length, 1000),
-      ...filters,
-      ...(after === undefined ? {} : { after }),
-    });
-    found.push(...page.tasks);
-    after = page.after;
-  } while (after !== undefined && found.length < options.limit);
-  print(options, after === undefined ? { tasks: found } : { tasks: found, after }, () =>
-    table(
-      {
-        nothing:
-          'contains' in filters || 'reason' in filters
-            ? 'No task matches.'
-            : options.state === undefined
-              ? 'The topic has no tasks.'
-              : `The topic has no ${options.state} tasks.`,
-        heads: ['id', 'state', 'priority', 'attempt', 'age', 'payload', 'message id', 'reason'],
-        cut: ['payload', 'message id', 'reason'],
-        rows: found.map((task) => [
-          shortId(task.id, options),
-          task.state,
-          task.priority,
-          `${task.attempt}/${task.maxAttempts}`,
-          duration(Date.now() - task.enqueuedAt),
-          brief(task.payload, options.wide ? 1000 : BRIEF),
-          textOr(chosenMessageId(task), options.wide ? 500 : BRIEF),
-          textOr(task.reason, options.wide ? 1000 : BRIEF),
-        ]),
-      },
-      options,
-    ),
-  );
-  if (after !== undefined && !options.json) note(`There are more tasks: --limit N, or --after ${word(after)}`);
+function listTasks({ queue }: Connection, options: ListFlags, topic: string, filters: object): Promise<void> {
+  const readPage = (page: PageRequest) => queue.tasks(topic, { ...filters, ...page });
+  return printList('tasks', options, readPage, (found) => ({
+    nothing:
+      'contains' in filters || 'reason' in filters
+        ? 'No task matches.'
+        : options.state === undefined
+          ? 'The topic has no tasks.'
+          : `The topic has no ${options.state} tasks.`,
+    heads: ['id', 'state', 'priority', 'attempt', 'age', 'payload', 'message id', 'reason'],
+    cut: ['payload', 'message id', 'reason'],
+    rows: found.map((task) => [
+      shortId(task.id, options),
+      task.state,
+      task.priority,
+      `${task.attempt}/${task.maxAttempts}`,
+      duration(Date.now() - task.enqueuedAt),
+      brief(task.payload, options.wide ? 1000 : BRIEF),
+      textOr(chosenMessageId(task), options.wide ? 500 : BRIEF),
+      textOr(task.reason, options.wide ? 1000 : BRIEF),
+    ]),
+  }));
 }
 
 function taskText(task: TaskInfo, options: QueueOptions): string {

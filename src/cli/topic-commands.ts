@@ -1,6 +1,7 @@
 /** Commands that inspect, configure and operate topics. */
 import type { Command } from 'commander';
-import type { Blocker, Explanation, TopicCursors, TopicInfo, TopicSummary } from '../api/queue.ts';
+import type { Blocker, Explanation, TopicCursors, TopicInfo } from '../api/queue.ts';
+import { definedFields } from '../core/fields.ts';
 import { prioritiesOf } from '../core/priority.ts';
 import { scannerText } from '../core/scanner-text.ts';
 import { SETTING_NAMES, type TopicSettings } from '../core/settings.ts';
@@ -8,9 +9,10 @@ import { duration, safeText, time } from '../core/text.ts';
 import { statusText } from '../http/observability/status-page.ts';
 import { addApiFlags } from './api-flags.ts';
 import { positive, prefixFilter, several, topicName, topicSelector } from './arguments.ts';
+import type { Environment } from './config/settings.ts';
 import type { Connection } from './connect.ts';
-import { facts, note, print, shortTime, table, word } from './output.ts';
-import { type CliContext, examples, partlyRefused, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
+import { facts, type ListOptions, type PageRequest, print, printList, shortTime, table, word } from './output.ts';
+import { examples, partlyRefused, type QueueOptions, withQueue, withWide } from './shared-flags.ts';
 import { shortId, wholeId } from './task-id.ts';
 import { parseChanges, settingsHelp, settingsText, withUnit } from './topic-settings.ts';
 
@@ -18,21 +20,21 @@ import { parseChanges, settingsHelp, settingsText, withUnit } from './topic-sett
 export const TOPIC = 'Name of the topic, such as mail/welcome.';
 const TOPICS = `${TOPIC} 'mail/*' stands for all topics that begin with mail/.`;
 
-export function addTopicCommands(program: Command, context: CliContext): void {
+export function addTopicCommands(program: Command, env: Environment): void {
   const topics = program
     .command('topics')
     .description('List topics by name.')
     .option('--prefix <text>', 'Only topics whose names begin with this.', prefixFilter)
     .option('--limit <n>', 'Most topics to list.', positive, 100)
     .option('--after <topic>', 'Continue the list behind this topic.');
-  withQueue(withWide(topics), context, listTopics);
+  withQueue(withWide(topics), env, listTopics);
   examples(topics, 'ebbmark topics', 'ebbmark topics --prefix mail/');
 
   const topic = program
     .command('topic')
     .description('Show the task counts and the settings of a topic, or of all topics below a prefix.')
     .argument('<topic>', TOPICS, topicSelector);
-  withQueue(topic, context, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(topic, env, async ({ queue }, options: QueueOptions, name: string) => {
     const info = await queue.topic(name);
     print(options, info, () => topicText(info));
   });
@@ -47,7 +49,7 @@ export function addTopicCommands(program: Command, context: CliContext): void {
       'Durations take a unit (500ms, 30s, 5m, 2h, 1d); a plain number is milliseconds. null removes a limit. default takes a setting back.',
     );
   const precondition = addApiFlags(set, 'configure', [...SETTING_NAMES, 'unset', 'purgedAt']);
-  withQueue(set, context, async ({ queue }, options: QueueOptions, name: string, changes: readonly string[]) => {
+  withQueue(set, env, async ({ queue }, options: QueueOptions, name: string, changes: readonly string[]) => {
     const info = await queue.configure(name, { ...parseChanges(changes), ...precondition() }).catch((error) => {
       throw withUnit(error, changes);
     });
@@ -69,7 +71,7 @@ export function addTopicCommands(program: Command, context: CliContext): void {
     .description('Explain why workers get no task of a topic, or not a certain one, and what to do about it.')
     .argument('<topic>', TOPIC, topicName)
     .argument('[task]', 'Id of a task.');
-  withQueue(why, context, async ({ queue }, options: QueueOptions, name: string, task: string | undefined) => {
+  withQueue(why, env, async ({ queue }, options: QueueOptions, name: string, task: string | undefined) => {
     const answer = await queue.why(name, task === undefined ? {} : { task: await wholeId(queue, name, task) });
     print(options, answer, () => whyText(answer));
   });
@@ -79,7 +81,7 @@ export function addTopicCommands(program: Command, context: CliContext): void {
     .command('pause')
     .description('Hand out no more tasks of a topic. Tasks that workers have go on.')
     .argument('<topic>', TOPICS, topicSelector);
-  withQueue(pause, context, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(pause, env, async ({ queue }, options: QueueOptions, name: string) => {
     const info = await queue.pause(name);
     print(options, info, () => `${safeText(name)} is paused. To go on: ebbmark resume ${word(name)}`);
   });
@@ -89,7 +91,7 @@ export function addTopicCommands(program: Command, context: CliContext): void {
     .command('resume')
     .description('Hand out tasks of a paused topic again.')
     .argument('<topic>', TOPICS, topicSelector);
-  withQueue(resume, context, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(resume, env, async ({ queue }, options: QueueOptions, name: string) => {
     const info = await queue.resume(name);
     const { paused: by } = info.settings.paused ? (info.sources ?? {}) : {};
     print(options, info, () =>
@@ -105,7 +107,7 @@ export function addTopicCommands(program: Command, context: CliContext): void {
     .description('Cancel all tasks of a topic, or of all topics below a prefix, also those that workers have.')
     .argument('<topic>', TOPICS, topicSelector)
     .option('--forget', 'Free all message ids, so that the same tasks can be enqueued anew.');
-  withQueue(purge, context, async ({ queue }, options: QueueOptions & { readonly forget?: boolean }, name: string) => {
+  withQueue(purge, env, async ({ queue }, options: QueueOptions & { readonly forget?: boolean }, name: string) => {
     await queue.purge(name, { forget: options.forget === true });
     print(options, { topic: name, purged: true }, () => `All tasks of ${safeText(name)} are cancelled.`);
   });
@@ -118,7 +120,7 @@ export function addTopicCommands(program: Command, context: CliContext): void {
     .option('--reason <text>', 'Only tasks that failed for this reason, as ebbmark dead-letter-summary shows it.')
     .option('--id <id>', 'Only this task. Repeat it for more.', several(String))
     .option('--limit <n>', 'Most tasks to retry, the oldest first (default: all).', positive);
-  withQueue(redrive, context, redriveTopic);
+  withQueue(redrive, env, redriveTopic);
   examples(redrive, 'ebbmark tasks mail/welcome --state dead', "ebbmark redrive 'mail/*' --limit 100");
 
   const cursors = program
@@ -128,7 +130,7 @@ export function addTopicCommands(program: Command, context: CliContext): void {
       'Show how far each priority of a topic was handed out and completed, and the last pass of the completion scanner.',
     )
     .argument('<topic>', TOPIC, topicName);
-  withQueue(cursors, context, async ({ queue }, options: QueueOptions, name: string) => {
+  withQueue(cursors, env, async ({ queue }, options: QueueOptions, name: string) => {
     const answer = await queue.cursors(name);
     const { settings } = await queue.topic(name);
     print(options, answer, () => cursorsText(answer, settings));
@@ -136,47 +138,29 @@ export function addTopicCommands(program: Command, context: CliContext): void {
   examples(cursors, 'ebbmark cursors mail/welcome');
 }
 
-export function addStatusCommand(program: Command, context: CliContext): void {
+export function addStatusCommand(program: Command, env: Environment): void {
   const status = program.command('status').description('Show the state of the server and its busiest topics.');
-  withQueue(status, context, async (connection, options: QueueOptions) => {
+  withQueue(status, env, async (connection, options: QueueOptions) => {
     const now = await connection.status();
     print(options, now, () => statusText(now).trimEnd());
   });
   examples(status, 'ebbmark status');
 }
 
-type ListOptions = QueueOptions & { readonly prefix?: string; readonly limit: number; readonly after?: string };
-
-async function listTopics({ queue }: Connection, options: ListOptions): Promise<void> {
-  const found: TopicSummary[] = [];
-  let after = options.after;
-  do {
-    const page = await queue.topics({
-      limit: Math.min(options.limit - found.length, 1000),
-      ...(options.prefix === undefined ? {} : { prefix: options.prefix }),
-      ...(after === undefined ? {} : { after }),
-    });
-    found.push(...page.topics);
-    after = page.after;
-  } while (after !== undefined && found.length < options.limit);
-  print(options, after === undefined ? { topics: found } : { topics: found, after }, () =>
-    table(
-      {
-        nothing: 'No topic has tasks.',
-        heads: ['topic', 'ready', 'delayed', 'leased', 'dead', ''],
-        rows: found.map(({ topic, counts, paused }) => [
-          safeText(topic, 512),
-          counts.ready,
-          counts.delayed,
-          counts.leased,
-          counts.dead,
-          paused ? 'paused' : '',
-        ]),
-      },
-      options,
-    ),
-  );
-  if (after !== undefined && !options.json) note(`There are more topics: --limit N, or --after ${word(after)}`);
+function listTopics({ queue }: Connection, options: ListOptions & { readonly prefix?: string }): Promise<void> {
+  const readPage = (page: PageRequest) => queue.topics({ ...definedFields({ prefix: options.prefix }), ...page });
+  return printList('topics', options, readPage, (found) => ({
+    nothing: 'No topic has tasks.',
+    heads: ['topic', 'ready', 'delayed', 'leased', 'dead', ''],
+    rows: found.map(({ topic, counts, paused }) => [
+      safeText(topic, 512),
+      counts.ready,
+      counts.delayed,
+      counts.leased,
+      counts.dead,
+      paused ? 'paused' : '',
+    ]),
+  }));
 }
 
 async function redriveTopic(
@@ -186,11 +170,8 @@ async function redriveTopic(
 ): Promise<void> {
   const ids: string[] = [];
   for (const id of options.id ?? []) ids.push(await wholeId(queue, name, id));
-  const answer = await queue.redrive(name, {
-    ...(options.id === undefined ? {} : { ids }),
-    ...(options.reason === undefined ? {} : { reason: options.reason }),
-    ...(options.limit === undefined ? {} : { limit: options.limit }),
-  });
+  const { reason, limit } = options;
+  const answer = await queue.redrive(name, definedFields({ ids: options.id && ids, reason, limit }));
   print(options, answer, () =>
     [
       `${answer.redriven} will be retried, ${answer.refused.length} refused.`,

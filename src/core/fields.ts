@@ -40,3 +40,7 @@ export function hasOnly(value: object, known: ReadonlySet<string>): boolean {
   for (const field in value) if (!known.has(field)) return false;
   return true;
 }
+
+/** Copies an object without its undefined fields. An optional field of a request may be absent, but not undefined. */
+export const definedFields = <T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } =>
+  Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as never;

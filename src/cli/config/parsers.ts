@@ -43,8 +43,17 @@ export interface ListenAddress {
 /** Where the status page is: on the main port, nowhere, or on a port of its own. */
 export type StatusAddress = 'main' | 'off' | ListenAddress;
 
-/** An identity function that gives one entry of the table of settings its type. */
-export const one = <T>(setting: Setting<T>): Setting<T> => setting;
+type Definition<T> = Omit<Setting<T>, 'flag'> & { readonly flag?: null };
+
+/** Defines a setting. Unless `flag` is null, the variable names the flag: EBBMARK_MAX_TASKS is `--max-tasks`. */
+export const one = <T>(setting: Definition<T>): Setting<T> => ({
+  flag: setting.env.replace('EBBMARK_', '').toLowerCase().replaceAll('_', '-'),
+  ...setting,
+});
+
+/** Defines a setting that takes any text, and has no default. */
+export const optionalText = (setting: Omit<Definition<string>, 'fallback' | 'read'>): Setting<string | null> =>
+  one({ ...setting, fallback: '', read: (text) => ({ value: text === '' ? null : text }) });
 
 export function readStore(text: string): Read<StoreAddress> {
   if (/^cassandra:/i.test(text)) return readCassandra(text);
@@ -62,10 +71,6 @@ export function readCassandra(text: string): Read<StoreAddress> {
     if (!(error instanceof QueueError)) throw error;
     return { message: error.issues[0]!.message };
   }
-}
-
-export function readOptional(text: string): Read<string | null> {
-  return { value: text === '' ? null : text };
 }
 
 const LOOPBACK = new BlockList();

@@ -1,70 +1,52 @@
 /** The settings for TLS, and for the login to Cassandra. */
-import { one, readOptional, readSwitch } from './parsers.ts';
+import { one, optionalText, readSwitch } from './parsers.ts';
 
 export const SECURITY_SETTINGS = {
-  cassandraUser: one<string | null>({
+  cassandraUser: optionalText({
     env: 'EBBMARK_CASSANDRA_USER',
-    flag: 'cassandra-user',
     placeholder: 'name',
-    fallback: '',
     about: 'User name for Cassandra. It needs a password: `EBBMARK_CASSANDRA_PASSWORD`, or a password file.',
     rule: 'a name',
     example: 'ebbmark',
-    read: readOptional,
   }),
-  cassandraPassword: one<string | null>({
+  cassandraPassword: optionalText({
     env: 'EBBMARK_CASSANDRA_PASSWORD',
     flag: null,
-    fallback: '',
     about: 'Password for Cassandra. It has no flag, because every user of a machine can read its command lines.',
     rule: 'a password',
     example: '…',
-    read: readOptional,
   }),
-  cassandraPasswordFile: one<string | null>({
+  cassandraPasswordFile: optionalText({
     env: 'EBBMARK_CASSANDRA_PASSWORD_FILE',
-    flag: 'cassandra-password-file',
     placeholder: 'path',
-    fallback: '',
     about: 'File that holds the password for Cassandra.',
     rule: 'a path',
     example: '/run/secrets/cassandra',
-    read: readOptional,
   }),
-  cassandraTlsCa: one<string | null>({
+  cassandraTlsCa: optionalText({
     env: 'EBBMARK_CASSANDRA_TLS_CA',
-    flag: 'cassandra-tls-ca',
     placeholder: 'path',
-    fallback: '',
     about:
       'CA certificates (PEM) for the certificates of Cassandra’s nodes. If set, connections to them are encrypted.',
     rule: 'a path',
     example: '/etc/ebbmark/ca.crt',
-    read: readOptional,
   }),
-  cassandraTlsCert: one<string | null>({
+  cassandraTlsCert: optionalText({
     env: 'EBBMARK_CASSANDRA_TLS_CERT',
-    flag: 'cassandra-tls-cert',
     placeholder: 'path',
-    fallback: '',
     about: 'Client certificate (PEM) for nodes that ask for one. It needs its key.',
     rule: 'a path',
     example: '/etc/ebbmark/client.crt',
-    read: readOptional,
   }),
-  cassandraTlsKey: one<string | null>({
+  cassandraTlsKey: optionalText({
     env: 'EBBMARK_CASSANDRA_TLS_KEY',
-    flag: 'cassandra-tls-key',
     placeholder: 'path',
-    fallback: '',
     about: 'Private key (PEM) of that client certificate.',
     rule: 'a path',
     example: '/etc/ebbmark/client.key',
-    read: readOptional,
   }),
   cassandraTlsVerifyHost: one<boolean>({
     env: 'EBBMARK_CASSANDRA_TLS_VERIFY_HOST',
-    flag: 'cassandra-tls-verify-host',
     placeholder: 'on|off',
     fallback: 'on',
     about: 'Check that the certificate of a node names its address.',
@@ -72,77 +54,57 @@ export const SECURITY_SETTINGS = {
     example: 'on',
     read: readSwitch,
   }),
-  tlsCert: one<string | null>({
+  tlsCert: optionalText({
     env: 'EBBMARK_TLS_CERT',
-    flag: 'tls-cert',
     placeholder: 'path',
-    fallback: '',
     about:
       'Server certificate (PEM), followed by its intermediate certificates. If set, the port speaks only TLS, 1.2 or newer. SIGHUP makes the server read all its TLS files again.',
     rule: 'a file of certificates (PEM)',
     example: '/etc/ebbmark/server.crt',
-    read: readOptional,
   }),
-  tlsKey: one<string | null>({
+  tlsKey: optionalText({
     env: 'EBBMARK_TLS_KEY',
-    flag: 'tls-key',
     placeholder: 'path',
-    fallback: '',
     about: 'Private key (PEM) of the server certificate.',
     rule: 'a file of a private key (PEM)',
     example: '/etc/ebbmark/server.key',
-    read: readOptional,
   }),
-  tlsKeyPassphrase: one<string | null>({
+  tlsKeyPassphrase: optionalText({
     env: 'EBBMARK_TLS_KEY_PASSPHRASE',
     flag: null,
-    fallback: '',
     about:
       'Passphrase of that key, if it is encrypted. It has no flag, because every user of a machine can read its command lines.',
     rule: 'a passphrase',
     example: '…',
-    read: readOptional,
   }),
-  tlsClientCa: one<string | null>({
+  tlsClientCa: optionalText({
     env: 'EBBMARK_TLS_CLIENT_CA',
-    flag: 'tls-client-ca',
     placeholder: 'path',
-    fallback: '',
     about: 'CA certificates (PEM) for client certificates. If set, every connection must present one.',
     rule: 'a file of certificates (PEM)',
     example: '/etc/ebbmark/clients-ca.crt',
-    read: readOptional,
   }),
-  tlsCa: one<string | null>({
+  tlsCa: optionalText({
     env: 'EBBMARK_TLS_CA',
-    flag: 'tls-ca',
     placeholder: 'path',
-    fallback: '',
     about:
       'CA certificates (PEM) for the certificates of servers that a command, or another server, calls. By default those that Node.js trusts.',
     rule: 'a file of certificates (PEM)',
     example: '/etc/ebbmark/ca.crt',
-    read: readOptional,
   }),
-  tlsClientCert: one<string | null>({
+  tlsClientCert: optionalText({
     env: 'EBBMARK_TLS_CLIENT_CERT',
-    flag: 'tls-client-cert',
     placeholder: 'path',
-    fallback: '',
     about:
       'Client certificate (PEM) for servers that ask for one. By default a server presents its server certificate to other servers.',
     rule: 'a file of certificates (PEM)',
     example: '/etc/ebbmark/client.crt',
-    read: readOptional,
   }),
-  tlsClientKey: one<string | null>({
+  tlsClientKey: optionalText({
     env: 'EBBMARK_TLS_CLIENT_KEY',
-    flag: 'tls-client-key',
     placeholder: 'path',
-    fallback: '',
     about: 'Private key (PEM) of the client certificate, not encrypted.',
     rule: 'a file of a private key (PEM)',
     example: '/etc/ebbmark/client.key',
-    read: readOptional,
   }),
 } as const;

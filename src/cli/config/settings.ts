@@ -3,10 +3,10 @@ import { MAX_PAYLOAD_BYTES, MAX_STORE_BYTES, SCANNER } from '../../core/bounds.t
 import {
   type ListenAddress,
   one,
+  optionalText,
   readCount,
   readHostNames,
   readListen,
-  readOptional,
   readSize,
   readStore,
   readSwitch,
@@ -31,7 +31,6 @@ const MAX_CONNECTIONS = 1_000_000;
 export const SETTINGS = {
   store: one<StoreAddress>({
     env: 'EBBMARK_STORE',
-    flag: 'store',
     placeholder: 'store',
     fallback: 'sqlite:./ebbmark.db',
     about:
@@ -42,7 +41,6 @@ export const SETTINGS = {
   }),
   listen: one<ListenAddress>({
     env: 'EBBMARK_LISTEN',
-    flag: 'listen',
     placeholder: 'host:port',
     fallback: '127.0.0.1:8080',
     about: 'Address and port that the server listens on. Port 0 picks a free port.',
@@ -52,7 +50,6 @@ export const SETTINGS = {
   }),
   advertise: one<string | null>({
     env: 'EBBMARK_ADVERTISE',
-    flag: 'advertise',
     placeholder: 'url',
     fallback: '',
     about:
@@ -63,7 +60,6 @@ export const SETTINGS = {
   }),
   basePath: one<string>({
     env: 'EBBMARK_BASE_PATH',
-    flag: 'base-path',
     placeholder: 'path',
     fallback: '',
     about:
@@ -74,7 +70,6 @@ export const SETTINGS = {
   }),
   allowPublic: one<boolean>({
     env: 'EBBMARK_ALLOW_PUBLIC',
-    flag: 'allow-public',
     fallback: 'off',
     about:
       'Allow calls without API keys on every address, so that anyone who reaches the port can do anything. `--require-keys on` still asks for keys.',
@@ -84,7 +79,6 @@ export const SETTINGS = {
   }),
   allowedHosts: one<readonly string[]>({
     env: 'EBBMARK_ALLOWED_HOSTS',
-    flag: 'allowed-hosts',
     placeholder: 'names',
     fallback: '',
     about:
@@ -95,7 +89,6 @@ export const SETTINGS = {
   }),
   requireKeys: one<KeyRule>({
     env: 'EBBMARK_REQUIRE_KEYS',
-    flag: 'require-keys',
     placeholder: KEY_RULES.join('|'),
     fallback: 'auto',
     about:
@@ -106,7 +99,6 @@ export const SETTINGS = {
   }),
   maxBodyBytes: one<number>({
     env: 'EBBMARK_MAX_BODY_BYTES',
-    flag: 'max-body-bytes',
     placeholder: 'size',
     fallback: '8m',
     about:
@@ -117,7 +109,6 @@ export const SETTINGS = {
   }),
   maxMemoryBytes: one<number>({
     env: 'EBBMARK_MAX_MEMORY_BYTES',
-    flag: 'max-memory-bytes',
     placeholder: 'size',
     fallback: '4g',
     about:
@@ -128,7 +119,6 @@ export const SETTINGS = {
   }),
   maxTasks: one<number>({
     env: 'EBBMARK_MAX_TASKS',
-    flag: 'max-tasks',
     placeholder: 'tasks',
     fallback: '100000',
     about: 'Most tasks in progress: tasks that are being stored, leased tasks, and results that callers wait for.',
@@ -138,7 +128,6 @@ export const SETTINGS = {
   }),
   maxConnections: one<number>({
     env: 'EBBMARK_MAX_CONNECTIONS',
-    flag: 'max-connections',
     placeholder: 'connections',
     fallback: '1024',
     about: 'Most open connections, idle ones included.',
@@ -148,7 +137,6 @@ export const SETTINGS = {
   }),
   maxStoreBytes: one<number | null>({
     env: 'EBBMARK_MAX_STORE_BYTES',
-    flag: 'max-store-bytes',
     placeholder: 'size',
     fallback: '',
     about:
@@ -159,7 +147,6 @@ export const SETTINGS = {
   }),
   maxPayloadBytes: one<number | null>({
     env: 'EBBMARK_MAX_PAYLOAD_BYTES',
-    flag: 'max-payload-bytes',
     placeholder: 'size',
     fallback: '',
     about: 'Largest payload or result; without this, 1m. Units: `k`, `m` (powers of 1024); a plain number is bytes.',
@@ -169,7 +156,6 @@ export const SETTINGS = {
   }),
   scannerRowsPerSecond: one<number>({
     env: 'EBBMARK_SCANNER_ROWS_PER_SECOND',
-    flag: 'scanner-rows-per-second',
     placeholder: 'rows',
     fallback: String(SCANNER.rowsPerSecond.default),
     about: 'Budget of the completion scanner, a slow walk over the store that repairs stalled tasks.',
@@ -179,7 +165,6 @@ export const SETTINGS = {
   }),
   statusListen: one<StatusAddress>({
     env: 'EBBMARK_STATUS_LISTEN',
-    flag: 'status-listen',
     placeholder: 'host:port',
     fallback: 'main',
     about:
@@ -190,7 +175,6 @@ export const SETTINGS = {
   }),
   logLevel: one<LogLevel>({
     env: 'EBBMARK_LOG_LEVEL',
-    flag: 'log-level',
     placeholder: 'level',
     fallback: 'info',
     about: `One of ${LOG_LEVELS.join(', ')}. At debug, the log has every request. It never has payloads.`,
@@ -200,7 +184,6 @@ export const SETTINGS = {
   }),
   migrate: one<boolean>({
     env: 'EBBMARK_MIGRATE',
-    flag: 'migrate',
     placeholder: 'on|off',
     fallback: 'on',
     about: 'Create a missing store at the start. `off`: refuse to start until `ebbmark migrate` has created it.',
@@ -211,7 +194,6 @@ export const SETTINGS = {
   ...SECURITY_SETTINGS,
   url: one<string>({
     env: 'EBBMARK_URL',
-    flag: 'url',
     placeholder: 'url',
     fallback: 'http://127.0.0.1:8080',
     about: 'The running server that commands call.',
@@ -219,24 +201,20 @@ export const SETTINGS = {
     example: 'http://127.0.0.1:8080',
     read: readUrl,
   }),
-  key: one<string | null>({
+  key: optionalText({
     env: 'EBBMARK_KEY',
     flag: null,
-    fallback: '',
     about:
       'API key that commands and clients send. It has no flag, because every user of a machine can read its command lines.',
     rule: 'an API key',
     example: 'ebb_4f0c1d2e3b5a_…',
-    read: readOptional,
   }),
-  keyFile: one<string | null>({
+  keyFile: optionalText({
     env: 'EBBMARK_KEY_FILE',
     flag: null,
-    fallback: '',
     about: 'File that holds the API key.',
     rule: 'a path',
     example: '/run/secrets/ebbmark',
-    read: readOptional,
   }),
 } as const;
 

@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
-import { COMMAND_SETTINGS } from '../config/settings.ts';
-import { type CliContext, examples, flagsOf, withSettings } from '../shared-flags.ts';
+import { COMMAND_SETTINGS, type Environment } from '../config/settings.ts';
+import { examples, flagsOf, withSettings } from '../shared-flags.ts';
 import type { IngestFlags } from './run.ts';
 
-export function addIngestCommand(program: Command, { env }: CliContext): void {
+export function addIngestCommand(program: Command, env: Environment): void {
   const ingest = withSettings(
     program
       .command('ingest')
