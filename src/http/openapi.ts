@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import swagger from '@fastify/swagger';
 import swaggerUi from '@fastify/swagger-ui';
 import { ERROR_CODES, type ErrorCode } from '../core/errors.ts';
+import { groupBy } from '../core/group-by.ts';
 import { LOGO } from '../core/logo.ts';
 import type { App } from './app.ts';
 import type { Access } from './auth/access.ts';
@@ -145,16 +146,10 @@ function described(responses: unknown, summary: string): object {
 }
 
 function problemResponses(codes: ReadonlySet<ErrorCode>): Record<number, object> {
-  const byStatus = new Map<number, string[]>();
-  for (const code of codes) {
-    const lines = byStatus.get(STATUS_OF[code]) ?? [];
-    lines.push(`\`${code}\`: ${ERROR_CODES[code]}`);
-    byStatus.set(STATUS_OF[code], lines);
-  }
   const responses: Record<number, object> = {};
-  for (const [status, lines] of byStatus) {
+  for (const [status, ofStatus] of groupBy(codes, (code) => STATUS_OF[code])) {
     responses[status] = {
-      description: lines.join('\n'),
+      description: ofStatus.map((code) => `\`${code}\`: ${ERROR_CODES[code]}`).join('\n'),
       content: { [PROBLEM_TYPE]: { schema: { $ref: 'Problem#' } } },
     };
   }

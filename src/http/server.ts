@@ -4,6 +4,7 @@ import Fastify, { type FastifyError, type FastifyInstance, type FastifyReply, ty
 import type { Keyring } from '../api/keys.ts';
 import { silentLogger, throttledWarnings } from '../api/logger.ts';
 import type { Queue } from '../api/queue.ts';
+import { definedFields } from '../core/fields.ts';
 import { REFUSALS } from '../core/refusals.ts';
 import type { PeerAnswers } from '../core/wire.ts';
 import type { App, HttpLogger, RouteContext } from './app.ts';
@@ -156,11 +157,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
     presence: new Presence(waits, log, options.peers?.present ?? []),
     readiness: new ReadinessCheck(queue, log),
     keyScheduler: new KeyScheduler(keys !== null, () => budgets.countRefusal('key-time')),
-    metrics: metricsOf(queue, {
-      processMetrics: options.processMetrics ?? false,
-      budgets,
-      logLinesDropped: options.logLinesDropped,
-    }),
+    metrics: metricsOf(queue, { ...options, budgets }),
   };
 
   limitPipelining(app.server, budgets, waits);
@@ -259,10 +256,7 @@ const appOptions = (
 
 const statusCache = (queue: Queue, budgets: Budgets | null, logLinesDropped: (() => number) | undefined): StatusCache =>
   new StatusCache(() =>
-    readStatus(queue, {
-      ...(budgets === null ? {} : { budgets: budgets.usage() }),
-      ...(logLinesDropped === undefined ? {} : { logLinesDropped: logLinesDropped() }),
-    }),
+    readStatus(queue, definedFields({ budgets: budgets?.usage(), logLinesDropped: logLinesDropped?.() })),
   );
 
 const withoutBase = (url: string, base: string): string =>

@@ -158,11 +158,7 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
     return { ended: foreign.map((leaseId) => ({ leaseId, cause: 'lease-lost' as const, detail })) };
   }
 
-  async #listTopics({
-    prefix = '',
-    limit = 100,
-    after,
-  }: Parameters<Implementations<'topics'>['topics']>[0]): Promise<TopicPage> {
+  async #listTopics({ prefix = '', limit = 100, after }: FullArgs<'topics'>[0]): Promise<TopicPage> {
     const found: TopicSummary[] = [];
     for (const narrowed of narrowPrefix(this.#prefixes, prefix)) {
       // Once the page is full, the call only checks whether a next page exists.

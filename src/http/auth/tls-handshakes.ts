@@ -35,7 +35,7 @@ const HANDSHAKE_RECORD = 0x16;
 export const contextOf = ({ cert, key, clientCa }: ServerTls): SecureContextOptions => ({
   cert,
   key,
-  ...(clientCa === undefined ? {} : { ca: clientCa }),
+  ca: clientCa,
   minVersion: 'TLSv1.2',
 });
 
@@ -82,8 +82,7 @@ export class Handshakes {
     const end = remoteEndpoint(socket);
     this.#pending.set(end, socket);
     // The socket has no other error listener yet, and an unhandled error would end the process.
-    const ignore = (): void => {};
-    socket.on('error', ignore);
+    socket.on('error', () => {});
     const timer = setTimeout(() => socket.destroy(), this.#handshakeMs);
     socket.once('close', () => {
       clearTimeout(timer);

@@ -24,27 +24,19 @@ export class Leasing {
   }
 
   /**
-   * Leases tasks without waiting.
-   * @param queue used to release the tasks if the answer is lost
-   * @param max how many tasks the client wants
-   * @param lease called with the number of tasks that fit into the budget
-   * @returns null if the budget is full
+   * Leases tasks without waiting, at most `max` and only as many as fit into the budget.
+   * @throws QueueError `busy` if the budget is full
    */
-  async now(
-    reply: FastifyReply,
-    queue: TopicQueue,
-    max: number,
-    lease: (max: number) => Promise<readonly LeasedTask[]>,
-  ): Promise<readonly LeasedTask[] | null> {
+  async #leaseNow(queue: TopicQueue, request: LeaseRequest, max: number): Promise<readonly LeasedTask[]> {
     const room = this.#budgets.reserveLeases(max);
-    if (room === 0) return null;
+    if (room === 0) throw this.#budgets.tooManyTasks();
     let tasks: readonly LeasedTask[] = [];
     try {
-      tasks = await lease(room);
+      tasks = await queue.lease(withMax(request, room));
+      return tasks;
     } finally {
       this.#budgets.reservationEnded(max, room, tasks.length);
     }
-    return this.#deliver(reply, queue, tasks);
   }
 
   /**
@@ -79,11 +71,9 @@ export class Leasing {
     const reserved = this.#budgets.shareOfLeases(account, max);
     if (reserved === 0) throw this.#budgets.overShare('tasks');
     account.add('tasks', reserved);
-    const precedesWait = Boolean(waitMs);
-    const leaseNow = (room: number) => queue.lease({ ...withMax(withoutWait, room), ...keyLimit, precedesWait });
-    const ready = await this.now(reply, queue, reserved, leaseNow).finally(() => account.add('tasks', -reserved));
-    if (ready === null) throw this.#budgets.tooManyTasks();
-    if (ready.length > 0 || !waitMs || signal?.aborted) return ready;
+    const immediate = { ...withoutWait, ...keyLimit, precedesWait: Boolean(waitMs) };
+    const ready = await this.#leaseNow(queue, immediate, reserved).finally(() => account.add('tasks', -reserved));
+    if (ready.length > 0 || !waitMs || signal?.aborted) return this.#deliver(reply, queue, ready);
     reply.request.admission.watches(request.topics?.length ?? 0);
     const room = this.#budgets.roomForLeases(max);
     const tasks = await queue.lease({

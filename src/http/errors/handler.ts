@@ -36,21 +36,11 @@ export function answerError(
 
 /** Makes the handler for unknown paths (404) and unsupported methods (405). */
 function notFoundHandler(app: App): (request: FastifyRequest, reply: FastifyReply) => void {
-  const routes: { readonly pattern: RegExp; readonly methods: Set<string> }[] = [];
-  const byUrl = new Map<string, Set<string>>();
-  app.addHook('onRoute', ({ url, method }) => {
-    let methods = byUrl.get(url);
-    if (!methods) {
-      methods = new Set();
-      byUrl.set(url, methods);
-      routes.push({ pattern: patternOf(url), methods });
-    }
-    for (const name of Array.isArray(method) ? method : [method]) methods.add(name);
-  });
+  const routes: { readonly pattern: RegExp; readonly method: string | string[] }[] = [];
+  app.addHook('onRoute', ({ url, method }) => void routes.push({ pattern: patternOf(url), method }));
   return (request, reply) => {
     const path = request.raw.url!.split('?', 1)[0]!;
-    const methods = new Set<string>();
-    for (const route of routes) if (route.pattern.test(path)) for (const name of route.methods) methods.add(name);
+    const methods = new Set(routes.filter(({ pattern }) => pattern.test(path)).flatMap(({ method }) => method));
     if (methods.size === 0) {
       sendProblem(reply, new QueueError('not-found', 'There is nothing at this address; /docs lists all calls'));
       return;

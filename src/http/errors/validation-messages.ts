@@ -1,6 +1,7 @@
 /** Turns Ajv's errors into messages that name the invalid value, the broken rule, and a valid example. */
 import type { ErrorObject } from 'ajv';
 import { type InputIssue, show } from '../../core/errors.ts';
+import { count } from '../../core/text.ts';
 
 /** The parts of a schema that messages use. */
 interface Described {
@@ -78,8 +79,6 @@ function showValue(value: unknown): string {
 const isScalar = (value: unknown): boolean =>
   typeof value !== 'object' && !(typeof value === 'string' && value.length > 20);
 
-const number = (value: number): string => value.toLocaleString('en-US');
-
 function ruleOf(schema: Described | undefined): string {
   if (!schema) return 'present';
   const rules = typesOf(schema).map((type) => ruleOfType(type, schema));
@@ -114,15 +113,15 @@ function ruleOfType(type: string, schema: Described): string {
 function between(minimum: number | undefined, maximum: number | undefined): string {
   const low = minimum === undefined || minimum === Number.MIN_SAFE_INTEGER ? undefined : minimum;
   const high = maximum === undefined || maximum === Number.MAX_SAFE_INTEGER ? undefined : maximum;
-  if (low !== undefined && high !== undefined) return ` from ${number(low)} to ${number(high)}`;
-  if (low !== undefined) return ` of at least ${number(low)}`;
-  return high === undefined ? '' : ` of at most ${number(high)}`;
+  if (low !== undefined && high !== undefined) return ` from ${count(low)} to ${count(high)}`;
+  if (low !== undefined) return ` of at least ${count(low)}`;
+  return high === undefined ? '' : ` of at most ${count(high)}`;
 }
 
 function sized(min: number | undefined, max: number | undefined, what: string): string {
-  if (min !== undefined && max !== undefined) return ` of ${number(min)} to ${number(max)} ${what}`;
-  if (max !== undefined) return ` of at most ${number(max)} ${what}`;
-  return min === undefined ? '' : ` of at least ${number(min)} ${what}`;
+  if (min !== undefined && max !== undefined) return ` of ${count(min)} to ${count(max)} ${what}`;
+  if (max !== undefined) return ` of at most ${count(max)} ${what}`;
+  return min === undefined ? '' : ` of at least ${count(min)} ${what}`;
 }
 
 function exampleOf(schema: Described | undefined): string {

@@ -13,18 +13,18 @@ export interface Snapshot {
   readonly logLinesDropped: number | null;
 }
 
-/** The value of a metric: one number, or one number for each value of its label. */
-export type Values = number | Iterable<readonly [label: string, value: number]>;
-type Metric<V> = readonly [name: string, help: string, read: (snapshot: Snapshot) => V, label?: string];
-export type Distributions = Distribution | Iterable<readonly [label: string, distribution: Distribution]>;
-type HistogramMetric = readonly [
+/** One value, or one for each value of a metric's label. */
+type Series<V> = V | readonly (readonly [label: string, value: V])[];
+
+/** A scrape omits a metric whose value is undefined. */
+export type Metric<V> = readonly [
   name: string,
   help: string,
-  read: (snapshot: Snapshot) => Distributions,
+  read: (snapshot: Snapshot) => Series<V> | undefined,
   label?: string,
 ];
 
-const bothShares = ({ budgets }: Snapshot, read: (usage: Usage) => number): Values =>
+const bothShares = ({ budgets }: Snapshot, read: (usage: Usage) => number): Series<number> =>
   budgets === null
     ? []
     : [
@@ -32,13 +32,12 @@ const bothShares = ({ budgets }: Snapshot, read: (usage: Usage) => number): Valu
         ['rest', read(budgets.memory.rest)],
       ];
 
-const failures = (calls: ReadonlyMap<string, CallMeasures>): Values =>
+const failures = (calls: ReadonlyMap<string, CallMeasures>): Series<number> =>
   [...calls].map(([name, { failed }]) => [name, failed] as const);
-const durations = (calls: ReadonlyMap<string, CallMeasures>): Distributions =>
+const durations = (calls: ReadonlyMap<string, CallMeasures>): Series<Distribution> =>
   [...calls].map(([name, { seconds }]) => [name, seconds] as const);
 
-/** All gauges. A scrape omits a gauge whose value is undefined. */
-export const GAUGES: readonly Metric<Values | undefined>[] = [
+export const GAUGES: readonly Metric<number>[] = [
   ['ebbmark_ready', 'Whether /readyz says that this server is ready: 1 or 0.', ({ ready }) => Number(ready)],
   [
     'ebbmark_topics_active',
@@ -111,11 +110,11 @@ export const GAUGES: readonly Metric<Values | undefined>[] = [
   ],
 ];
 
-export const COUNTERS: readonly Metric<Values>[] = [
+export const COUNTERS: readonly Metric<number>[] = [
   [
     'ebbmark_log_lines_dropped_total',
     'Log lines that were dropped because the reader of the log was too slow.',
-    ({ logLinesDropped }) => logLinesDropped ?? [],
+    ({ logLinesDropped }) => logLinesDropped ?? 0,
   ],
   ['ebbmark_tasks_enqueued_total', 'Enqueued tasks.', ({ status }) => status.enqueued],
   [
@@ -169,7 +168,7 @@ export const COUNTERS: readonly Metric<Values>[] = [
   ],
 ];
 
-export const HISTOGRAMS: readonly HistogramMetric[] = [
+export const HISTOGRAMS: readonly Metric<Distribution>[] = [
   [
     'ebbmark_enqueue_duration_seconds',
     'Duration of enqueue calls, until the tasks are on disk.',
@@ -200,7 +199,7 @@ export const HISTOGRAMS: readonly HistogramMetric[] = [
   [
     'ebbmark_store_batch_rows',
     'Rows in each write to the store, by operation.',
-    ({ measures }) => measures.batches,
+    ({ measures }) => [...measures.batches],
     'operation',
   ],
   [

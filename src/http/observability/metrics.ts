@@ -1,9 +1,9 @@
-import { Counter, collectDefaultMetrics, Gauge, Histogram, type MetricValueWithName, Registry } from 'prom-client';
+import { collectDefaultMetrics, Gauge, Histogram, type MetricValueWithName, Registry } from 'prom-client';
 import { systemTimers, within } from '../../api/environment.ts';
 import type { Distribution, Queue } from '../../api/queue.ts';
 import type { Budgets } from '../overload/budgets.ts';
 import { VERSION } from '../version.ts';
-import { COUNTERS, type Distributions, GAUGES, HISTOGRAMS, type Snapshot, type Values } from './metric-table.ts';
+import { COUNTERS, GAUGES, HISTOGRAMS, type Metric, type Snapshot } from './metric-table.ts';
 
 /** The histogram buckets for request durations. They reach 60 seconds, the maximum duration of a long poll. */
 const REQUEST_SECONDS = [0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60];
@@ -36,52 +36,30 @@ export function metricsOf(
   { processMetrics = false, budgets, logLinesDropped }: MetricsOptions = {},
 ): Metrics {
   const registry = new Registry();
+  const isReady = async (): Promise<boolean> => (await queue.readiness()).ready;
   const snapshot = async (): Promise<Snapshot> => ({
     status: queue.status(),
     measures: queue.measures(),
-    ready: await within(
-      systemTimers,
-      READY_MS,
-      queue.readiness().then(
-        ({ ready }) => ready,
-        () => false,
-      ),
-      false,
-    ),
+    ready: await within(systemTimers, READY_MS, isReady(), false).catch(() => false),
     budgets: budgets?.usage() ?? null,
     logLinesDropped: logLinesDropped?.() ?? null,
   });
   let now: Snapshot;
   const registers = [registry];
-  for (const [name, help, read, label] of GAUGES) {
-    const gauge = new Gauge({
-      name,
-      help,
-      labelNames: label === undefined ? [] : [label],
-      registers,
-      collect: () => {
-        const values = read(now);
-        gauge.reset();
-        // Removes a gauge without a value, because it would otherwise be exported as 0.
-        if (values === undefined) gauge.remove();
-        else each(values, label, (labels, value) => gauge.set(labels, value));
-      },
-    });
-  }
-  for (const [name, help, read, label] of COUNTERS) {
-    const counter = new Counter({
-      name,
-      help,
-      labelNames: label === undefined ? [] : [label],
-      registers,
-      collect: () => {
-        counter.reset();
-        each(read(now), label, (labels, value) => counter.inc(labels, value));
-      },
-    });
-  }
-  for (const [name, help, read, label] of HISTOGRAMS)
-    new DistributionHistogram(name, help, label, () => read(now), registry);
+  // The queue does the counting. So these metrics have no state, only the method by which the registry reads them.
+  const register = <V>(type: string, [name, help, read, label]: Metric<V>, samplesOf: Sampler<V>): void => {
+    const get = () => {
+      const series = read(now) ?? [];
+      const values = Array.isArray(series)
+        ? series.flatMap(([of, value]) => samplesOf(name, { [label!]: of }, value))
+        : samplesOf(name, {}, series as V);
+      return { name, help, type, values };
+    };
+    registry.registerMetric({ name, get } as never);
+  };
+  for (const metric of GAUGES) register('gauge', metric, numberSamples);
+  for (const metric of COUNTERS) register('counter', metric, numberSamples);
+  for (const metric of HISTOGRAMS) register('histogram', metric, histogramSamples);
   new Gauge({
     name: 'ebbmark_build_info',
     help: 'Always 1. The label is the version of the server.',
@@ -111,50 +89,16 @@ export function metricsOf(
   };
 }
 
-function each(values: Values, label: string | undefined, record: (labels: object, value: number) => void): void {
-  if (typeof values === 'number') record({}, values);
-  else for (const [of, value] of values) record({ [label!]: of }, value);
-}
+/** Converts one value of a metric to the lines of a scrape. */
+type Sampler<V> = (name: string, labels: Record<string, string>, value: V) => MetricValueWithName<string>[];
 
-/** A histogram that exports the buckets of a `Distribution`. */
-class DistributionHistogram extends Histogram {
-  readonly #name: string;
-  readonly #help: string;
-  readonly #label: string | undefined;
-  readonly #read: () => Distributions;
+const numberSamples: Sampler<number> = (metricName, labels, value) => [{ metricName, labels, value }];
 
-  constructor(name: string, help: string, label: string | undefined, read: () => Distributions, registry: Registry) {
-    super({ name, help, labelNames: label === undefined ? [] : [label], registers: [registry] });
-    this.#name = name;
-    this.#help = help;
-    this.#label = label;
-    this.#read = read;
-  }
-
-  /** The registry reads the values of a histogram with this method. */
-  async getForPromString() {
-    const read = this.#read();
-    const all = 'counts' in read ? [['', read] as const] : [...read];
-    return {
-      name: this.#name,
-      help: this.#help,
-      type: 'histogram',
-      aggregator: 'sum',
-      values: all.flatMap(([of, distribution]) => this.#values(of, distribution)),
-    };
-  }
-
-  #values(of: string, { bounds, counts, sum, count }: Distribution): MetricValueWithName<string>[] {
-    const labels: Record<string, string | number> = this.#label === undefined ? {} : { [this.#label]: of };
-    let below = 0;
-    const buckets = counts.map((some, at) => {
-      below += some;
-      return { metricName: `${this.#name}_bucket`, labels: { ...labels, le: bounds[at] ?? '+Inf' }, value: below };
-    });
-    return [
-      ...buckets,
-      { metricName: `${this.#name}_sum`, labels, value: sum },
-      { metricName: `${this.#name}_count`, labels, value: count },
-    ];
-  }
-}
+const histogramSamples: Sampler<Distribution> = (name, labels, { bounds, counts, sum, count }) => {
+  let below = 0;
+  const buckets = counts.map((some, at) => {
+    below += some;
+    return { metricName: `${name}_bucket`, labels: { ...labels, le: bounds[at] ?? '+Inf' }, value: below };
+  });
+  return [...buckets, ...numberSamples(`${name}_sum`, labels, sum), ...numberSamples(`${name}_count`, labels, count)];
+};

@@ -1,5 +1,7 @@
+import { systemTimers } from '../../api/environment.ts';
 import type { BusyTopic, Queue, QueueStatus } from '../../api/queue.ts';
-import { QueueError } from '../../core/errors.ts';
+import { nullIf, QueueError } from '../../core/errors.ts';
+import { withTimeout } from '../../core/runtime.ts';
 import { columns, count, duration, safeText, size } from '../../core/text.ts';
 import type { BudgetUsage } from '../overload/budgets.ts';
 import { VERSION } from '../version.ts';
@@ -22,20 +24,10 @@ export type ServerStatus = Pick<Status, 'budgets' | 'logLinesDropped'>;
 
 /** Reads the status of a queue. This scans all topics, so cache the result. */
 export async function readStatus(queue: Pick<Queue, 'status' | 'busiest'>, server: ServerStatus = {}): Promise<Status> {
-  const topics = await busiestOf(queue);
+  // Lists no topics instead of failing during an outage, when operators need the page most.
+  const topics = (await queue.busiest().catch(nullIf('store-unavailable', 'shutting-down'))) ?? [];
   const status = queue.status();
   return { version: VERSION, uptimeMs: Math.max(0, Date.now() - status.startedAt), queue: status, topics, ...server };
-}
-
-/** Lists the busiest topics. Returns none instead of failing during an outage, when operators need the page most. */
-async function busiestOf(queue: Pick<Queue, 'busiest'>): Promise<readonly BusyTopic[]> {
-  try {
-    return await queue.busiest();
-  } catch (error) {
-    if (error instanceof QueueError && (error.code === 'store-unavailable' || error.code === 'shutting-down'))
-      return [];
-    throw error;
-  }
 }
 
 /** The status as plain text for people. */
@@ -145,16 +137,8 @@ export class StatusCache {
 
   /** Returns the status, from the cache if it is fresh. @throws QueueError `busy` after ANSWER_WITHIN_MS */
   read(): Promise<Status> {
-    return new Promise((resolve, reject) => {
-      const late = new QueueError(
-        'busy',
-        `The server could not read its status within ${ANSWER_WITHIN_MS} ms; try again in a moment`,
-      );
-      const timer = setTimeout(() => reject(late), ANSWER_WITHIN_MS);
-      this.#cached()
-        .then(resolve, reject)
-        .finally(() => clearTimeout(timer));
-    });
+    const late = `The server could not read its status within ${ANSWER_WITHIN_MS} ms; try again in a moment`;
+    return withTimeout(systemTimers, this.#cached(), ANSWER_WITHIN_MS, () => new QueueError('busy', late));
   }
 
   /** Reads at most once in `CACHE_MS`, and never twice at the same time. */

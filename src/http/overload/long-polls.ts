@@ -3,13 +3,6 @@ import type { Socket } from 'node:net';
 import type { FastifyReply } from 'fastify';
 import type { Account } from './key-accounts.ts';
 
-/** One long poll. Call `end` when it is over. */
-interface Wait {
-  /** Aborted when the client is gone, or the server stops. */
-  readonly signal: AbortSignal;
-  end(): void;
-}
-
 /**
  * Tracks long polls, and aborts each when its client disconnects or the server stops.
  *
@@ -26,30 +19,20 @@ export class LongPolls {
     return this.#stopping;
   }
 
-  #begin(reply: FastifyReply): Wait {
+  /** Runs `wait` as a long poll. Aborts its signal when the client disconnects, or the server stops. */
+  async during<T>(reply: FastifyReply, wait: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const { socket } = reply.request.raw;
     const controller = new AbortController();
     if (this.#stopping || socket.destroyed) controller.abort();
     this.#open.set(controller, reply.request.caller.account);
-    const removeListener = this.whenGone(socket, () => controller.abort());
-    return {
-      signal: controller.signal,
-      end: () => {
-        removeListener();
-        this.#open.delete(controller);
-        // The client should not send its next call on a connection that is about to close.
-        if (this.#stopping) reply.header('connection', 'close');
-      },
-    };
-  }
-
-  /** Runs `wait` as a long poll. Aborts its signal when the client disconnects, or the server stops. */
-  async during<T>(reply: FastifyReply, wait: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    const { signal, end } = this.#begin(reply);
+    const removeListener = this.#whenGone(socket, () => controller.abort());
     try {
-      return await wait(signal);
+      return await wait(controller.signal);
     } finally {
-      end();
+      removeListener();
+      this.#open.delete(controller);
+      // The client should not send its next call on a connection that is about to close.
+      if (this.#stopping) reply.header('connection', 'close');
     }
   }
 
@@ -75,7 +58,7 @@ export class LongPolls {
       callback(false);
       return;
     }
-    const removeListener = this.whenGone(socket, () => callback(false));
+    const removeListener = this.#whenGone(socket, () => callback(false));
     response.once('finish', () => {
       // Node also emits `finish` if the connection was destroyed with unsent data.
       if (!socket.destroyed && removeListener()) callback(true);
@@ -86,20 +69,17 @@ export class LongPolls {
    * Calls back once when the socket closes.
    * @returns a function that removes the callback, and tells whether it was still pending
    */
-  whenGone(socket: Socket, callback: () => void): () => boolean {
-    let callbacks = this.#onClose.get(socket);
-    if (!callbacks) {
-      callbacks = new Set();
-      const all = callbacks;
-      this.#onClose.set(socket, all);
+  #whenGone(socket: Socket, callback: () => void): () => boolean {
+    const callbacks = this.#onClose.get(socket) ?? new Set();
+    if (!this.#onClose.has(socket)) {
+      this.#onClose.set(socket, callbacks);
       socket.once('close', () => {
-        for (const call of all) call();
-        all.clear();
+        for (const call of callbacks) call();
+        callbacks.clear();
       });
     }
-    const all = callbacks;
-    all.add(callback);
-    return () => all.delete(callback);
+    callbacks.add(callback);
+    return () => callbacks.delete(callback);
   }
 
   /** Aborts all long polls of an API key. */

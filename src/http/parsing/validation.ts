@@ -36,10 +36,9 @@ export function validatorCompiler(named: readonly Schema[]): FastifySchemaCompil
   return ({ schema, httpPart }) => {
     const check = first.compile(schema);
     let list: ValidateFunction | undefined;
-    const converted = httpPart === 'querystring' ? convertedIn(schema) : [];
     return (data: unknown) => {
       if (httpPart === 'querystring' && isBadQuery(data)) return { error: new QueueError('invalid-input', BAD_QUERY) };
-      for (const [name, read] of converted) read(data as Record<string, unknown>, name);
+      if (httpPart === 'querystring') convertQuery(data as Record<string, unknown>, schema);
       if (check(data)) return true;
       let errors = check.errors as ErrorObject[];
       if (countValues(data, LISTED_VALUES) < LISTED_VALUES) {
@@ -88,22 +87,16 @@ function refusal(part: string, issues: readonly InputIssue[]): QueueError {
   );
 }
 
-type Read = (query: Record<string, unknown>, name: string) => void;
+/** Only plain decimal integers. Number() also accepts `0x10`, ` 5`, `-0`, `1e3` and an empty string. */
+const INTEGER = /^(0|-?[1-9]\d{0,15})$/;
 
-const convertedIn = (schema: Schema): readonly (readonly [string, Read])[] =>
-  Object.entries((schema as { properties?: Record<string, { type?: unknown }> }).properties ?? {}).flatMap(
-    ([name, { type }]) =>
-      type === 'integer' ? [[name, readInteger] as const] : type === 'boolean' ? [[name, readBoolean] as const] : [],
-  );
-
-/** Converts plain decimal integers only. Number() also accepts `0x10`, ` 5`, `-0`, `1e3` and an empty string. */
-function readInteger(query: Record<string, unknown>, name: string): void {
-  const text = query[name];
-  if (typeof text === 'string' && /^(0|-?[1-9]\d{0,15})$/.test(text)) query[name] = Number(text);
-}
-
-function readBoolean(query: Record<string, unknown>, name: string): void {
-  if (query[name] === 'true' || query[name] === 'false') query[name] = query[name] === 'true';
+/** Converts the integers and booleans of a query in place. It leaves invalid texts to the validator. */
+function convertQuery(query: Record<string, unknown>, schema: Schema): void {
+  for (const [name, text] of Object.entries(query)) {
+    const type = (schema as { properties?: Record<string, Schema> }).properties?.[name]?.type;
+    if (type === 'integer' && typeof text === 'string' && INTEGER.test(text)) query[name] = Number(text);
+    if (type === 'boolean' && (text === 'true' || text === 'false')) query[name] = text === 'true';
+  }
 }
 
 /**

@@ -4,7 +4,13 @@ import { Health, Readiness } from '../../api/schemas/server-status.ts';
 import type { App, RouteContext } from '../app.ts';
 import { errorsPage } from '../errors/help-page.ts';
 
-const tags = ['service'];
+const schemaOf = (operationId: string, summary: string, response: object) => ({
+  operationId,
+  summary,
+  tags: ['service'],
+  querystring: Empty,
+  response,
+});
 
 const text = (description: string, type = 'text/plain') => ({
   description,
@@ -16,13 +22,7 @@ export function serviceRoutes(app: App, { metrics, readiness }: RouteContext): v
   app.get(
     '/healthz',
     {
-      schema: {
-        operationId: 'health',
-        summary: 'Tell whether the process is alive',
-        tags,
-        querystring: Empty,
-        response: { 200: Health },
-      },
+      schema: schemaOf('health', 'Tell whether the process is alive', { 200: Health }),
       config: { access: 'open', budget: 'service' },
     },
     async () => ({ status: 'ok' as const }),
@@ -31,13 +31,7 @@ export function serviceRoutes(app: App, { metrics, readiness }: RouteContext): v
   app.get(
     '/readyz',
     {
-      schema: {
-        operationId: 'ready',
-        summary: 'Tell whether the server can do its work',
-        tags,
-        querystring: Empty,
-        response: { 200: Readiness, 503: Readiness },
-      },
+      schema: schemaOf('ready', 'Tell whether the server can do its work', { 200: Readiness, 503: Readiness }),
       config: { access: 'open', budget: 'service' },
     },
     async (_request, reply) => {
@@ -50,13 +44,9 @@ export function serviceRoutes(app: App, { metrics, readiness }: RouteContext): v
   app.get(
     '/metrics',
     {
-      schema: {
-        operationId: 'metrics',
-        summary: 'Show metrics for Prometheus',
-        tags,
-        querystring: Empty,
-        response: { 200: text('Metrics in the text format of Prometheus') },
-      },
+      schema: schemaOf('metrics', 'Show metrics for Prometheus', {
+        200: text('Metrics in the text format of Prometheus'),
+      }),
       config: { access: { roles: OBSERVERS, allTopics: true }, budget: 'service' },
     },
     async (_request, reply) => reply.type(metrics.contentType).send(await metrics.read()),
@@ -65,13 +55,7 @@ export function serviceRoutes(app: App, { metrics, readiness }: RouteContext): v
   app.get(
     '/docs/errors',
     {
-      schema: {
-        operationId: 'errors',
-        summary: 'Explain each error code',
-        tags,
-        querystring: Empty,
-        response: { 200: text('All error codes', 'text/html') },
-      },
+      schema: schemaOf('errors', 'Explain each error code', { 200: text('All error codes', 'text/html') }),
       config: { access: 'open' },
     },
     async (_request, reply) => reply.type('text/html; charset=utf-8').send(errorsPage()),
