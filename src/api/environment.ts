@@ -63,27 +63,7 @@ export const settingsBy = <S extends { readonly blockedUntil: number | null }>(c
     ? settings
     : { ...settings, blockedUntil: settings.blockedUntil - clock.now() + clock.monotonic() };
 
-export { pause, within } from '../core/runtime.ts';
-
-/**
- * Calls back after `ms` milliseconds, or when the signal is aborted.
- * @param ms null: no time limit
- * @returns a function that cancels the callback
- */
-export function whenOver(
-  { timer }: Pick<Environment, 'timer'>,
-  ms: number | null,
-  signal: AbortSignal | undefined,
-  call: () => void,
-): () => void {
-  const cancel = ms === null ? null : timer(ms, call);
-  if (signal?.aborted) call();
-  signal?.addEventListener('abort', call, { once: true });
-  return () => {
-    cancel?.();
-    signal?.removeEventListener('abort', call);
-  };
-}
+export { pause, whenOver, within } from '../core/runtime.ts';
 
 const COUNT_DIGITS = 4;
 const IDS_PER_MS = 32 ** COUNT_DIGITS;

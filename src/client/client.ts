@@ -161,11 +161,10 @@ export class Client<T extends Topics<T> = AnyTopics> extends ClientBase implemen
     setMaxListeners(0, this.#closing.signal);
     this.#batcher = new PublishBatcher(this.#context, this.#closing.signal);
     clientBackends.set(this, this.#context.backend);
-    this.#operations = new Operations(this.#context);
+    this.#operations = new Operations(this.#context, this.#closing.signal);
     const parts = () => [...[...this.#parts].map(({ part }) => part), this.#operations.part];
     this.#drain = new Drain({ report, parts, closing: this.#closing.signal, close: () => this.close() });
     this.#disconnect = () => {
-      this.#operations.close();
       connection.close();
       remote?.close();
     };

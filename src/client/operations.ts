@@ -3,7 +3,6 @@
  * subscribers. Each method has the same name and arguments as on the embedded queue, and retries while no server
  * answers.
  */
-import { setMaxListeners } from 'node:events';
 import {
   type Args,
   classWith,
@@ -21,7 +20,7 @@ import { abortedBy } from './abort.ts';
 import { copyOptions } from './content.ts';
 import type { ClientContext } from './context.ts';
 import type { DrainPart } from './drain.ts';
-import { ClientClosedError, ConnectionError } from './errors.ts';
+import { ConnectionError } from './errors.ts';
 import { HttpQueue } from './http-queue.ts';
 import { pollUntil } from './long-poll-pool.ts';
 import { type WithUnits, withoutUnits } from './with-units.ts';
@@ -70,7 +69,7 @@ const CONNECTIONS = 8;
 export class Operations {
   readonly #context: ClientContext;
   readonly #isRemote: boolean;
-  readonly #closing = new AbortController();
+  readonly #closing: AbortSignal;
   /** The running calls that change the queue. */
   readonly #writes = new Set<Promise<unknown>>();
   readonly #connections = new Semaphore(CONNECTIONS);
@@ -88,27 +87,22 @@ export class Operations {
     failure: () => null,
   };
 
-  constructor(context: ClientContext) {
+  /** @param closing rejects all running and later calls with its reason */
+  constructor(context: ClientContext, closing: AbortSignal) {
     this.#context = context;
     this.#isRemote = context.backend instanceof HttpQueue;
-    // Lifts Node's limit of listeners, because each running call adds one to this signal.
-    setMaxListeners(0, this.#closing.signal);
+    this.#closing = closing;
   }
 
   call(name: ClientOperation, args: readonly unknown[]): Promise<unknown> {
     const { writes, params = [] } = OPERATIONS[name];
-    if (!writes) return this.#call(name, args, this.#closing.signal);
+    if (!writes) return this.#call(name, args, this.#closing);
     // The signal of a bulk call, such as a purge, also ends its retries.
     const { signal } = (args[params.length] ?? {}) as { readonly signal?: unknown };
-    const { controller, unlink } = abortedBy(this.#closing.signal, signal instanceof AbortSignal ? signal : undefined);
+    const { controller, unlink } = abortedBy(this.#closing, signal instanceof AbortSignal ? signal : undefined);
     const call = this.#call(name, args, controller.signal).finally(unlink);
     this.#writes.add(call);
     return call.finally(() => this.#writes.delete(call));
-  }
-
-  /** Rejects all running and later calls with `ClientClosedError`. */
-  close(): void {
-    this.#closing.abort(new ClientClosedError());
   }
 
   async #call(name: ClientOperation, given: readonly unknown[], closing: AbortSignal): Promise<unknown> {
@@ -143,7 +137,7 @@ export class Operations {
         if (error instanceof ConnectionError && !error.wasIdle) this.#outage = error;
         throw error;
       });
-    }, this.#closing.signal);
+    }, this.#closing);
   }
 
   /** Carries out a wait as a series of polls, so that any number of waits share a few connections. Null: the call does not wait. */
@@ -154,7 +148,7 @@ export class Operations {
     const forMs = options[waits] ?? (name === 'drained' ? Number.POSITIVE_INFINITY : 0);
     // An invalid time is passed on, so that the queue refuses it.
     if (!(forMs > 0)) return null;
-    const { controller, unlink } = abortedBy(this.#closing.signal, options.signal);
+    const { controller, unlink } = abortedBy(this.#closing, options.signal);
     const { signal } = controller;
     const ask = (ms: number) =>
       invoke(this.#context.backend as never, name, [...args.slice(0, index), { ...options, [waits]: ms, signal }]);

@@ -1,7 +1,7 @@
 import { SpanKind } from '@opentelemetry/api';
 import type { TaskInfo, TaskInput, TaskPayload } from '../api/queue.ts';
 import { type ErrorCode, invalid, QueueError } from '../core/errors.ts';
-import { checkFields, TASK_FIELDS } from '../core/fields.ts';
+import { checkFields, definedFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 import { integer } from '../core/numbers.ts';
 import type { Duration } from '../core/units.ts';
@@ -175,12 +175,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
       const result = (wait?: ResultOptions): Promise<TaskPayload> =>
         handled(awaiting({ topic, id, metadata }, () => this.#result(topic, id, wait)));
       const handle = { topic, id, deduplicated, result };
-      if (!deduplicated) return handle;
-      return {
-        ...handle,
-        ...(settled === undefined ? {} : { settled }),
-        ...(replaced === undefined ? {} : { replaced }),
-      };
+      return deduplicated ? { ...handle, ...definedFields({ settled, replaced }) } : handle;
     } finally {
       this.endWork();
     }

@@ -118,4 +118,4 @@ export function batchSettings(handler: unknown, options: PlainBatchOptions): Run
   };
 }
 
-const defaultWorker = (): string => `${hostname()}:${process.pid}`.slice(-WORKER_BYTES);
+export const defaultWorker = (): string => `${hostname()}:${process.pid}`.slice(-WORKER_BYTES);

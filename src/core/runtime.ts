@@ -44,6 +44,26 @@ export async function within<T>({ timer }: Pick<Runtime, 'timer'>, ms: number, w
   return Promise.race([work, over]).finally(cancel);
 }
 
+/**
+ * Calls back after `ms` milliseconds, or when the signal is aborted.
+ * @param ms null: no time limit
+ * @returns a function that cancels the callback
+ */
+export function whenOver(
+  { timer }: Pick<Runtime, 'timer'>,
+  ms: number | null,
+  signal: AbortSignal | undefined,
+  call: () => void,
+): () => void {
+  const cancel = ms === null ? null : timer(ms, call);
+  if (signal?.aborted) call();
+  signal?.addEventListener('abort', call, { once: true });
+  return () => {
+    cancel?.();
+    signal?.removeEventListener('abort', call);
+  };
+}
+
 /** `restAfter` stops yielding after this long, so that its caller makes progress on a busy server too. */
 const LONGEST_REST_MS = 20;
 const MOST_RESTED_TURNS = 100;

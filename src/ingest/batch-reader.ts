@@ -1,5 +1,6 @@
 import { UnrecoverableError } from '../client/errors.ts';
 import { invalid } from '../core/errors.ts';
+import { whenOver } from '../core/runtime.ts';
 import type { Settings } from './context.ts';
 import type { BadStep, Chunk, Input, Reader, Step } from './ports.ts';
 
@@ -75,6 +76,7 @@ export class BatchReader<R> {
         const result = await this.#next(until === null ? callTimeoutMs : until - environment.monotonic());
         if (result === null)
           return { steps, bytes, after: until !== null || this.#stopping.aborted ? 'more' : 'stalled' };
+        this.#asked = null;
         if (result.done === true) this.#ending = 'end';
         else [this.#chunk, this.#at] = [Array.isArray(result.value) ? result.value : [result.value as Step<R>], 0];
       }
@@ -116,30 +118,11 @@ export class BatchReader<R> {
     const asked = this.#asked ?? this.#iterator.next();
     if (!(asked instanceof Promise)) return asked;
     this.#asked = asked;
-    return new Promise((resolve, reject) => {
-      let isOver = false;
-      const end = (how: () => void): void => {
-        if (isOver) return;
-        isOver = true;
-        cancel();
-        this.#stopping.removeEventListener('abort', tooLate);
-        how();
-      };
-      const tooLate = (): void => end(() => resolve(null));
-      // A chunk that arrives too late is kept for the next batch.
-      const arrived = (how: () => void): void =>
-        end(() => {
-          this.#asked = null;
-          how();
-        });
-      const cancel = this.#context.environment.timer(Math.max(0, ms), tooLate);
-      this.#stopping.addEventListener('abort', tooLate, { once: true });
-      asked.then(
-        (result) => arrived(() => resolve(result)),
-        (error) => arrived(() => reject(error)),
-      );
-      if (this.#stopping.aborted) tooLate();
-    });
+    let cancel = (): void => {};
+    return new Promise<Result<R> | null>((resolve, reject) => {
+      cancel = whenOver(this.#context.environment, Math.max(0, ms), this.#stopping, () => resolve(null));
+      asked.then(resolve, reject);
+    }).finally(cancel);
   }
 }
 

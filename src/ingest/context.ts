@@ -1,21 +1,13 @@
 import { randomBytes } from 'node:crypto';
 import { backoffMs } from '../core/backoff.ts';
+import { type Runtime, whenOver } from '../core/runtime.ts';
 import type { Warn } from '../core/throttled-warnings.ts';
 import type { QueueLogger } from '../open.ts';
 import type { PipelineMetrics } from './metrics.ts';
 import type { Input, Keep, Owner, Preprocessor, QueuePort, Reader, SinkPort } from './ports.ts';
 
 /** Time and randomness. Tests and the simulator provide their own. */
-export interface IngestEnvironment {
-  /** Milliseconds since an arbitrary moment. */
-  monotonic(): number;
-  /** A number from 0 up to 1, for jitter. */
-  random(): number;
-  /** A unique random text. */
-  token(): string;
-  /** Calls back after `ms` milliseconds. The returned function cancels the timer. */
-  timer(ms: number, call: () => void): () => void;
-}
+export type IngestEnvironment = Pick<Runtime, 'monotonic' | 'random' | 'token' | 'timer'>;
 
 export const systemEnvironment: IngestEnvironment = {
   monotonic: () => performance.now(),
@@ -89,15 +81,12 @@ export const pauseMs = (failures: number, { random }: IngestEnvironment): number
   backoffMs(failures, PAUSES, random());
 
 /** Waits for `ms`. Resolves early if the signal is aborted. */
-export function sleep({ timer }: IngestEnvironment, ms: number, signal: AbortSignal): Promise<void> {
+export function sleep(environment: IngestEnvironment, ms: number, signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     if (signal.aborted) return resolve();
-    const end = (): void => {
+    const cancel = whenOver(environment, ms, signal, () => {
       cancel();
-      signal.removeEventListener('abort', end);
       resolve();
-    };
-    const cancel = timer(ms, end);
-    signal.addEventListener('abort', end, { once: true });
+    });
   });
 }

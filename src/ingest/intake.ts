@@ -1,4 +1,5 @@
 import { textOfError } from '../core/errors.ts';
+import { within } from '../core/runtime.ts';
 import { pauseMs, type Settings, sleep } from './context.ts';
 import { Deliveries, type Delivery } from './deliveries.ts';
 import { type Contents, type Input, SkippedError } from './ports.ts';
@@ -13,7 +14,7 @@ type Reading = Pick<Worker<never, never>, 'take' | 'changed' | 'busy' | 'at'>;
 export class Intake {
   readonly #context: Settings;
   readonly #worker: Reading;
-  readonly #deliveries: Deliveries;
+  readonly deliveries: Deliveries;
   /** One promise for each message whose inputs are not known yet, for example because `identify` waits for a server. */
   readonly #slow = new Set<Promise<void>>();
   /** Wakes `run` while it waits for capacity to receive more messages. */
@@ -23,7 +24,7 @@ export class Intake {
   constructor(context: Settings, worker: Reading) {
     this.#context = context;
     this.#worker = worker;
-    this.#deliveries = new Deliveries(context);
+    this.deliveries = new Deliveries(context);
   }
 
   /** Receives until the signal is aborted. Resolves when the worker has all received inputs. */
@@ -32,8 +33,8 @@ export class Intake {
     for (let failures = 0; !stopping.aborted; ) {
       // Receives only when a quarter of `prefetch` is free, because a few large calls are cheaper than many small ones.
       const busy = this.#worker.busy + this.#slow.size;
-      const room = Math.min(prefetch - busy, MAX_DELIVERIES_FACTOR * prefetch - this.#deliveries.size);
-      if (room < prefetch / 4 || this.#deliveries.bytes >= heldBytes) {
+      const room = Math.min(prefetch - busy, MAX_DELIVERIES_FACTOR * prefetch - this.deliveries.size);
+      if (room < prefetch / 4 || this.deliveries.bytes >= heldBytes) {
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
           void this.#worker.changed().then(resolve);
@@ -42,7 +43,7 @@ export class Intake {
       }
       try {
         const since = this.#worker.at;
-        const deliveries = await this.#deliveries.receive(Math.min(room, 1_000), stopping);
+        const deliveries = await this.deliveries.receive(Math.min(room, 1_000), stopping);
         failures = 0;
         if (deliveries.length > 0) await this.#take(deliveries, since, stopping);
       } catch (error) {
@@ -52,16 +53,6 @@ export class Intake {
       }
     }
     await Promise.all(this.#slow);
-  }
-
-  /** Extends the deadlines of messages that are about to expire. */
-  extend(): Promise<void> {
-    return this.#deliveries.extend();
-  }
-
-  /** Waits until all pending acknowledgements and releases are sent. */
-  flushed(): Promise<void> {
-    return this.#deliveries.flushed();
   }
 
   /**
@@ -74,12 +65,7 @@ export class Intake {
     const finding = deliveries.map(async (delivery) => {
       found.set(delivery, await this.#requestsOf(delivery, stopping));
     });
-    let cancel = (): void => {};
-    await new Promise<void>((resolve) => {
-      cancel = environment.timer(batch.ms, resolve);
-      void Promise.all(finding).then(() => resolve());
-    });
-    cancel();
+    await within(environment, batch.ms, Promise.all(finding), null);
     const pass = async (some: readonly Delivery[]): Promise<void> => {
       await this.#worker.take(
         some.flatMap((delivery) => found.get(delivery)!),

@@ -148,14 +148,12 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
     throw invalid('options/read', read, 'a reader; only inline messages need none', 'files({ format: ndjson() })');
   }
   checkFields(batch, 'options/batch', 'the limits of a batch', BATCH, '{"records": 1000}');
-  const number = (field: keyof typeof NUMBERS): number => {
-    const { min, max, absent } = NUMBERS[field];
-    return options[field] === undefined ? absent : integer(options[field], `options/${field}`, min, max);
-  };
+  const number = (field: keyof typeof options, min: number, max: number, absent: number): number =>
+    options[field] === undefined ? absent : integer(options[field], `options/${field}`, min, max);
   const limit = (field: keyof Limits, min: number, max: number, absent: number): number =>
     batch[field] === undefined ? absent : integer(batch[field], `options/batch/${field}`, min, max);
-  const concurrency = number('concurrency');
-  const commitTimeoutMs = number('commitTimeoutMs');
+  const concurrency = number('concurrency', 1, 1_000, 16);
+  const commitTimeoutMs = number('commitTimeoutMs', 100, 3_600_000, 60_000);
   const batchBytes = limit('bytes', 1, 2 ** 30, 5 * 2 ** 20);
   const leastMs = KEPT_TIMEOUTS * commitTimeoutMs;
   return {
@@ -177,12 +175,12 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
       ms: limit('ms', 1, 600_000, 250),
     },
     concurrency,
-    prefetch: options.prefetch === undefined ? (isInline ? 2_000 : 4 * concurrency) : number('prefetch'),
+    prefetch: number('prefetch', 1, 100_000, isInline ? 2_000 : 4 * concurrency),
     heldBytes: Math.max(64 * 2 ** 20, 2 * batchBytes),
-    retryMs: number('retryMs'),
+    retryMs: number('retryMs', 0, 365 * DAY_MS, 600_000),
     keep: {
-      keepMs: Math.max(leastMs, number('keepMs')),
-      keepInputs: number('keepInputs'),
+      keepMs: Math.max(leastMs, number('keepMs', 0, 3650 * DAY_MS, 14 * DAY_MS)),
+      keepInputs: number('keepInputs', 0, Number.MAX_SAFE_INTEGER, Number.POSITIVE_INFINITY),
       leastMs,
     },
     log,
@@ -197,15 +195,6 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
  * redelivered, which takes two time-outs.
  */
 const KEPT_TIMEOUTS = 10;
-
-const NUMBERS = {
-  commitTimeoutMs: { min: 100, max: 3_600_000, absent: 60_000 },
-  concurrency: { min: 1, max: 1_000, absent: 16 },
-  prefetch: { min: 1, max: 100_000, absent: 0 },
-  retryMs: { min: 0, max: 365 * DAY_MS, absent: 600_000 },
-  keepMs: { min: 0, max: 3650 * DAY_MS, absent: 14 * DAY_MS },
-  keepInputs: { min: 0, max: Number.MAX_SAFE_INTEGER, absent: Number.POSITIVE_INFINITY },
-} as const;
 
 /**
  * Checks the result of the user's `filter`. A missing `return` would silently skip every input, and an async filter

@@ -98,11 +98,11 @@ export class Pipeline<R = any, T = unknown, Q = never> {
     try {
       const run: Run<R, T> = async (context, worker, stopping, job) => {
         const intake = new Intake(context, worker);
-        job.heartbeat = () => intake.extend();
+        job.heartbeat = () => intake.deliveries.extend();
         const pruning = prune(context, stopping);
         await intake.run(stopping);
         await worker.idle();
-        await Promise.all([intake.flushed(), pruning]);
+        await Promise.all([intake.deliveries.flushed(), pruning]);
         this.#isOver = context.queue.close !== undefined;
         await context.queue
           .close?.()

@@ -5,6 +5,7 @@
  */
 import { setMaxListeners } from 'node:events';
 import { abortedBy } from '../client/abort.ts';
+import { whenOver } from '../core/runtime.ts';
 import type { Context, IngestEnvironment } from './context.ts';
 import type { QueuePort, SinkPort } from './ports.ts';
 
@@ -17,25 +18,22 @@ const DRAIN_MS = { database: 10_000, queue: 15_000 } as const;
 
 /** Runs a call. @throws if it takes longer than `ms`, or if `givingUp` is aborted first */
 export function bounded<A>(
-  { timer }: IngestEnvironment,
+  environment: IngestEnvironment,
   what: string,
   ms: number,
   givingUp: AbortSignal,
   call: () => A | Promise<A>,
 ): Promise<A> {
   return new Promise<A>((resolve, reject) => {
-    const fail = (reason: string): void => {
+    const fail = (): void => {
+      const when = givingUp.aborted ? 'before the pipeline had to stop' : `within ${ms} ms`;
+      reject(new Error(`${what} did not answer ${when}`));
+    };
+    if (givingUp.aborted) return fail();
+    const cleanUp = whenOver(environment, ms, givingUp, () => {
       cleanUp();
-      reject(new Error(`${what} did not answer ${reason}`));
-    };
-    const giveUp = (): void => fail('before the pipeline had to stop');
-    const cancel = timer(ms, () => fail(`within ${ms} ms`));
-    const cleanUp = (): void => {
-      cancel();
-      givingUp.removeEventListener('abort', giveUp);
-    };
-    if (givingUp.aborted) return giveUp();
-    givingUp.addEventListener('abort', giveUp, { once: true });
+      fail();
+    });
     (async () => call())().finally(cleanUp).then(resolve, reject);
   });
 }
@@ -120,12 +118,8 @@ function timedQueue<R, T>({ queue, environment, callTimeoutMs }: Context<R, T>, 
         // Releases messages that arrive after the time-out. If that fails, the queue redelivers them after their
         // deadline.
         receiving
-          .then((late) =>
-            queue.release(
-              late.map(({ receipt }) => receipt),
-              0,
-            ),
-          )
+          .then((late) => late.map(({ receipt }) => receipt))
+          .then((receipts) => queue.release(receipts, 0))
           .catch(() => {});
         throw error;
       } finally {

@@ -106,14 +106,9 @@ export class Worker<R, T> {
       opening.map(({ key }) => key),
       revive,
     );
-    warnOfDeadInputs(
-      this.#context,
-      opening.filter(({ key }) => standings?.get(key)?.is === 'dead'),
-    );
-    if (this.#context.hasVersions) {
-      const unknown = opening.filter(({ key }) => standings?.get(key)?.is === 'new');
-      await warnOfEarlierVersions(this.#context, unknown);
-    }
+    const thatAre = (is: Standing['is']) => opening.filter(({ key }) => standings?.get(key)?.is === is);
+    warnOfDeadInputs(this.#context, thatAre('dead'));
+    if (this.#context.hasVersions) await warnOfEarlierVersions(this.#context, thatAre('new'));
     for (const work of opening) this.#dispatch(work, standings?.get(work.key) ?? null);
   }
 

@@ -1,4 +1,4 @@
-import type { JsonValue, LeasedTask, Queue, QueueStatus, TaskInfo } from '../api/queue.ts';
+import type { JsonValue, LeasedTask, Queue, QueueStatus } from '../api/queue.ts';
 import { type CheckedLease, checkLease } from '../api/validate.ts';
 import { AttemptEndedError } from '../client/attempt-errors.ts';
 import { refusalOf } from '../client/errors.ts';
@@ -7,9 +7,10 @@ import type { Task } from '../client/task.ts';
 import { LEASE_TASKS, WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
 import { optionalInteger } from '../core/numbers.ts';
+import { time } from '../core/text.ts';
 import { allTopics, unsettledOf } from './listing.ts';
 import { type Pace, Patience } from './pace.ts';
-import { timedOut, timeOf } from './timeout-error.ts';
+import { NOT_SETTLED, timedOut } from './timeout-error.ts';
 import { type WaitOptions, waitLimits } from './wait-for.ts';
 
 /**
@@ -100,10 +101,7 @@ export class Drain {
       } else if (!this.#patience.isOver) {
         await this.#patience.wait();
       } else if (isLeased) {
-        throw await this.#timedOut(
-          'a worker has a task and did not settle it in time (realMs). The clock stands still meanwhile. ' +
-            'To let the lease run out, move the clock: await queue.advance(30_000)',
-        );
+        throw await this.#timedOut(NOT_SETTLED);
       } else if (hasNoWorker) {
         throw await this.#timedOut(
           'tasks are ready, but no worker leases them. Pass a handler to drain, or start a worker before: ' +
@@ -111,7 +109,7 @@ export class Drain {
         );
       } else {
         throw await this.#timedOut(
-          `the queue was not empty at ${timeOf(latest)} (withinMs: ${this.#withinMs}). To allow more time: ` +
+          `the queue was not empty at ${time(latest)} (withinMs: ${this.#withinMs}). To allow more time: ` +
             `await queue.drain(handler, { withinMs: ${2 * this.#withinMs} })`,
         );
       }
@@ -223,8 +221,6 @@ export class Drain {
   }
 
   async #timedOut(why: string) {
-    const left: TaskInfo[] = [];
-    for await (const { topic } of this.#selectedTopics()) left.push(...(await unsettledOf(this.#queue, topic)));
-    return timedOut(this.#queue, `drain: ${why}`, left);
+    return timedOut(this.#queue, `drain: ${why}`, await unsettledOf(this.#queue, this.#selectedTopics()));
   }
 }

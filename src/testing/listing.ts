@@ -2,7 +2,7 @@
 
 import type { ListRequest, Queue, TaskInfo, TaskPage, TaskState, TopicSummary } from '../api/queue.ts';
 import { PAGE_TASKS } from '../core/bounds.ts';
-import { QueueError } from '../core/errors.ts';
+import { nullIf } from '../core/errors.ts';
 
 export async function* allTopics(queue: Queue): AsyncGenerator<TopicSummary> {
   let page = await queue.topics({ limit: PAGE_TASKS });
@@ -24,19 +24,19 @@ export async function* allTasks(queue: Queue, topic: string, state: TaskState): 
 
 /** Treats an unknown topic as empty, because a test may ask before the first enqueue. */
 async function pageOf(queue: Queue, topic: string, request: ListRequest): Promise<TaskPage> {
-  try {
-    return await queue.tasks(topic, request);
-  } catch (error) {
-    if (error instanceof QueueError && error.code === 'topic-not-found') return { tasks: [] };
-    throw error;
-  }
+  return (await queue.tasks(topic, request).catch(nullIf('topic-not-found'))) ?? { tasks: [] };
 }
 
-/** Lists the unsettled tasks of a topic: leased, then ready, then delayed ones. */
-export async function unsettledOf(queue: Queue, topic: string): Promise<readonly TaskInfo[]> {
+/** Lists the unsettled tasks of each topic: leased, then ready, then delayed ones. */
+export async function unsettledOf(
+  queue: Queue,
+  topics: AsyncIterable<TopicSummary> | readonly { topic: string }[] = allTopics(queue),
+): Promise<readonly TaskInfo[]> {
   const found: TaskInfo[] = [];
-  for (const state of ['leased', 'ready', 'delayed'] as const) {
-    for await (const task of allTasks(queue, topic, state)) found.push(task);
+  for await (const { topic } of topics) {
+    for (const state of ['leased', 'ready', 'delayed'] as const) {
+      for await (const task of allTasks(queue, topic, state)) found.push(task);
+    }
   }
   return found;
 }

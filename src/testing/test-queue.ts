@@ -139,10 +139,7 @@ export class TestQueue extends QueueBase implements Queue {
 
   /** The tasks that are not settled, of one topic or of all: leased, then ready, then delayed ones. */
   async pending(topic?: string): Promise<readonly TaskInfo[]> {
-    if (topic !== undefined) return unsettledOf(this.#queue, topic);
-    const all: TaskInfo[] = [];
-    for await (const each of allTopics(this.#queue)) all.push(...(await unsettledOf(this.#queue, each.topic)));
-    return all;
+    return unsettledOf(this.#queue, topic === undefined ? allTopics(this.#queue) : [{ topic }]);
   }
 
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;

@@ -1,7 +1,12 @@
 import type { Queue, TaskInfo } from '../api/queue.ts';
+import { time } from '../core/text.ts';
 
 /** An error lists at most this many tasks. */
 const MAX_LISTED = 20;
+
+export const NOT_SETTLED =
+  'a worker has a task and did not settle it in time (realMs). The clock stands still meanwhile. ' +
+  'To let the lease run out, move the clock: await queue.advance(30_000)';
 
 /** `waitFor` or `drain` took too long. The message lists the unsettled tasks and their blockers. */
 export class TestTimeoutError extends Error {
@@ -37,8 +42,6 @@ async function blockerOf(queue: Queue, topic: string): Promise<readonly string[]
 export function nameOf({ topic, id, messageId, state, attempt, maxAttempts, dueAt, leaseUntil }: TaskInfo): string {
   const known = messageId === null ? id : `${JSON.stringify(messageId)} (${id})`;
   const until =
-    dueAt !== null ? `, due ${timeOf(dueAt)}` : leaseUntil !== null ? `, leased until ${timeOf(leaseUntil)}` : '';
+    dueAt !== null ? `, due ${time(dueAt)}` : leaseUntil !== null ? `, leased until ${time(leaseUntil)}` : '';
   return `${topic} ${known}: ${state}, ${attempt} of ${maxAttempts} attempts${until}`;
 }
-
-export const timeOf = (at: number): string => new Date(at).toISOString();

@@ -1,9 +1,10 @@
 import { type Queue, TASK_STATES, type TaskInfo, type TaskState } from '../api/queue.ts';
-import { invalid, QueueError } from '../core/errors.ts';
+import { invalid, nullIf } from '../core/errors.ts';
 import { optionalInteger } from '../core/numbers.ts';
-import { allTasks, allTopics, unsettledOf } from './listing.ts';
+import { time } from '../core/text.ts';
+import { allTasks, unsettledOf } from './listing.ts';
 import { type Pace, Patience } from './pace.ts';
-import { nameOf, timedOut, timeOf } from './timeout-error.ts';
+import { NOT_SETTLED, nameOf, timedOut } from './timeout-error.ts';
 
 /** The time limits of `waitFor` and `drain`. */
 export interface WaitOptions {
@@ -74,13 +75,10 @@ export class TaskSearch {
   }
 
   async #ifMatching(check: Promise<TaskInfo>): Promise<TaskInfo | null> {
-    try {
-      this.seen = await check;
-    } catch (error) {
-      if (error instanceof QueueError && error.code === 'task-not-found') return null;
-      throw error;
-    }
-    return this.#states.includes(this.seen.state) ? this.seen : null;
+    const task = await check.catch(nullIf('task-not-found'));
+    if (task === null) return null;
+    this.seen = task;
+    return this.#states.includes(task.state) ? task : null;
   }
 
   toString(): string {
@@ -122,12 +120,10 @@ export async function waitUntil<T>(
     } else if (!patience.isOver) {
       await patience.wait();
     } else {
-      const left: TaskInfo[] = [];
-      for await (const { topic } of allTopics(queue)) left.push(...(await unsettledOf(queue, topic)));
+      const left = await unsettledOf(queue);
       const why = isLeased
-        ? 'a worker has a task and did not settle it in time (realMs). The clock stands still meanwhile. ' +
-          'To let the lease run out, move the clock: await queue.advance(30_000)'
-        : `it did not happen until ${timeOf(latest)} (withinMs: ${withinMs}). To allow more time: { withinMs: ${2 * withinMs} }`;
+        ? NOT_SETTLED
+        : `it did not happen until ${time(latest)} (withinMs: ${withinMs}). To allow more time: { withinMs: ${2 * withinMs} }`;
       throw await timedOut(queue, `waitFor ${what()}: ${why}`, left);
     }
   }

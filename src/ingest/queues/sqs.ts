@@ -7,10 +7,10 @@ interface CallOptions {
   readonly abortSignal: AbortSignal;
 }
 
-interface Failure {
-  readonly Id: string | undefined;
-  readonly SenderFault: boolean | undefined;
-}
+type Entry = { ReceiptHandle: string };
+type VisibilityEntry = Entry & { VisibilityTimeout: number };
+type BatchRequest<E> = { QueueUrl: string; Entries: (E & { Id: string })[] };
+type BatchAnswer = { Failed?: readonly { Id: string | undefined; SenderFault: boolean | undefined }[] | undefined };
 
 /** The methods of `SQS` from @aws-sdk/client-sqs that this port uses. */
 export interface SqsCalls {
@@ -25,20 +25,8 @@ export interface SqsCalls {
     },
     options: CallOptions,
   ): Promise<{ Messages?: readonly SqsMessage[] | undefined }>;
-  deleteMessageBatch(
-    request: {
-      QueueUrl: string;
-      Entries: { Id: string; ReceiptHandle: string }[];
-    },
-    options: CallOptions,
-  ): Promise<{ Failed?: readonly Failure[] | undefined }>;
-  changeMessageVisibilityBatch(
-    request: {
-      QueueUrl: string;
-      Entries: { Id: string; ReceiptHandle: string; VisibilityTimeout: number }[];
-    },
-    options: CallOptions,
-  ): Promise<{ Failed?: readonly Failure[] | undefined }>;
+  deleteMessageBatch(request: BatchRequest<Entry>, options: CallOptions): Promise<BatchAnswer>;
+  changeMessageVisibilityBatch(request: BatchRequest<VisibilityEntry>, options: CallOptions): Promise<BatchAnswer>;
 }
 
 interface SqsMessage {
@@ -116,8 +104,8 @@ class SqsQueue implements QueuePort {
   readonly #url: string;
   readonly #client: SqsCalls;
   readonly #idAttribute: string | undefined;
-  readonly #deletions: SqsBatcher<{ ReceiptHandle: string }>;
-  readonly #changes: SqsBatcher<{ ReceiptHandle: string; VisibilityTimeout: number }>;
+  readonly #deletions: SqsBatcher<Entry>;
+  readonly #changes: SqsBatcher<VisibilityEntry>;
   /** The current number of concurrent receive calls. It doubles while they return full batches. */
   #receivers = 1;
 
@@ -202,10 +190,6 @@ function messageOf(
   };
 }
 
-interface Entry {
-  readonly ReceiptHandle: string;
-}
-
 interface Waiting<E> {
   readonly entry: E;
   readonly resolve: (isRefused: boolean) => void;
@@ -214,11 +198,11 @@ interface Waiting<E> {
 
 /** Combines entries of several callers into calls of ten. SQS charges for each call, and calls are slow. */
 class SqsBatcher<E extends Entry> {
-  readonly #send: (entries: (E & { Id: string })[]) => Promise<{ Failed?: readonly Failure[] | undefined }>;
+  readonly #send: (entries: BatchRequest<E>['Entries']) => Promise<BatchAnswer>;
   #waiting: Waiting<E>[] = [];
   #timer: NodeJS.Timeout | null = null;
 
-  constructor(send: (entries: (E & { Id: string })[]) => Promise<{ Failed?: readonly Failure[] | undefined }>) {
+  constructor(send: (entries: BatchRequest<E>['Entries']) => Promise<BatchAnswer>) {
     this.#send = send;
   }
 

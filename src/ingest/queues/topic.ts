@@ -1,11 +1,11 @@
-import { hostname } from 'node:os';
 import type { SettleRequest } from '../../api/queue.ts';
 import { AdaptiveLimit } from '../../client/adaptive-limit.ts';
 import type { Backend } from '../../client/backend.ts';
 import { Connection } from '../../client/connection.ts';
 import { type BackendOptions, openBackend, type QueueSource } from '../../client/open-backend.ts';
 import { allAvailable } from '../../client/settlements.ts';
-import { LEASE_MS, LEASE_TASKS, SETTLE_ITEMS, WORKER_BYTES } from '../../core/bounds.ts';
+import { defaultWorker } from '../../client/subscriber-options.ts';
+import { LEASE_MS, LEASE_TASKS, SETTLE_ITEMS } from '../../core/bounds.ts';
 import { invalid } from '../../core/errors.ts';
 import type { Message, QueuePort } from '../ports.ts';
 
@@ -52,7 +52,7 @@ class TopicQueue implements QueuePort {
         max,
         waitMs: WAIT_MS,
         leaseMs: leaseMs(deadlineMs),
-        worker: `${hostname()}:${process.pid}`.slice(-WORKER_BYTES),
+        worker: defaultWorker(),
         signal,
       })
       .catch((error: unknown) => {

@@ -107,8 +107,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/ingest/batch-reader.ts',
-        find: 'const tooLate = (): void => end(() => resolve(null));',
-        replace: 'const tooLate = (): void => end(() => { this.#asked = null; resolve(null); });',
+        find: '() => resolve(null)',
+        replace: '() => { this.#asked = null; resolve(null); }',
       },
     ],
   },
