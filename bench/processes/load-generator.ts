@@ -1,7 +1,7 @@
 /** A child process that sends HTTP load. It runs apart from the server, so that the two share no event loop. */
 import autocannon from 'autocannon';
 import { Client } from 'undici';
-import { type Percentiles, Times } from '../support/rounds.ts';
+import { type Percentiles, Times, timed } from '../support/rounds.ts';
 import { answerRequests } from './child.ts';
 
 export type LoadRequest =
@@ -134,15 +134,7 @@ async function handOver(request: LoadRequest & { kind: 'hand-over' }): Promise<L
 
 async function roundTrip({ origin, path, body, samples }: LoadRequest & { kind: 'round-trip' }): Promise<LoadReport> {
   const client = new Client(origin);
-  try {
-    return await oneByOne(samples, async () => {
-      const start = performance.now();
-      await postOnce(client, path, body);
-      return performance.now() - start;
-    });
-  } finally {
-    await client.close();
-  }
+  return oneByOne(samples, () => timed(() => postOnce(client, path, body))).finally(() => client.close());
 }
 
 function handle(request: LoadRequest): Promise<LoadReport> {

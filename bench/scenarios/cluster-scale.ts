@@ -5,7 +5,7 @@ import type { ServerProcess } from '../../test/support/server-process.ts';
 import type { BenchOptions } from '../options.ts';
 import type { CassandraStores } from '../support/cassandra.ts';
 import { type RoundTimes, runCrawl } from '../support/crawl-load.ts';
-import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
+import { atMost, type Row, ratioAtMost, ratioRow, valueRow } from '../support/report.ts';
 import { fill, killFirst, replace, withThreeServers } from '../support/three-servers.ts';
 
 const FEW_TOPICS = 1_000;
@@ -82,7 +82,7 @@ function agingRows(rounds: readonly RoundTimes[]): readonly Row[] {
       `end of the crawl: ${read}`,
       { unit: 'ms', values: rounds.slice(-tenth).map((times) => times[read]!) },
       { name: 'start', values: rounds.slice(0, tenth).map((times) => times[read]!) },
-      read === 'control' ? null : { of: 'ratio', is: 'at most', bound: 1.2 },
+      read === 'control' ? null : ratioAtMost(1.2),
     ),
   );
 }

@@ -5,7 +5,7 @@ import type { BenchOptions } from '../options.ts';
 import { built, openBuiltQueue } from '../support/build.ts';
 import type { CassandraStores } from '../support/cassandra.ts';
 import { cqlBaselines } from '../support/cql-baselines.ts';
-import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
+import { atMost, type Row, ratioAtMost, ratioRow, valueRow } from '../support/report.ts';
 import { inRounds, median, together } from '../support/rounds.ts';
 
 const PACE_MS = 10;
@@ -28,7 +28,7 @@ export async function handOver(stores: CassandraStores, options: BenchOptions): 
     const [lease, client] = [times.get('lease')!, times.get('client')!];
     const baseline = { name: 'one conditional write', values: times.get('write')! };
     const moreMs = median(client.map((ms, round) => ms - lease[round]!));
-    const target = { of: 'ratio', is: 'at most', bound: 2.5 } as const;
+    const target = ratioAtMost(2.5);
     return [
       ratioRow('hand-over', 'enqueue to a waiting lease call, p50', { unit: 'ms', values: lease }, baseline, target),
       ratioRow('hand-over', 'publish to a handler, p50', { unit: 'ms', values: client }, baseline),

@@ -9,7 +9,7 @@ import { openKeys } from '../../src/open.ts';
 import type { BenchOptions } from '../options.ts';
 import type { AttackRequest } from '../processes/attacker.ts';
 import { Child } from '../processes/child.ts';
-import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
+import { atMost, type Row, ratioAtMost, ratioRow, valueRow } from '../support/report.ts';
 import { Times } from '../support/rounds.ts';
 import type { Stores } from '../support/stores.ts';
 
@@ -56,12 +56,10 @@ async function measure(
     progress(`${title}: under attack for ${seconds} s`);
     await attacker.ask({ phase: 'attack', attacks, origin, key: evil });
     const beside = await work(origin, good, seconds);
-    const [p99, usual] = [
-      { unit: 'ms', values: [beside.p99] },
-      { name: 'alone', values: [alone.p99] },
-    ];
+    const p99 = { unit: 'ms', values: [beside.p99] };
+    const usual = { name: 'alone', values: [alone.p99] };
     return [
-      ratioRow(title, 'calls of another tenant, p99', p99, usual, { of: 'ratio', is: 'at most', bound: 3 }),
+      ratioRow(title, 'calls of another tenant, p99', p99, usual, ratioAtMost(3)),
       valueRow(title, 'its errors', alone.errors + beside.errors, 'calls', atMost(0)),
     ];
   } finally {

@@ -5,7 +5,7 @@ import type { Queue } from '../../src/index.ts';
 import type { BenchOptions } from '../options.ts';
 import { built } from '../support/build.ts';
 import { type Row, valueRow } from '../support/report.ts';
-import { median } from '../support/rounds.ts';
+import { median, timed } from '../support/rounds.ts';
 import type { Stores } from '../support/stores.ts';
 
 const MIB = 1024 * 1024;
@@ -15,11 +15,7 @@ async function longestWait(queue: Queue, payload: Uint8Array): Promise<number> {
   let [isStored, longest] = [false, 0];
   const large = sleep(20).then(() => queue.enqueue('large', { payload }));
   void large.then(() => (isStored = true));
-  while (!isStored) {
-    const start = performance.now();
-    await queue.enqueue('small', { payload: 1 });
-    longest = Math.max(longest, performance.now() - start);
-  }
+  while (!isStored) longest = Math.max(longest, await timed(() => queue.enqueue('small', { payload: 1 })));
   return longest;
 }
 

@@ -7,7 +7,7 @@ import type { BenchOptions } from '../options.ts';
 import { openBuiltQueue } from '../support/build.ts';
 import { cloneTopics } from '../support/cloned-store.ts';
 import { PAYLOAD } from '../support/payload.ts';
-import { atMost, type Row, ratioRow, valueRow } from '../support/report.ts';
+import { atMost, type Row, ratioAtMost, ratioRow, valueRow } from '../support/report.ts';
 import { median, timed } from '../support/rounds.ts';
 import { type Server, until, withServer } from '../support/small-server.ts';
 import type { Stores } from '../support/stores.ts';
@@ -133,13 +133,7 @@ export async function scale(stores: Stores, options: BenchOptions): Promise<read
 
   const [many, fewer] = [topics, million].map((count) => `${count.toLocaleString('en')} topics`) as [string, string];
   const ratio = (metric: string, unit: string, value: number, name: string, baseline: number, bound: number): Row =>
-    ratioRow(
-      'scale',
-      metric,
-      { unit, values: [value] },
-      { name, values: [baseline] },
-      { of: 'ratio', is: 'at most', bound },
-    );
+    ratioRow('scale', metric, { unit, values: [value] }, { name, values: [baseline] }, ratioAtMost(bound));
   const value = (metric: string, unit: string, value: number, bound: number): Row =>
     valueRow('scale', metric, value, unit, atMost(bound));
   return [

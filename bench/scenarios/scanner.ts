@@ -6,8 +6,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { BenchOptions } from '../options.ts';
 import { openBuiltQueue } from '../support/build.ts';
+import { fillTopics } from '../support/rates.ts';
 import { atMost, type Row, valueRow } from '../support/report.ts';
-import { median, together } from '../support/rounds.ts';
+import { median } from '../support/rounds.ts';
 import type { Stores } from '../support/stores.ts';
 
 /** The scanner begins ten seconds after a start. */
@@ -18,10 +19,7 @@ export async function scanner(stores: Stores, { quick, rounds, progress }: Bench
   const store = stores.fresh();
   progress(`scanner: filling ${topics} topics`);
   const producer = await openBuiltQueue(store);
-  let filled = 0;
-  await together(500, async () => {
-    while (filled < topics) await producer.enqueue(`t/${filled++}`, { payload: 1 });
-  });
+  await fillTopics(producer, topics, (index) => `t/${index}`, 1);
   await producer.stop();
 
   // After a restart, the topics are not in memory. The scanner then has the most to read.

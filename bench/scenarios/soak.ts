@@ -31,42 +31,26 @@ const MAX_IN_FLIGHT = 1_000;
 const NONE: ValueTarget = atMost(0);
 
 export async function soak(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
-  const server = new Server(stores.fresh());
+  const store = stores.fresh();
+  let server = new Child<ServerRequest, ServerReport>('./server.ts');
+  let isOver = false;
+  const restart = async (port: number): Promise<void> => {
+    await server.stop('SIGKILL');
+    if (isOver) return;
+    server = new Child('./server.ts');
+    await server.ask({ kind: 'open', store, port });
+  };
   try {
-    return await soakOn(server, await server.start(), options);
+    const { origin } = await server.ask({ kind: 'open', store });
+    return await soakOn(origin, () => restart(Number(new URL(origin).port)), options);
   } finally {
+    isOver = true;
     await server.stop();
   }
 }
 
-class Server {
-  readonly #store: string;
-  #child: Child<ServerRequest, ServerReport> | null = null;
-  #isOver = false;
-
-  constructor(store: string) {
-    this.#store = store;
-  }
-
-  /** Starts the server. @returns its origin */
-  async start(port = 0): Promise<string> {
-    this.#child = new Child('./server.ts');
-    return (await this.#child.ask({ kind: 'open', store: this.#store, port })).origin;
-  }
-
-  /** Kills the server, and restarts it on the same port. */
-  async restart(port: number): Promise<void> {
-    await this.#child?.stop('SIGKILL');
-    if (!this.#isOver) await this.start(port);
-  }
-
-  async stop(): Promise<void> {
-    this.#isOver = true;
-    await this.#child?.stop();
-  }
-}
-
-async function soakOn(server: Server, origin: string, options: BenchOptions): Promise<readonly Row[]> {
+/** @param restart kills the server, and restarts it on the same port */
+async function soakOn(origin: string, restart: () => Promise<void>, options: BenchOptions): Promise<readonly Row[]> {
   const { seconds, windowSeconds, disturb, workers } = options.soak;
   const windows = new Windows(seconds / windowSeconds, windowSeconds * 1_000);
   const publishing = await connect(origin, windows);
@@ -77,7 +61,7 @@ async function soakOn(server: Server, origin: string, options: BenchOptions): Pr
   const killAndRestart = async (): Promise<void> => {
     await pause((seconds * 1_000) / 2);
     options.progress('soak: kill -9, and a new server');
-    await server.restart(Number(new URL(origin).port));
+    await restart();
   };
   const timetable = async (): Promise<void> => {
     options.progress('soak: warm-up');

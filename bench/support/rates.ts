@@ -1,6 +1,6 @@
 /** Fills and drains a queue with concurrent callers, and measures the rate in tasks a second. */
 import { setMaxListeners } from 'node:events';
-import type { Queue } from '../../src/api/queue.ts';
+import type { JsonValue, Queue } from '../../src/api/queue.ts';
 import { tasksOf } from './payload.ts';
 import { together } from './rounds.ts';
 
@@ -52,9 +52,9 @@ export async function drainRate(
 }
 
 /** Enqueues one task into each of `topics` topics, 1,000 calls at a time. */
-export async function fillTopics(queue: Queue, topics: number, nameOf: (index: number) => string, payload?: string) {
+export async function fillTopics(queue: Queue, topics: number, nameOf: (index: number) => string, payload: JsonValue) {
   for (let first = 0; first < topics; first += 1_000) {
     const names = Array.from({ length: Math.min(1_000, topics - first) }, (_, index) => nameOf(first + index));
-    await Promise.all(names.map((name) => queue.enqueue(name, { payload: payload ?? name })));
+    await Promise.all(names.map((name) => queue.enqueue(name, { payload })));
   }
 }

@@ -25,6 +25,7 @@ export interface Target {
 export type ValueTarget = Target & { readonly of: 'value' };
 
 export const atMost = (bound: number): ValueTarget => ({ of: 'value', is: 'at most', bound });
+export const ratioAtMost = (bound: number): Target => ({ of: 'ratio', is: 'at most', bound });
 
 function meets(target: Target, row: Pick<Row, 'value' | 'ratio'>): boolean {
   const figure = target.of === 'ratio' ? row.ratio : row.value;
