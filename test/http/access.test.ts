@@ -8,10 +8,11 @@ import { createServer } from '../../src/http/server.ts';
 import { leasesOf } from '../support/queue.ts';
 import {
   type Answer,
-  connectRaw,
+  bearer,
   eventually,
   expectProblem,
   rawPost,
+  sendRaw,
   serverForFile,
   serverForTest,
   tasksPath,
@@ -143,7 +144,7 @@ const operations = Object.entries(paths).flatMap(([path, methods]) =>
 );
 
 const send = (method: string, { path, body }: Call, key: string | null): Promise<Answer> =>
-  server.call(method, path, { body, ...(key !== null && { headers: { authorization: `Bearer ${key}` } }) });
+  server.call(method, path, { body, ...(key !== null && { headers: bearer(key) }) });
 
 beforeAll(async () => {
   for (const role of ROLES) {
@@ -261,6 +262,15 @@ const PEERS: PeerAnswers = {
   answer: async () => ({ body: new Uint8Array(), unsent: () => {} }),
 };
 
+/** Starts a server that requires keys and has the peer route. */
+async function serverWithPeers() {
+  const { queue, newKey } = await serverForTest({ needsKeys: true });
+  const second = await createServer(queue, { keys: queue.keys, peers: PEERS });
+  onTestFinished(() => second.stop(0));
+  const url = await second.listen('127.0.0.1', 0);
+  return { url, port: Number(new URL(url).port), newKey, budgets: second.budgets };
+}
+
 describe('access control', () => {
   it('HEAD needs what GET needs', async () => {
     expect((await server.call('HEAD', '/v1/topics')).status).toBe(401);
@@ -268,20 +278,15 @@ describe('access control', () => {
   });
 
   it('the peer route needs the server secret, and accepts no API key', async () => {
-    const peers = await serverForTest({ needsKeys: true });
-    const second = await createServer(peers.queue, { keys: peers.queue.keys, peers: PEERS });
-    onTestFinished(() => second.stop(0));
-    const url = await second.listen('127.0.0.1', 0);
-    const { key } = await peers.newKey();
+    const { url, port, newKey } = await serverWithPeers();
+    const { key } = await newKey();
     for (const authorization of ['', `Bearer ${key}`]) {
       const answer = await fetch(`${url}/internal/peers/look`, { method: 'POST', headers: { authorization } });
       expect(answer.status).toBe(401);
     }
     // The server also refuses before it reads the body, and whatever name the caller has for it.
-    const raw = await connectRaw(Number(new URL(url).port));
-    onTestFinished(() => void raw.socket.destroy());
     const head = 'POST /internal/peers/look HTTP/1.1\r\nHost: b.example\r\nContent-Type: application/json\r\n';
-    raw.socket.write(`${head}Content-Length: 1000\r\n\r\n`);
+    const raw = await sendRaw(port, `${head}Content-Length: 1000\r\n\r\n`);
     await raw.until(/^HTTP\/1\.1 401 /);
   });
 
@@ -297,9 +302,10 @@ describe('access control', () => {
     expectProblem(await server.get('/v1/nothing'), 404, 'not-found');
     expectProblem(await server.call('POST', '/healthz'), 405, 'method-not-allowed');
     // The server answers without waiting for the body.
-    const raw = await connectRaw(server.port);
-    onTestFinished(() => void raw.socket.destroy());
-    raw.socket.write('POST /v1/nothing HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n');
+    const raw = await sendRaw(
+      server.port,
+      'POST /v1/nothing HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n',
+    );
     await raw.until(/^HTTP\/1\.1 404 [\s\S]*"code":"not-found"/);
   });
 
@@ -309,10 +315,7 @@ describe('access control', () => {
   });
 
   it('a caller without a key cannot reserve memory by announcing a body', async () => {
-    const guarded = await serverForTest({ needsKeys: true });
-    const second = await createServer(guarded.queue, { keys: guarded.queue.keys, peers: PEERS });
-    onTestFinished(() => second.stop(0));
-    const port = Number(new URL(await second.listen('127.0.0.1', 0)).port);
+    const { port, budgets } = await serverWithPeers();
     for (const [path, status] of [
       ['/nothing', 404],
       ['/healthz', 405],
@@ -321,10 +324,9 @@ describe('access control', () => {
       ['/v1/leases', 401],
       ['/internal/peers/look', 401],
     ] as const) {
-      const raw = await connectRaw(port);
-      raw.socket.write(rawPost(path, '[', 8_000_000));
+      const raw = await sendRaw(port, rawPost(path, '[', 8_000_000));
       expect(await raw.until(/"code":"[^"]+"/)).toMatch(new RegExp(`^HTTP/1\\.1 ${status} `));
-      await eventually(() => second.budgets.usage().memory.rest.now === 0);
+      await eventually(() => budgets.usage().memory.rest.now === 0);
       raw.socket.destroy();
     }
   });

@@ -6,7 +6,7 @@ import { deferred } from '../../src/engine/util/deferred.ts';
 import { ScopedQueue } from '../../src/http/auth/scoped-queue.ts';
 import { Admission } from '../../src/http/overload/admission.ts';
 import { times } from '../support/times.ts';
-import { serverForFile, tasksPath } from './support/server.ts';
+import { bearer, serverForFile, tasksPath } from './support/server.ts';
 
 const server = await serverForFile();
 const keyed = await serverForFile({ needsKeys: true });
@@ -64,7 +64,7 @@ it.each([
   const running = vi.spyOn(keyed.queue, name).mockReturnValue(gate.promise);
   const admitted = vi.spyOn(Admission.prototype, 'work');
   onTestFinished(() => void vi.restoreAllMocks());
-  const request = { method, headers: { authorization: `Bearer ${key}` } };
+  const request = { method, headers: bearer(key) };
   const calls = times(40, () => fetch(`http://127.0.0.1:${keyed.port}${path}`, request));
   await expect.poll(() => admitted.mock.calls.length, { timeout: 20_000 }).toBe(40);
   expect(running).toHaveBeenCalledTimes(slots);

@@ -1,11 +1,9 @@
 import { once } from 'node:events';
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 import type { Backup } from '../../src/api/queue.ts';
 import { backupStream } from '../../src/http/delivery/backup-stream.ts';
 import { tasksOf } from '../support/queue.ts';
-import { connectRaw, eventually, expectProblem, serverForTest } from './support/server.ts';
-
-const GET = 'GET /v1/admin/backup HTTP/1.1\r\nHost: localhost\r\n\r\n';
+import { eventually, expectProblem, rawGet, sendRaw, serverForTest } from './support/server.ts';
 
 async function filledServer() {
   const server = await serverForTest();
@@ -18,8 +16,7 @@ async function filledServer() {
 
 it('a backup is a SQLite file of the announced length; only one runs, and it ends with its reader', async () => {
   const server = await filledServer();
-  const reader = await connectRaw(server.port);
-  reader.socket.write(GET);
+  const reader = await sendRaw(server.port, rawGet('/v1/admin/backup'));
   const head = await reader.until(/\r\n\r\n/);
   reader.socket.pause();
   expect(head).toMatch(/^HTTP\/1\.1 200 OK\r\n/);
@@ -45,8 +42,7 @@ it('a backup is a SQLite file of the announced length; only one runs, and it end
 
 it('a stop of the server aborts a backup', async () => {
   const server = await filledServer();
-  const reader = await connectRaw(server.port);
-  reader.socket.write(GET);
+  const reader = await sendRaw(server.port, rawGet('/v1/admin/backup'));
   await reader.until(/\r\n\r\n/);
   reader.socket.pause();
   const at = performance.now();
@@ -55,17 +51,10 @@ it('a stop of the server aborts a backup', async () => {
 });
 
 it('a backup is aborted if its reader is too slow', async () => {
-  let isClosed = false;
-  const backup: Backup = {
-    bytes: 10_000_000,
-    read: async () => new Uint8Array(1_000),
-    close: () => {
-      isClosed = true;
-    },
-  };
+  const backup: Backup = { bytes: 10_000_000, read: async () => new Uint8Array(1_000), close: vi.fn() };
   const stream = backupStream(backup, 20);
   stream.read();
   const [error] = (await once(stream, 'error')) as [Error];
   expect(error.message).toMatch(/^the reader received only \d+ bytes in 20 ms; it must receive at least 1048576$/);
-  expect(isClosed).toBe(true);
+  expect(backup.close).toHaveBeenCalled();
 });

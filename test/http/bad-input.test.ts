@@ -1,6 +1,7 @@
 /** Each call refuses wrong types, unknown fields, numbers out of range and invalid paths. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { expectProblem, serverForFile, startServer, tasksPath } from './support/server.ts';
+import { times } from '../support/times.ts';
+import { expectProblem, serverForFile, serverForTest, tasksPath } from './support/server.ts';
 
 const server = await serverForFile();
 afterEach(() => server.expectAlive());
@@ -61,7 +62,7 @@ describe('a task that violates the schema fails the call, with an explanation', 
   });
 
   it('names only the first mistake of a large body', async () => {
-    const metadata = Object.fromEntries(Array.from({ length: 140_000 }, (_, at) => [`k${at}`, at]));
+    const metadata = Object.fromEntries(times(140_000, (at) => [`k${at}`, at]));
     const answer = await server.post(PATH, { tasks: [{ payload: 1, metadata }] });
     expectProblem(answer, 400, 'invalid-input');
     expect(answer.json.errors).toHaveLength(1);
@@ -81,12 +82,8 @@ describe('an Idempotency-Key', () => {
     expectProblem(await server.post(PATH, { tasks: [{ payload: 1 }] }, headers), 400, 'invalid-input');
   });
   it('of 255 visible characters is accepted', async () => {
-    const answer = await server.post(
-      PATH,
-      { tasks: [{ payload: 1 }] },
-      { 'idempotency-key': '~!'.repeat(127).padEnd(255, '"') },
-    );
-    expect(answer.status).toBe(201);
+    const headers = { 'idempotency-key': '~!'.repeat(127).padEnd(255, '"') };
+    expect((await server.post(PATH, { tasks: [{ payload: 1 }] }, headers)).status).toBe(201);
   });
 });
 
@@ -254,8 +251,7 @@ describe('names of other hosts', () => {
   );
 
   it('are accepted with anyHost', async () => {
-    const open = await startServer({ anyHost: true });
+    const open = await serverForTest({ anyHost: true });
     expect((await open.call('GET', '/healthz', { headers: { host: 'queue.example.org' } })).status).toBe(200);
-    await open.close();
   });
 });

@@ -5,10 +5,12 @@ import { brotliCompressSync, deflateSync, gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { structureFault } from '../../src/http/parsing/json-checks.ts';
+import { times } from '../support/times.ts';
 import {
   type CallOptions,
-  connectRaw,
   expectProblem,
+  rawHead,
+  sendRaw,
   serverForFile,
   serverForTest,
   tasksPath,
@@ -148,7 +150,7 @@ it('a compressed body may grow a hundredfold beyond 1 MiB, and no more', async (
   const send = (text: string) =>
     large.call('POST', PATH, { raw: gzipSync(text), headers: { 'content-encoding': 'gzip' } });
   const tasks = (payload: (index: number) => unknown) =>
-    JSON.stringify({ tasks: Array.from({ length: 20 }, (_, index) => ({ payload: payload(index) })) });
+    JSON.stringify({ tasks: times(20, (index) => ({ payload: payload(index) })) });
   const refused = await send(tasks(() => 'x'.repeat(100_000)));
   expectProblem(refused, 413, 'body-too-large');
   expect(refused.json.detail).toMatch(/more than 100 times as large/);
@@ -166,21 +168,17 @@ it('long numbers take no longer to check than other bytes', async () => {
 
 describe('bodies that never end', () => {
   it('counts bytes as they come where no length was given', async () => {
-    const raw = await connectRaw(server.port);
-    raw.socket.write(
-      `POST ${PATH} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n`,
-    );
+    const raw = await sendRaw(server.port, rawHead(`POST ${PATH}`, 'Transfer-Encoding: chunked'));
     const chunk = `10000\r\n${'x'.repeat(0x10000)}\r\n`;
     for (let sent = 0; sent <= LIMIT; sent += 0x10000) raw.socket.write(chunk);
     expect(await raw.until(/body-too-large/)).toMatch(/^HTTP\/1\.1 413 /);
-    raw.socket.destroy();
   });
 
   it('drops a body whose client has disconnected', async () => {
     for (const encoding of ['identity', 'gzip']) {
-      const raw = await connectRaw(server.port);
-      raw.socket.write(
-        `POST ${PATH} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Encoding: ${encoding}\r\nContent-Length: 1000\r\n\r\n{"tasks"`,
+      const raw = await sendRaw(
+        server.port,
+        `${rawHead(`POST ${PATH}`, `Content-Encoding: ${encoding}`, 'Content-Length: 1000')}{"tasks"`,
       );
       raw.socket.end();
       await raw.closed;
@@ -188,15 +186,11 @@ describe('bodies that never end', () => {
   });
 
   it('goes on with the next request of a connection after a body that was too large', async () => {
-    const raw = await connectRaw(server.port);
     const length = 2 * LIMIT;
-    raw.socket.write(
-      `POST ${PATH} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${length}\r\n\r\n`,
-    );
+    const raw = await sendRaw(server.port, rawHead(`POST ${PATH}`, `Content-Length: ${length}`));
     await raw.until(/body-too-large/);
     raw.socket.write(`${'x'.repeat(length)}GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n`);
     expect(await raw.until(/"status":"ok"/)).toMatch(/HTTP\/1\.1 413 [\s\S]*HTTP\/1\.1 200 /);
-    raw.socket.destroy();
   });
 });
 
@@ -249,28 +243,24 @@ it('Q10: the error for a very long name in metadata does not repeat the name', a
 });
 
 describe('a body in chunks of one byte', () => {
-  const head = (line: string) =>
-    `${line} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n`;
+  const head = (line: string) => rawHead(line, 'Transfer-Encoding: chunked');
   const chunked = (text: string) => `${text.replace(/./g, '1\r\n$&\r\n')}0\r\n\r\n`;
 
   it('arrives unchanged if it is short', async () => {
     const payload = randomBytes(1_000).toString('hex');
-    const raw = await connectRaw(server.port);
-    raw.socket.write(head(`POST ${tasksPath('chunks')}`) + chunked(task(`"${payload}"`)));
+    const raw = await sendRaw(server.port, head(`POST ${tasksPath('chunks')}`) + chunked(task(`"${payload}"`)));
     await raw.until(/^HTTP\/1.1 201/);
     raw.socket.destroy();
     expect(await server.queue.lease({ topics: ['chunks'] })).toMatchObject([{ payload }]);
   });
 
   it('Q10: is refused if it is long', async () => {
-    const raw = await connectRaw(server.port);
-    raw.socket.write(head(`POST ${PATH}`) + chunked(task('1').padEnd(5_000)));
+    const raw = await sendRaw(server.port, head(`POST ${PATH}`) + chunked(task('1').padEnd(5_000)));
     await raw.until(/^HTTP\/1.1 413.*tiny pieces/s);
   });
 
   it('Q10: closes its connection even if no route reads it', async () => {
-    const raw = await connectRaw(server.port);
-    raw.socket.write(head('GET /healthz'));
+    const raw = await sendRaw(server.port, head('GET /healthz'));
     await raw.until(/^HTTP\/1.1 200/);
     raw.socket.write(chunked(' '.repeat(5_000)));
     await once(raw.socket, 'close');
@@ -279,11 +269,8 @@ describe('a body in chunks of one byte', () => {
 
 it('Q10: compressed bytes count towards the limit, even if they decompress to nothing', async () => {
   const empty = Buffer.alloc(2 * LIMIT, gzipSync(''));
-  const head =
-    'Host: localhost\r\nContent-Type: application/json\r\nContent-Encoding: gzip\r\nTransfer-Encoding: chunked';
-  const raw = await connectRaw(server.port);
-  raw.socket.write(`POST ${PATH} HTTP/1.1\r\n${head}\r\n\r\n${empty.length.toString(16)}\r\n`);
+  const head = rawHead(`POST ${PATH}`, 'Content-Encoding: gzip', 'Transfer-Encoding: chunked');
+  const raw = await sendRaw(server.port, `${head}${empty.length.toString(16)}\r\n`);
   raw.socket.write(empty);
   await raw.until(/^HTTP\/1.1 413/);
-  raw.socket.destroy();
 });

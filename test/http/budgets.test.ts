@@ -4,18 +4,22 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { gzipSync } from 'node:zlib';
 import fc from 'fast-check';
-import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { BudgetUsage } from '../../src/http/overload/budgets.ts';
 import { type BudgetLimits, halfOfMemory, limitsFrom } from '../../src/http/overload/sizing.ts';
 import { SlowReaders } from '../../src/http/overload/slow-readers.ts';
 import type { ServerOptions } from '../../src/http/server.ts';
 import { tasksOf } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 import {
-  connectRaw,
   eventually,
   expectProblem,
   type RawConnection,
-  startServer,
+  rawGet,
+  rawHead,
+  rawPost,
+  sendRaw,
+  serverForTest,
   type TestServer,
   tasksPath,
 } from './support/server.ts';
@@ -25,25 +29,13 @@ const MIB = 1024 * KIB;
 const PATH = tasksPath('budgets');
 
 let server: TestServer;
-const raws: RawConnection[] = [];
 
-async function start(budgets: Partial<BudgetLimits>, options: ServerOptions = {}): Promise<TestServer> {
-  server = await startServer({ budgets, ...options });
-  return server;
+async function start(budgets: Partial<BudgetLimits>, options: ServerOptions = {}): Promise<void> {
+  server = await serverForTest({ budgets, ...options });
 }
-beforeEach(() => {
-  raws.length = 0;
-});
-afterEach(async () => {
-  for (const { socket } of raws) socket.destroy();
-  await server.close();
-});
 
-const connect = async (): Promise<RawConnection> => {
-  const raw = await connectRaw(server.port);
-  raws.push(raw);
-  return raw;
-};
+const connect = () => sendRaw(server.port, '');
+const send = (text: string) => sendRaw(server.port, text);
 const usage = (): BudgetUsage => server.server.budgets.usage();
 /** Whether the budgets hold nothing but leases. */
 const isQuiet = (leases = 0): boolean => {
@@ -51,8 +43,7 @@ const isQuiet = (leases = 0): boolean => {
   return tasks.now === leases && memory.input.now === 0 && memory.rest.now === 0;
 };
 
-const head = (path: string, ...headers: readonly string[]): string =>
-  [`POST ${path} HTTP/1.1`, 'Host: localhost', 'Content-Type: application/json', ...headers, '', ''].join('\r\n');
+const head = (path: string, ...headers: readonly string[]): string => rawHead(`POST ${path}`, ...headers);
 const withLength = (path: string, bytes: number): string => head(path, `Content-Length: ${bytes}`);
 const CHUNKED = 'Transfer-Encoding: chunked';
 const chunk = (text: string): string => `${Buffer.byteLength(text).toString(16)}\r\n${text}\r\n`;
@@ -63,8 +54,13 @@ const bodyOf = (bytes: number): string => {
 };
 const BUSY = /^HTTP\/1\.1 503 [\s\S]*retry-after: 1\r\n[\s\S]*"code":"busy"/i;
 
+async function expectBusy(request: string): Promise<RawConnection> {
+  const raw = await send(request);
+  expect(await raw.until(/"busy"/)).toMatch(BUSY);
+  return raw;
+}
+
 describe('the memory budget', () => {
-  beforeEach(() => start({}));
   it('is half of what the machine, or its container, has', () => {
     expect(halfOfMemory(8 * MIB, 0)).toBe(4 * MIB);
     expect(halfOfMemory(8 * MIB, 2 ** 64)).toBe(4 * MIB);
@@ -79,15 +75,21 @@ describe('the memory budget', () => {
 });
 
 describe('memory for published payloads', () => {
+  beforeEach(() => start({ memoryBytes: MIB }));
+
+  /** Announces a body without sending it, and waits until the server has reserved its memory. */
+  async function reserve(bytes: number): Promise<RawConnection> {
+    const raw = await send(withLength(PATH, bytes));
+    await eventually(() => usage().memory.input.now === bytes);
+    return raw;
+  }
+
   it('is three quarters of the budget', async () => {
-    await start({ memoryBytes: MIB });
     expect(usage().memory).toEqual({ input: { now: 0, limit: 768 * KIB }, rest: { now: 0, limit: 256 * KIB } });
   });
 
   it('refuses a body larger than the budget with 413, before it is sent', async () => {
-    await start({ memoryBytes: MIB });
-    const raw = await connect();
-    raw.socket.write(withLength(PATH, 768 * KIB + 1));
+    const raw = await send(withLength(PATH, 768 * KIB + 1));
     expect(await raw.until(/body-too-large/)).toMatch(/^HTTP\/1\.1 413 /);
     expect(raw.received()).not.toMatch(/retry-after/i);
     expect(usage().refused['too-large']).toBe(1);
@@ -95,13 +97,8 @@ describe('memory for published payloads', () => {
   });
 
   it('refuses a body that does not fit now with 503, before it is sent, and finishes admitted calls', async () => {
-    await start({ memoryBytes: MIB });
-    const first = await connect();
-    first.socket.write(withLength(PATH, 500 * KIB));
-    await eventually(() => usage().memory.input.now === 500 * KIB);
-    const second = await connect();
-    second.socket.write(withLength(PATH, 300 * KIB));
-    expect(await second.until(/"busy"/)).toMatch(BUSY);
+    const first = await reserve(500 * KIB);
+    const second = await expectBusy(withLength(PATH, 300 * KIB));
     expect(usage().refused.input).toBe(1);
     // Meanwhile the server admits small enqueues and settlements.
     await server.expectAlive();
@@ -115,19 +112,14 @@ describe('memory for published payloads', () => {
   });
 
   it('can be filled by a single request', async () => {
-    await start({ memoryBytes: MIB });
     const answer = await server.call('POST', PATH, { raw: bodyOf(768 * KIB) });
     expect(answer.status, answer.text).toBe(201);
     await eventually(isQuiet);
   });
 
   it('counts bytes as they come where there is no length', async () => {
-    await start({ memoryBytes: MIB });
-    const holder = await connect();
-    holder.socket.write(withLength(PATH, 700 * KIB));
-    await eventually(() => usage().memory.input.now === 700 * KIB);
-    const raw = await connect();
-    raw.socket.write(head(PATH, CHUNKED) + chunk(' '.repeat(40 * KIB)));
+    const holder = await reserve(700 * KIB);
+    const raw = await send(head(PATH, CHUNKED) + chunk(' '.repeat(40 * KIB)));
     await eventually(() => usage().memory.input.now === 740 * KIB);
     raw.socket.write(chunk(' '.repeat(40 * KIB)));
     expect(await raw.until(/"busy"/)).toMatch(BUSY);
@@ -137,22 +129,17 @@ describe('memory for published payloads', () => {
   });
 
   it('refuses an endless body once it exceeds the budget', async () => {
-    await start({ memoryBytes: MIB });
-    const raw = await connect();
-    raw.socket.write(head(PATH, CHUNKED));
+    const raw = await send(head(PATH, CHUNKED));
     for (let kib = 0; kib <= 768; kib += 64) raw.socket.write(chunk(' '.repeat(64 * KIB)));
     expect(await raw.until(/body-too-large/)).toMatch(/^HTTP\/1\.1 413 /);
     await eventually(isQuiet);
   });
 
   it('counts decompressed bytes', async () => {
-    await start({ memoryBytes: MIB });
     const zeros = gzipSync(Buffer.alloc(4 * MIB));
     const headers = { 'content-encoding': 'gzip' };
     expectProblem(await server.call('POST', PATH, { raw: zeros, headers }), 413, 'body-too-large');
-    const holder = await connect();
-    holder.socket.write(withLength(PATH, 700 * KIB));
-    await eventually(() => usage().memory.input.now === 700 * KIB);
+    const holder = await reserve(700 * KIB);
     const busy = await server.call('POST', PATH, { raw: gzipSync(bodyOf(100 * KIB)), headers });
     expectProblem(busy, 503, 'busy');
     holder.socket.destroy();
@@ -162,26 +149,19 @@ describe('memory for published payloads', () => {
   });
 
   it('sends 100 Continue only for an admitted body', async () => {
-    await start({ memoryBytes: MIB });
     const expectHead = (bytes: number) => head(PATH, `Content-Length: ${bytes}`, 'Expect: 100-continue');
-    const raw = await connect();
-    raw.socket.write(expectHead(500 * KIB));
+    const raw = await send(expectHead(500 * KIB));
     await raw.until(/^HTTP\/1\.1 100 Continue\r\n\r\n$/);
-    const late = await connect();
-    late.socket.write(expectHead(500 * KIB));
-    expect(await late.until(/"busy"/)).toMatch(BUSY);
+    await expectBusy(expectHead(500 * KIB));
     raw.socket.write(bodyOf(500 * KIB));
     await raw.until(/HTTP\/1\.1 201 /);
   });
 
   it.each(['/v1/leases', '/v1/leases/settle', '/nowhere'])('is not used by %s', async (path) => {
-    await start({ memoryBytes: MIB });
-    const raw = await connect();
-    raw.socket.write(withLength(path, 200 * KIB));
+    const raw = await send(withLength(path, 200 * KIB));
     await eventually(() => usage().memory.rest.now >= 200 * KIB || raw.received() !== '');
     expect(usage().memory.input.now).toBe(0);
-    const other = await connect();
-    other.socket.write(withLength(path, 257 * KIB));
+    const other = await send(withLength(path, 257 * KIB));
     await other.until(/^HTTP\/1\.1 4(13|04) /);
   });
 });
@@ -194,13 +174,6 @@ describe('memory for answers', () => {
       const some = tasksOf(Math.min(20, tasks - n), { payload: 'x'.repeat(200 * KIB) });
       await server.queue.enqueue(FULL, some);
     }
-  };
-  /** Requests a page of about 4 MB several times, and reads nothing. */
-  const dontRead = async (times: number): Promise<void> => {
-    const raw = await connect();
-    raw.socket.pause();
-    raw.socket.write(`GET ${tasksPath(FULL)}?limit=1000 HTTP/1.1\r\nHost: localhost\r\n\r\n`.repeat(times));
-    await eventually(() => usage().memory.rest.now > times * 4 * MIB);
   };
 
   it('is released once the client has received the answer', async () => {
@@ -215,7 +188,10 @@ describe('memory for answers', () => {
     await start({ memoryBytes: 56 * MIB });
     await fill(40);
     const [held] = await server.lease(FULL);
-    await dontRead(2);
+    // This client requests a page of about 4 MB twice, and reads nothing.
+    const { socket } = await send(rawGet(`${tasksPath(FULL)}?limit=1000`).repeat(2));
+    socket.pause();
+    await eventually(() => usage().memory.rest.now > 2 * 4 * MIB);
     expectProblem(await server.get(`${tasksPath(FULL)}?limit=1000`), 503, 'busy');
     expectProblem(await server.call('POST', '/v1/leases', { body: { topics: [FULL], max: 100 } }), 503, 'busy');
     // The server has released the tasks of the refused answer.
@@ -225,7 +201,7 @@ describe('memory for answers', () => {
       expect((await server.get(path)).status).toBe(200);
     expect((await server.settle({ ack: [{ leaseId: held.leaseId }] })).json.ack[0].ok).toBe(true);
     await server.expectAlive();
-    for (const { socket } of raws) socket.destroy();
+    socket.destroy();
     await eventually(isQuiet);
     expect((await server.get(`${tasksPath(FULL)}?limit=10`)).status).toBe(200);
   });
@@ -244,8 +220,7 @@ describe('memory for answers', () => {
     await server.queue.enqueue(FULL, tasksOf(20, { payload: new Uint8Array(200 * KIB) }));
     const raw = await connect();
     raw.socket.pause();
-    const body = `{"topics":["${FULL}"],"max":100}`;
-    raw.socket.write(withLength('/v1/leases', body.length) + body);
+    raw.socket.write(rawPost('/v1/leases', `{"topics":["${FULL}"],"max":100}`));
     await eventually(() => server.queue.status().delivered > 0);
     await eventually(() => usage().refused['slow-reader'] === 1);
     await eventually(() => server.queue.status().ready === 20 && isQuiet());
@@ -268,7 +243,7 @@ describe('memory for answers', () => {
       [403, '/healthz', { host: 'example.org' }],
       [404, '/nowhere', {}],
     ] as const;
-    server = await startServer({ needsKeys: true });
+    server = await serverForTest({ needsKeys: true });
     for (const [status, path, headers] of refusals) {
       expect((await server.call('GET', path, { headers })).status).toBe(status);
     }
@@ -287,8 +262,7 @@ describe('memory for answers', () => {
     const since = performance.now();
     await eventually(() => performance.now() - since > 600);
     expect((await response.arrayBuffer()).byteLength).toBe(Number(response.headers.get('content-length')));
-    const raw = await connect();
-    raw.socket.write('GET /v1/admin/backup HTTP/1.1\r\nHost: localhost\r\n\r\n');
+    const raw = await send(rawGet('/v1/admin/backup'));
     await raw.until(/\r\n\r\n/);
     raw.socket.pause();
     await eventually(() => usage().refused['slow-reader'] === 1);
@@ -296,15 +270,15 @@ describe('memory for answers', () => {
 
   it('does not count the time that a pipelined answer waits', async () => {
     await start({}, { timeouts: { answerMs: 50 } });
-    const raw = await connect();
-    const wait = '{"topics":["quiet"],"waitMs":500}';
-    raw.socket.write(`${withLength('/v1/leases', wait.length)}${wait}GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n`);
+    const raw = await send(rawPost('/v1/leases', '{"topics":["quiet"],"waitMs":500}') + rawGet('/healthz'));
     expect(await raw.until(/"status":"ok"/)).toMatch(/"tasks":\[\]/);
     expect(usage().refused['slow-reader']).toBe(0);
   });
 });
 
 describe('the task budget', () => {
+  const tasks = (count: number) => ({ tasks: tasksOf(count, { payload: 1 }) });
+
   it('counts leases: when it is full, enqueues and leases are refused until a settlement', async () => {
     await start({ tasks: 3 });
     await server.enqueue('held', { payload: 1 }, { payload: 2 }, { payload: 3 });
@@ -312,12 +286,8 @@ describe('the task budget', () => {
     const held = await server.lease('held', { max: 10 });
     expect(held).toHaveLength(3);
     expect(usage().tasks).toEqual({ now: 3, limit: 3 });
-    const raw = await connect();
-    raw.socket.write(withLength(PATH, 100));
-    expect(await raw.until(/"busy"/)).toMatch(BUSY);
-    const other = await connect();
-    other.socket.write(withLength('/v1/leases', 100));
-    expect(await other.until(/"busy"/)).toMatch(BUSY);
+    await expectBusy(withLength(PATH, 100));
+    await expectBusy(withLength('/v1/leases', 100));
     expect(usage().refused.tasks).toBe(2);
     await server.settle({ ack: [{ leaseId: held[0].leaseId }], nack: [{ leaseId: held[1].leaseId, delayMs: 60_000 }] });
     expect(usage().tasks.now).toBe(1);
@@ -339,16 +309,14 @@ describe('the task budget', () => {
     await start({ tasks: 1 });
     const [id] = await server.enqueue('awaited', { payload: 1 });
     const path = `${tasksPath('awaited')}/${encodeURIComponent(id!)}`;
-    const raw = await connect();
-    raw.socket.write(`GET ${path}?waitMs=60000 HTTP/1.1\r\nHost: localhost\r\n\r\n`);
+    const raw = await send(rawGet(`${path}?waitMs=60000`));
     await eventually(() => usage().tasks.now === 1);
     expectProblem(await server.get(`${path}?waitMs=60000`), 503, 'busy');
     expectProblem(await server.get('/v1/topics/awaited?drainedWaitMs=60000'), 503, 'busy');
     expect((await server.get(path)).status).toBe(200);
     raw.socket.destroy();
     await eventually(() => usage().tasks.now === 0);
-    const drained = await connect();
-    drained.socket.write('GET /v1/topics/awaited?drainedWaitMs=60000 HTTP/1.1\r\nHost: localhost\r\n\r\n');
+    const drained = await send(rawGet('/v1/topics/awaited?drainedWaitMs=60000'));
     await eventually(() => usage().tasks.now === 1);
     drained.socket.destroy();
     await eventually(() => usage().tasks.now === 0);
@@ -357,21 +325,17 @@ describe('the task budget', () => {
   it('counts unanswered enqueues', async () => {
     await start({ tasks: 3 });
     for (let n = 1; n <= 3; n++) {
-      (await connect()).socket.write(withLength(PATH, 100));
+      await send(withLength(PATH, 100));
       await eventually(() => usage().tasks.now === n);
     }
-    const raw = await connect();
-    raw.socket.write(withLength(PATH, 100));
-    expect(await raw.until(/"busy"/)).toMatch(BUSY);
+    await expectBusy(withLength(PATH, 100));
   });
 
   it('gives enqueues at most a quarter', async () => {
     await start({ tasks: 80 });
-    for (let n = 1; n <= 20; n++) (await connect()).socket.write(withLength(PATH, 100));
+    for (let n = 1; n <= 20; n++) await send(withLength(PATH, 100));
     await eventually(() => usage().tasks.now === 20);
-    const raw = await connect();
-    raw.socket.write(withLength(PATH, 100));
-    expect(await raw.until(/"busy"/)).toMatch(BUSY);
+    await expectBusy(withLength(PATH, 100));
     // Workers make room.
     await server.queue.enqueue('left', tasksOf(100, { payload: 1 }));
     expect(await server.lease('left', { max: 100 })).toHaveLength(60);
@@ -380,7 +344,6 @@ describe('the task budget', () => {
 
   it('throttles enqueues while lease calls lack capacity', async () => {
     await start({ tasks: 80 });
-    const tasks = (count: number) => ({ tasks: tasksOf(count, { payload: 1 }) });
     await server.queue.enqueue('short', tasks(100).tasks);
     const held = await server.lease('short', { max: 90 });
     expect(held).toHaveLength(80);
@@ -394,7 +357,6 @@ describe('the task budget', () => {
 
   it('counts the tasks of a call once its body is parsed', async () => {
     await start({ tasks: 4 });
-    const tasks = (count: number) => ({ tasks: tasksOf(count, { payload: 1 }) });
     expectProblem(await server.post(PATH, tasks(5)), 413, 'body-too-large');
     expect((await server.post(PATH, tasks(4))).status).toBe(201);
     await server.lease('budgets', { max: 2 });
@@ -408,7 +370,7 @@ describe('the task budget', () => {
     await start({ tasks: 4 });
     await server.queue.enqueue('burst', tasksOf(12));
     await server.queue.pause('burst');
-    const polls = Array.from({ length: 4 }, () =>
+    const polls = times(4, () =>
       server.call('POST', '/v1/leases', { body: { topics: ['burst'], max: 3, waitMs: 20_000 } }),
     );
     await eventually(() => server.queue.status().waiting === 4);
@@ -443,37 +405,32 @@ describe('connections', () => {
     expect(third.received()).toMatch(/connection: close/i);
     expect(third.received()).toContain('application/problem+json');
     expect(usage()).toMatchObject({ connections: { now: 2, limit: 2 }, refused: { connections: 1 } });
-    first.socket.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n');
+    first.socket.write(rawGet('/healthz'));
     await first.until(/"status":"ok"/);
     second.socket.destroy();
     await eventually(() => usage().connections.now === 1);
-    const fourth = await connect();
-    fourth.socket.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n');
+    const fourth = await send(rawGet('/healthz'));
     await fourth.until(/"status":"ok"/);
   });
 
   it('that are idle between requests count', async () => {
     await start({ connections: 1 });
-    const raw = await connect();
-    raw.socket.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n');
+    const raw = await send(rawGet('/healthz'));
     await raw.until(/"status":"ok"/);
     expect(await (await connect()).closed).toMatch(BUSY);
   });
 
   it('with too many pipelined requests are closed', async () => {
     await start({});
-    const raw = await connect();
-    const wait = '{"topics":["quiet"],"waitMs":60000}';
-    raw.socket.write(`${withLength('/v1/leases', wait.length)}${wait}`.repeat(65));
+    const raw = await send(rawPost('/v1/leases', '{"topics":["quiet"],"waitMs":60000}').repeat(65));
     expect(await raw.closed).toBe('');
     expect(usage().refused.pipelining).toBe(1);
     await eventually(() => server.queue.status().waiting === 0 && isQuiet());
   });
 
   it('with too many pipelined requests are closed also without a key', async () => {
-    server = await startServer({ needsKeys: true });
-    const raw = await connect();
-    raw.socket.write('GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n'.repeat(100));
+    server = await serverForTest({ needsKeys: true });
+    const raw = await send(rawGet('/v1/topics').repeat(100));
     await raw.closed;
     expect(usage().refused.pipelining).toBeGreaterThan(0);
   });
@@ -517,11 +474,10 @@ describe('slow requests', () => {
 describe('headers', () => {
   it('are limited to 100', async () => {
     await start({});
-    const headers = (count: number) => Object.fromEntries(Array.from({ length: count }, (_, n) => [`x-${n}`, 'y']));
+    const headers = (count: number) => Object.fromEntries(times(count, (n) => [`x-${n}`, 'y']));
     expect((await server.call('GET', '/healthz', { headers: headers(90) })).status).toBe(200);
     expectProblem(await server.call('GET', '/healthz', { headers: headers(101) }), 431, 'headers-too-large');
-    const raw = await connect();
-    raw.socket.write(`GET /healthz HTTP/1.1\r\nHost: localhost\r\nX: ${'x'.repeat(20_000)}\r\n\r\n`);
+    const raw = await send(`GET /healthz HTTP/1.1\r\nHost: localhost\r\nX: ${'x'.repeat(20_000)}\r\n\r\n`);
     expect(await raw.closed).toMatch(/^HTTP\/1\.1 431 /);
     expect(usage().refused.headers).toBe(2);
   });
@@ -529,16 +485,13 @@ describe('headers', () => {
 
 it('pipelined calls hold nothing after a disconnect', async () => {
   const answers: WeakRef<ServerResponse>[] = [];
-  server = await startServer({}, (app) => {
+  server = await serverForTest({}, (app) => {
     app.addHook('onRequest', async (_request, reply) => {
       answers.push(new WeakRef(reply.raw));
     });
   });
-  const body = '{"topics":["none"],"waitMs":30000}';
-  const raw = await connect();
-  raw.socket.write((withLength('/v1/leases', body.length) + body).repeat(10));
+  const raw = await send(rawPost('/v1/leases', '{"topics":["none"],"waitMs":30000}').repeat(10));
   await eventually(() => server.queue.status().waiting === 10);
-  raws.pop();
   raw.socket.destroy();
   await eventually(() => server.queue.status().waiting === 0 && isQuiet());
   setFlagsFromString('--expose-gc');
@@ -562,32 +515,30 @@ describe('a reservation', () => {
   it('is released however its request ends', async () => {
     await start({ memoryBytes: 4 * MIB, tasks: 50 });
     const [id] = await server.queue.enqueue('kept', [{ payload: 'x'.repeat(100 * KIB), delayMs: 3_600_000 }]);
-    const request = (path: string, body: string) => withLength(path, body.length) + body;
     const text = JSON.stringify({ tasks: [{ payload: 'y'.repeat(20 * KIB) }, { payload: 1 }] });
     const zipped = gzipSync(text);
     const requests: Readonly<Record<string, string | Buffer>> = {
-      enqueue: request(PATH, text),
+      enqueue: rawPost(PATH, text),
       chunks: head(PATH, CHUNKED) + chunk(text.slice(0, 9)) + chunk(text.slice(9)) + chunk(''),
       gzip: Buffer.concat([
         Buffer.from(head(PATH, `Content-Length: ${zipped.length}`, 'Content-Encoding: gzip')),
         zipped,
       ]),
-      lease: request('/v1/leases', '{"topics":["budgets"],"max":7,"leaseMs":60000}'),
-      poll: request('/v1/leases', '{"topics":["quiet"],"waitMs":40}'),
-      settle: request('/v1/leases/settle', '{"ack":[{"leaseId":"none"}]}'),
-      await: `GET ${tasksPath('kept')}/${encodeURIComponent(id!.id!)}?waitMs=40 HTTP/1.1\r\nHost: localhost\r\n\r\n`,
-      list: `GET ${PATH}?limit=1000 HTTP/1.1\r\nHost: localhost\r\n\r\n`,
-      broken: request(PATH, '{"tasks":['),
-      nowhere: request('/nowhere', text),
+      lease: rawPost('/v1/leases', '{"topics":["budgets"],"max":7,"leaseMs":60000}'),
+      poll: rawPost('/v1/leases', '{"topics":["quiet"],"waitMs":40}'),
+      settle: rawPost('/v1/leases/settle', '{"ack":[{"leaseId":"none"}]}'),
+      await: rawGet(`${tasksPath('kept')}/${encodeURIComponent(id!.id!)}?waitMs=40`),
+      list: rawGet(`${PATH}?limit=1000`),
+      broken: rawPost(PATH, '{"tasks":['),
+      nowhere: rawPost('/nowhere', text),
     };
     await fc.assert(
       fc.asyncProperty(fc.array(way, { minLength: 1, maxLength: 12 }), async (ways) => {
         await Promise.all(
           ways.map(async ({ kind, part, leaves, again }) => {
-            const raw = await connectRaw(server.port);
             const all = Buffer.from(requests[kind]!);
             const some = all.subarray(0, Math.ceil(all.length * part));
-            raw.socket.write(again && part === 1 ? Buffer.concat([all, all]) : some);
+            const raw = await sendRaw(server.port, again && part === 1 ? Buffer.concat([all, all]) : some);
             if (leaves === 'answered' && part === 1) await raw.until(/^HTTP/);
             if (leaves === 'resets') raw.socket.resetAndDestroy();
             else if (leaves === 'ends') raw.socket.end();
@@ -609,7 +560,7 @@ describe('a reservation', () => {
 
 it('a lease that prefetches stays valid when the budget lowers its max', async () => {
   await start({ tasks: 100 });
-  await server.post(PATH, { tasks: Array.from({ length: 95 }, () => ({ payload: 1 })) });
+  await server.post(PATH, { tasks: times(95, () => ({ payload: 1 })) });
   await server.post('/v1/leases', { max: 95 });
   expect(await server.post('/v1/leases', { max: 10, ahead: 8, waitMs: 1 })).toMatchObject({ status: 200 });
 });

@@ -3,31 +3,21 @@
  * The key must get the same answers from both.
  */
 import fc from 'fast-check';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { mayUse, ROLES } from '../../src/core/api-key.ts';
-import { type ManualEnvironment, manualEnvironment } from '../support/manual-environment.ts';
-import { type Answer, startServer, type TestServer, tasksPath, topicPath } from './support/server.ts';
+import { manualEnvironment } from '../support/manual-environment.ts';
+import { type Answer, bearer, serverForFile, type TestServer, tasksPath, topicPath } from './support/server.ts';
 
-interface World {
-  readonly server: TestServer;
-  readonly env: ManualEnvironment;
-}
-
-const newWorld = async (): Promise<World> => {
+const newWorld = async () => {
   // Without jitter: back-offs end at the same time in both.
   const env = { ...manualEnvironment(), random: () => 0.5 };
-  return { env, server: await startServer({ needsKeys: true, environment: env }) };
+  return { env, server: await serverForFile({ needsKeys: true, environment: env }) };
 };
 
 /** One queue with other tenants, and one without. */
-let both: World;
-let alone: World;
+const [both, alone] = [await newWorld(), await newWorld()];
 let runs = 0;
-beforeAll(async () => {
-  [both, alone] = await Promise.all([newWorld(), newWorld()]);
-});
-afterAll(() => Promise.all([both, alone].map(({ server }) => server.close())));
 
 // ── steps ───────────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -117,6 +107,8 @@ interface Loot {
   readonly leases: string[];
 }
 
+/** The fields that each kind of settlement needs. */
+const FIELDS_OF = { ack: {}, nack: {}, extend: { leaseMs: 1_000 }, progress: { position: 1 }, release: {} };
 const PATTERN = '0 0 1 1 *';
 
 class Holder {
@@ -160,10 +152,7 @@ class Holder {
       case 'settle': {
         const leaseId = pick(step.whose === 'own' ? this.#leases : loot.leases, step.index);
         if (leaseId === undefined) return null;
-        const more = { ack: {}, nack: {}, extend: { leaseMs: 1_000 }, progress: { position: 1 }, release: {} }[
-          step.kind
-        ];
-        return this.#call('POST', '/v1/leases/settle', { [step.kind]: [{ leaseId, ...more }] });
+        return this.#call('POST', '/v1/leases/settle', { [step.kind]: [{ leaseId, ...FIELDS_OF[step.kind] }] });
       }
       case 'task': {
         const id = pick(step.whose === 'own' ? this.#ids : loot.ids, step.index);
@@ -225,7 +214,7 @@ class Holder {
   }
 
   #call(method: string, path: string, body?: unknown): Promise<Answer> {
-    return this.#server.call(method, path, { body, headers: { authorization: `Bearer ${this.#key}` } });
+    return this.#server.call(method, path, { body, headers: bearer(this.#key) });
   }
 }
 
@@ -283,8 +272,7 @@ async function makeOther(
     case 'settle': {
       const leaseId = pick(loot.leases, call.index);
       if (leaseId === undefined) return;
-      const more = { ack: {}, nack: {}, extend: { leaseMs: 1_000 }, progress: { position: 1 }, release: {} }[call.kind];
-      await queue.settle({ [call.kind]: [{ leaseId, ...more }] });
+      await queue.settle({ [call.kind]: [{ leaseId, ...FIELDS_OF[call.kind] }] });
       break;
     }
     case 'set':

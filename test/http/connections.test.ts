@@ -1,7 +1,7 @@
 /** Connection reuse, pipelining, disconnects, and bytes that are not HTTP. */
 import { readdirSync } from 'node:fs';
 import { afterEach, describe, expect, it } from 'vitest';
-import { connectRaw, eventually, serverForFile, tasksPath } from './support/server.ts';
+import { connectRaw, eventually, rawGet, sendRaw, serverForFile, tasksPath } from './support/server.ts';
 
 const server = await serverForFile();
 afterEach(() => server.expectAlive());
@@ -13,8 +13,7 @@ const enqueue = (payload: string) => request('POST', PATH, `{"tasks":[{"payload"
 
 describe('a connection', () => {
   it('is kept for the next request, also after a refusal', async () => {
-    const raw = await connectRaw(server.port);
-    raw.socket.write(enqueue('1'));
+    const raw = await sendRaw(server.port, enqueue('1'));
     await raw.until(/HTTP\/1\.1 201 [\s\S]*"deduplicated":false/);
     raw.socket.write(request('POST', PATH, '{"tasks":'));
     await raw.until(/HTTP\/1\.1 400 [\s\S]*not valid JSON/);
@@ -22,23 +21,16 @@ describe('a connection', () => {
     await raw.until(/HTTP\/1\.1 404 [\s\S]*not-found/);
     raw.socket.write(enqueue('2'));
     await raw.until(/HTTP\/1\.1 404 [\s\S]*HTTP\/1\.1 201 /);
-    raw.socket.destroy();
   });
 
   it('answers pipelined requests in their order', async () => {
-    const raw = await connectRaw(server.port);
-    raw.socket.write(
+    const raw = await sendRaw(
+      server.port,
       enqueue('1') + request('GET', '/healthz') + request('GET', '/nowhere') + enqueue('2') + enqueue('x'),
     );
     const text = await raw.until(/(HTTP\/1\.1[\s\S]*){5}not valid JSON/);
-    expect([...text.matchAll(/HTTP\/1\.1 (\d+)/g)].map((match) => match[1])).toEqual([
-      '201',
-      '200',
-      '404',
-      '201',
-      '400',
-    ]);
-    raw.socket.destroy();
+    const statuses = [...text.matchAll(/HTTP\/1\.1 (\d+)/g)].map((match) => match[1]);
+    expect(statuses).toEqual(['201', '200', '404', '201', '400']);
   });
 
   it('leaves no file open and no slot taken, if it closes with pipelined answers', async () => {
@@ -56,14 +48,12 @@ describe('a connection', () => {
   it('may close at any byte of a request', async () => {
     const whole = enqueue('"abcdefghij"');
     for (const length of [1, 5, whole.indexOf('\r\n') + 1, whole.indexOf('\r\n\r\n') + 4, whole.length - 3]) {
-      const raw = await connectRaw(server.port);
-      raw.socket.write(whole.slice(0, length));
+      const raw = await sendRaw(server.port, whole.slice(0, length));
       raw.socket.destroy();
       await raw.closed;
     }
     const before = server.queue.status().enqueued;
-    const raw = await connectRaw(server.port);
-    raw.socket.write(whole);
+    const raw = await sendRaw(server.port, whole);
     raw.socket.destroy();
     // The server executes a complete request even if its client has disconnected.
     await eventually(() => server.queue.status().enqueued > before);
@@ -78,8 +68,7 @@ describe('a connection', () => {
   });
 
   it('ends the waits of a client that closes its side', async () => {
-    const raw = await connectRaw(server.port);
-    raw.socket.write(request('POST', '/v1/leases', '{"topics":["half"],"waitMs":30000}'));
+    const raw = await sendRaw(server.port, request('POST', '/v1/leases', '{"topics":["half"],"waitMs":30000}'));
     await eventually(() => server.queue.status().waiting === 1);
     raw.socket.end();
     await eventually(() => server.queue.status().waiting === 0);
@@ -89,8 +78,7 @@ describe('a connection', () => {
 
 describe('a malformed request', () => {
   it('behind a long poll closes the connection without an answer', async () => {
-    const raw = await connectRaw(server.port);
-    raw.socket.write(request('POST', '/v1/leases', '{"topics":["before"],"waitMs":30000}'));
+    const raw = await sendRaw(server.port, request('POST', '/v1/leases', '{"topics":["before"],"waitMs":30000}'));
     await eventually(() => server.queue.status().waiting === 1);
     raw.socket.write('garbage\r\n\r\n');
     expect(await raw.closed).toBe('');
@@ -98,50 +86,32 @@ describe('a malformed request', () => {
   });
 
   it.each([
-    ['not HTTP', 'hello\r\n\r\n', 400, 'invalid-input'],
-    ['TLS', '\u0016\u0003\u0001\u0002\u0000\u0001', 400, 'invalid-input'],
-    ['HTTP/2', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 400, 'invalid-input'],
-    ['an unknown method', 'BREW /pot HTTP/1.1\r\nHost: localhost\r\n\r\n', 400, 'invalid-input'],
-    ['a header without a name', 'GET /healthz HTTP/1.1\r\nHost: localhost\r\n: y\r\n\r\n', 400, 'invalid-input'],
-    ['a space before the colon', 'GET /healthz HTTP/1.1\r\nHost : x\r\n\r\n', 400, 'invalid-input'],
+    ['not HTTP', 'hello\r\n\r\n', 400],
+    ['TLS', '\u0016\u0003\u0001\u0002\u0000\u0001', 400],
+    ['HTTP/2', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', 400],
+    ['an unknown method', 'BREW /pot HTTP/1.1\r\nHost: localhost\r\n\r\n', 400],
+    ['a header without a name', 'GET /healthz HTTP/1.1\r\nHost: localhost\r\n: y\r\n\r\n', 400],
+    ['a space before the colon', 'GET /healthz HTTP/1.1\r\nHost : x\r\n\r\n', 400],
     [
       'two lengths',
       'POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nContent-Length: 3\r\n\r\n{}',
       400,
-      'invalid-input',
     ],
     [
       'a length and chunks',
       'POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n',
       400,
-      'invalid-input',
     ],
-    [
-      'a negative length',
-      'POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Length: -1\r\n\r\n',
-      400,
-      'invalid-input',
-    ],
-    ['no Host', 'GET /healthz HTTP/1.1\r\nConnection: close\r\n\r\n', 400, 'invalid-input'],
-    [
-      'a header too large',
-      `GET /healthz HTTP/1.1\r\nHost: localhost\r\nX: ${'x'.repeat(20_000)}\r\n\r\n`,
-      431,
-      'headers-too-large',
-    ],
-    ['an address too long', `GET /${'x'.repeat(20_000)} HTTP/1.1\r\nHost: localhost\r\n\r\n`, 431, 'headers-too-large'],
-    [
-      'many headers',
-      `GET /healthz HTTP/1.1\r\nHost: localhost\r\n${'X: y\r\n'.repeat(20_000)}\r\n`,
-      431,
-      'headers-too-large',
-    ],
-  ])('%s is answered by a problem, and the connection closed', async (_name, text, status, code) => {
-    const raw = await connectRaw(server.port);
-    raw.socket.write(text, 'latin1');
+    ['a negative length', 'POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Length: -1\r\n\r\n', 400],
+    ['no Host', 'GET /healthz HTTP/1.1\r\nConnection: close\r\n\r\n', 400],
+    ['a header too large', `GET /healthz HTTP/1.1\r\nHost: localhost\r\nX: ${'x'.repeat(20_000)}\r\n\r\n`, 431],
+    ['an address too long', rawGet(`/${'x'.repeat(20_000)}`), 431],
+    ['many headers', `GET /healthz HTTP/1.1\r\nHost: localhost\r\n${'X: y\r\n'.repeat(20_000)}\r\n`, 431],
+  ])('%s is answered by a problem, and the connection closed', async (_name, text, status) => {
+    const raw = await sendRaw(server.port, Buffer.from(text, 'latin1'));
     const answer = await raw.closed;
     expect(answer).toMatch(new RegExp(`^HTTP/1\\.1 ${status} `));
     expect(answer.toLowerCase()).toContain('content-type: application/problem+json');
-    expect(answer).toContain(`"code":"${code}"`);
+    expect(answer).toContain(`"code":"${status === 400 ? 'invalid-input' : 'headers-too-large'}"`);
   });
 });

@@ -1,18 +1,13 @@
 /** The dashboard's queries: top topics, dead letters, workers, history, and the caller's identity. */
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { expect, it } from 'vitest';
 import { tasksOf } from '../support/queue.ts';
-import { expectProblem, serverForTest, startServer, type TestServer } from './support/server.ts';
+import { bearer, expectProblem, serverForFile, serverForTest } from './support/server.ts';
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startServer();
-  const tasks = (count: number) => tasksOf(count);
-  await server.queue.enqueue('crawl/a', tasks(3));
-  await server.queue.enqueue('crawl/b', tasks(5));
-  await server.queue.enqueue('mail', tasks(1));
-  await server.queue.pause('crawl/a');
-});
-afterAll(() => server.close());
+const server = await serverForFile();
+await server.queue.enqueue('crawl/a', tasksOf(3));
+await server.queue.enqueue('crawl/b', tasksOf(5));
+await server.queue.enqueue('mail', tasksOf(1));
+await server.queue.pause('crawl/a');
 
 const names = async (query: string) =>
   (await server.get(`/v1/admin/topics${query}`)).json.topics.map(({ topic }: { topic: string }) => topic);
@@ -58,17 +53,14 @@ it('shows a key with a prefix nothing of other topics', async () => {
   await closed.queue.enqueue('mine/a', { payload: 1 });
   await closed.queue.enqueue('other/a', { payload: 1 });
   const { key } = await closed.newKey({ roles: ['observe'], prefixes: ['mine/'] });
-  const { json } = await closed.call('GET', '/v1/admin/topics', { headers: { authorization: `Bearer ${key}` } });
+  const { json } = await closed.call('GET', '/v1/admin/topics', { headers: bearer(key) });
   expect(json).toMatchObject({ count: 1, topics: [{ topic: 'mine/a' }], prefixes: [{ prefix: 'mine/' }] });
 });
 
 it('groups dead letters by reason, and redrives those of one reason', async () => {
   const reasons = ['550 mailbox 7 is full', '550 mailbox 12 is full', 'connect ETIMEDOUT 10.0.0.1:25', undefined];
   for (const topic of ['bounce/a', 'bounce/b']) {
-    await server.queue.enqueue(
-      topic,
-      reasons.map((_, payload) => ({ payload })),
-    );
+    await server.queue.enqueue(topic, tasksOf(reasons.length));
     const leased = await server.queue.lease({ topics: [topic], max: 4 });
     await server.queue.settle({
       nack: leased.map(({ leaseId }, index) => ({

@@ -1,39 +1,20 @@
 /** A server survives floods and a full disk (Q10). Most tests run the built server in its own process, with a small heap. */
-import { execFileSync, spawn, spawnSync } from 'node:child_process';
-import { once } from 'node:events';
-import { join } from 'node:path';
-import { createInterface } from 'node:readline';
-import { expect, it, onTestFinished } from 'vitest';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { expect, it } from 'vitest';
 import { parseQuery } from '../../src/http/parsing/query.ts';
+import { serve } from '../support/serve.ts';
 import { tempStore } from '../support/temp.ts';
 import { times } from '../support/times.ts';
-import { connectRaw, eventually, serverForTest } from './support/server.ts';
-
-const CLI = join(import.meta.dirname, '../../dist/cli.js');
+import { connectRaw, eventually, rawGet, sendRaw, serverForTest } from './support/server.ts';
 
 async function spawnServer() {
-  const options = ['--store', tempStore(), '--listen', '127.0.0.1:0'];
-  const child = spawn(process.execPath, ['--max-old-space-size=128', CLI, 'serve', ...options]);
-  const exited = once(child, 'exit');
-  onTestFinished(async () => {
-    child.kill('SIGKILL');
-    await exited;
-  });
-  const lines: string[] = [];
-  const url = await new Promise<string>((resolve) => {
-    for (const input of [child.stdout, child.stderr]) {
-      createInterface({ input }).on('line', (line) => {
-        lines.push(line);
-        if (line.includes('"listening"')) resolve(JSON.parse(line).url);
-      });
-    }
-  });
+  const { url, child, out } = await serve(tempStore(), { env: { NODE_OPTIONS: '--max-old-space-size=128' } });
   const call = async (path: string, body?: object, more: object = {}) => {
     const headers = { ...more, accept: 'application/json', ...(body && { 'content-type': 'application/json' }) };
     const answer = await fetch(url + path, { headers, ...(body && { method: 'POST', body: JSON.stringify(body) }) });
     return { status: answer.status, ...JSON.parse(await answer.text()) };
   };
-  return { call, url, lines, pid: child.pid! };
+  return { call, url, out, pid: child.pid! };
 }
 
 it('answers many waits for one large task without a copy for each', async () => {
@@ -83,14 +64,13 @@ it('answers many searches at once that each match thousands of tasks', async () 
 }, 120_000);
 
 it.each([
-  ['without a key', 'GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n'],
-  ['with a malformed URL', 'GET /% HTTP/1.1\r\nHost: localhost\r\n\r\n'],
+  ['without a key', rawGet('/v1/topics')],
+  ['with a malformed URL', rawGet('/%')],
 ])('stops parsing a flood of pipelined requests %s', async (_title, request) => {
   const { server, port } = await serverForTest({ needsKeys: true });
   let parsed = 0;
   server.app.server.on('request', () => parsed++);
-  const raw = await connectRaw(port);
-  raw.socket.write(request.repeat(1_000));
+  const raw = await sendRaw(port, request.repeat(1_000));
   await raw.closed;
   expect(parsed).toBe(17);
 });
@@ -112,13 +92,13 @@ it('drops the large answers to small writes once unread answers fill the memory'
 });
 
 it('keeps only a few parameters of a huge query', () => {
-  const query = Array.from({ length: 3_000 }, (_, index) => index).join('&');
+  const query = times(3_000, (index) => index).join('&');
   expect(Object.keys(parseQuery(query))).toHaveLength(32);
 });
 
 // A limit on the size of files makes each write fail, as a full disk does, and needs no privileges.
 it.skipIf(spawnSync('prlimit').error)('refuses writes on a full disk, says so, and recovers', async () => {
-  const { call, lines, pid } = await spawnServer();
+  const { call, out, pid } = await spawnServer();
   const limitFiles = (bytes: string) => execFileSync('prlimit', ['--pid', String(pid), `--fsize=${bytes}:`]);
   const enqueue = (payload: string) => call('/v1/topics/t/tasks', { tasks: [{ payload }] });
   await enqueue('leased');
@@ -137,8 +117,8 @@ it.skipIf(spawnSync('prlimit').error)('refuses writes on a full disk, says so, a
 
   limitFiles('unlimited');
   await eventually(async () => (await call('/readyz')).ready);
-  await eventually(() => lines.some((line) => line.includes('"ready again"')));
-  expect(lines.filter((line) => line.includes('"not ready"'))).toHaveLength(1);
+  await eventually(() => out().includes('"ready again"'));
+  expect(out().match(/"not ready"/g)).toHaveLength(1);
   expect((await ack()).ack).toEqual([{ leaseId, ok: true }]);
   await enqueue('later');
   expect((await call('/v1/leases', { max: 10 })).tasks).toMatchObject([{ payload: 'ready' }, { payload: 'later' }]);

@@ -6,6 +6,7 @@ import { KEY_TIME, TURNS_OF_A_CALL } from '../../src/core/bounds.ts';
 import { Accounts } from '../../src/http/overload/key-accounts.ts';
 import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
 import { currentPayer } from '../../src/http/overload/query-meter.ts';
+import { times } from '../support/times.ts';
 
 /** An answer of this size pauses a key for the longest time. */
 const HUGE_BYTES = 1024 ** 3;
@@ -34,17 +35,24 @@ function setUp() {
   return { scheduler, begun, keyFor, evil: keyFor('evil', ['evil/']), good: keyFor('good', ['good/']) };
 }
 
+/** Both tenants have made a call, so the scheduler protects each from the other. */
+async function withActiveTenants() {
+  const world = setUp();
+  await Promise.all([world.evil.call('first'), world.good.call('first')]);
+  return world;
+}
+
 it('alternates between keys, however many calls one of them has queued', async () => {
   const { begun, evil, good } = setUp();
   const slice = { workMs: KEY_TIME.sliceMs };
-  const flood = Array.from({ length: 10 }, () => evil.call('evil', slice));
+  const flood = times(10, () => evil.call('evil', slice));
   await Promise.all([...flood, good.call('good', slice), good.call('good', slice)]);
   expect(begun.slice(0, 5)).toEqual(['evil', 'good', 'evil', 'good', 'evil']);
 });
 
 it("lets another tenant's call finish between two slices of a key with a backlog", async () => {
   const { begun, evil, good } = setUp();
-  const flood = Array.from({ length: 3 }, () => evil.call('evil', { workMs: KEY_TIME.sliceMs }));
+  const flood = times(3, () => evil.call('evil', { workMs: KEY_TIME.sliceMs }));
   await good.call('good');
   for (let turn = 0; turn < TURNS_OF_A_CALL; turn++) await setImmediate();
   expect(begun).toEqual(['evil', 'good']);
@@ -58,8 +66,7 @@ it('runs the urgent calls of a key first', async () => {
 });
 
 it('pauses a key after a stall, but serves its urgent calls and other tenants', async () => {
-  const { begun, evil, good } = setUp();
-  await Promise.all([evil.call('first'), good.call('first')]);
+  const { begun, evil, good } = await withActiveTenants();
   evil.stall();
   const calls = [evil.call('normal'), evil.call('urgent', { lane: 'urgent' }), good.call('other')];
   expect(await Promise.all(calls)).toEqual(['busy', 'served', 'served']);
@@ -67,16 +74,14 @@ it('pauses a key after a stall, but serves its urgent calls and other tenants', 
 });
 
 it('finishes a call that has begun, although its key is paused and its window is full', async () => {
-  const { evil, good } = setUp();
-  await Promise.all([evil.call('first'), good.call('first')]);
+  const { evil } = await withActiveTenants();
   evil.stall();
   evil.account.uncommittedBytes.normal = KEY_TIME.windowBytes;
   expect(await evil.call('next step', { lane: 'begun' })).toBe('served');
 });
 
 it('paces the urgent calls of a paused key by their cost', async () => {
-  const { begun, evil, good } = setUp();
-  await Promise.all([evil.call('first'), good.call('first')]);
+  const { begun, evil, good } = await withActiveTenants();
   evil.stall();
   const costly = { lane: 'urgent', bytes: 20 * KEY_TIME.bytesPerMs } as const;
   await evil.call('costly', costly);
@@ -109,8 +114,7 @@ it.each([
 });
 
 it("charges a query's later steps to its own key, and then ends all queries of that key but the last", async () => {
-  const { scheduler, evil, good } = setUp();
-  await Promise.all([evil.call('evil'), good.call('good')]);
+  const { scheduler, evil, good } = await withActiveTenants();
   [evil.account.queries, good.account.queries] = [2, 2];
   const commit = setImmediate();
   const query = (costUs: number) => async () => {
@@ -129,8 +133,7 @@ it("charges a query's later steps to its own key, and then ends all queries of t
 });
 
 it('ends the waiting lease calls of a key that it pauses', async () => {
-  const { scheduler, evil, good } = setUp();
-  await Promise.all([evil.call('evil'), good.call('good')]);
+  const { scheduler, evil, good } = await withActiveTenants();
   const poll = (signal: AbortSignal) => setImmediate().then(() => signal.aborted);
   const polls = [evil, good].map(({ account }) => scheduler.untilPaused(account, new AbortController().signal, poll));
   evil.stall();
@@ -138,8 +141,7 @@ it('ends the waiting lease calls of a key that it pauses', async () => {
 });
 
 it("refuses a paused key's running reads, except the last, and lets its writes go on", async () => {
-  const { scheduler, evil, good } = setUp();
-  await Promise.all([evil.call('evil'), good.call('good')]);
+  const { scheduler, evil } = await withActiveTenants();
   evil.stall();
   evil.account.queries = 2;
   await expect(scheduler.resume(evil.account, true)).rejects.toMatchObject({ code: 'busy' });

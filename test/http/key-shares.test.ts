@@ -5,22 +5,32 @@ import type { LeasedTask } from '../../src/api/queue.ts';
 import { KEY_TIME } from '../../src/core/bounds.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { Admission } from '../../src/http/overload/admission.ts';
-import { connectRaw, eventually, serverForTest, type TestServerOptions } from './support/server.ts';
+import { times } from '../support/times.ts';
+import {
+  bearer,
+  connectRaw,
+  eventually,
+  rawHead,
+  sendRaw,
+  serverForTest,
+  type TestServerOptions,
+} from './support/server.ts';
+
+const rawRequest = (line: string, key: string, body: string, ...more: string[]): string =>
+  rawHead(line, `Authorization: Bearer ${key}`, ...more, `Content-Length: ${body.length}`) + body;
 
 async function start(options: TestServerOptions) {
   const server = await serverForTest({ needsKeys: true, ...options });
   const tenant = async (prefix: string) => {
     const { id, key } = await server.newKey({ prefixes: [prefix] });
-    const call = (path: string, body: object) => server.post(path, body, { authorization: `Bearer ${key}` });
+    const call = (path: string, body: object) => server.post(path, body, bearer(key));
     const stay = async (worker: string, returnAfterMs = 60_000, padding = '') => {
-      const raw = await connectRaw(server.port);
       const body = `{${padding}"worker":"${worker}","returnAfterMs":${returnAfterMs}}`;
-      const head = `Host: localhost\r\nAuthorization: Bearer ${key}\r\nContent-Type: application/json`;
-      raw.socket.write(`POST /v1/leases/presence HTTP/1.1\r\n${head}\r\nContent-Length: ${body.length}\r\n\r\n${body}`);
+      const raw = await sendRaw(server.port, rawRequest('POST /v1/leases/presence', key, body));
       await raw.until(/^HTTP/);
       return raw;
     };
-    return { id, call, stay };
+    return { id, headers: bearer(key), call, stay };
   };
   return { ...server, evil: await tenant('evil/'), good: await tenant('good/') };
 }
@@ -76,7 +86,7 @@ it.each([
   };
   await good.call('/v1/leases', {});
   const progress = Array(items).fill({ leaseId, position: 'x'.repeat(60_000) });
-  const answers = await Promise.all(Array.from({ length: 7 }, () => evil.call('/v1/leases/settle', { progress })));
+  const answers = await Promise.all(times(7, () => evil.call('/v1/leases/settle', { progress })));
   expect([answers.every(({ status }) => status === 200), most]).toEqual([true, expected]);
 });
 
@@ -125,11 +135,7 @@ it.each([
   ['GET', 'topic'],
   ['DELETE', 'purge'],
 ] as const)('a key cannot pile up %s calls by closing their connections', async (method, operation) => {
-  const { server, queue, port, newKey, call } = await start({});
-  const headersOf = async (prefix: string) => ({
-    authorization: `Bearer ${(await newKey({ prefixes: [prefix] })).key}`,
-  });
-  const [evil, good] = [await headersOf('evil/'), await headersOf('good/')];
+  const { server, queue, port, call, evil, good } = await start({});
   const events = new EventEmitter();
   const finished = once(events, 'finish');
   Object.assign(queue, { [operation]: () => finished.then(() => {}) });
@@ -138,16 +144,16 @@ it.each([
   for (let count = 0; count < 64; count++) {
     const { socket } = await connectRaw(port);
     socket.write(
-      `${method} /v1/topics/evil%2Ft HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${evil.authorization}\r\n\r\n`,
+      `${method} /v1/topics/evil%2Ft HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${evil.headers.authorization}\r\n\r\n`,
     );
     await eventually(() => handled.mock.calls.length > count);
     socket.destroy();
   }
   await eventually(() => server.budgets.usage().connections.now === 0);
-  expect((await call(method, '/v1/topics/evil%2Ft', { headers: evil })).json).toMatchObject({ code: 'busy' });
-  expect((await call('GET', '/v1/topics', { headers: good })).status).toBe(200);
+  expect((await call(method, '/v1/topics/evil%2Ft', { headers: evil.headers })).json).toMatchObject({ code: 'busy' });
+  expect((await call('GET', '/v1/topics', { headers: good.headers })).status).toBe(200);
   events.emit('finish');
-  await eventually(async () => (await call('GET', '/v1/topics', { headers: evil })).status === 200);
+  await eventually(async () => (await call('GET', '/v1/topics', { headers: evil.headers })).status === 200);
 });
 
 it('a lease of a tenant has fewer tasks while another tenant is active', async () => {
@@ -164,16 +170,13 @@ it('one open request cannot hold a whole pool of memory, however large its body 
   expect((await good.call('/v1/leases', {})).status).toBe(200);
 });
 
-const rawRequest = (line: string, key: string, body: string, more = ''): string =>
-  `${line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${key}\r\nContent-Type: application/json\r\n${more}Content-Length: ${body.length}\r\n\r\n${body}`;
-
 it('a call fails if its key is revoked before its body is complete', async () => {
   const { port, newKey, call } = await start({});
   const [{ id, key }, raw] = [await newKey({}), await connectRaw(port)];
   const body = '{"name":"new","roles":["admin"]}';
-  raw.socket.write(rawRequest('POST /v1/admin/keys', key, body, 'Expect: 100-continue\r\n').slice(0, -1));
+  raw.socket.write(rawRequest('POST /v1/admin/keys', key, body, 'Expect: 100-continue').slice(0, -1));
   await raw.until(/100 Continue/);
-  await call('DELETE', `/v1/admin/keys/${id}`, { headers: { authorization: `Bearer ${key}` } });
+  await call('DELETE', `/v1/admin/keys/${id}`, { headers: bearer(key) });
   raw.socket.write('}');
   expect(await raw.until(/HTTP\/1.1 [2-5]/)).toContain('HTTP/1.1 401');
   raw.socket.destroy();

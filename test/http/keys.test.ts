@@ -1,13 +1,13 @@
 /** API keys over HTTP: their creation and revocation, their rates, and their prefixes. */
 import { describe, expect, it } from 'vitest';
 import { RateLimits } from '../../src/http/overload/rate-limits.ts';
-import { type Answer, eventually, expectProblem, serverForFile, tasksPath } from './support/server.ts';
+import { type Answer, bearer, eventually, expectProblem, serverForFile, tasksPath } from './support/server.ts';
 
 const server = await serverForFile({ needsKeys: true });
 const admin = (await server.newKey()).key;
 
 const send = (method: string, path: string, key: string, body?: object): Promise<Answer> =>
-  server.call(method, path, { body, headers: { authorization: `Bearer ${key}` } });
+  server.call(method, path, { body, headers: bearer(key) });
 
 describe('/v1/admin/keys', () => {
   it('creates a key, shows its secret once, lists it, and revokes it', async () => {

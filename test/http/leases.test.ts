@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { tasksOf } from '../support/queue.ts';
-import { connectRaw, eventually, expectProblem, rawPost, serverForFile } from './support/server.ts';
+import { times } from '../support/times.ts';
+import { eventually, expectProblem, rawPost, sendRaw, serverForFile } from './support/server.ts';
 
 const server = await serverForFile();
 
@@ -54,9 +55,8 @@ describe('POST /v1/leases', () => {
   });
 
   it('leases nothing for a pipelined caller who has gone', async () => {
-    const raw = await connectRaw(server.port);
     const request = rawPost('/v1/leases', '{"topics":["gone2"],"waitMs":30000}');
-    raw.socket.write(request + request);
+    const raw = await sendRaw(server.port, request + request);
     await eventually(() => server.queue.status().waiting === 2);
     raw.socket.destroy();
     await eventually(() => server.queue.status().waiting === 0);
@@ -66,10 +66,12 @@ describe('POST /v1/leases', () => {
 
   it('releases tasks at once if their answer is lost', async () => {
     await server.enqueue('lost', { payload: 1 });
-    const raw = await connectRaw(server.port);
     const lease = (body: string) => rawPost('/v1/leases', body);
     // The second answer is pipelined behind a long poll.
-    raw.socket.write(lease('{"topics":["blocked"],"waitMs":30000}') + lease('{"topics":["lost"]}'));
+    const raw = await sendRaw(
+      server.port,
+      lease('{"topics":["blocked"],"waitMs":30000}') + lease('{"topics":["lost"]}'),
+    );
     await eventually(async () => (await server.queue.topic('lost')).counts.leased === 1);
     raw.socket.destroy();
     await eventually(async () => (await server.queue.topic('lost')).counts.leased === 0);
@@ -167,7 +169,7 @@ describe('POST /v1/leases/settle', () => {
   ])('refuses the malformed call %j', async (body) => expectProblem(await server.settle(body), 400, 'invalid-input'));
 
   it('refuses more than a thousand of a kind', async () => {
-    const ack = Array.from({ length: 1001 }, () => ({ leaseId: 'x' }));
+    const ack = times(1001, () => ({ leaseId: 'x' }));
     expectProblem(await server.settle({ ack }), 400, 'invalid-input');
     expect((await server.settle({ ack: ack.slice(1) })).json.ack).toHaveLength(1000);
   });

@@ -6,7 +6,8 @@ import { expect, it } from 'vitest';
 import type { ApiKey } from '../../src/core/api-key.ts';
 import { Accounts } from '../../src/http/overload/key-accounts.ts';
 import { KeyScheduler } from '../../src/http/overload/key-scheduler.ts';
-import { connectRaw, eventually, serverForTest } from './support/server.ts';
+import { times } from '../support/times.ts';
+import { eventually, sendRaw, serverForTest } from './support/server.ts';
 
 const MIB = 1024 * 1024;
 
@@ -18,7 +19,7 @@ async function growthBy(count: number, call: (index: number) => Promise<unknown>
   await call(count);
   collect();
   const before = process.memoryUsage().heapUsed;
-  await Promise.all(Array.from({ length: count }, (_, index) => call(index)));
+  await Promise.all(times(count, (index) => call(index)));
   collect();
   return process.memoryUsage().heapUsed - before;
 }
@@ -47,7 +48,7 @@ it.each(['/v1/leases', '/v1/leases/watch'])('counts each name that a long poll o
   const server = await serverForTest();
   await server.enqueue('t', { payload: 1 });
   const [{ leaseId }] = await server.lease('t');
-  const topics = Array.from({ length: 1_000 }, (_, index) => `t/${index}`);
+  const topics = times(1_000, (index) => `t/${index}`);
   const names = path === '/v1/leases' ? { topics } : { leaseIds: topics.map(() => leaseId) };
   const reserved = () => server.server.budgets.usage().memory.input.now;
   const poll = server.post(path, { ...names, waitMs: 60_000 });
@@ -63,8 +64,7 @@ it.each(['a lease', 'a refused body'])('keeps no parsed payload of %s while its 
   const [{ key }, payload] = [await newKey({}), Array(10_000).fill({ 34: 0 })];
   const lease = (body: string) =>
     `POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${key}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
-  const raw = await connectRaw(port);
-  raw.socket.write(lease('{"topics":["none"],"waitMs":60000}'));
+  const raw = await sendRaw(port, lease('{"topics":["none"],"waitMs":60000}'));
   const responses: ServerResponse[] = [];
   server.app.server.on('request', (_request, response) => responses.push(response));
   let sent = 0;

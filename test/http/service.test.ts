@@ -2,6 +2,8 @@ import { describe, expect, it } from 'vitest';
 import { ERROR_CODES } from '../../src/core/errors.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { metricsOf } from '../../src/http/observability/metrics.ts';
+import { serveDashboard } from '../../src/index.ts';
+import { memoryQueue } from '../support/memory-queue.ts';
 import { parseMetrics } from './support/prometheus.ts';
 import { connectRaw, rawPost, serverForFile, serverForTest } from './support/server.ts';
 
@@ -162,4 +164,17 @@ it('logs the change of an operator who hangs up before the answer', async () => 
   );
   (await connectRaw(port)).socket.write(rawPost('/v1/admin/topics/mail/pause', '{}'));
   expect(await logged.promise).toMatchObject({ operation: 'pause', topic: 'mail' });
+});
+
+it('serveDashboard serves the API of an embedded queue on loopback, refuses a taken port, and leaves the queue open', async () => {
+  const queue = await memoryQueue();
+  await queue.enqueue('mail', { payload: 1 });
+  const { url, stop } = await serveDashboard(queue, { port: 0 });
+  expect(url).toMatch(/^http:\/\/127\.0\.0\.1:\d+\/ui\/$/);
+  const answer = await fetch(new URL('../v1/topics/mail', url));
+  expect(await answer.json()).toMatchObject({ counts: { ready: 1 } });
+  await expect(serveDashboard(queue, { port: Number(new URL(url).port) })).rejects.toThrow('EADDRINUSE');
+  await expect(serveDashboard(queue, { host: '0.0.0.0' } as object)).rejects.toThrow('host');
+  await stop();
+  expect(await queue.lease()).toHaveLength(1);
 });

@@ -1,20 +1,21 @@
 /** The status page, also under load and failures; and the answers for a full topic. */
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { Client } from '../../src/client/index.ts';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { safeText, size } from '../../src/core/text.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { type Status, StatusCache, statusText } from '../../src/http/observability/status-page.ts';
 import { Budgets, type BudgetUsage } from '../../src/http/overload/budgets.ts';
 import { limitsFrom } from '../../src/http/overload/sizing.ts';
 import { createStatusServer } from '../../src/http/server.ts';
-import { openQueue } from '../../src/open.ts';
+import { clientFor } from '../client/support/queue.ts';
+import { memoryQueue } from '../support/memory-queue.ts';
+import { times } from '../support/times.ts';
 import {
-  connectRaw,
   eventually,
   expectProblem,
+  rawGet,
+  sendRaw,
+  serverForFile,
   serverForTest,
-  startServer,
-  type TestServer,
   tasksPath,
   topicPath,
 } from './support/server.ts';
@@ -90,7 +91,7 @@ describe('a caller of the page', () => {
 
   it('is one of at most eight', () => {
     const cache = new StatusCache(async () => status);
-    const leave = Array.from({ length: 8 }, () => cache.enter());
+    const leave = times(8, () => cache.enter());
     expect(() => cache.enter()).toThrow('The server answers at most 8 requests for the status at once');
     leave[0]!();
     leave[0]!();
@@ -99,32 +100,16 @@ describe('a caller of the page', () => {
   });
 
   it('gets busy after two seconds, or at once as the ninth caller', async () => {
-    const queue = await openQueue({ store: 'sqlite::memory:' });
+    const queue = await memoryQueue();
     const held = deferred<void>();
-    let asked = 0;
-    const slow = new Proxy(queue, {
-      get(target, name) {
-        if (name === 'busiest') return () => (asked++ === 0 ? held.promise.then(() => []) : target.busiest());
-        const member = Reflect.get(target, name) as unknown;
-        return typeof member === 'function' ? member.bind(target) : member;
-      },
-    });
-    const server = createStatusServer(slow, {});
+    const busiest = vi.spyOn(queue, 'busiest').mockImplementationOnce(() => held.promise.then(() => []));
+    const server = createStatusServer(queue, {});
     const url = await server.listen('127.0.0.1', 0);
-    onTestFinished(async () => {
-      await server.stop();
-      await queue.stop();
-    });
+    onTestFinished(() => server.stop());
     const port = Number(new URL(url).port);
     const at = performance.now();
-    const early = await Promise.all(
-      Array.from({ length: 8 }, async () => {
-        const connection = await connectRaw(port);
-        connection.socket.write('GET /status HTTP/1.1\r\nHost: localhost\r\n\r\n');
-        return connection;
-      }),
-    );
-    await eventually(() => asked === 1);
+    const early = await Promise.all(times(8, () => sendRaw(port, rawGet('/status'))));
+    await eventually(() => busiest.mock.calls.length === 1);
     await eventually(async () => (await fetch(`${url}/status`)).status === 503);
     expect(performance.now() - at).toBeLessThan(1_900);
     for (const { until } of early)
@@ -132,17 +117,13 @@ describe('a caller of the page', () => {
     expect(performance.now() - at).toBeLessThan(5_000);
     held.resolve();
     await eventually(async () => (await fetch(`${url}/status`)).status === 200);
-    for (const { socket } of early) socket.destroy();
   });
 
   it('finds only the page at the separate status address', async () => {
-    const main = await startServer({ statusPage: false });
+    const main = await serverForTest({ statusPage: false });
     const apart = createStatusServer(main.queue, {});
     const url = await apart.listen('127.0.0.1', 0);
-    onTestFinished(async () => {
-      await apart.stop();
-      await main.close();
-    });
+    onTestFinished(() => apart.stop());
     expectProblem(await main.get('/status'), 404, 'not-found');
     expect(await (await fetch(`${url}/status`)).text()).toMatch(/^Ebbmark /);
     expect((await fetch(`${url}/v1/topics`)).status).toBe(404);
@@ -178,12 +159,8 @@ describe('names', () => {
   ])('%d bytes are %s', (bytes, shown) => expect(size(bytes)).toBe(shown));
 });
 
-describe('a topic that is full', () => {
-  let server: TestServer;
-  beforeAll(async () => {
-    server = await startServer();
-  });
-  afterAll(() => server.close());
+describe('a topic that is full', async () => {
+  const server = await serverForFile();
 
   it('answers 429 with Retry-After if it refuses all tasks, and otherwise a result for each', async () => {
     const set = await server.call('PUT', topicPath('full'), { body: { maxWaiting: 2, maxWaitingBytes: 10_000 } });
@@ -214,12 +191,9 @@ describe('a topic that is full', () => {
     server.server.app.server.on('request', (request) => {
       if (request.url?.startsWith('/v1/topics/busy/tasks')) calls++;
     });
-    const client = new Client(server.url);
-    onTestFinished(() => client.close());
+    const client = clientFor(server.url);
     const publisher = client.publisher();
-    const published = await Promise.allSettled(
-      Array.from({ length: 50 }, (_, index) => publisher.publish('busy', index)),
-    );
+    const published = await Promise.allSettled(times(50, (index) => publisher.publish('busy', index)));
     for (const one of published) {
       expect(one).toMatchObject({ status: 'rejected', reason: { name: 'QueueError', code: 'topic-full' } });
     }

@@ -1,6 +1,6 @@
 /** Stopping the server in this process; test/cli/serve.test.ts does it by signals. */
 import { describe, expect, it } from 'vitest';
-import { connectRaw, eventually, rawPost, serverForTest } from './support/server.ts';
+import { connectRaw, eventually, rawPost, sendRaw, serverForTest } from './support/server.ts';
 
 const leaseRequest = rawPost('/v1/leases', '{"topics":["quiet"],"waitMs":60000}');
 
@@ -24,9 +24,8 @@ describe('stop', () => {
 
   it('refuses new work on connections that are open, and new connections', async () => {
     const server = await serverForTest();
-    const raw = await connectRaw(server.port);
     // An unfinished body keeps the connection open while the server begins to stop.
-    raw.socket.write(rawPost('/v1/topics/late/tasks', '{"tasks":', 27));
+    const raw = await sendRaw(server.port, rawPost('/v1/topics/late/tasks', '{"tasks":', 27));
     await server.get('/healthz');
     const stopped = server.server.stop();
     raw.socket.write(`[{"payload":1}]}  ${leaseRequest}`);
@@ -39,8 +38,7 @@ describe('stop', () => {
 
   it('answers 503 shutting-down to pipelined requests', async () => {
     const server = await serverForTest();
-    const raw = await connectRaw(server.port);
-    raw.socket.write(leaseRequest);
+    const raw = await sendRaw(server.port, leaseRequest);
     await eventually(() => server.queue.status().waiting === 1);
     const stopped = server.server.stop();
     raw.socket.write(leaseRequest);
@@ -52,8 +50,7 @@ describe('stop', () => {
 
   it('disconnects clients that do not finish in time, and may be called twice', async () => {
     const server = await serverForTest();
-    const raw = await connectRaw(server.port);
-    raw.socket.write(rawPost('/v1/topics/slow/tasks', '{', 1000));
+    const raw = await sendRaw(server.port, rawPost('/v1/topics/slow/tasks', '{', 1000));
     await server.get('/healthz');
     const stopped = server.server.stop(50);
     expect(server.server.stop()).toBe(stopped);

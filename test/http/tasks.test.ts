@@ -8,6 +8,9 @@ const server = await serverForFile();
 const taskPath = (topic: string, id: string) => `${tasksPath(topic)}/${encodeURIComponent(id)}`;
 
 describe('POST /v1/topics/{topic}/tasks', () => {
+  const enqueueOnce = (topic: string, key: string, ...tasks: readonly object[]) =>
+    server.post(tasksPath(topic), { tasks }, { 'idempotency-key': key });
+
   it('answers 201 with an id per task, in order', async () => {
     const answer = await server.post(tasksPath('e1'), { tasks: [{ payload: 1 }, { payload: null }, { payload: 'x' }] });
     expect(answer.status).toBe(201);
@@ -87,11 +90,7 @@ describe('POST /v1/topics/{topic}/tasks', () => {
 
   it('refuses an Idempotency-Key that comes with other payloads, and enqueues nothing', async () => {
     const send = (...payloads: readonly unknown[]) =>
-      server.post(
-        tasksPath('e11'),
-        { tasks: payloads.map((payload) => ({ payload })) },
-        { 'idempotency-key': 'call-1' },
-      );
+      enqueueOnce('e11', 'call-1', ...payloads.map((payload) => ({ payload })));
     expect((await send({ a: 1, b: [-0] }, 'two')).status).toBe(201);
     expect((await send({ b: [-0], a: 1 }, 'two')).status).toBe(201);
     for (const payloads of [
@@ -104,27 +103,21 @@ describe('POST /v1/topics/{topic}/tasks', () => {
       expect(refused.json.detail).toMatch(/"call-1" belongs to an earlier call .*; for example: make a new UUID/);
     }
     expect((await server.queue.topic('e11')).counts.ready).toBe(2);
-    const bytes = (text: string) => ({ tasks: [{ payloadBase64: Buffer.from(text).toString('base64') }] });
-    const key = { 'idempotency-key': 'call-2' };
-    expect((await server.post(tasksPath('e11'), bytes('a'), key)).status).toBe(201);
-    expect((await server.post(tasksPath('e11'), bytes('a'), key)).status).toBe(201);
-    expectProblem(await server.post(tasksPath('e11'), bytes('b'), key), 422, 'idempotency-key-reused');
-    expectProblem(
-      await server.post(tasksPath('e11'), { tasks: [{ payload: 'a' }] }, key),
-      422,
-      'idempotency-key-reused',
-    );
+    const sendBytes = (text: string) => enqueueOnce('e11', 'call-2', { payloadBase64: btoa(text) });
+    expect((await sendBytes('a')).status).toBe(201);
+    expect((await sendBytes('a')).status).toBe(201);
+    expectProblem(await sendBytes('b'), 422, 'idempotency-key-reused');
+    expectProblem(await enqueueOnce('e11', 'call-2', { payload: 'a' }), 422, 'idempotency-key-reused');
   });
 
   it('refuses one of two concurrent calls with one Idempotency-Key and different payloads', async () => {
-    const send = (payload: string) =>
-      server.post(tasksPath('e12'), { tasks: [{ payload }] }, { 'idempotency-key': 'k' });
+    const send = (payload: string) => enqueueOnce('e12', 'k', { payload });
     const answers = await Promise.all([send('a'), send('b')]);
     expect(answers.map(({ status }) => status).sort()).toEqual([201, 422]);
   });
 
   it('accepts the repetition of a call after a worker has replaced the payload', async () => {
-    const send = () => server.post(tasksPath('e13'), { tasks: [{ payload: 'a' }] }, { 'idempotency-key': 'k' });
+    const send = () => enqueueOnce('e13', 'k', { payload: 'a' });
     await send();
     const [task] = await server.queue.lease({ topics: ['e13'] });
     await server.queue.settle({ release: [{ leaseId: task!.leaseId, payload: 'b' }] });

@@ -2,25 +2,19 @@
 import { once } from 'node:events';
 import { connect as connectPlain } from 'node:net';
 import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls';
-import { beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { ConnectionError } from '../../src/client/errors.ts';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import type { TlsCredentials, TlsSource } from '../../src/core/tls.ts';
 import type { HttpLogger } from '../../src/http/app.ts';
 import type { ServerOptions } from '../../src/http/server.ts';
-import { type Authority, makeAuthority, type Pair } from '../support/authority.ts';
-import { connectRaw, eventually, serverForTest, type TestServer } from './support/server.ts';
+import { makeAuthority } from '../support/authority.ts';
+import { connectRaw, eventually, rawGet, rawPost, sendRaw, serverForTest, type TestServer } from './support/server.ts';
 
-let authority: Authority;
-let stranger: Authority;
-let own: Pair;
-let client: Pair;
-beforeAll(async () => {
-  authority = await makeAuthority('tests');
-  stranger = await makeAuthority('stranger');
-  own = await authority.issue('server', { uses: ['server'] });
-  client = await authority.issue('client', { uses: ['client'] });
-});
+const authority = await makeAuthority('tests');
+const stranger = await makeAuthority('stranger');
+const own = await authority.issue('server', { uses: ['server'] });
+const client = await authority.issue('client', { uses: ['client'] });
 
 interface Logged {
   readonly level: string;
@@ -98,9 +92,11 @@ describe('a server with a certificate', () => {
 
   it('tells a plain HTTP caller to use HTTPS, and logs it at debug', async () => {
     const server = await serve();
-    const raw = await connectRaw(server.port);
     const body = 'x'.repeat(100_000);
-    raw.socket.write(`POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${body.length}\r\n\r\n${body}`);
+    const raw = await sendRaw(
+      server.port,
+      `POST /v1/leases HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${body.length}\r\n\r\n${body}`,
+    );
     const answer = await raw.closed;
     expect(answer).toMatch(/^HTTP\/1\.1 400 Bad Request\r\n/);
     expect(answer).toContain('content-type: application/problem+json');
@@ -118,8 +114,7 @@ describe('a server with a certificate', () => {
     const hello = Buffer.from('1603010200010001fc0303', 'hex');
     for (const bytes of [hello, Buffer.concat([hello, Buffer.alloc(600, 7)]), Buffer.from('160000', 'hex')]) {
       for (const isReset of [true, false]) {
-        const raw = await connectRaw(server.port);
-        raw.socket.write(bytes);
+        const raw = await sendRaw(server.port, bytes);
         if (isReset) raw.socket.resetAndDestroy();
         else raw.socket.end();
         await raw.closed;
@@ -138,8 +133,7 @@ describe('a server with a certificate', () => {
   ])('gives up a connection %s', async (_name, bytes) => {
     const server = await serve({ handshakeMs: 1_000 });
     const secure = await secureSocket(server);
-    const raw = await connectRaw(server.port);
-    raw.socket.write(bytes);
+    const raw = await sendRaw(server.port, bytes);
     expect(await raw.closed).toBe('');
     // After the handshake, only the time limits of HTTP apply.
     secure.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n');
@@ -149,8 +143,7 @@ describe('a server with a certificate', () => {
   it('stops at once beside connections that are not secure yet', async () => {
     const server = await serve();
     const silent = await connectRaw(server.port);
-    const halfway = await connectRaw(server.port);
-    halfway.socket.write(Buffer.from('16030102', 'hex'));
+    const halfway = await sendRaw(server.port, Buffer.from('16030102', 'hex'));
     // A later call succeeds, so the server has accepted both connections.
     await server.expectAlive();
     const at = performance.now();
@@ -181,31 +174,21 @@ describe('a server with a certificate', () => {
     expect(await failureOf(server, { ca: stranger.ca })).toBeNull();
     expect(() => server.server.renewTls({ cert: other.cert, key: own.key })).toThrow(/key values mismatch/);
     expect(await failureOf(server, { ca: stranger.ca })).toBeNull();
-    before.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n');
+    before.write(rawGet('/healthz'));
     expect(String(await once(before, 'data'))).toMatch(/^HTTP\/1\.1 200 /);
   });
 });
 
 describe('a server that asks for client certificates', () => {
+  const RESET = /ECONNRESET|EPIPE/;
   const asking = (more: ServerOptions = {}) => serve({ tls: { ...own, clientCa: authority.ca }, ...more });
-
-  it('admits a client with a valid certificate', async () => {
-    const server = await asking();
-    await server.expectAlive();
-    expect(await failureOf(server, { ca: authority.ca, ...client })).toBeNull();
-  });
 
   it.each([
     ['none', async () => ({}), /CERTIFICATE_REQUIRED/, 'ERR_SSL_PEER_DID_NOT_RETURN_A_CERTIFICATE'],
-    ['one of another signer', () => stranger.issue('client'), /ECONNRESET|EPIPE/, 'UNABLE_TO_VERIFY_LEAF_SIGNATURE'],
-    ['one that is over', () => authority.issue('client', { days: [-2, -1] }), /ECONNRESET|EPIPE/, 'CERT_HAS_EXPIRED'],
-    [
-      'one that begins tomorrow',
-      () => authority.issue('client', { days: [1, 2] }),
-      /ECONNRESET|EPIPE/,
-      'CERT_NOT_YET_VALID',
-    ],
-    ['one of a server', () => authority.issue('client', { uses: ['server'] }), /ECONNRESET|EPIPE/, 'INVALID_PURPOSE'],
+    ['one of another signer', () => stranger.issue('client'), RESET, 'UNABLE_TO_VERIFY_LEAF_SIGNATURE'],
+    ['one that is over', () => authority.issue('client', { days: [-2, -1] }), RESET, 'CERT_HAS_EXPIRED'],
+    ['one that begins tomorrow', () => authority.issue('client', { days: [1, 2] }), RESET, 'CERT_NOT_YET_VALID'],
+    ['one of a server', () => authority.issue('client', { uses: ['server'] }), RESET, 'INVALID_PURPOSE'],
   ])('refuses a client with %s, and logs why at debug', async (_name, issue, code, logged) => {
     const server = await asking();
     expect(await failureOf(server, { ca: authority.ca, ...(await issue()) })).toMatch(code);
@@ -222,10 +205,7 @@ describe('a server that asks for client certificates', () => {
     // In TLS 1.3, a client may send its request before it learns of the refusal.
     const socket = connect({ host: '127.0.0.1', port: server.port, ca: authority.ca, ...(await stranger.issue('x')) });
     socket.on('error', () => {});
-    const body = '{"tasks":[{"payload":1}]}';
-    socket.write(
-      `POST /v1/topics/t/tasks HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`,
-    );
+    socket.write(rawPost('/v1/topics/t/tasks', '{"tasks":[{"payload":1}]}'));
     let answer = '';
     socket.on('data', (chunk) => {
       answer += chunk;
@@ -239,17 +219,17 @@ describe('a server that asks for client certificates', () => {
   it('trusts new CAs after a renewal', async () => {
     const server = await asking();
     const other = { ca: authority.ca, ...(await stranger.issue('client')) };
-    expect(await failureOf(server, other)).toMatch(/ECONNRESET|EPIPE/);
+    expect(await failureOf(server, other)).toMatch(RESET);
     server.server.renewTls({ ...own, clientCa: stranger.ca });
     expect(await failureOf(server, other)).toBeNull();
-    expect(await failureOf(server, { ca: authority.ca, ...client })).toMatch(/ECONNRESET|EPIPE/);
+    expect(await failureOf(server, { ca: authority.ca, ...client })).toMatch(RESET);
     server.server.renewTls({ ...own, clientCa: authority.ca });
   });
 
   it('refuses plain HTTP', async () => {
     const server = await asking();
     const socket = connectPlain(server.port, '127.0.0.1');
-    socket.write('GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n');
+    socket.write(rawGet('/v1/topics'));
     expect(String(await once(socket, 'data'))).toContain('This port needs HTTPS');
   });
 });

@@ -1,7 +1,8 @@
 /** Turns of the event loop stay short, because Node accepts only one connection in each (Q10). */
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { STEP_BYTES } from '../../src/http/parsing/json-checks.ts';
-import { serverForTest, tasksPath } from './support/server.ts';
+import { times } from '../support/times.ts';
+import { bearer, serverForTest, tasksPath } from './support/server.ts';
 
 /** @returns a function that tells the number of the current turn of the event loop */
 function countTurns(): () => number {
@@ -21,7 +22,7 @@ function block(ms: number): void {
 
 it('a server without keys spreads a burst of costly calls over many turns', async () => {
   const server = await serverForTest();
-  const burst = () => Promise.all(Array.from({ length: 8 }, () => server.lease('t')));
+  const burst = () => Promise.all(times(8, () => server.lease('t')));
   // Opens the connections, so that the next requests arrive together.
   await burst();
   const [turn, turns] = [countTurns(), new Set<number>()];
@@ -37,7 +38,7 @@ it('a server without keys spreads a burst of costly calls over many turns', asyn
 
 it.each([false, true])('a large body is parsed and handled in different turns (keys: %s)', async (needsKeys) => {
   const server = await serverForTest({ needsKeys });
-  const headers = needsKeys ? { authorization: `Bearer ${(await server.newKey()).key}` } : {};
+  const headers = needsKeys ? bearer((await server.newKey()).key) : {};
   const [turn, turns, { parse }] = [countTurns(), [] as number[], JSON];
   const parsing = vi.spyOn(JSON, 'parse').mockImplementation((text, reviver) => {
     if (text.length > STEP_BYTES) {

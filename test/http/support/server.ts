@@ -1,4 +1,6 @@
 /** Starts a real server with a SQLite store, and calls it with a client that sends paths and bodies unchanged. */
+
+import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
@@ -147,9 +149,18 @@ export async function serverForFile(...args: Parameters<typeof startServer>): Pr
   return server;
 }
 
+/** Returns the header that sends an API key. */
+export const bearer = (key: string) => ({ authorization: `Bearer ${key}` });
+
+/** Returns the head of a request with a JSON body. `line` is the method and the path. */
+export const rawHead = (line: string, ...headers: readonly string[]): string =>
+  [`${line} HTTP/1.1`, 'Host: localhost', 'Content-Type: application/json', ...headers, '', ''].join('\r\n');
+
 /** Returns the text of a POST request with a JSON body. A larger `length` leaves the request incomplete. */
 export const rawPost = (path: string, body: string, length = Buffer.byteLength(body)): string =>
-  `POST ${path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${length}\r\n\r\n${body}`;
+  rawHead(`POST ${path}`, `Content-Length: ${length}`) + body;
+
+export const rawGet = (path: string): string => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`;
 
 /** Checks that an answer is a problem document with this code. */
 export function expectProblem(answer: Answer, status: number, code: string): void {
@@ -179,21 +190,13 @@ export interface RawConnection {
 export async function connectRaw(port: number): Promise<RawConnection> {
   const socket = net.connect(port, '127.0.0.1');
   let text = '';
-  const waiting = new Set<() => void>();
-  const check = () => {
-    for (const look of waiting) look();
-  };
   socket.setEncoding('utf8');
   socket.on('data', (chunk: string) => {
     text += chunk;
-    check();
   });
   socket.on('error', () => {});
   const closed = new Promise<string>((resolve) => socket.once('close', () => resolve(text)));
-  await new Promise<void>((resolve, reject) => {
-    socket.once('connect', resolve);
-    socket.once('error', reject);
-  });
+  await once(socket, 'connect');
   return {
     socket,
     received: () => text,
@@ -202,14 +205,22 @@ export async function connectRaw(port: number): Promise<RawConnection> {
       new Promise((resolve, reject) => {
         const look = () => {
           if (!pattern.test(text)) return;
-          waiting.delete(look);
+          socket.off('data', look);
           resolve(text);
         };
-        waiting.add(look);
+        socket.on('data', look);
         void closed.then(() => reject(new Error(`closed before ${pattern}: ${text}`)));
         look();
       }),
   };
+}
+
+/** Sends bytes on a new connection, which closes when the current test ends. */
+export async function sendRaw(port: number, bytes: string | Uint8Array): Promise<RawConnection> {
+  const raw = await connectRaw(port);
+  onTestFinished(() => void raw.socket.destroy());
+  raw.socket.write(bytes);
+  return raw;
 }
 
 /** Checks a condition in each round of the event loop until it holds. The test's time-out ends the loop. */
