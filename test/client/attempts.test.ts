@@ -1,7 +1,7 @@
 /** How a subscriber's attempts end, and what they leave behind. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { once } from 'node:events';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, onTestFinished } from 'vitest';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import {
   AttemptEndedError,
@@ -16,7 +16,7 @@ import { deferred } from '../../src/engine/util/deferred.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { onBoth, startTapped, startWorld, untilState } from './support/queue.ts';
+import { it, onBoth, startTapped, startWorld, untilState } from './support/queue.ts';
 
 /** So long that no extension can be what tells the worker. */
 const leaseMs = 3_600_000;
@@ -26,9 +26,8 @@ function compute(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
-onBoth('the signal says why the attempt has ended', (start) => {
-  it('after a cancel, a purge, an operator, a lost lease, and each kind of time-out', async () => {
-    const { connect, queue } = await start();
+onBoth('the signal says why the attempt has ended', (it) => {
+  it('after a cancel, a purge, an operator, a lost lease, and each kind of time-out', async ({ client, queue }) => {
     const ends: Readonly<Record<string, (task: Task) => Promise<unknown>>> = {
       cancel: ({ topic, id }) => queue.cancel(topic, id),
       purge: ({ topic }) => queue.purge(topic),
@@ -38,7 +37,6 @@ onBoth('the signal says why the attempt has ended', (start) => {
     const topics = [...Object.keys(ends), 'task', 'topic', 'subscriber'];
     await queue.configure('*', { maxAttempts: 1 });
     await queue.configure('topic', { maxRunMs: 300 });
-    const client = connect();
     const endings = topics.map(async (topic) => {
       const { id } = await queue.enqueue(topic, { payload: 1, ...(topic === 'task' && { maxRunMs: 300 }) });
       const reason = deferred<unknown>();
@@ -66,10 +64,9 @@ onBoth('the signal says why the attempt has ended', (start) => {
   });
 });
 
-it('a time-out that the topic gets later ends a running attempt, also in an iteration', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a time-out that the topic gets later ends a running attempt, also in an iteration', async ({ client, queue }) => {
   await queue.enqueue('t', { payload: 1 });
-  for await (const task of connect().subscriber('t', { leaseMs: 2_000 })) {
+  for await (const task of client.subscriber('t', { leaseMs: 2_000 })) {
     await queue.configure('t', { maxRunMs: 100 });
     await aborted(task);
     expect(task.signal.reason).toMatchObject({ code: 'timed-out' });
@@ -78,22 +75,17 @@ it('a time-out that the topic gets later ends a running attempt, also in an iter
   }
 });
 
-it('a time-out beyond the range of a timer does not fire at once', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a time-out beyond the range of a timer does not fire at once', async ({ client, queue }) => {
   const maxRunMs = 366 * 86_400_000;
   const { id } = await queue.enqueue('t', { payload: 1, maxRunMs });
   let polls = 0;
-  void connect()
-    .subscriber('t', { maxRunMs })
-    .run(() => eventually(() => ++polls > 2));
+  void client.subscriber('t', { maxRunMs }).run(() => eventually(() => ++polls > 2));
   expect(await untilState(queue, 't', id!, 'done')).toMatchObject({ attempt: 1 });
 });
 
-it('a hung handler is reported and loses its slot, and the worker is unhealthy until it returns', async () => {
-  const { connect, queue, told } = await startWorld('in process');
+it('a hung handler is reported, loses its slot, and makes the worker unhealthy', async ({ client, queue, told }) => {
   const { id } = await queue.enqueue('t', { payload: 'hang', maxAttempts: 1, maxRunMs: 200 });
   const next = await queue.enqueue('t', { payload: 'next' });
-  const client = connect();
   const stuck = deferred<void>();
   void client.subscriber('t').run(({ payload }) => (payload === 'hang' ? stuck.promise : null));
   expect(client.health()).toEqual({ healthy: true, running: 0, hung: 0 });
@@ -107,8 +99,7 @@ it('a hung handler is reported and loses its slot, and the worker is unhealthy u
   await eventually(() => client.health().healthy);
 });
 
-it('handlers that compute leave the event loop a turn between them, whatever the concurrency', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('handlers that compute yield to the event loop in between, at any concurrency', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(8));
   const turnsSeen: number[] = [];
   let turns = 0;
@@ -117,26 +108,23 @@ it('handlers that compute leave the event loop a turn between them, whatever the
     setImmediate(() => turns++);
     compute(10);
   };
-  void connect().subscriber('t', { prefetch: 8 }).run(handler, { concurrency: 4 });
+  void client.subscriber('t', { prefetch: 8 }).run(handler, { concurrency: 4 });
   await queue.drained('t');
   // The turn that a handler asks for may come after the start of the next one, but not later.
   for (const [index, seen] of turnsSeen.entries()) expect(seen).toBeGreaterThanOrEqual(index - 1);
 });
 
-onBoth('attempts count failures only', (start) => {
-  it('a snooze uses none, and the handler knows the last one', async () => {
-    const { connect, queue } = await start();
+onBoth('attempts count failures only', (it) => {
+  it('a snooze uses none, and the handler knows the last one', async ({ client, queue }) => {
     await queue.configure('t', { backoffMs: 0 });
     const { id } = await queue.enqueue('t', { payload: 1, maxAttempts: 2 });
     const seen: unknown[] = [];
-    void connect()
-      .subscriber('t')
-      .run((task) => {
-        seen.push([task.attempt, task.isLastAttempt]);
-        if (seen.length < 3) return task.snooze(seen.length === 1 ? 5 : -5);
-        if (seen.length === 3) throw new Error('once');
-        return task.snooze(3_600_000);
-      });
+    void client.subscriber('t').run((task) => {
+      seen.push([task.attempt, task.isLastAttempt]);
+      if (seen.length < 3) return task.snooze(seen.length === 1 ? 5 : -5);
+      if (seen.length === 3) throw new Error('once');
+      return task.snooze(3_600_000);
+    });
     await eventually(() => seen.length === 4);
     expect(await untilState(queue, 't', id!, 'delayed')).toMatchObject({ attempt: 1 });
     expect(seen).toEqual([...Array(3).fill([1, false]), [2, true]]);
@@ -144,14 +132,14 @@ onBoth('attempts count failures only', (start) => {
 });
 
 it.each([2, 3])('a suspect on its last attempt never runs beside a suspect that has %d', async (maxAttempts) => {
-  const { connect, queue } = await startWorld('in process');
+  const { client, queue } = await startWorld();
   await queue.enqueue('t', [...tasksOf(1, { maxAttempts }), ...tasksOf(1, { maxAttempts: 2 })]);
   await queue.lease({ max: 2, worker: 'crashed' });
   await queue.endLeases('crashed');
   await eventually(async () => (await queue.topic('t')).counts.ready === 2);
   const seen: unknown[] = [];
   const handler = async ({ attempt }: Task) => void seen.push([attempt, (await queue.topic('t')).counts.leased]);
-  void connect().subscriber('t').run(handler, { concurrency: 2 });
+  void client.subscriber('t').run(handler, { concurrency: 2 });
   await queue.drained('t');
   expect(seen).toEqual(Array(2).fill([2, 1]));
 });
@@ -180,8 +168,7 @@ it('tasks with one lapse run together, and the server keeps last attempts of sus
   await eventually(async () => (await queue.topic('t')).counts.delayed === 1);
 });
 
-it('a suspect that waits for another one delays it only by its head start', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a suspect that waits for another one delays it only by its head start', async ({ client, queue }) => {
   await queue.configure('t', { backoffMs: 0 });
   await queue.enqueue('t', tasksOf(2));
   for (const worker of ['crashed', 'crashed again']) {
@@ -195,24 +182,21 @@ it('a suspect that waits for another one delays it only by its head start', asyn
     if (attempts.push(attempt) === 2) bothRun.resolve();
     return bothRun.promise;
   };
-  void connect().subscriber('t', { leaseMs: 2_000 }).run(handler, { concurrency: 2 });
+  void client.subscriber('t', { leaseMs: 2_000 }).run(handler, { concurrency: 2 });
   await queue.drained('t');
   expect(attempts).toEqual([3, 3]);
 });
 
-onBoth('a failure', (start) => {
-  it('keeps its class, code, causes and stack', async () => {
-    const { connect, queue } = await start();
+onBoth('a failure', (it) => {
+  it('keeps its class, code, causes and stack', async ({ client, queue }) => {
     const { id } = await queue.enqueue('t', { payload: 1, maxAttempts: 1 });
     class MailError extends Error {
       readonly code = 550;
     }
-    void connect()
-      .subscriber('t')
-      .run(function sendMail() {
-        const error = new MailError('rejected\0', { cause: new RangeError('mailbox full') });
-        throw Object.assign(error, { request: { error } });
-      });
+    void client.subscriber('t').run(function sendMail() {
+      const error = new MailError('rejected\0', { cause: new RangeError('mailbox full') });
+      throw Object.assign(error, { request: { error } });
+    });
     const [attempt] = (await untilState(queue, 't', id!, 'dead')).attempts;
     expect(attempt).toMatchObject({
       reason: 'rejected\0',
@@ -231,9 +215,9 @@ it('errors of another copy of the package keep their meaning', async () => {
   const copy = await copyOf('../../src/client/errors.ts');
   expect(copy.UnrecoverableError).not.toBe(UnrecoverableError);
   expect(new (await copyOf('../../src/core/errors.ts')).QueueError('busy')).toBeInstanceOf(QueueError);
-  const { connect, queue } = await startWorld('in process');
+  const { client, queue } = await startWorld();
   const [dead, later] = await queue.enqueue('t', tasksOf(2));
-  void connect()
+  void client
     .subscriber('t')
     .run(({ payload }) => Promise.reject(payload ? new copy.RetryAfterError(leaseMs) : new copy.UnrecoverableError()));
   expect(await untilState(queue, 't', dead!.id!, 'dead')).toMatchObject({ attempt: 1, reason: 'UnrecoverableError' });
@@ -241,17 +225,14 @@ it('errors of another copy of the package keep their meaning', async () => {
   expect(dueAt! - enqueuedAt).toBeGreaterThanOrEqual(leaseMs);
 });
 
-it('a task does not see the asynchronous context that the task before it has entered', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a task does not see the asynchronous context that the task before it has entered', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(3));
   const tenant = new AsyncLocalStorage<unknown>();
   const seen: unknown[] = [];
-  void connect()
-    .subscriber('t')
-    .run(({ payload }) => {
-      seen.push(tenant.getStore());
-      tenant.enterWith(payload);
-    });
+  void client.subscriber('t').run(({ payload }) => {
+    seen.push(tenant.getStore());
+    tenant.enterWith(payload);
+  });
   await queue.drained('t');
   expect(seen).toEqual(Array(3).fill(undefined));
 });
@@ -276,9 +257,8 @@ it.each([
 });
 
 it.each(['timed-out', 'drained'])('a handler that settles its task and then hangs loses its slot: %s', async (code) => {
-  const { connect, queue, told } = await startWorld('in process');
+  const { client, queue, told } = await startWorld();
   await queue.enqueue('t', { payload: 1 });
-  const client = connect();
   await client.subscriber('t', code === 'drained' ? {} : { maxRunMs: 200 }).run(async (task) => {
     await task.success();
     void client.drain({ timeoutMs: code === 'drained' ? 0 : 3_600_000 });
@@ -288,17 +268,15 @@ it.each(['timed-out', 'drained'])('a handler that settles its task and then hang
   expect(told).toMatchObject([{ error: { name: 'HandlerHungError', cause: { code } } }]);
 });
 
-it('a task with a time-out is not prefetched, because waiting would use the time up', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a task with a time-out is not prefetched, because waiting would use the time up', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(3, { maxRunMs: 60_000 }));
-  for await (const _ of connect().subscriber('t', { prefetch: 5 })) {
+  for await (const _ of client.subscriber('t', { prefetch: 5 })) {
     expect(queue.status()).toMatchObject({ leased: 1 });
     break;
   }
 });
 
-it('a worker is unhealthy once the queue has refused its run', async () => {
-  const client = (await startWorld('in process')).connect();
+it('a worker is unhealthy once the queue has refused its run', async ({ client }) => {
   const subscriber = client.subscriber('t', { maxPerTopic: -1 });
   await expect(subscriber.run(() => {})).rejects.toMatchObject({ code: 'invalid-input' });
   expect(client.health().healthy).toBe(false);
@@ -306,8 +284,7 @@ it('a worker is unhealthy once the queue has refused its run', async () => {
   expect(client.health().healthy).toBe(true);
 });
 
-it('a wait for a result tells the error, also of a thrown value that has no JSON text', async () => {
-  const client = (await startWorld('in process')).connect();
+it('a wait for a result tells the error, also of a thrown value that has no JSON text', async ({ client }) => {
   const response: Record<string, unknown> = { status: 502 };
   response.request = { response };
   void client.subscriber('t').run(({ payload }) => {
@@ -322,12 +299,9 @@ it('a retry takes a duration, or a delay with a fraction', () => {
   expect([new RetryAfterError('5m').ms, new RetryAfterError(1_500.5).ms]).toEqual([300_000, 1_501]);
 });
 
-it('gives a task back that has waited behind blocking handlers for much of its time-out', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('gives a task back that has waited behind blocking handlers for much of its time-out', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(10, { maxAttempts: 1, maxRunMs: 2_000 }));
-  void connect()
-    .subscriber('t')
-    .run(() => compute(250), { concurrency: 10 });
+  void client.subscriber('t').run(() => compute(250), { concurrency: 10 });
   await queue.drained('t');
   expect((await queue.tasks('t', {})).tasks.map(({ state }) => state)).toEqual(Array(10).fill('done'));
 });
@@ -378,8 +352,7 @@ it('a cancel reaches its handler although a proxy finds the watch too large', as
   expect(task.signal.reason).toMatchObject({ code: 'cancelled' });
 });
 
-it('a handler can spread and destructure its task', async () => {
-  const client = (await startWorld('in process')).connect();
+it('a handler can spread and destructure its task', async ({ client }) => {
   void client.subscriber('t').run(async (task) => {
     const { payload, signal, saveProgress, success } = { ...task };
     await saveProgress(1);

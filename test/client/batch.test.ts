@@ -1,12 +1,12 @@
 /** Handlers for batches of tasks. */
 import { once } from 'node:events';
 import { setTimeout } from 'node:timers/promises';
-import { expect, it } from 'vitest';
+import { expect, vi } from 'vitest';
 import { type Task, UnrecoverableError } from '../../src/client/index.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { onBoth, startTapped, startWorld } from './support/queue.ts';
+import { it, onBoth, startTapped, startWorld } from './support/queue.ts';
 
 async function outcomesIn(queue: Queue) {
   await queue.drained('t');
@@ -15,12 +15,11 @@ async function outcomesIn(queue: Queue) {
   return sorted.map(({ state, attempt, result, reason }) => [state, attempt, result ?? reason]);
 }
 
-onBoth('a batch handler', (start) => {
-  it('gets full batches, and the rest after the wait', async () => {
-    const { connect, queue } = await start();
+onBoth('a batch handler', (it) => {
+  it('gets full batches, and the rest after the wait', async ({ client, queue }) => {
     await queue.enqueue('t', tasksOf(25));
     const batches: unknown[][] = [];
-    void connect()
+    void client
       .subscriber('t', { prefetch: 0 })
       .runBatch((tasks) => void batches.push(tasks.map(({ payload }) => payload)), { size: 10 });
     await queue.drained('t');
@@ -28,17 +27,14 @@ onBoth('a batch handler', (start) => {
     expect(batches.flat()).toEqual([...Array(25).keys()]);
   });
 
-  it('has an outcome for each task', async () => {
-    const { connect, queue } = await start();
+  it('has an outcome for each task', async ({ client, queue }) => {
     await queue.configure('t', { backoffMs: 0 });
     await queue.enqueue('t', tasksOf(4));
-    void connect()
-      .subscriber('t')
-      .runBatch(async (tasks) => {
-        if (tasks.length === 1) return ['second try'];
-        await tasks[3]!.success('own');
-        return ['first try', new Error('once'), new UnrecoverableError('never'), new Error('ignored')];
-      });
+    void client.subscriber('t').runBatch(async (tasks) => {
+      if (tasks.length === 1) return ['second try'];
+      await tasks[3]!.success('own');
+      return ['first try', new Error('once'), new UnrecoverableError('never'), new Error('ignored')];
+    });
     expect(await outcomesIn(queue)).toEqual([
       ['done', 1, 'first try'],
       ['done', 2, 'second try'],
@@ -52,17 +48,16 @@ it.each([
   ['throws', () => Promise.reject(new Error('database down')), 'database down'],
   ['returns too few outcomes', () => ['one'], 'for each of the 2 tasks'],
 ])('a batch handler that %s fails all of its tasks', async (_, handler, reason) => {
-  const { connect, queue } = await startWorld('in process');
+  const { client, queue } = await startWorld();
   await queue.enqueue('t', tasksOf(2, { maxAttempts: 1 }));
-  void connect().subscriber('t').runBatch(handler);
+  void client.subscriber('t').runBatch(handler);
   expect(await outcomesIn(queue)).toEqual(Array(2).fill(['dead', 1, expect.stringContaining(reason)]));
 });
 
-it('a rejection from Promise.allSettled fails its task', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a rejection from Promise.allSettled fails its task', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(2, { maxAttempts: 1 }));
   const verdict = { status: 'rejected', reason: 'no credit' };
-  void connect()
+  void client
     .subscriber('t')
     .runBatch(async () => [...(await Promise.allSettled([Promise.reject(new Error('down'))])), verdict]);
   expect(await outcomesIn(queue)).toEqual([
@@ -71,33 +66,25 @@ it('a rejection from Promise.allSettled fails its task', async () => {
   ]);
 });
 
-it('a returned Error fails its task outside of a batch too', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a returned Error fails its task outside of a batch too', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(1, { maxAttempts: 1 }));
-  void connect()
-    .subscriber('t')
-    .run(() => new Error('down'));
+  void client.subscriber('t').run(() => new Error('down'));
   expect(await outcomesIn(queue)).toEqual([['dead', 1, 'down']]);
 });
 
-it('a cancel aborts only its own task of a batch', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a cancel aborts only its own task of a batch', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(2));
-  void connect()
-    .subscriber('t')
-    .runBatch(async ([first, second]) => {
-      await Promise.all([once(first!.signal, 'abort'), queue.cancel('t', first!.id)]);
-      return ['too late', second!.signal.aborted];
-    });
+  void client.subscriber('t').runBatch(async ([first, second]) => {
+    await Promise.all([once(first!.signal, 'abort'), queue.cancel('t', first!.id)]);
+    return ['too late', second!.signal.aborted];
+  });
   expect(await outcomesIn(queue)).toEqual([
     ['cancelled', 1, null],
     ['done', 1, false],
   ]);
 });
 
-it('a drain does not wait for a batch to fill', async () => {
-  const { connect, queue } = await startWorld('in process');
-  const client = connect();
+it('a drain does not wait for a batch to fill', async ({ client, queue }) => {
   void client.subscriber('t').runBatch(() => {}, { waitMs: 60_000 });
   await queue.enqueue('t', tasksOf(2));
   await eventually(() => queue.status().leased === 2);
@@ -105,10 +92,9 @@ it('a drain does not wait for a batch to fill', async () => {
   expect(queue.status()).toMatchObject({ succeeded: 2 });
 });
 
-it('a batch handler that settles one task and hangs on the next is reported', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a batch handler that settles one task and hangs on the next is reported', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(2));
-  const subscriber = connect().subscriber('t', { maxRunMs: 200 });
+  const subscriber = client.subscriber('t', { maxRunMs: 200 });
   const handle = async ([first]: readonly Task[]) => {
     await first!.success();
     await new Promise(() => {});
@@ -117,12 +103,9 @@ it('a batch handler that settles one task and hangs on the next is reported', as
   await eventually(() => subscriber.health().hung > 0);
 });
 
-it('a task fails if the queue refuses a settlement that its handler did not await', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a task fails if the queue refuses a settlement that its handler did not await', async ({ client, queue }) => {
   await queue.enqueue('t', { payload: 0, maxAttempts: 1 });
-  void connect()
-    .subscriber('t')
-    .runBatch((tasks) => void tasks[0]!.snooze('400d'), { size: 1 });
+  void client.subscriber('t').runBatch((tasks) => void tasks[0]!.snooze('400d'), { size: 1 });
   expect(await outcomesIn(queue)).toEqual([['dead', 1, expect.stringContaining('delayMs')]]);
 });
 
@@ -130,30 +113,22 @@ it.each([
   ['too long', 1e15],
   ['missing', undefined as never],
 ])('a task fails if its handler returns after a snooze whose delay is %s', async (_, ms) => {
-  const { connect, queue } = await startWorld('in process');
+  const { client, queue } = await startWorld();
   await queue.enqueue('t', { payload: 0, maxAttempts: 1 });
-  void connect()
-    .subscriber('t')
-    .run((task) => task.snooze(ms).catch(() => {}));
+  void client.subscriber('t').run((task) => task.snooze(ms).catch(() => {}));
   expect(await outcomesIn(queue)).toEqual([['dead', 1, expect.stringContaining('delayMs')]]);
 });
 
-it('a task with a time-out does not spend it waiting for its batch to fill', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a task with a time-out does not spend it waiting for its batch to fill', async ({ client, queue }) => {
   await queue.enqueue('t', [{ payload: 0 }, { payload: 1, maxRunMs: 3_000, maxAttempts: 1 }]);
-  void connect()
-    .subscriber('t')
-    .runBatch(() => {}, { waitMs: 60_000 });
+  void client.subscriber('t').runBatch(() => {}, { waitMs: 60_000 });
   await queue.drained('t');
   expect(queue.status()).toMatchObject({ delivered: 2, succeeded: 2 });
 });
 
-it('a batch handler that returns an unusable value does not run again', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a batch handler that returns an unusable value does not run again', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(2));
-  void connect()
-    .subscriber('t')
-    .runBatch(() => ({ rowCount: 2 }) as never);
+  void client.subscriber('t').runBatch(() => ({ rowCount: 2 }) as never);
   expect(await outcomesIn(queue)).toEqual(Array(2).fill(['dead', 1, expect.stringContaining('had finished')]));
 });
 
@@ -174,18 +149,12 @@ it.each([
   await eventually(async () => (await queue.task('t', late!.id!)).attempts[0]?.outcome === 'released');
 });
 
-it('the poll that fills a batch ends when the batch starts', async () => {
-  const waits: number[] = [];
-  const { client, queue } = await startTapped((inner) => ({
-    lease: (request) => {
-      waits.push(request!.waitMs!);
-      return inner.lease(request);
-    },
-  }));
+it('the poll that fills a batch ends when the batch starts', async ({ client, queue }) => {
+  const lease = vi.spyOn(queue, 'lease');
   await queue.enqueue('t', { payload: 0 });
   void client.subscriber('t').runBatch(() => new Promise(() => {}), { waitMs: 200 });
   await eventually(() => client.health().running === 1);
-  expect(waits.filter((ms) => ms > 200)).toEqual([20_000]);
+  expect(lease.mock.calls.map(([request]) => request!.waitMs!).filter((ms) => ms > 200)).toEqual([20_000]);
   await eventually(() => queue.status().waiting === 0);
 });
 
@@ -200,10 +169,9 @@ it('a batch takes the task that is on its way when its wait ends', async () => {
   expect(sizes).toEqual([2]);
 });
 
-it('awaits the promises that a batch handler returns for its tasks', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('awaits the promises that a batch handler returns for its tasks', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(2, { maxAttempts: 1 }));
-  void connect()
+  void client
     .subscriber('t')
     .runBatch((tasks) => tasks.map(async (_, index) => (index === 0 ? Promise.reject('down') : 'sent')), { size: 2 });
   expect(await outcomesIn(queue)).toEqual([
@@ -212,20 +180,16 @@ it('awaits the promises that a batch handler returns for its tasks', async () =>
   ]);
 });
 
-it('a slow promise does not hold back the finished tasks of its batch', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a slow promise does not hold back the finished tasks of its batch', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(3));
-  const client = connect();
   void client.subscriber('t').runBatch(([slow]) => [once(slow!.signal, 'abort'), Promise.resolve(1), 2], { size: 3 });
   await eventually(() => queue.status().succeeded === 2);
   await client.drain({ timeoutMs: 0 });
   expect((await queue.topic('t')).counts).toMatchObject({ ready: 1, leased: 0 });
 });
 
-it('the signal of a finished promise does not abort with the rest of its batch', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('the signal of a finished promise does not abort with the rest of its batch', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(2));
-  const client = connect();
   const signals: AbortSignal[] = [];
   void client.subscriber('t').runBatch((tasks) => {
     signals.push(...tasks.map(({ signal }) => signal));

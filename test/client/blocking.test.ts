@@ -1,16 +1,16 @@
 /** Handlers that await and then block the event loop. The worker is a process of its own, so the server goes on. */
 import { spawn } from 'node:child_process';
-import { once } from 'node:events';
 import http from 'node:http';
 import net from 'node:net';
 import { setImmediate } from 'node:timers/promises';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, onTestFinished } from 'vitest';
 import { HttpQueue } from '../../src/client/http-queue.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { makeAuthority } from '../support/authority.ts';
+import { listen } from '../support/listen.ts';
 import { tasksOf } from '../support/queue.ts';
-import { startWorld } from './support/queue.ts';
+import { it } from './support/queue.ts';
 
 /** Each handler blocks until the worker's input ends. */
 const WORKER = `
@@ -38,9 +38,7 @@ async function startTunnel(port: number): Promise<string> {
     for (const end of [socket, tunnel]) end.on('error', () => {});
     socket.pipe(tunnel).pipe(socket);
   });
-  await once(proxy.listen(0, '127.0.0.1'), 'listening');
-  onTestFinished(() => void proxy.close());
-  return `127.0.0.1:${(proxy.address() as net.AddressInfo).port}`;
+  return (await listen(proxy)).host;
 }
 
 async function finalStates(queue: Queue): Promise<readonly string[]> {
@@ -75,8 +73,7 @@ it('a worker that blocks for ever loses its lease in the end', async () => {
   expect(await finalStates(queue)).toEqual(['dead']);
 });
 
-it('an embedded queue keeps the leases of handlers that block each turn for more than a lease time', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('an embedded queue keeps leases although each turn blocks for more than a lease time', async ({ client, queue }) => {
   await queue.enqueue('t', tasksOf(4, { maxAttempts: 1 }));
   const handler = async (): Promise<void> => {
     for (let step = 0; step < 3; step++) {
@@ -84,16 +81,12 @@ it('an embedded queue keeps the leases of handlers that block each turn for more
       block(110);
     }
   };
-  void connect().subscriber('t', { leaseMs: 300 }).run(handler, { concurrency: 4 });
+  void client.subscriber('t', { leaseMs: 300 }).run(handler, { concurrency: 4 });
   expect(await finalStates(queue)).toEqual(Array(4).fill('done'));
 });
 
 it('an answer that arrives during a block does not time out', async () => {
   const server = http.createServer((_, response) => response.end('{"tasks":[]}', () => block(600)));
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  onTestFinished(() => void server.close().closeAllConnections());
-  const queue = new HttpQueue(`http://127.0.0.1:${(server.address() as net.AddressInfo).port}`, {
-    requestTimeoutMs: 600,
-  });
+  const queue = new HttpQueue((await listen(server)).url, { requestTimeoutMs: 600 });
   expect(await queue.lease()).toEqual([]);
 });

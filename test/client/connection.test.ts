@@ -1,45 +1,35 @@
-/** Connections that break, servers that are slow or none, and calls that are made again. */
-import { once } from 'node:events';
 import http from 'node:http';
-import type net from 'node:net';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
-import { Client, type ClientOptions, ConnectionError, type ErrorContext } from '../../src/client/index.ts';
+import { type ClientOptions, ConnectionError, type ErrorContext } from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
+import { listen } from '../support/listen.ts';
 import { startProxy } from './support/proxy.ts';
+import { clientFor } from './support/queue.ts';
 
 async function startBreakable(options: ClientOptions = {}) {
   const server = await serverForTest();
   const proxy = await startProxy(server.url);
   const told: (ErrorContext & { readonly error: unknown })[] = [];
-  const client = new Client(proxy.url, { onError: (error, trouble) => told.push({ ...trouble, error }), ...options });
-  onTestFinished(() => client.close());
-  return { server, proxy, client, told };
+  const client = clientFor(proxy.url, { onError: (error, trouble) => told.push({ ...trouble, error }), ...options });
+  return { server, proxy, client, publisher: client.publisher(), told };
 }
 
 /** A server that answers every request as it is told. */
-async function startAnswering(answer: http.RequestListener): Promise<string> {
-  const server = http.createServer(answer);
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  onTestFinished(() => {
-    server.closeAllConnections();
-    server.close();
-  });
-  return `http://127.0.0.1:${(server.address() as net.AddressInfo).port}`;
+const startAnswering = async (answer: http.RequestListener) => (await listen(http.createServer(answer))).url;
+
+function answerEnqueued(response: http.ServerResponse): void {
+  response
+    .writeHead(201, { 'content-type': 'application/json' })
+    .end('{"tasks": [{"id": "t", "deduplicated": false}]}');
 }
 
-const connect = (url: string, options: ClientOptions = {}): Client => {
-  const client = new Client(url, { onError: () => {}, ...options });
-  onTestFinished(() => client.close());
-  return client;
-};
+const connect = (url: string, options?: ClientOptions) => clientFor(url, { onError: () => {}, ...options });
 
 it('a publish whose answer is lost is there once', async () => {
-  const { server, proxy, client, told } = await startBreakable();
+  const { server, proxy, publisher, told } = await startBreakable();
   proxy.hold();
-  const publisher = client.publisher();
   const published = Promise.all([1, 2, 3].map((n) => publisher.publish('mail', n)));
   await eventually(() => server.queue.status().ready === 3);
   proxy.cut();
@@ -58,9 +48,8 @@ it('connections that have all gone silent cost one time-out', async () => {
 });
 
 it('a settlement whose answer is lost counts once', async () => {
-  const { server, proxy, client } = await startBreakable();
+  const { server, proxy, client, publisher } = await startBreakable();
   await server.queue.configure('mail', { backoffMs: 0 });
-  const publisher = client.publisher();
   const [done, failed, released] = await Promise.all(
     ['done', 'failed', 'released'].map((w) => publisher.publish(w, w)),
   );
@@ -83,8 +72,7 @@ it('a settlement whose answer is lost counts once', async () => {
 });
 
 it('subscribers and waits for results go on where the connection was broken', async () => {
-  const { proxy, client } = await startBreakable();
-  const publisher = client.publisher();
+  const { proxy, client, publisher } = await startBreakable();
   const handle = await publisher.publish('mail', 1);
   const result = handle.result();
   const begun = deferred<void>();
@@ -124,8 +112,7 @@ it('pauses are 100–200 ms at first, double up to 1–2 s, and begin anew after
       return;
     }
     answers = 2;
-    response.writeHead(201, { 'content-type': 'application/json' });
-    response.end('{"tasks": [{"id": "t", "deduplicated": false}]}');
+    answerEnqueued(response);
   });
   const publisher = connect(url).publisher();
   await publisher.publish('mail', 1);
@@ -142,8 +129,7 @@ it('pauses are 100–200 ms at first, double up to 1–2 s, and begin anew after
 
 it('calls that fail together make one pause', async () => {
   const told: ErrorContext[] = [];
-  const client = new Client('http://127.0.0.1:1', { retryMs: 1_000, onError: (_error, trouble) => told.push(trouble) });
-  onTestFinished(() => client.close());
+  const client = clientFor('http://127.0.0.1:1', { retryMs: 1_000, onError: (_error, trouble) => told.push(trouble) });
   const publisher = client.publisher();
   const outcomes = await Promise.allSettled(Array.from({ length: 100 }, (_, n) => publisher.publish(`topic-${n}`, n)));
   for (const outcome of outcomes)
@@ -176,22 +162,14 @@ it('a call that began before a back-off and fails after it starts no new one', a
   expect(pauses).toBe(1);
 });
 
-it.each([
-  ['busy', 503],
-  ['not-owner', 503],
-  ['store-unavailable', 503],
-  ['outcome-unknown', 503],
-  ['shutting-down', 503],
-])('a server that says %s is asked again', async (code, status) => {
+const TRANSIENT = ['busy', 'not-owner', 'store-unavailable', 'outcome-unknown', 'shutting-down'];
+
+it.each(TRANSIENT)('a server that says %s is asked again', async (code) => {
   let asked = 0;
   const url = await startAnswering((_request, response) => {
-    if (++asked < 3) {
-      response.writeHead(status, { 'content-type': 'application/problem+json' });
-      response.end(JSON.stringify({ type: `/docs/errors#${code}`, code, detail: 'not now' }));
-      return;
-    }
-    response.writeHead(201, { 'content-type': 'application/json' });
-    response.end('{"tasks": [{"id": "t", "deduplicated": false}]}');
+    if (++asked >= 3) return answerEnqueued(response);
+    response.writeHead(503, { 'content-type': 'application/problem+json' });
+    response.end(JSON.stringify({ type: `/docs/errors#${code}`, code, detail: 'not now' }));
   });
   expect(await connect(url).publisher().publish('mail', 1)).toMatchObject({ id: 't' });
   expect(asked).toBe(3);
@@ -213,18 +191,14 @@ it.each([
   [404, 'not here'],
   [502, '{"error": "bad gateway"}'],
 ])('what answers %i %j is not taken for a server', async (status, body) => {
-  const url = await startAnswering((_request, response) => {
-    response.writeHead(status);
-    response.end(body);
-  });
+  const url = await startAnswering((_request, response) => response.writeHead(status).end(body));
   await expect(connect(url, { retryMs: 0 }).publisher().publish('mail', 1)).rejects.toThrow(
     `answered ${status}, but not like an Ebbmark server`,
   );
 });
 
 it('a publish whose answer is lost is there once, also if it has run and its message id is free', async () => {
-  const { server, proxy, client } = await startBreakable();
-  const publisher = client.publisher();
+  const { server, proxy, publisher } = await startBreakable();
   proxy.hold();
   const published = publisher.publish('crawl', 1, { messageId: 'page', onDuplicate: 'again' });
   await eventually(() => server.queue.status().ready === 1);
@@ -236,9 +210,8 @@ it('a publish whose answer is lost is there once, also if it has run and its mes
 });
 
 it('publishes and settings for many topics take a few connections', async () => {
-  const { client, proxy } = await startBreakable();
+  const { client, publisher, proxy } = await startBreakable();
   const topics = Array.from({ length: 1_000 }, (_, n) => `customer/${n}`);
-  const publisher = client.publisher();
   await Promise.all(topics.map((topic) => publisher.publish(topic, 1)));
   expect(proxy.connections).toBeLessThanOrEqual(4);
   await Promise.all(topics.slice(0, 50).map((topic) => client.configure(topic, { maxInFlight: 1 })));
@@ -271,8 +244,7 @@ it('an operation is repeated after a lost answer only if that is safe', async ()
 });
 
 it('a connection that the server closed while it lay idle costs no pause', async () => {
-  const { client, proxy, told } = await startBreakable();
-  const publisher = client.publisher();
+  const { publisher, proxy, told } = await startBreakable();
   for (let n = 0; n < 20; n++) {
     await publisher.publish('mail', n);
     proxy.cut();
@@ -282,8 +254,7 @@ it('a connection that the server closed while it lay idle costs no pause', async
 });
 
 it('connections are kept and used again', async () => {
-  const { client, proxy } = await startBreakable();
-  const publisher = client.publisher();
+  const { publisher, proxy } = await startBreakable();
   for (let n = 0; n < 50; n++) await publisher.publish('mail', n);
   expect(proxy.connections).toBe(1);
 });
@@ -292,8 +263,7 @@ it('an address may have a path, and a name with a password', async () => {
   const seen = deferred<http.IncomingMessage>();
   const url = await startAnswering((request, response) => {
     seen.resolve(request);
-    response.writeHead(201, { 'content-type': 'application/json' });
-    response.end('{"tasks": [{"id": "t", "deduplicated": false}]}');
+    answerEnqueued(response);
   });
   await connect(`${url.replace('://', '://ada:p%20w@')}/queue/`)
     .publisher()

@@ -1,6 +1,6 @@
 /** The two phases of an end, and cutting short. */
 import { once } from 'node:events';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect } from 'vitest';
 import {
   Client,
   ClientClosedError,
@@ -11,18 +11,16 @@ import {
   type Task,
 } from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
-import { eventually, startServer } from '../http/support/server.ts';
+import { eventually, serverForTest } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { TcpProxy } from '../support/tcp-proxy.ts';
-import { onBoth, stands, startTapped, startWorld, untilState } from './support/queue.ts';
+import { times } from '../support/times.ts';
+import { startProxy } from './support/proxy.ts';
+import { clientFor, heldHandler, it, onBoth, stands, startTapped, startWorld, untilState } from './support/queue.ts';
 
 const HOUR_MS = 3_600_000;
 
-onBoth('startDraining', (start) => {
-  it('refuses new publishes and leases at once and for good, of all that the client has', async () => {
-    const { connect } = await start();
-    const client = connect();
-    const publisher = client.publisher();
+onBoth('startDraining', (it) => {
+  it('refuses new publishes and leases of the whole client, at once and for good', async ({ client, publisher }) => {
     const subscriber = client.subscriber('mail');
     expect([client.draining, publisher.draining, subscriber.draining]).toEqual([false, false, false]);
     client.startDraining();
@@ -40,9 +38,7 @@ onBoth('startDraining', (start) => {
     expect([client.draining, publisher.draining, subscriber.draining]).toEqual([true, true, true]);
   });
 
-  it('allows pending and new waits for results', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
+  it('allows pending and new waits for results', async ({ client, queue }) => {
     const handle = await client.publisher().publish('mail', 1);
     const before = handle.result();
     client.startDraining();
@@ -56,9 +52,7 @@ onBoth('startDraining', (start) => {
     await expect(handle.result()).rejects.toThrow(ClientClosedError);
   });
 
-  it('ends a lease that waits, run and iteration with it, and takes no task along', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
+  it('ends a lease that waits, run and iteration with it, and takes no task along', async ({ client, queue }) => {
     const run = client.subscriber('mail', { waitMs: 60_000 }).run(() => {}, { concurrency: 5 });
     const next = client.subscriber('mail', { waitMs: 60_000 })[Symbol.asyncIterator]().next();
     await eventually(() => queue.status().waiting === 2);
@@ -73,10 +67,7 @@ onBoth('startDraining', (start) => {
     expect(await queue.lease({ topics: ['mail'] })).toHaveLength(1);
   });
 
-  it('hands out prefetched tasks until drain() is called', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
-    const publisher = client.publisher();
+  it('hands out prefetched tasks until drain() is called', async ({ client, publisher, queue }) => {
     await Promise.all([1, 2, 3].map((n) => publisher.publish('mail', n)));
     const subscriber = client.subscriber('mail', { prefetch: 2 });
     const seen: unknown[] = [];
@@ -92,34 +83,24 @@ onBoth('startDraining', (start) => {
   });
 });
 
-onBoth('drain', (start) => {
-  it('waits for handlers and their settlements; every call gives the same promise', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
+onBoth('drain', (it) => {
+  it('waits for handlers and their settlements; every call gives the same promise', async ({ client, queue }) => {
     const { id } = await client.publisher().publish('mail', 1);
-    const begun = deferred<void>();
-    const release = deferred<void>();
-    const run = client.subscriber('mail').run(async () => {
-      begun.resolve();
-      await release.promise;
-      return 'finished';
-    });
-    await begun.promise;
+    const { handler, begun, finish } = heldHandler();
+    const run = client.subscriber('mail').run(handler);
+    await begun;
     const drained = client.drain();
     expect(client.drain()).toBe(drained);
     expect(await stands(drained)).toBe('pending');
-    release.resolve();
+    finish('finished');
     await drained;
     await run;
     expect(client.drain()).toBe(drained);
     expect(await queue.task('mail', id)).toMatchObject({ state: 'done', result: 'finished', attempt: 1 });
   });
 
-  it('releases prefetched tasks without counting an attempt', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
-    const publisher = client.publisher();
-    await Promise.all(Array.from({ length: 5 }, (_, n) => publisher.publish('mail', n)));
+  it('releases prefetched tasks without counting an attempt', async ({ client, publisher, queue }) => {
+    await Promise.all(times(5, (n) => publisher.publish('mail', n)));
     const release = deferred<void>();
     void client.subscriber('mail', { prefetch: 4 }).run(() => release.promise);
     await eventually(async () => (await queue.topic('mail')).counts.leased === 5);
@@ -132,9 +113,7 @@ onBoth('drain', (start) => {
     expect(tasks.map(({ payload, attempt }) => `${payload} ${attempt}`).sort()).toEqual(['1 1', '2 1', '3 1', '4 1']);
   });
 
-  it('waits until the iterating caller has settled its task', async () => {
-    const { connect } = await start();
-    const client = connect();
+  it('waits until the iterating caller has settled its task', async ({ client }) => {
     await client.publisher().publish('mail', 1);
     const subscriber = client.subscriber('mail');
     const iterator = subscriber[Symbol.asyncIterator]();
@@ -147,9 +126,7 @@ onBoth('drain', (start) => {
     await expect((task as Task).success()).rejects.toMatchObject({ code: 'task-settled' });
   });
 
-  it('of a publisher or a subscriber leaves the rest of the client as it is', async () => {
-    const { connect } = await start();
-    const client = connect();
+  it('of a publisher or a subscriber leaves the rest of the client as it is', async ({ client }) => {
     const [leaving, staying] = [client.publisher(), client.publisher()];
     const subscriber = client.subscriber('mail');
     const other = client.subscriber('mail');
@@ -160,19 +137,14 @@ onBoth('drain', (start) => {
     await expect(leaving.publish('mail', 1)).rejects.toThrow(ClientClosedError);
   });
 
-  it('that a handler starts without awaiting it finishes after that handler', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
+  it('that a handler starts without awaiting it finishes after that handler', async ({ client, queue }) => {
     const { id } = await client.publisher().publish('mail', 1);
     await client.subscriber('mail').run(() => void client.drain());
     await client.drain();
     expect(await queue.task('mail', id)).toMatchObject({ state: 'done', attempt: 1 });
   });
 
-  it('of another subscriber, or of a publisher, may be awaited inside a handler', async () => {
-    const { connect } = await start();
-    const client = connect();
-    const publisher = client.publisher();
+  it('of another subscriber, or of a publisher, may be awaited inside a handler', async ({ client, publisher }) => {
     const other = client.subscriber('other');
     void other.run(() => {});
     void client.subscriber('mail').run(async () => {
@@ -184,9 +156,7 @@ onBoth('drain', (start) => {
     expect(await handle.result()).toBe('both drained');
   });
 
-  it('may be awaited by code that a handler started, once the handler has returned', async () => {
-    const { connect } = await start();
-    const client = connect();
+  it('may be awaited by code that a handler started, once the handler has returned', async ({ client }) => {
     const drained = deferred<unknown>();
     const over = deferred<void>();
     const run = client.subscriber('mail').run(() => {
@@ -200,10 +170,8 @@ onBoth('drain', (start) => {
   });
 });
 
-onBoth('a drain does not hang', (start) => {
-  it('if a handler awaits it, also through a shared promise, after all other work', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
+onBoth('a drain does not hang', (it) => {
+  it('if a handler awaits it, also through a shared promise, after all other work', async ({ client, queue }) => {
     await queue.enqueue('mail', tasksOf(3));
     const allRun = deferred<void>();
     const order: unknown[] = [];
@@ -222,27 +190,26 @@ onBoth('a drain does not hang', (start) => {
     expect(queue.status()).toMatchObject({ delivered: 3, succeeded: 3 });
   });
 
-  it.each(['parents', 'children'])('if a handler waits for a task of %s that only this client runs', async (topic) => {
-    const { connect, queue } = await start();
-    const client = connect();
-    const publisher = client.publisher();
-    const { id } = await publisher.publish('parents', 'parent');
-    const handler = async ({ payload }: Task) => {
-      if (payload === 'child') return 'from the child';
-      void client.drain({ timeoutMs: HOUR_MS });
-      return (await publisher.publish(topic, 'child')).result();
-    };
-    await Promise.all(['parents', 'children'].map((name) => client.subscriber(name).run(handler, { concurrency: 2 })));
-    await client.drain();
-    expect(await queue.task('parents', id)).toMatchObject({ state: 'done', attempt: 1, result: 'from the child' });
-  });
+  it.for(['parents', 'children'])(
+    'if a handler waits for a task of %s that only this client runs',
+    async (topic, { client, publisher, queue }) => {
+      const { id } = await publisher.publish('parents', 'parent');
+      const handler = async ({ payload }: Task) => {
+        if (payload === 'child') return 'from the child';
+        void client.drain({ timeoutMs: HOUR_MS });
+        return (await publisher.publish(topic, 'child')).result();
+      };
+      await Promise.all(
+        ['parents', 'children'].map((name) => client.subscriber(name).run(handler, { concurrency: 2 })),
+      );
+      await client.drain();
+      expect(await queue.task('parents', id)).toMatchObject({ state: 'done', attempt: 1, result: 'from the child' });
+    },
+  );
 });
 
-onBoth('at its deadline, a drain gives tasks back without using an attempt', (start) => {
-  it('whether handlers throw, return, hang or wait for a result, or the body of a loop awaits the drain', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
-    const publisher = client.publisher();
+onBoth('at its deadline, a drain gives tasks back without using an attempt', (it) => {
+  it('whether handlers throw, return, hang, or await a result or the drain', async ({ client, publisher, queue }) => {
     await queue.enqueue('mail', tasksOf(4, { maxAttempts: 1 }));
     await queue.configure('loop', { maxInFlight: 1 });
     await queue.enqueue('loop', tasksOf(1, { maxAttempts: 1 }));
@@ -270,10 +237,7 @@ onBoth('at its deadline, a drain gives tasks back without using an attempt', (st
   });
 });
 
-it('a handler can publish after startDraining(), and other code cannot', async () => {
-  const { connect, queue } = await startWorld('in process');
-  const client = connect();
-  const publisher = client.publisher();
+it('a handler can publish after startDraining(), and other code cannot', async ({ client, publisher, queue }) => {
   await publisher.publish('mail', 1);
   await client.subscriber('mail').run(async () => {
     client.startDraining();
@@ -283,9 +247,7 @@ it('a handler can publish after startDraining(), and other code cannot', async (
   await expect(publisher.publish('next', 2)).rejects.toThrow(ClientDrainingError);
 });
 
-it('the body of a loop can publish during a drain, although it has no scope of a handler', async () => {
-  const { connect, queue } = await startWorld('in process');
-  const client = connect();
+it('the body of a loop can publish during a drain, without the scope of a handler', async ({ client, queue }) => {
   await queue.enqueue('mail', { payload: 1 });
   for await (const task of client.subscriber('mail')) {
     void client.drain();
@@ -295,26 +257,20 @@ it('the body of a loop can publish during a drain, although it has no scope of a
   expect(queue.status()).toMatchObject({ succeeded: 1, ready: 1 });
 });
 
-onBoth('close', (start) => {
-  it('aborts all work in flight', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
-    const publisher = client.publisher();
+onBoth('close', (it) => {
+  it('aborts all work in flight', async ({ client, publisher, queue }) => {
     const handle = await publisher.publish('mail', 1);
     const result = handle.result();
-    const signal = deferred<AbortSignal>();
-    const run = client.subscriber('mail').run((task) => {
-      signal.resolve(task.signal);
-      return new Promise(() => {});
-    });
-    const aborted = await signal.promise;
+    const { handler, begun } = heldHandler();
+    const run = client.subscriber('mail').run(handler);
+    const { signal } = await begun;
     const drained = client.drain();
     client.close();
     client.close();
     await expect(drained).rejects.toThrow(ClientClosedError);
     await expect(result).rejects.toThrow(ClientClosedError);
     await run;
-    expect(aborted.reason).toBeInstanceOf(ClientClosedError);
+    expect(signal.reason).toBeInstanceOf(ClientClosedError);
     await expect(publisher.publish('mail', 2)).rejects.toThrow(ClientClosedError);
     await expect(client.publisher().publish('mail', 2)).rejects.toThrow(ClientClosedError);
     expect(client.drain()).toBe(drained);
@@ -322,10 +278,7 @@ onBoth('close', (start) => {
     expect(await queue.task('mail', handle.id)).toMatchObject({ state: 'leased' });
   });
 
-  it('before any drain makes that reject', async () => {
-    const { connect } = await start();
-    const client = connect();
-    const publisher = client.publisher();
+  it('before any drain makes that reject', async ({ client, publisher }) => {
     client.close();
     await expect(client.drain()).rejects.toThrow(ClientClosedError);
     await expect(publisher.drain()).rejects.toThrow(ClientClosedError);
@@ -350,19 +303,15 @@ async function withHeldLeases() {
 it('a lease answer that races with startDraining is handed out, and drain waits for it', async () => {
   const { queue, client, asked, answer } = await withHeldLeases();
   const handle = await client.publisher().publish('mail', 1);
-  const begun = deferred<void>();
-  const release = deferred<void>();
-  const run = client.subscriber('mail').run(async () => {
-    begun.resolve();
-    await release.promise;
-  });
+  const { handler, begun, finish } = heldHandler();
+  const run = client.subscriber('mail').run(handler);
   await asked.promise;
   client.startDraining();
   const drained = client.drain();
   answer.resolve();
-  await begun.promise;
+  await begun;
   expect(await stands(drained)).toBe('pending');
-  release.resolve();
+  finish();
   await Promise.all([drained, run]);
   expect(await queue.task('mail', handle.id)).toMatchObject({ state: 'done', attempt: 1 });
 });
@@ -379,27 +328,19 @@ it('tasks that a lease call returns after close() are released', async () => {
 
 /** Starts a drain of a worker with one task, which ends when the server has become unreachable. */
 async function drainInOutage(leaseMs: number, drainOptions: DrainOptions) {
-  const server = await startServer();
-  const proxy = new TcpProxy(new URL(server.url).host);
-  const port = await proxy.listen();
+  const server = await serverForTest();
+  const proxy = await startProxy(server.url);
   const failed = deferred<void>();
-  const client = new Client(`http://127.0.0.1:${port}`, { onError: () => failed.resolve(), retryMs: 0 });
-  onTestFinished(async () => {
-    client.close();
-    await Promise.all([proxy.close(), server.close()]);
-  });
+  const client = clientFor(proxy.url, { onError: () => failed.resolve(), retryMs: 0 });
   const { id } = await client.publisher().publish('mail', 1);
-  const [begun, isDown] = [deferred<void>(), deferred<void>()];
-  void client.subscriber('mail', { leaseMs }).run(() => {
-    begun.resolve();
-    return isDown.promise;
-  });
-  await begun.promise;
+  const { handler, begun, finish } = heldHandler();
+  void client.subscriber('mail', { leaseMs }).run(handler);
+  await begun;
   const { target } = proxy;
   proxy.target = '127.0.0.1:1';
   proxy.cut();
   const drained = client.drain(drainOptions);
-  isDown.resolve();
+  finish();
   await failed.promise;
   return { drained, task: () => server.queue.task('mail', id), restore: () => Object.assign(proxy, { target }) };
 }
@@ -443,9 +384,7 @@ it('close ends back-off at once', async () => {
   expect(performance.now() - closedAt).toBeLessThan(300);
 });
 
-it('a queue in this process that is stopped ends runs and waits', async () => {
-  const { queue, connect } = await startWorld('in process');
-  const client = connect();
+it('a queue in this process that is stopped ends runs and waits', async ({ client, queue }) => {
   const handle = await client.publisher().publish('other', 1);
   const run = client.subscriber('mail').run(() => {});
   const result = handle.result();
@@ -482,8 +421,7 @@ it.each([
   ['ignores its signal', 'ready', () => new Promise(() => {})],
   ['does not await its settlement', 'done', (task: Task) => void task.success()],
 ])('during a drain, run outlasts the settlement for a handler that %s', async (_, state, handle) => {
-  const { queue, connect } = await startWorld('over HTTP');
-  const client = connect();
+  const { client, queue } = await startWorld('over HTTP');
   const { id } = await client.publisher().publish('t', 1);
   await client.subscriber('t').run((task) => {
     void client.drain({ timeoutMs: 0 });

@@ -5,7 +5,8 @@ import { UnrecoverableError } from '../../src/client/errors.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { startTapped } from './support/queue.ts';
+import { started } from '../testing/support/testing.ts';
+import { clientFor, startTapped, startWorld } from './support/queue.ts';
 
 it('publishes arrive in their order, also if a call is slow and each has its own publisher', async () => {
   const seen: unknown[] = [];
@@ -86,17 +87,27 @@ it.each([
   ['slow', 4_000, false, 4],
   ['fast', 1, true, 0],
 ])('a %s worker with a `prefetch` of 20 finds its own pace', async (_, handlerMs, prefetches, givenBack) => {
-  const aheads: number[] = [];
-  const { queue, client } = await startTapped((queue) => ({
-    lease: (request) => {
-      aheads.push(request?.ahead ?? 0);
-      return queue.lease(request);
-    },
-  }));
+  const { client, queue } = await startWorld();
+  const lease = vi.spyOn(queue, 'lease');
   await queue.enqueue('t', tasksOf(100));
   const skip = skippableClock();
   void client.subscriber('t', { prefetch: 20, leaseMs: '1h' }).run(() => skip(handlerMs));
   await eventually(() => queue.status().succeeded === 100);
+  const aheads = lease.mock.calls.map(([request]) => request?.ahead ?? 0);
   expect(Math.max(...aheads.slice(1))).toSatisfy((most: number) => (prefetches ? most > 10 : most === 0));
   expect(queue.status().delivered).toBe(100 + givenBack);
+});
+
+// A full prefetch buffer does not starve the tasks that cannot be prefetched (Q8).
+it.each([{ maxInFlight: 100 }, { maxRunMs: 60_000 }, { maxAttempts: 1 }])('serves a topic with %j', async (limited) => {
+  const queue = await started({ settings: { limited } });
+  const client = clientFor(queue);
+  await queue.enqueue('bulk', Array(200).fill({ payload: 1 }));
+  const served = deferred<string>();
+  let count = 0;
+  void client.subscriber('*', { prefetch: 50 }).run(async ({ topic }) => {
+    if (topic === 'limited') served.resolve(topic);
+    else await queue.enqueue(++count === 100 ? 'limited' : 'bulk', { payload: 1 });
+  });
+  expect(await served.promise).toBe('limited');
 });

@@ -3,13 +3,14 @@ import { Connection } from '../../src/client/connection.ts';
 import { ConnectionError } from '../../src/client/errors.ts';
 import { LongPollPool, pollUntil } from '../../src/client/long-poll-pool.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
+import { times } from '../support/times.ts';
 
 const never = new AbortController().signal;
 
 test('long waits while there is room; then one look for each new wait, and short turns in line', async () => {
   const turns = new LongPollPool(8, 20_000);
   const begun: (readonly [number, number])[] = [];
-  const ends = Array.from({ length: 12 }, () => deferred<void>());
+  const ends = times(12, () => deferred<void>());
   const take = (index: number, isFirst: boolean) =>
     turns.take(never, isFirst, (ms) => {
       begun.push([index, ms]);

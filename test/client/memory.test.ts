@@ -1,18 +1,17 @@
 /** Objects that a client must not keep. */
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { expect, it } from 'vitest';
+import { expect } from 'vitest';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { startWorld } from './support/queue.ts';
+import { it, startWorld } from './support/queue.ts';
 
 setFlagsFromString('--expose-gc');
 const collect = runInNewContext('gc') as () => void;
 
 it('a client keeps no subscriber whose iteration has ended', async () => {
-  const { connect, queue } = await startWorld('over HTTP');
+  const { client, queue } = await startWorld('over HTTP');
   await queue.enqueue('t', tasksOf(3));
-  const client = connect();
   const takeOne = async () => {
     const subscriber = client.subscriber('t');
     for await (const task of subscriber) {
@@ -28,8 +27,8 @@ it('a client keeps no subscriber whose iteration has ended', async () => {
   });
 });
 
-it('a client keeps no subscriber whose iteration has failed', async () => {
-  const client = (await startWorld('in process')).connect({ onError: () => {} });
+it('a client keeps no subscriber whose iteration has failed', async ({ connect }) => {
+  const client = connect({ onError: () => {} });
   const fail = async () => {
     const subscriber = client.subscriber('t', { priorities: [77] });
     const next = subscriber[Symbol.asyncIterator]().next();

@@ -1,14 +1,14 @@
 /** The client's methods that derive from the table of operations. */
-import { expect, it, onTestFinished, vi } from 'vitest';
+import { expect, onTestFinished, vi } from 'vitest';
 import { HTTP_OPERATIONS, OPERATIONS } from '../../src/api/operations/index.ts';
 import { Client, ClientClosedError } from '../../src/client/index.ts';
 import { serverForTest } from '../http/support/server.ts';
+import { times } from '../support/times.ts';
 import { startProxy } from './support/proxy.ts';
-import { onBoth, stands, startWorld } from './support/queue.ts';
+import { clientFor, it, onBoth, stands, startWorld } from './support/queue.ts';
 
-onBoth('operations', (start) => {
-  it('set limits and schedules, with durations, dates and rates as people write them', async () => {
-    const client = (await start()).connect();
+onBoth('operations', (it) => {
+  it('set limits and schedules, with durations, dates and rates as people write them', async ({ client }) => {
     const blockedUntil = new Date('2030-01-31');
     const { settings } = await client.configure('pay/*', { rate: '100/m', cooldownMs: '2s', blockedUntil });
     const rate = { tasks: 100, perMs: 60_000, burst: 100 };
@@ -19,8 +19,7 @@ onBoth('operations', (start) => {
     await expect(client.configure('pay/*', { cooldownMs: '2' })).rejects.toThrow(/cooldownMs: "2" is not .* a unit/);
   });
 
-  it('accept the settings that they have returned, and refuse null for an option', async () => {
-    const client = (await start()).connect();
+  it('accept the settings that they have returned, and refuse null for an option', async ({ client }) => {
     await client.publisher().publish('mail', 1);
     await client.purge('mail');
     const { settings } = await client.topic('mail');
@@ -28,9 +27,7 @@ onBoth('operations', (start) => {
     await expect(client.topics({ after: null as never })).rejects.toMatchObject({ code: 'invalid-input' });
   });
 
-  it('find, cancel and redrive tasks, and wait for a result by its id', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
+  it('find, cancel and redrive tasks, and wait for a result by its id', async ({ client, connect, queue }) => {
     const { id } = await client.publisher().publish('mail/a', { to: 'ada' }, { messageId: 'm' });
     expect((await client.taskByMessageId('mail/a', 'm')).payload.to).toBe('ada');
     await expect(client.taskByMessageId('mail/a', undefined as never)).rejects.toMatchObject({ code: 'invalid-input' });
@@ -42,8 +39,7 @@ onBoth('operations', (start) => {
     await expect(client.purge(undefined as never)).rejects.toThrow(/topic/);
   });
 
-  it('purge with a signal, and do not retry after it has aborted', async () => {
-    const client = (await start()).connect();
+  it('purge with a signal, and do not retry after it has aborted', async ({ client }) => {
     await client.publisher().publish('mail/a', 1);
     await expect(client.purge('mail/*', { signal: AbortSignal.abort(new Error('enough')) })).rejects.toThrow('enough');
     expect((await client.topic('mail/*')).counts.ready).toBe(1);
@@ -51,8 +47,7 @@ onBoth('operations', (start) => {
     expect((await client.topic('mail/*')).counts.ready).toBe(0);
   });
 
-  it('wait until a prefix is drained', async () => {
-    const client = (await start()).connect();
+  it('wait until a prefix is drained', async ({ client }) => {
     expect(await client.drained('unknown')).toBe(true);
     const { id } = await client.publisher().publish('mail/a', 1);
     expect(await client.drained('mail/*', { timeoutMs: 0 })).toBe(false);
@@ -65,8 +60,7 @@ onBoth('operations', (start) => {
     expect(await drained).toBe(true);
   });
 
-  it('that change the queue end before a drain does', async () => {
-    const client = (await start()).connect();
+  it('that change the queue end before a drain does', async ({ client }) => {
     const paused = client.pause('mail');
     await client.drain();
     expect(await paused).toMatchObject({ settings: { paused: true } });
@@ -74,8 +68,7 @@ onBoth('operations', (start) => {
   });
 });
 
-it('the client has each route of the API, or a publisher or subscriber that uses it', async () => {
-  const client = (await startWorld('in process')).connect();
+it('the client has each route of the API, or a publisher or subscriber that uses it', async ({ client }) => {
   const tags = HTTP_OPERATIONS.filter((name) => !(name in client)).map((name) => {
     const operation = OPERATIONS[name];
     return 'tag' in operation && operation.tag === 'leases' ? 'leases' : name;
@@ -93,9 +86,9 @@ it('a client without an address takes EBBMARK_URL', async () => {
 });
 
 it('a wait keeps its time-out, however many others go on', async () => {
-  const client = (await startWorld('over HTTP')).connect();
+  const { client } = await startWorld('over HTTP');
   const { id } = await client.publisher().publish('t', 1);
-  const others = Array.from({ length: 40 }, () => client.drained('t'));
+  const others = times(40, () => client.drained('t'));
   expect(await client.drained('t', { timeoutMs: 50 })).toBe(false);
   expect(await client.task('t', id, { waitMs: 50 })).toMatchObject({ state: 'ready' });
   await client.cancel('t', id);
@@ -105,9 +98,8 @@ it('a wait keeps its time-out, however many others go on', async () => {
 it('calls that wait for a connection fail with the calls before them, and not one after the other', async () => {
   const proxy = await startProxy((await serverForTest()).url);
   proxy.hold();
-  const client = new Client(proxy.url, { retryMs: 0, requestTimeoutMs: 200 });
-  onTestFinished(() => client.close());
-  const outcomes = await Promise.allSettled(Array.from({ length: 100 }, () => client.topics()));
+  const client = clientFor(proxy.url, { retryMs: 0, requestTimeoutMs: 200 });
+  const outcomes = await Promise.allSettled(times(100, () => client.topics()));
   expect(outcomes).toMatchObject(Array(100).fill({ reason: { name: 'ConnectionError' } }));
   expect(proxy.connections).toBeLessThanOrEqual(8);
 });

@@ -1,27 +1,20 @@
 /** Workers whose tasks return soon after they are gone, though their leases are long. */
 import { expect, it, onTestFinished } from 'vitest';
-import { Client, type Task } from '../../src/client/index.ts';
-import { deferred } from '../../src/engine/util/deferred.ts';
 import { createServer } from '../../src/http/server.ts';
 import type { Queue } from '../../src/index.ts';
 import { eventually, serverForTest } from '../http/support/server.ts';
 import { startProxy } from './support/proxy.ts';
-import { untilState } from './support/queue.ts';
+import { clientFor, heldHandler, untilState } from './support/queue.ts';
 
 const HOUR_MS = 3_600_000;
 
 /** Puts a task into a topic, and has a worker work on it for ever. */
 async function busyWorker(queue: Queue, url: string, topic: string, key?: string) {
   const { id } = await queue.enqueue(topic, { payload: topic });
-  const client = new Client(url, { onError: () => {}, ...(key !== undefined && { key }) });
-  onTestFinished(() => client.close());
-  const took = deferred<Task>();
-  const subscriber = client.subscriber(topic, { leaseMs: HOUR_MS, returnAfterMs: 500 });
-  void subscriber.run((task) => {
-    took.resolve(task);
-    return new Promise(() => {});
-  });
-  await took.promise;
+  const client = clientFor(url, { onError: () => {}, ...(key !== undefined && { key }) });
+  const { handler, begun } = heldHandler();
+  void client.subscriber(topic, { leaseMs: HOUR_MS, returnAfterMs: 500 }).run(handler);
+  await begun;
   return { id: id!, client };
 }
 

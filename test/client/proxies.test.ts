@@ -5,9 +5,12 @@ import http from 'node:http';
 import net from 'node:net';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { proxyAuthorization, proxyFor } from '../../src/client/forward-proxy.ts';
-import { Client, type ClientOptions, HttpQueue } from '../../src/client/index.ts';
+import { type Client, type ClientOptions, HttpQueue } from '../../src/client/index.ts';
 import { eventually, serverForTest, type TestServer } from '../http/support/server.ts';
 import { makeAuthority } from '../support/authority.ts';
+import { listen } from '../support/listen.ts';
+import { times } from '../support/times.ts';
+import { clientFor } from './support/queue.ts';
 
 /** Starts a proxy that passes requests and tunnels on to a server, whatever host they name. */
 async function startProxy(
@@ -34,16 +37,13 @@ async function startProxy(
     for (const end of [socket, tunnel]) end.on('error', () => {});
     socket.pipe(tunnel).pipe(socket);
   });
-  await once(proxy.listen(0, '127.0.0.1'), 'listening');
-  onTestFinished(() => void proxy.close().closeAllConnections());
-  return { seen, host: `127.0.0.1:${(proxy.address() as net.AddressInfo).port}` };
+  return { seen, host: (await listen(proxy)).host };
 }
 
 function connect(url: string, options: ClientOptions = {}, env: Record<string, string> = {}): Client {
   for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
-  const client = new Client(url, options);
+  const client = clientFor(url, options);
   vi.unstubAllEnvs();
-  onTestFinished(() => client.close());
   return client;
 }
 
@@ -51,7 +51,7 @@ it('counts the size of a call in bytes, so that text in any script passes a defa
   const server = await serverForTest();
   const { host, seen } = await startProxy(server);
   const publisher = connect(`http://${host}`).publisher();
-  await Promise.all(Array.from({ length: 40 }, () => publisher.publish('mail', '日'.repeat(10_000))));
+  await Promise.all(times(40, () => publisher.publish('mail', '日'.repeat(10_000))));
   expect(seen.map(({ headers }) => Number(headers['content-length']) <= 1024 * 1024)).toEqual([true, true]);
 });
 
@@ -84,10 +84,8 @@ it('returns to large calls a minute after a proxy has refused one', async () => 
 });
 
 it('stops sending a body that was refused, because a reset of that connection would end the process', async () => {
-  const proxy = net.createServer().listen(0, '127.0.0.1');
-  await once(proxy, 'listening');
-  onTestFinished(() => void proxy.close());
-  const publisher = connect(`http://127.0.0.1:${(proxy.address() as net.AddressInfo).port}`).publisher();
+  const proxy = net.createServer();
+  const publisher = connect((await listen(proxy)).url).publisher();
   const bytes = 20_000_000;
   const published = publisher.publish('mail', 'x'.repeat(bytes));
   const [socket] = (await once(proxy, 'connection')) as [net.Socket];
@@ -146,9 +144,7 @@ it('a drain expects a proxy without headers in front of any address but the loop
 
 it('an aborted lease call still reads an answer that has begun', async () => {
   const server = http.createServer();
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  onTestFinished(() => server.close().closeAllConnections());
-  const queue = new HttpQueue(`http://127.0.0.1:${(server.address() as net.AddressInfo).port}`);
+  const queue = new HttpQueue((await listen(server)).url);
   const controller = new AbortController();
   const leased = queue.lease({ signal: controller.signal });
   const [, response] = await once(server, 'request');
@@ -179,9 +175,7 @@ it('leases fewer tasks after a download that has used up much of their time', as
       setTimeout(() => socket.write(data.subarray(-1), () => upstream.resume()), 800);
     });
   });
-  await once(link.listen(0, '127.0.0.1'), 'listening');
-  onTestFinished(() => void link.close());
-  const client = connect(`http://127.0.0.1:${(link.address() as net.AddressInfo).port}`, { onError: () => {} });
+  const client = connect((await listen(link)).url, { onError: () => {} });
   void client.subscriber('mail').runBatch(() => {}, { size: 16 });
   await eventually(() => sizes.length > 1);
   expect(sizes.slice(0, 2)).toEqual([16, 2]);
@@ -224,9 +218,7 @@ it.each([
 
 it('a proxy that never opens the tunnel outlasts neither requestTimeoutMs nor close()', async () => {
   const proxy = net.createServer((socket) => socket.resume());
-  await once(proxy.listen(0, '127.0.0.1'), 'listening');
-  onTestFinished(() => void proxy.close());
-  const env = { https_proxy: `127.0.0.1:${(proxy.address() as net.AddressInfo).port}`, no_proxy: 'other.test' };
+  const env = { https_proxy: (await listen(proxy)).host, no_proxy: 'other.test' };
   const client = connect('https://queue.test', { retryMs: 0, requestTimeoutMs: 20 }, env);
   const connected = once(proxy, 'connection');
   await expect(client.me()).rejects.toThrow('no answer within 20 ms');

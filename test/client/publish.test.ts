@@ -1,14 +1,13 @@
 /** Publishers: what is sent, what comes back, what is refused. */
 import { PassThrough } from 'node:stream';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { Client, QueueError, ResultTimeoutError, TaskFailedError } from '../../src/client/index.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
-import { onBoth, stands, tapped } from './support/queue.ts';
+import { times } from '../support/times.ts';
+import { clientFor, onBoth, stands, tapped } from './support/queue.ts';
 
-onBoth('publishing', (start) => {
-  it('carries payload, metadata and all options to the worker, and its result back', async () => {
-    const { connect, queue } = await start();
-    const publisher = connect().publisher();
+onBoth('publishing', (it) => {
+  it('carries payload, metadata and all options to the worker, and its result back', async ({ publisher, queue }) => {
     const metadata = { traceparent: '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01', 'naïve key': '☃' };
     const handle = await publisher.publish(
       'mail',
@@ -29,17 +28,12 @@ onBoth('publishing', (start) => {
     expect(await result).toEqual({ sent: [1, 'two'] });
   });
 
-  it('carries bytes', async () => {
-    const { connect, queue } = await start();
-    await connect()
-      .publisher()
-      .publish('bytes', new Uint8Array([0, 255, 7]));
+  it('carries bytes', async ({ publisher, queue }) => {
+    await publisher.publish('bytes', new Uint8Array([0, 255, 7]));
     expect((await queue.lease({ topics: ['bytes'] }))[0]!.payload).toEqual(new Uint8Array([0, 255, 7]));
   });
 
-  it('delays by delayMs and by runAt', async () => {
-    const { connect, queue } = await start();
-    const publisher = connect().publisher();
+  it('delays by delayMs and by runAt', async ({ publisher, queue }) => {
     const at = Date.now() + 3_600_000;
     const delayed = await publisher.publish('later', 1, { delayMs: '1m' });
     const timed = await publisher.publish('later', 1, { runAt: new Date(at) });
@@ -47,9 +41,7 @@ onBoth('publishing', (start) => {
     expect(await queue.task('later', timed.id)).toMatchObject({ state: 'delayed', dueAt: at });
   });
 
-  it('tells of a message id that is known, and of none where there was none', async () => {
-    const { connect } = await start();
-    const publisher = connect().publisher();
+  it('tells of a message id that is known, and of none where there was none', async ({ publisher }) => {
     const first = await publisher.publish('mail', 1, { messageId: 'one' });
     const again = await publisher.publish('mail', 1, { messageId: 'one' });
     expect(again).toMatchObject({ id: first.id, deduplicated: true });
@@ -58,29 +50,20 @@ onBoth('publishing', (start) => {
     expect(a.id).not.toBe(b.id);
   });
 
-  it('batches concurrent publishes into one call', async () => {
-    const { queue } = await start();
-    const calls: number[] = [];
-    const publisher = new Client(
-      tapped(queue, {
-        enqueueMany: (tasks, options) => {
-          calls.push(tasks.length);
-          return queue.enqueueMany(tasks, options);
-        },
-      }),
-    ).publisher();
-    const handles = await Promise.all(Array.from({ length: 1_000 }, (_, n) => publisher.publish('many', n)));
+  it('batches concurrent publishes into one call', async ({ queue }) => {
+    const enqueueMany = vi.spyOn(queue, 'enqueueMany');
+    const publisher = clientFor(tapped(queue, {})).publisher();
+    const handles = await Promise.all(times(1_000, (n) => publisher.publish('many', n)));
     expect(new Set(handles.map(({ id }) => id)).size).toBe(1_000);
+    const calls = enqueueMany.mock.calls.map(([tasks]) => tasks.length);
     expect(calls.reduce((sum, count) => sum + count)).toBe(1_000);
     expect(calls.length).toBeLessThanOrEqual(4);
     expect(Math.max(...calls)).toBeLessThanOrEqual(500);
     const tasks = await queue.lease({ topics: ['many'], max: 1_000 });
-    expect(tasks.map(({ payload }) => payload)).toEqual(Array.from({ length: 1_000 }, (_, n) => n));
+    expect(tasks.map(({ payload }) => payload)).toEqual(times(1_000, (n) => n));
   });
 
-  it('refuses an invalid task, and accepts the rest of its batch', async () => {
-    const { connect, queue } = await start();
-    const publisher = connect().publisher();
+  it('refuses an invalid task, and accepts the rest of its batch', async ({ publisher, queue }) => {
     const outcomes = await Promise.allSettled([
       publisher.publish('mail', 'good'),
       publisher.publish('mail', 'x'.repeat(1_100_000)),
@@ -88,25 +71,20 @@ onBoth('publishing', (start) => {
       publisher.publish('mail', 'odder', { delayMs: -1 }),
       publisher.publish('mail', 'good too'),
     ]);
-    expect(outcomes.map(({ status }) => status)).toEqual([
-      'fulfilled',
-      'rejected',
-      'rejected',
-      'rejected',
-      'fulfilled',
+    expect(outcomes).toMatchObject([
+      { status: 'fulfilled' },
+      { reason: { code: 'payload-too-large' } },
+      { reason: { code: 'invalid-input', detail: expect.stringContaining('77') } },
+      { reason: { code: 'invalid-input' } },
+      { status: 'fulfilled' },
     ]);
-    expect(outcomes[1]).toMatchObject({ reason: { code: 'payload-too-large' } });
-    expect(outcomes[2]).toMatchObject({ reason: { code: 'invalid-input', detail: expect.stringContaining('77') } });
-    expect(outcomes[3]).toMatchObject({ reason: { code: 'invalid-input' } });
-    expect((await queue.lease({ topics: ['mail'], max: 9 })).map(({ payload }) => payload)).toEqual([
-      'good',
-      'good too',
+    expect(await queue.lease({ topics: ['mail'], max: 9 })).toMatchObject([
+      { payload: 'good' },
+      { payload: 'good too' },
     ]);
   });
 
-  it('stores bytes as they were, also if the caller changes them at once', async () => {
-    const { connect, queue } = await start();
-    const publisher = connect().publisher();
+  it('stores bytes as they were, also if the caller changes them at once', async ({ publisher, queue }) => {
     for (const word of ['one', 'two']) {
       const bytes = Buffer.from(word);
       const published = publisher.publish('files', bytes);
@@ -121,17 +99,14 @@ onBoth('publishing', (start) => {
     expect(Buffer.from(payload as Uint8Array).toString()).toBe('three');
   });
 
-  it('stores a payload as it was, also if the caller changes it at once', async () => {
-    const { connect, queue } = await start();
-    const publisher = connect().publisher();
+  it('stores a payload as it was, also if the caller changes it at once', async ({ publisher, queue }) => {
     const page = { n: 0 };
     const published = [1, 2].map((n) => publisher.publish('pages', Object.assign(page, { n })));
     await Promise.all(published);
     expect(await queue.lease({ max: 2 })).toMatchObject([1, 2].map((n) => ({ payload: { n }, messageId: null })));
   });
 
-  it('publishMany reads an iterable only a little ahead, and keeps the order of each topic', async () => {
-    const { connect, queue } = await start();
+  it('publishMany reads only a little ahead, and keeps the order of each topic', async ({ publisher, queue }) => {
     let mostAhead = 0;
     async function* links() {
       for (let n = 0; n < 3_000; n++) {
@@ -139,16 +114,14 @@ onBoth('publishing', (start) => {
         yield { topic: `crawl/${n % 7}`, payload: n };
       }
     }
-    const counts = await connect().publisher().publishMany(links());
+    const counts = await publisher.publishMany(links());
     expect(counts).toEqual({ published: 3_000, deduplicated: 0, refused: 0 });
     expect(mostAhead).toBeLessThanOrEqual(2_000);
     const payloads = (await queue.lease({ topics: ['crawl/3'], max: 1_000 })).map(({ payload }) => payload);
-    expect(payloads).toEqual(Array.from({ length: 429 }, (_, n) => 3 + 7 * n));
+    expect(payloads).toEqual(times(429, (n) => 3 + 7 * n));
   });
 
-  it('publishMany stops at a refusal, unless onRefused takes it', async () => {
-    const { connect } = await start();
-    const publisher = connect().publisher();
+  it('publishMany stops at a refusal, unless onRefused takes it', async ({ publisher }) => {
     const tasks = new Set([
       { topic: 'a', payload: 1, messageId: 'm' },
       { topic: 'a', payload: 1, messageId: 'm' },
@@ -167,9 +140,7 @@ onBoth('publishing', (start) => {
     await expect(publisher.publishMany(endless())).rejects.toMatchObject({ code: 'invalid-input' });
   });
 
-  it('names the value, the rule and an example in a validation error', async () => {
-    const { connect } = await start();
-    const publisher = connect().publisher();
+  it('names the value, the rule and an example in a validation error', async ({ publisher }) => {
     const cyclic: Record<string, unknown> = {};
     cyclic.self = cyclic;
     const refusals: readonly (readonly [Promise<unknown>, RegExp])[] = [
@@ -198,18 +169,16 @@ onBoth('publishing', (start) => {
   });
 });
 
-onBoth('results', (start) => {
-  it('are null where the worker brought none', async () => {
-    const { connect, queue } = await start();
-    const handle = await connect().publisher().publish('mail', 1);
+onBoth('results', (it) => {
+  it('are null where the worker brought none', async ({ publisher, queue }) => {
+    const handle = await publisher.publish('mail', 1);
     const [task] = await queue.lease({ topics: ['mail'] });
     await queue.settle({ ack: [{ leaseId: task!.leaseId }] });
     expect(await handle.result()).toBeNull();
   });
 
-  it('of a task that failed are its reason', async () => {
-    const { connect, queue } = await start();
-    const handle = await connect().publisher().publish('mail', 1);
+  it('of a task that failed are its reason', async ({ publisher, queue }) => {
+    const handle = await publisher.publish('mail', 1);
     const result = handle.result();
     const [task] = await queue.lease({ topics: ['mail'] });
     await queue.settle({ nack: [{ leaseId: task!.leaseId, dead: true, reason: 'no such address' }] });
@@ -217,17 +186,15 @@ onBoth('results', (start) => {
     await expect(result).rejects.toMatchObject({ state: 'dead', reason: 'no such address', attempt: 1 });
   });
 
-  it('of a task that was cancelled say so', async () => {
-    const { connect, queue } = await start();
-    const handle = await connect().publisher().publish('mail', 1);
+  it('of a task that was cancelled say so', async ({ publisher, queue }) => {
+    const handle = await publisher.publish('mail', 1);
     const result = handle.result();
     await queue.cancel('mail', handle.id, { reason: 'not wanted' });
     await expect(result).rejects.toMatchObject({ name: 'TaskFailedError', state: 'cancelled', reason: 'not wanted' });
   });
 
-  it('time out, and the task goes on', async () => {
-    const { connect, queue } = await start();
-    const handle = await connect().publisher().publish('mail', 1);
+  it('time out, and the task goes on', async ({ publisher, queue }) => {
+    const handle = await publisher.publish('mail', 1);
     await expect(handle.result({ timeoutMs: 20 })).rejects.toThrow(ResultTimeoutError);
     const late = handle.result({ timeoutMs: 10_000 });
     const [task] = await queue.lease({ topics: ['mail'] });
@@ -236,9 +203,8 @@ onBoth('results', (start) => {
     expect(await handle.result({ timeoutMs: 0 })).toBe('late');
   });
 
-  it('are no longer waited for once the caller says so', async () => {
-    const { connect } = await start();
-    const handle = await connect().publisher().publish('mail', 1);
+  it('are no longer waited for once the caller says so', async ({ publisher }) => {
+    const handle = await publisher.publish('mail', 1);
     const stop = new AbortController();
     const result = handle.result({ signal: stop.signal });
     expect(await stands(result)).toBe('pending');
@@ -246,32 +212,26 @@ onBoth('results', (start) => {
     await expect(result).rejects.toThrow('no need');
   });
 
-  it('refuse a time that is none', async () => {
-    const { connect } = await start();
-    const handle = await connect().publisher().publish('mail', 1);
+  it('refuse a time that is none', async ({ publisher }) => {
+    const handle = await publisher.publish('mail', 1);
     await expect(handle.result({ timeoutMs: -1 })).rejects.toThrow(
       /timeoutMs: "-1" is not an integer from 0 .*; for example: 1000/,
     );
   });
 
-  it('of finished tasks arrive at once, however many other calls wait', async () => {
-    const { connect, queue } = await start();
-    const publisher = connect().publisher();
-    const publish = (topic: string, count: number) =>
-      Promise.all(Array.from({ length: count }, (_, n) => publisher.publish(topic, n)));
+  it('of finished tasks arrive at once, however many other calls wait', async ({ publisher, queue }) => {
+    const publish = (topic: string, count: number) => Promise.all(times(count, (n) => publisher.publish(topic, n)));
     const slow = await publish('nobody', 400);
     const quick = await publish('quick', 100);
     const tasks = await queue.lease({ topics: ['quick'], max: 100 });
     await queue.settle({ ack: tasks.map(({ leaseId, payload }) => ({ leaseId, result: payload as number })) });
     const waits = slow.map((handle) => handle.result());
     const results = await Promise.all(quick.map((handle) => handle.result({ timeoutMs: 20_000 })));
-    expect(results).toEqual(Array.from({ length: 100 }, (_, n) => n));
+    expect(results).toEqual(times(100, (n) => n));
     expect(await stands(Promise.any(waits))).toBe('pending');
   });
 
-  it('of many are waited for at once', async () => {
-    const { connect } = await start();
-    const client = connect();
+  it('of many are waited for at once', async ({ client, publisher }) => {
     const begun = deferred<void>();
     void client.subscriber('echo').run(
       async (task) => {
@@ -280,11 +240,10 @@ onBoth('results', (start) => {
       },
       { concurrency: 50 },
     );
-    const publisher = client.publisher();
-    const handles = await Promise.all(Array.from({ length: 200 }, (_, n) => publisher.publish('echo', n)));
+    const handles = await Promise.all(times(200, (n) => publisher.publish('echo', n)));
     const results = handles.map((handle) => handle.result({ timeoutMs: 20_000 }));
     begun.resolve();
-    expect(await Promise.all(results)).toEqual(Array.from({ length: 200 }, (_, n) => n));
+    expect(await Promise.all(results)).toEqual(times(200, (n) => n));
   });
 });
 
@@ -308,9 +267,8 @@ describe('a client', () => {
   });
 });
 
-onBoth('publishMany with a source that computes', (start) => {
-  it('yields to the event loop, so that the client can extend leases', async () => {
-    const publisher = (await start()).connect().publisher();
+onBoth('publishMany with a source that computes', (it) => {
+  it('yields to the event loop, so that the client can extend leases', async ({ publisher }) => {
     let hasTurned = false;
     setImmediate(() => (hasTurned = true));
     function* slowRows() {
@@ -324,9 +282,8 @@ onBoth('publishMany with a source that computes', (start) => {
   });
 });
 
-onBoth('publishMany on an idle stream', (start) => {
-  it('ends with a refusal, and with a close', async () => {
-    const client = (await start()).connect();
+onBoth('publishMany on an idle stream', (it) => {
+  it('ends with a refusal, and with a close', async ({ client }) => {
     const stream = new PassThrough({ objectMode: true });
     stream.write({ topic: 't', payload: 1, priority: 99 });
     await expect(client.publisher().publishMany(stream)).rejects.toMatchObject({ code: 'invalid-input' });
@@ -335,8 +292,7 @@ onBoth('publishMany on an idle stream', (start) => {
     await expect(waiting).rejects.toMatchObject({ name: 'ClientClosedError' });
   });
 
-  it('waits for the cleanup of a source that is not idle', async () => {
-    const client = (await start()).connect();
+  it('waits for the cleanup of a source that is not idle', async ({ publisher }) => {
     let turns = 0;
     async function* source() {
       try {
@@ -345,7 +301,7 @@ onBoth('publishMany on an idle stream', (start) => {
         for (; turns < 5; turns++) await new Promise(setImmediate);
       }
     }
-    await expect(client.publisher().publishMany(source())).rejects.toMatchObject({ code: 'invalid-input' });
+    await expect(publisher.publishMany(source())).rejects.toMatchObject({ code: 'invalid-input' });
     expect(turns).toBe(5);
   });
 });

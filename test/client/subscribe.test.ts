@@ -1,37 +1,24 @@
 /** Subscribers: handlers, iterations, and the leases under which they work. */
-import { expect, it } from 'vitest';
-import {
-  Client,
-  ConnectionError,
-  QueueError,
-  RetryAfterError,
-  type Task,
-  UnrecoverableError,
-} from '../../src/client/index.ts';
+import { describe, expect, vi } from 'vitest';
+import { ConnectionError, QueueError, RetryAfterError, type Task, UnrecoverableError } from '../../src/client/index.ts';
 import { leadMsOf } from '../../src/client/lease-keeper.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import type { SettleRequest } from '../../src/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { onBoth, startTapped, startWorld, tapped, untilState } from './support/queue.ts';
+import { times } from '../support/times.ts';
+import { heldHandler, it, onBoth, startTapped, untilState } from './support/queue.ts';
 
 /** Short, so that extensions come soon. */
 const LEASE_MS = 400;
 
-onBoth('a handler', (start) => {
-  it('gets the task, and acks with what it returns', async () => {
-    const { connect, queue } = await start();
-    const { id } = await connect()
-      .publisher()
-      .publish('mail', { n: 2 }, { priority: 7, metadata: { a: 'b' } });
-    const seen = deferred<Task>();
-    void connect()
-      .subscriber('mail')
-      .run((task) => {
-        seen.resolve(task);
-        return { doubled: 4 };
-      });
-    expect(await seen.promise).toMatchObject({
+onBoth('a handler', (it) => {
+  it('gets the task, and acks with what it returns', async ({ client, queue }) => {
+    const { id } = await client.publisher().publish('mail', { n: 2 }, { priority: 7, metadata: { a: 'b' } });
+    const { handler, begun, finish } = heldHandler();
+    void client.subscriber('mail').run(handler);
+    finish({ doubled: 4 });
+    expect(await begun).toMatchObject({
       topic: 'mail',
       id,
       messageId: null,
@@ -44,17 +31,14 @@ onBoth('a handler', (start) => {
     expect(await untilState(queue, 'mail', id, 'done')).toMatchObject({ result: { doubled: 4 } });
   });
 
-  it('that fails has its task again, with the reason kept, until the attempts are used up', async () => {
-    const { connect, queue, told } = await start();
+  it('that fails is retried until its last attempt, and each reason is kept', async ({ client, queue, told }) => {
     await queue.configure('mail', { backoffMs: 0, maxAttempts: 3 });
-    const { id } = await connect().publisher().publish('mail', 1);
+    const { id } = await client.publisher().publish('mail', 1);
     const attempts: number[] = [];
-    void connect()
-      .subscriber('mail')
-      .run(async (task) => {
-        attempts.push(task.attempt);
-        throw new Error(`no luck ${task.attempt}`);
-      });
+    void client.subscriber('mail').run(async (task) => {
+      attempts.push(task.attempt);
+      throw new Error(`no luck ${task.attempt}`);
+    });
     const dead = await untilState(queue, 'mail', id, 'dead');
     expect(attempts).toEqual([1, 2, 3]);
     expect(dead.attempts.map(({ reason }) => reason)).toEqual(['no luck 1', 'no luck 2', 'no luck 3']);
@@ -63,45 +47,37 @@ onBoth('a handler', (start) => {
     );
   });
 
-  it('sends to the dead letters by an UnrecoverableError, and delays by a RetryAfterError', async () => {
-    const { connect, queue } = await start();
-    const publisher = connect().publisher();
+  it('gives up with an UnrecoverableError, and delays with a RetryAfterError', async ({ client, publisher, queue }) => {
     const hopeless = await publisher.publish('mail', 'hopeless');
     const busy = await publisher.publish('mail', 'busy');
-    void connect()
-      .subscriber('mail')
-      .run((task) => {
-        throw task.payload === 'hopeless' ? new UnrecoverableError('no such user') : new RetryAfterError(3_600_000);
-      });
+    void client.subscriber('mail').run((task) => {
+      throw task.payload === 'hopeless' ? new UnrecoverableError('no such user') : new RetryAfterError(3_600_000);
+    });
     expect(await untilState(queue, 'mail', hopeless.id, 'dead')).toMatchObject({ attempt: 1, reason: 'no such user' });
     const delayed = await untilState(queue, 'mail', busy.id, 'delayed');
     expect(delayed.attempts[0]).toMatchObject({ outcome: 'nack', reason: 'will be tried again in 3600000 ms' });
     expect(Math.abs(delayed.dueAt! - delayed.attempts[0]!.endedAt! - 3_600_000)).toBeLessThan(1_000);
   });
 
-  it('that is slow holds up no other, and no more than `concurrency` run', async () => {
-    const { connect, queue } = await start();
-    const publisher = connect().publisher();
+  it('that is slow holds up no other, and no more than `concurrency` run', async ({ client, publisher, queue }) => {
     await publisher.publish('work', 'slow', { priority: 9 });
-    await Promise.all(Array.from({ length: 30 }, (_, n) => publisher.publish('work', n)));
+    await Promise.all(times(30, (n) => publisher.publish('work', n)));
     const release = deferred<void>();
     const allBusy = deferred<void>();
     const done: unknown[] = [];
     let running = 0;
     let most = 0;
-    void connect()
-      .subscriber('work')
-      .run(
-        async (task) => {
-          most = Math.max(most, ++running);
-          if (running === 3) allBusy.resolve();
-          await allBusy.promise;
-          if (task.payload === 'slow') await release.promise;
-          done.push(task.payload);
-          running--;
-        },
-        { concurrency: 3 },
-      );
+    void client.subscriber('work').run(
+      async (task) => {
+        most = Math.max(most, ++running);
+        if (running === 3) allBusy.resolve();
+        await allBusy.promise;
+        if (task.payload === 'slow') await release.promise;
+        done.push(task.payload);
+        running--;
+      },
+      { concurrency: 3 },
+    );
     await eventually(() => done.length === 30);
     expect(done).not.toContain('slow');
     expect(most).toBe(3);
@@ -110,10 +86,7 @@ onBoth('a handler', (start) => {
     expect(done).toContain('slow');
   });
 
-  it('works on topics by name and by prefix, in several runs of one client', async () => {
-    const { connect } = await start();
-    const client = connect();
-    const publisher = client.publisher();
+  it('works on topics by name and by prefix, in several runs of one client', async ({ client, publisher }) => {
     void client.subscriber(['a', 'b/*']).run((task) => `first ${task.topic}`);
     void client.subscriber('c').run((task) => `second ${task.topic}`);
     const handles = await Promise.all(['a', 'b/1', 'b/2', 'c'].map((topic) => publisher.publish(topic, 1)));
@@ -125,28 +98,22 @@ onBoth('a handler', (start) => {
     ]);
   });
 
-  it('has its lease extended for as long as it runs', async () => {
-    const { connect, queue } = await start();
-    const { id } = await connect().publisher().publish('mail', 1);
+  it('has its lease extended for as long as it runs', async ({ client, queue }) => {
+    const { id } = await client.publisher().publish('mail', 1);
     const ends: number[] = [];
-    void connect()
-      .subscriber('mail', { leaseMs: LEASE_MS })
-      .run(async () => {
-        await eventually(async () => {
-          const { leaseUntil } = await queue.task('mail', id);
-          if (leaseUntil !== ends.at(-1)) ends.push(leaseUntil!);
-          return ends.length === 5;
-        });
-        return 'done under one lease';
+    void client.subscriber('mail', { leaseMs: LEASE_MS }).run(async () => {
+      await eventually(async () => {
+        const { leaseUntil } = await queue.task('mail', id);
+        if (leaseUntil !== ends.at(-1)) ends.push(leaseUntil!);
+        return ends.length === 5;
       });
+      return 'done under one lease';
+    });
     expect(await untilState(queue, 'mail', id, 'done')).toMatchObject({ attempt: 1, result: 'done under one lease' });
   });
 
-  it('may throw anything: its task fails, and nothing else does', async () => {
-    const { connect, queue } = await start();
+  it('may throw anything: its task fails, and nothing else does', async ({ client, publisher, queue }) => {
     await queue.configure('mail', { maxAttempts: 1 });
-    const client = connect();
-    const publisher = client.publisher();
     const refuse = (): never => {
       throw Object.create(null);
     };
@@ -183,9 +150,7 @@ onBoth('a handler', (start) => {
     await running;
   });
 
-  it('that asks for an impossible delay gives its task back when the lease ends', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
+  it('that asks for an impossible delay gives its task back when the lease ends', async ({ client, queue }) => {
     const { id } = await client.publisher().publish('mail', 1);
     void client.subscriber('mail', { leaseMs: LEASE_MS }).run(({ attempt }) => {
       if (attempt === 1) throw Object.assign(new RetryAfterError(1), { ms: -1 });
@@ -194,21 +159,17 @@ onBoth('a handler', (start) => {
     await client.drain();
   });
 
-  it('whose result is too large, or none, fails its task for good', async () => {
-    const { connect, queue } = await start();
+  it('whose result is too large, or none, fails its task for good', async ({ client, publisher, queue }) => {
     await queue.configure('mail', { backoffMs: 0 });
-    const publisher = connect().publisher();
     const large = await publisher.publish('mail', 'large');
     const odd = await publisher.publish('mail', 'odd');
     const huge = await publisher.publish('mail', 'huge');
     let runs = 0;
-    void connect()
-      .subscriber('mail')
-      .run((task) => {
-        runs++;
-        if (task.payload === 'huge') return 'x'.repeat(9 * 1024 * 1024);
-        return task.payload === 'large' ? 'x'.repeat(1_100_000) : { files: [Buffer.from('a')] };
-      });
+    void client.subscriber('mail').run((task) => {
+      runs++;
+      if (task.payload === 'huge') return 'x'.repeat(9 * 1024 * 1024);
+      return task.payload === 'large' ? 'x'.repeat(1_100_000) : { files: [Buffer.from('a')] };
+    });
     expect(await untilState(queue, 'mail', large.id, 'dead')).toMatchObject({
       attempt: 1,
       reason: expect.stringContaining('result-too-large: /result: 1100002 bytes'),
@@ -221,38 +182,30 @@ onBoth('a handler', (start) => {
     await expect(large.result()).rejects.toThrow(/is dead: result-too-large/);
   });
 
-  it('may settle its task by itself, once', async () => {
-    const { connect, queue } = await start();
-    const { id } = await connect().publisher().publish('mail', 1);
+  it('may settle its task by itself, once', async ({ client, queue }) => {
+    const { id } = await client.publisher().publish('mail', 1);
     const second = deferred<unknown>();
-    void connect()
-      .subscriber('mail')
-      .run(async (task) => {
-        await task.success('mine');
-        second.resolve(await task.fail('no').catch((error: unknown) => error));
-        return 'not this';
-      });
+    void client.subscriber('mail').run(async (task) => {
+      await task.success('mine');
+      second.resolve(await task.fail('no').catch((error: unknown) => error));
+      return 'not this';
+    });
     expect(await second.promise).toMatchObject({ code: 'task-settled' });
     expect(await untilState(queue, 'mail', id, 'done')).toMatchObject({ result: 'mine' });
   });
 
-  it('may give its task back, and the attempt does not count', async () => {
-    const { connect, queue } = await start();
-    const { id } = await connect().publisher().publish('mail', 1);
+  it('may give its task back, and the attempt does not count', async ({ client, queue }) => {
+    const { id } = await client.publisher().publish('mail', 1);
     const attempts: number[] = [];
-    void connect()
-      .subscriber('mail')
-      .run(async (task) => {
-        attempts.push(task.attempt);
-        if (attempts.length < 3) await task.release();
-      });
+    void client.subscriber('mail').run(async (task) => {
+      attempts.push(task.attempt);
+      if (attempts.length < 3) await task.release();
+    });
     await untilState(queue, 'mail', id, 'done');
     expect(attempts).toEqual([1, 1, 1]);
   });
 
-  it('need not await its calls: a rejection never ends the process', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
+  it('need not await its calls: a rejection never ends the process', async ({ client, queue }) => {
     const { id } = await client.publisher().publish('mail', 1);
     const over = deferred<void>();
     void client.subscriber('mail').run(async (task) => {
@@ -267,13 +220,11 @@ onBoth('a handler', (start) => {
   });
 });
 
-onBoth('an iteration', (start) => {
-  it('hands out tasks, to be settled one by one', async () => {
-    const { connect, queue } = await start();
+onBoth('an iteration', (it) => {
+  it('hands out tasks, to be settled one by one', async ({ client, publisher, queue }) => {
     await queue.configure('mail', { backoffMs: 0 });
-    const publisher = connect().publisher();
     const handles = await Promise.all(['good', 'bad', 'dead'].map((word) => publisher.publish('mail', word)));
-    const subscriber = connect().subscriber('mail');
+    const subscriber = client.subscriber('mail');
     const seen: string[] = [];
     for await (const task of subscriber) {
       seen.push(`${task.payload} ${task.attempt} ${task.id === handles[seen.length % 3]!.id}`);
@@ -291,12 +242,11 @@ onBoth('an iteration', (start) => {
     await expect(handles[2]!.result()).rejects.toThrow(/never/);
   });
 
-  it('keeps a position for the next attempt', async () => {
-    const { connect, queue } = await start();
+  it('keeps a position for the next attempt', async ({ client, queue }) => {
     await queue.configure('mail', { backoffMs: 0 });
-    await connect().publisher().publish('mail', 1);
+    await client.publisher().publish('mail', 1);
     const positions: unknown[] = [];
-    for await (const task of connect().subscriber('mail')) {
+    for await (const task of client.subscriber('mail')) {
       positions.push(task.progress);
       if (task.attempt === 2) {
         await task.success();
@@ -309,10 +259,9 @@ onBoth('an iteration', (start) => {
     expect(positions).toEqual([null, { page: 7 }]);
   });
 
-  it('lets the worker bring something smaller where the result is too large', async () => {
-    const { connect } = await start();
-    const handle = await connect().publisher().publish('mail', 1);
-    for await (const task of connect().subscriber('mail')) {
+  it('lets the worker bring something smaller where the result is too large', async ({ client }) => {
+    const handle = await client.publisher().publish('mail', 1);
+    for await (const task of client.subscriber('mail')) {
       await expect(task.success('x'.repeat(1_100_000))).rejects.toMatchObject({ code: 'result-too-large' });
       await task.success('small');
       break;
@@ -320,12 +269,10 @@ onBoth('an iteration', (start) => {
     expect(await handle.result()).toBe('small');
   });
 
-  it('that is left releases prefetched tasks, and fails the current one', async () => {
-    const { connect, queue } = await start();
+  it('that is left releases prefetched tasks, and fails the current one', async ({ client, publisher, queue }) => {
     await queue.configure('mail', { backoffMs: 0 });
-    const publisher = connect().publisher();
     const handles = await Promise.all([1, 2, 3].map((n) => publisher.publish('mail', n)));
-    const subscriber = connect().subscriber('mail', { prefetch: 2 });
+    const subscriber = client.subscriber('mail', { prefetch: 2 });
     await expect(async () => {
       for await (const task of subscriber) {
         await eventually(async () => (await queue.topic('mail')).counts.leased === 3);
@@ -339,9 +286,7 @@ onBoth('an iteration', (start) => {
     );
   });
 
-  it('serves several next() at once, and ends those that wait when it is left', async () => {
-    const { connect } = await start();
-    const client = connect();
+  it('serves several next() at once, and ends those that wait when it is left', async ({ client }) => {
     const iterator = client.subscriber('mail')[Symbol.asyncIterator]();
     const waiting = [iterator.next(), iterator.next(), iterator.next()];
     await client.publisher().publish('mail', 'one');
@@ -354,10 +299,8 @@ onBoth('an iteration', (start) => {
   });
 });
 
-onBoth('a subscriber', (start) => {
-  it('refuses invalid options, and names valid ones', async () => {
-    const { connect } = await start();
-    const client = connect();
+onBoth('a subscriber', (it) => {
+  it('refuses invalid options, and names valid ones', async ({ client }) => {
     expect(() => client.subscriber([])).toThrow(/is not at least one topic; for example/);
     expect(() => client.subscriber('a*b')).toThrow(/"a\*b" is not free of '\*'.*; for example/);
     expect(() => client.subscriber('a', { leaseMs: 5 })).toThrow(/leaseMs: "5" is not an integer from 100/);
@@ -369,17 +312,13 @@ onBoth('a subscriber', (start) => {
     expect(() => new RetryAfterError(-1)).toThrow(/ms: "-1" is not an integer/);
   });
 
-  it('rejects run() if the queue refuses to lease', async () => {
-    const { connect } = await start();
-    const run = connect()
-      .subscriber('a', { priorities: [77] })
-      .run(() => {});
+  it('rejects run() if the queue refuses to lease', async ({ client }) => {
+    const run = client.subscriber('a', { priorities: [77] }).run(() => {});
     await expect(run).rejects.toThrow(QueueError);
     await expect(run).rejects.toThrow(/77/);
   });
 
-  it('continues if onError itself fails', async () => {
-    const { connect, queue } = await start();
+  it('continues if onError itself fails', async ({ connect, queue }) => {
     await queue.configure('mail', { backoffMs: 0 });
     const client = connect({
       onError: () => {
@@ -461,18 +400,9 @@ it('a queue that answers before its time, and with nothing, is not asked without
   client.close();
 });
 
-it('fast handlers get prefetched tasks, which are released if the handlers become slow', async () => {
-  const { queue } = await startWorld('in process');
+it('fast handlers get prefetched tasks, which are released if the handlers become slow', async ({ client, queue }) => {
   await queue.enqueue('mail', tasksOf(200));
-  const ahead: number[] = [];
-  const client = new Client(
-    tapped(queue, {
-      lease: (request) => {
-        ahead.push(request?.ahead ?? 0);
-        return queue.lease(request);
-      },
-    }),
-  );
+  const lease = vi.spyOn(queue, 'lease');
   const stuck = deferred<void>();
   const release = deferred<void>();
   let done = 0;
@@ -482,6 +412,7 @@ it('fast handlers get prefetched tasks, which are released if the handlers becom
     await release.promise;
   });
   await stuck.promise;
+  const ahead = lease.mock.calls.map(([request]) => request?.ahead ?? 0);
   expect(ahead[0]).toBe(0);
   expect(Math.max(...ahead)).toBeGreaterThan(0);
   await eventually(async () => (await queue.topic('mail')).counts.leased === 1);
@@ -492,18 +423,9 @@ it('fast handlers get prefetched tasks, which are released if the handlers becom
   await run;
 });
 
-it('slow handlers have none leased ahead', async () => {
-  const { queue } = await startWorld('in process');
+it('slow handlers have none leased ahead', async ({ client, queue }) => {
   await queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
-  const asked: (number | undefined)[] = [];
-  const client = new Client(
-    tapped(queue, {
-      lease: (request) => {
-        asked.push(request?.max);
-        return queue.lease(request);
-      },
-    }),
-  );
+  const lease = vi.spyOn(queue, 'lease');
   const over = deferred<void>();
   let done = 0;
   void client.subscriber('mail').run(async () => {
@@ -513,7 +435,7 @@ it('slow handlers have none leased ahead', async () => {
   });
   await over.promise;
   await client.drain();
-  expect(new Set(asked)).toEqual(new Set([1]));
+  expect(new Set(lease.mock.calls.map(([request]) => request?.max))).toEqual(new Set([1]));
 });
 
 it('a worker asks for fewer tasks after a lease call without an answer', async () => {
@@ -525,4 +447,36 @@ it('a worker asks for fewer tasks after a lease call without an answer', async (
   await queue.enqueue('t', tasksOf(10));
   void client.subscriber('t').runBatch(() => {});
   await eventually(() => queue.status().succeeded === 10);
+});
+
+describe('while the queue refuses calls, as during a change of the API key', () => {
+  const quiet = { onError: () => {} };
+  const refuse = () => Promise.reject(new QueueError('unauthenticated'));
+
+  it('the busy slots of a run that has failed take no task from a later run', async () => {
+    let leases = 0;
+    const { client, queue } = await startTapped(
+      (queue) => ({ lease: (request) => (++leases === 2 ? refuse() : queue.lease(request)) }),
+      quiet,
+    );
+    await queue.enqueue('t', tasksOf(1));
+    const subscriber = client.subscriber('t');
+    const result = deferred<string>();
+    await expect(subscriber.run(() => result.promise, { concurrency: 2 })).rejects.toThrow('unauthenticated');
+    result.resolve('old');
+    await queue.drained('t');
+    void subscriber.run(() => 'new');
+    expect(await (await client.publisher().publish('t', 1)).result()).toBe('new');
+  });
+
+  it('a refused ack makes no dead letter if the result is not the cause', async () => {
+    let settles = 0;
+    const { client, queue } = await startTapped(
+      (queue) => ({ settle: (request) => (++settles === 1 ? refuse() : queue.settle(request)) }),
+      quiet,
+    );
+    await queue.configure('t', { backoffMs: 0 });
+    void client.subscriber('t').run(({ attempt }) => attempt);
+    expect(await (await client.publisher().publish('t', 1)).result()).toBe(2);
+  });
 });

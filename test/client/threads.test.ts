@@ -5,20 +5,24 @@ import { writeFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { threadId } from 'node:worker_threads';
-import { expect, expectTypeOf, it, onTestFinished, vi } from 'vitest';
+import { expect, expectTypeOf, onTestFinished, vi } from 'vitest';
 import type { Handler, Task } from '../../src/client/task.ts';
 import type { TaskInput } from '../../src/index.ts';
 import { isolated } from '../../src/threads/index.ts';
 import { tempDir } from '../support/temp.ts';
-import { startWorld } from './support/queue.ts';
+import { it, startWorld } from './support/queue.ts';
 
 const HANDLER = new URL('./support/isolated-handler.mjs', import.meta.url);
 
-it.each(['thread', 'process'] as const)('a handler in a %s fails alone, and a time-out ends it', async (runtime) => {
-  const { connect, queue } = await startWorld('in process');
-  const handler = isolated(HANDLER, { runtime, size: 1 });
+function isolatedForTest(...args: Parameters<typeof isolated>) {
+  const handler = isolated(...args);
   onTestFinished(() => handler.close());
-  const client = connect();
+  return handler;
+}
+
+it.each(['thread', 'process'] as const)('a handler in a %s fails alone, and a time-out ends it', async (runtime) => {
+  const { client, queue } = await startWorld();
+  const handler = isolatedForTest(HANDLER, { runtime, size: 1 });
   void client.subscriber('t').run(handler);
   const run = async (task: TaskInput) => {
     const { id } = await queue.enqueue('t', { maxAttempts: 1, ...task });
@@ -55,13 +59,11 @@ it.each(['thread', 'process'] as const)('a handler in a %s fails alone, and a ti
   expect(client.health()).toMatchObject({ hung: 0 });
 });
 
-it('a thread in a native call frees its slot, and counts as hung until the call returns', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a thread in a native call frees its slot, and is hung until the call returns', async ({ connect, queue }) => {
   const [path, fifo] = [join(tempDir(), 'handler.mjs'), join(tempDir(), 'fifo')];
   spawnSync('mkfifo', [fifo]);
   writeFileSync(path, 'import fs from "node:fs"; export default ({ payload }) => void fs.readFileSync(payload)');
-  const handler = isolated(path, { runtime: 'thread', size: 1 });
-  onTestFinished(() => handler.close());
+  const handler = isolatedForTest(path, { runtime: 'thread', size: 1 });
   const client = connect({ onError: () => {} });
   void client.subscriber('t').run(handler);
   const { id } = await queue.enqueue('t', { payload: fifo });
@@ -79,8 +81,7 @@ it('by default, an abort ends a native call, and the program that the handler ha
   const [path, fifo] = [join(tempDir(), 'handler.mjs'), join(tempDir(), 'fifo')];
   spawnSync('mkfifo', [fifo]);
   writeFileSync(path, `import c from 'node:child_process'; export default () => c.execSync('sleep 60 > ${fifo}')`);
-  const handler = isolated(path, { size: 1 });
-  onTestFinished(() => handler.close());
+  const handler = isolatedForTest(path, { size: 1 });
   const attempt = new AbortController();
   const running = handler({ signal: attempt.signal } as Task);
   const reader = await open(fifo, 'r');
@@ -92,8 +93,7 @@ it('by default, an abort ends a native call, and the program that the handler ha
 });
 
 it('tasks beyond the size of the pool wait for their turn, unless they are aborted', async () => {
-  const handler = isolated(HANDLER, { runtime: 'thread', size: 1 });
-  onTestFinished(() => handler.close());
+  const handler = isolatedForTest(HANDLER, { runtime: 'thread', size: 1 });
   const attempt = new AbortController();
   const [first, aborted, last] = [{}, { signal: attempt.signal }, {}].map((task) => handler(task as Task));
   attempt.abort(new Error('cancelled'));
@@ -101,12 +101,10 @@ it('tasks beyond the size of the pool wait for their turn, unless they are abort
   expect(await last).toEqual(await first);
 });
 
-it('a module that failed to load once is loaded again for the next task', async () => {
-  const { connect, queue } = await startWorld('in process');
+it('a module that failed to load once is loaded again for the next task', async ({ connect, queue }) => {
   const path = join(tempDir(), 'handler.mjs');
   writeFileSync(path, 'throw new Error("half deployed")');
-  const handler = isolated(path, { size: 1 });
-  onTestFinished(() => handler.close());
+  const handler = isolatedForTest(path, { size: 1 });
   const onError = () => writeFileSync(path, 'export default () => "loaded"');
   void connect({ onError }).subscriber('t').run(handler);
   await queue.configure('t', { backoffMs: 0 });

@@ -36,9 +36,8 @@ const even: StandardSchemaV1<number, number> = {
   },
 };
 
-onBoth('typed topics', (start) => {
-  it('give the worker the payload as the schema has parsed it', async () => {
-    const { connect, queue } = await start();
+onBoth('typed topics', (it) => {
+  it('give the worker the payload as the schema has parsed it', async ({ connect, queue }) => {
     const client = connect({ topics });
     const publisher = client.publisher();
     const welcome = await publisher.publish('mail.welcome', { to: 'ada@example.org' });
@@ -55,16 +54,15 @@ onBoth('typed topics', (start) => {
     expect(await slow.result()).toBe(Date.parse('2026-01-01'));
   });
 
-  it('check a payload in the form that the worker gets', async () => {
+  it('check a payload in the form that the worker gets', async ({ connect }) => {
     const schemas = { date: z.date(), coerced: z.coerce.date(), bytes: z.instanceof(Uint8Array) };
-    const publisher = (await start()).connect({ topics: schemas }).publisher();
+    const publisher = connect({ topics: schemas }).publisher();
     await expect(publisher.publish('date', new Date())).rejects.toThrow('expected date, received string');
     await publisher.publish('coerced', new Date());
     await publisher.publish('bytes', new Uint8Array(1));
   });
 
-  it('refuse an invalid payload before sending it, with each issue', async () => {
-    const { connect, queue } = await start();
+  it('refuse an invalid payload before sending it, with each issue', async ({ connect, queue }) => {
     const publisher = connect({ topics }).publisher();
     const refused = publisher.publish('mail.welcome', { to: 'nobody', copies: 1.5 });
     await expect(refused).rejects.toMatchObject({
@@ -83,8 +81,7 @@ onBoth('typed topics', (start) => {
     expect(queue.status().enqueued).toBe(0);
   });
 
-  it('make an invalid payload a dead letter without running the handler', async () => {
-    const { connect, queue } = await start();
+  it('make an invalid payload a dead letter without running the handler', async ({ connect, queue }) => {
     const client = connect({ topics });
     const misfit = await connect().publisher().publish('mail.bill', { cents: 'many' });
     const good = await client.publisher().publish('mail.bill', { cents: 7 });
@@ -98,8 +95,7 @@ onBoth('typed topics', (start) => {
     });
   });
 
-  it('of several names are told apart by the topic', async () => {
-    const { connect } = await start();
+  it('of several names are told apart by the topic', async ({ connect }) => {
     const client = connect({ topics });
     const publisher = client.publisher();
     void client
@@ -110,8 +106,7 @@ onBoth('typed topics', (start) => {
     expect([await bill.result(), await welcome.result()]).toEqual([3, 'a@b']);
   });
 
-  it('below a prefix are all that its subscriber takes', async () => {
-    const { connect, queue } = await start();
+  it('below a prefix are all that its subscriber takes', async ({ connect, queue }) => {
     const client = connect({ topics: defineTopics({ 'mail/a': z.string(), 'mail/b': z.number() }) });
     await queue.enqueue('mail/new', { payload: 1 });
     void client.subscriber('mail/*').run((task) => (task.topic === 'mail/a' ? task.payload.length : task.payload));
@@ -119,8 +114,8 @@ onBoth('typed topics', (start) => {
     expect((await queue.topic('mail/new')).counts.ready).toBe(1);
   });
 
-  it('in a union need a payload that fits each', async () => {
-    const client = (await start()).connect<Types>();
+  it('in a union need a payload that fits each', async ({ connect }) => {
+    const client = connect<Types>();
     for (const topic of ['mail/welcome', 'mail/bill'] as const) {
       // @ts-expect-error not the payload of mail/bill
       await client.publisher().publish(topic, { to: 'ada' });
@@ -129,14 +124,13 @@ onBoth('typed topics', (start) => {
     }
   });
 
-  it('are optional, also for a generic name', async () => {
-    const publisher = (await start()).connect().publisher();
+  it('are optional, also for a generic name', async ({ publisher }) => {
     const send = <N extends string>(topic: N, payload: unknown) => publisher.publish(topic, payload);
     expect(await send('t', 1)).toMatchObject({ topic: 't' });
   });
 
-  it('need no schemas', async () => {
-    const client = (await start()).connect<Types>();
+  it('need no schemas', async ({ connect }) => {
+    const client = connect<Types>();
     const publisher = client.publisher();
     const mail: Mail = { to: 'ada' };
     void client.subscriber('mail/*').run(async (task) => {
@@ -168,8 +162,8 @@ onBoth('typed topics', (start) => {
     void client.subscriber('mail/bill').run(() => ({ sent: 'ada' }));
   });
 
-  it('compile with unset options, durations in named options, an optional result and a returned Error', async () => {
-    const client = (await start()).connect<{ t: { payload: number; result?: number } }>({ key: undefined });
+  it('compile with unset options, durations, an optional result and a returned Error', async ({ connect }) => {
+    const client = connect<{ t: { payload: number; result?: number } }>({ key: undefined });
     const options: SubscriberOptions = { leaseMs: '30s', worker: undefined, order: undefined };
     expectTypeOf({ waitMs: '1s' } as const).toExtend<BatchOptions>();
     void client.subscriber('t', options).run(({ payload }) => payload || new Error('zero'), { concurrency: undefined });
@@ -179,17 +173,15 @@ onBoth('typed topics', (start) => {
     await client.drain({ timeoutMs: undefined });
   });
 
-  it('follow any library of the standard, also one that takes its time', async () => {
-    const { connect } = await start();
+  it('follow any library of the standard, also one that takes its time', async ({ connect }) => {
     const publisher = connect({ topics: defineTopics({ even }) }).publisher();
     await publisher.publish('even', 2);
     await expect(publisher.publish('even', 3)).rejects.toThrow('/payload: 3 is not even');
   });
 
-  it.each(['task', 'subscriber'])(
+  it.for(['task', 'subscriber'])(
     'whose schema hangs fail at the time-out of the %s, and free the slot',
-    async (of) => {
-      const { connect, queue } = await start();
+    async (of, { connect, queue }) => {
       const client = connect({ topics: { t: z.number().refine(async (n) => n > 0 || new Promise(() => {})) } });
       const limit = { maxRunMs: 300 };
       const hanging = await queue.enqueue('t', { payload: 0, maxAttempts: 1, ...(of === 'task' && limit) });
@@ -200,16 +192,14 @@ onBoth('typed topics', (start) => {
     },
   );
 
-  it('keep their order across the publishers of a client', async () => {
-    const { connect, queue } = await start();
+  it('keep their order across the publishers of a client', async ({ connect, queue }) => {
     const client = connect({ topics: { t: z.number() } });
     const [first, second] = [client.publisher(), client.publisher()];
     await Promise.all([first, first, first, second].map((publisher, n) => publisher.publish('t', n)));
     expect((await queue.lease({ max: 9 })).map(({ payload }) => payload)).toEqual([0, 1, 2, 3]);
   });
 
-  it('whose schema fails itself fail the task, not for good', async () => {
-    const { connect, queue } = await start();
+  it('whose schema fails itself fail the task, not for good', async ({ connect, queue }) => {
     let looks = 0;
     const client = connect({
       topics: defineTopics({

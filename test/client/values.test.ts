@@ -1,30 +1,27 @@
 /** The client sends each value as it was at the time of the call. */
-import { expect, it } from 'vitest';
+import { expect } from 'vitest';
 import { tasksOf } from '../support/queue.ts';
+import { times } from '../support/times.ts';
 import { onBoth } from './support/queue.ts';
 
 interface Counter {
   n: number;
 }
 
-onBoth('a value that its caller reuses', (start) => {
-  it('is the result of its own task', async () => {
-    const { connect, queue } = await start();
+onBoth('a value that its caller reuses', (it) => {
+  it('is the result of its own task', async ({ client, queue }) => {
     await queue.enqueue('t', tasksOf(20));
     const reused: Counter = { n: 0 };
-    void connect()
-      .subscriber('t', { prefetch: 20 })
-      .run(({ payload }) => Object.assign(reused, { n: payload }));
+    void client.subscriber('t', { prefetch: 20 }).run(({ payload }) => Object.assign(reused, { n: payload }));
     await queue.drained('t');
     const { tasks } = await queue.tasks('t');
     expect(tasks.map(({ result }) => result)).toEqual(tasks.map(({ payload }) => ({ n: payload })));
   });
 
-  it('is the progress and the new payload of its own call', async () => {
-    const { connect, queue } = await start();
+  it('is the progress and the new payload of its own call', async ({ client, queue }) => {
     await queue.enqueue('t', { payload: 0 });
     const reused: Counter = { n: 1 };
-    for await (const task of connect().subscriber('t')) {
+    for await (const task of client.subscriber('t')) {
       if (task.progress !== null) {
         expect([task.progress.n, task.payload.n]).toEqual([1, 2]);
         break;
@@ -36,10 +33,9 @@ onBoth('a value that its caller reuses', (start) => {
     }
   });
 
-  it('is the payload of its own schedule, also if the call waits for a connection', async () => {
-    const client = (await start()).connect();
+  it('is the payload of its own schedule, also if the call waits for a connection', async ({ client }) => {
     const payload: Counter = { n: 0 };
-    const calls = Array.from({ length: 12 }, (_, n) => {
+    const calls = times(12, (n) => {
       payload.n = n;
       return client.setSchedule(`s${n}`, { topic: 't', pattern: '0 8 1 1 *', payload });
     });
@@ -48,9 +44,8 @@ onBoth('a value that its caller reuses', (start) => {
   });
 });
 
-onBoth('a setting', (start) => {
-  it('of NaN is refused, because its JSON would remove the limit', async () => {
-    const client = (await start()).connect();
+onBoth('a setting', (it) => {
+  it('of NaN is refused, because its JSON would remove the limit', async ({ client }) => {
     await expect(client.configure('t', { maxInFlight: Number.NaN })).rejects.toThrow('/maxInFlight: NaN');
   });
 });

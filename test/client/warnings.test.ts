@@ -1,9 +1,9 @@
 /** What a client without `onError` says of failures. */
 import { expect, it, onTestFinished } from 'vitest';
-import { Client } from '../../src/client/index.ts';
-import { openQueue } from '../../src/index.ts';
+import type { Client } from '../../src/client/index.ts';
 import { eventually } from '../http/support/server.ts';
-import { untilState } from './support/queue.ts';
+import { memoryQueue } from '../support/memory-queue.ts';
+import { clientFor, untilState } from './support/queue.ts';
 
 /** The warnings of clients from here on. */
 function listen(): (Error & { readonly detail?: string })[] {
@@ -17,19 +17,15 @@ function listen(): (Error & { readonly detail?: string })[] {
 }
 
 async function start(options: ConstructorParameters<typeof Client>[1]) {
-  const queue = await openQueue({ store: 'sqlite::memory:' });
-  const client = new Client(queue, options);
-  onTestFinished(async () => {
-    client.close();
-    await queue.stop();
-  });
+  const queue = await memoryQueue();
+  const client = clientFor(queue, options);
   await queue.configure('mail/a', { maxAttempts: 1 });
   return { queue, client };
 }
 
 it('a handler that fails is heard of, once for each distinct error', async () => {
   const warnings = listen();
-  const { queue, client } = await start({});
+  const { client, queue } = await start({});
   void client.subscriber('mail/a').run(({ payload }) => {
     if (payload === 'bug') (payload as unknown as { send(): void }).send();
     throw new Error('no such address');

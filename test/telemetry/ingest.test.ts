@@ -2,9 +2,9 @@ import { metrics, trace } from '@opentelemetry/api';
 import Database from 'better-sqlite3';
 import { expect, onTestFinished, test } from 'vitest';
 import { Client } from '../../src/client/index.ts';
-import { openQueue } from '../../src/index.ts';
 import { Pipeline, topic } from '../../src/ingest/index.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
+import { memoryQueue } from '../support/memory-queue.ts';
 import { startSdk } from './support.ts';
 
 test('a commit is a span that links to the publishers of its messages, and is counted', async () => {
@@ -21,8 +21,7 @@ test('a commit is a span that links to the publishers of its messages, and is co
   metrics.setGlobalMeterProvider({ getMeter: () => meter as never });
   onTestFinished(() => metrics.disable());
 
-  const queue = await openQueue({ store: 'sqlite::memory:' });
-  onTestFinished(() => queue.stop());
+  const queue = await memoryQueue();
   const client = new Client(queue);
   await client.publisher().publish('hits/a', 1);
   const database = new Database(':memory:');

@@ -1,21 +1,20 @@
 /** Tests traces with the real OpenTelemetry SDK, from the publisher through a real server to the worker and back. */
 import { context, ROOT_CONTEXT, trace } from '@opentelemetry/api';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { UnrecoverableError } from '../../src/client/index.ts';
-import { onBoth, startWorld, untilState } from '../client/support/queue.ts';
-import { serverForTest, startServer, tasksPath } from '../http/support/server.ts';
+import { KINDS, startWorld, untilState } from '../client/support/queue.ts';
+import { serverForTest, tasksPath } from '../http/support/server.ts';
 import { tasksOf, testQueue } from '../support/queue.ts';
 import { brief, idOf, inSpan, parentOf, startSdk, traceOf } from './support.ts';
 
 const TRACEPARENT = /^00-([\da-f]{32})-([\da-f]{16})-01$/;
 const FOREIGN = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01';
-const tasks = (count: number) => tasksOf(count);
+const failedWith = (type: string) => ({ status: 'ERROR', attributes: { 'error.type': type } });
 
-onBoth('a client', (start) => {
+describe.each(KINDS)('a client, %s', (kind) => {
   test('one trace: from the publisher to the handler, to what it publishes itself, and to the reply', async () => {
     const spans = startSdk();
-    const { connect } = await start();
-    const client = connect();
+    const { client } = await startWorld(kind);
     const publisher = client.publisher();
     const worker = client.subscriber(['first', 'second'], { waitMs: 5_000 });
     const running = worker.run(async (task) => {
@@ -27,15 +26,9 @@ onBoth('a client', (start) => {
     await spans.until('ack second');
     await client.drain();
     await running;
-    const [caller, sent, processed, sentOn, processedOn, acked, result] = [
-      'caller',
-      'send first',
-      'process first',
-      'send second',
-      'process second',
-      'ack first',
-      'result first',
-    ].map(spans.one) as ReturnType<typeof spans.one>[];
+    const [caller, acked, result] = ['caller', 'ack first', 'result first'].map(spans.one);
+    const [sent, processed] = ['send first', 'process first'].map(spans.one);
+    const [sentOn, processedOn] = ['send second', 'process second'].map(spans.one);
     for (const span of [sent, processed, sentOn, processedOn, acked, result])
       expect(traceOf(span!)).toBe(traceOf(caller!));
     expect(parentOf(sent!)).toBe(idOf(caller!));
@@ -83,48 +76,40 @@ onBoth('a client', (start) => {
 
   test('a wait for a result outside any trace joins the trace of the task', async () => {
     const spans = startSdk();
-    const { connect } = await start();
-    const client = connect();
+    const { client } = await startWorld(kind);
     const running = client.subscriber('t').run(() => 1);
     const handle = await client.publisher().publish('t', 1);
     expect(await handle.result()).toBe(1);
     expect(parentOf(spans.one('result t'))).toBe(idOf(spans.one('send t')));
     await expect(handle.result({ signal: AbortSignal.abort(new Error('enough')) })).rejects.toThrow('enough');
     const [, second] = await spans.until('result t', 2);
-    expect(brief(second!)).toMatchObject({ status: 'ERROR', attributes: { 'error.type': 'Error' } });
+    expect(brief(second!)).toMatchObject(failedWith('Error'));
     await client.drain();
     await running;
   });
 
   test('a failed handler, publish or settlement marks its span as an error', async () => {
     const spans = startSdk();
-    const { connect, queue } = await start();
-    const client = connect();
+    const { client, queue } = await startWorld(kind);
     const { id } = await client.publisher().publish('t', 1);
     const running = client.subscriber('t').run(() => {
       throw new UnrecoverableError('no such host');
     });
     await untilState(queue, 't', id, 'dead');
     await spans.until('nack t');
-    expect(brief(spans.one('process t'))).toMatchObject({
-      status: 'ERROR',
-      attributes: { 'error.type': 'UnrecoverableError' },
-    });
+    expect(brief(spans.one('process t'))).toMatchObject(failedWith('UnrecoverableError'));
     expect(spans.one('process t').status.message).toBe('no such host');
     expect(brief(spans.one('nack t'))).toMatchObject({ status: 'UNSET' });
     await expect(client.publisher().publish('u', 1, { priority: 77 })).rejects.toMatchObject({ code: 'invalid-input' });
-    expect(brief(spans.one('send u'))).toMatchObject({
-      status: 'ERROR',
-      attributes: { 'error.type': 'invalid-input' },
-    });
+    expect(brief(spans.one('send u'))).toMatchObject(failedWith('invalid-input'));
     await client.drain();
     await running;
   });
 
   test('tasks published together share a call, and each keeps its own trace', async () => {
     const spans = startSdk();
-    const { connect, queue } = await start();
-    const publisher = connect().publisher();
+    const { client, queue } = await startWorld(kind);
+    const publisher = client.publisher();
     await Promise.all([1, 2, 3].map((index) => inSpan(`caller ${index}`, () => publisher.publish('t', index))));
     const leased = await context.with(ROOT_CONTEXT, () => queue.lease({ topics: ['t'], max: 10 }));
     for (const index of [1, 2, 3]) {
@@ -148,8 +133,7 @@ onBoth('a client', (start) => {
 
   test('a context that the producer gives is kept and continued', async () => {
     const spans = startSdk();
-    const { connect } = await start();
-    const client = connect();
+    const { client } = await startWorld(kind);
     const metadata = { traceparent: FOREIGN, tracestate: 'vendor=1', mine: 'as it is' };
     await client.publisher().publish('t', 1, { metadata });
     let seen: unknown;
@@ -167,8 +151,7 @@ onBoth('a client', (start) => {
 
   test('a worker’s calls for tasks belong to no trace, whatever it was started in or does', async () => {
     const spans = startSdk();
-    const { connect } = await start();
-    const client = connect();
+    const { client } = await startWorld(kind);
     const running = inSpan('start', async () => client.subscriber('t', { waitMs: 100 }).run(() => {}));
     for (let index = 0; index < 3; index++) {
       await client.publisher().publish('t', index);
@@ -183,8 +166,7 @@ onBoth('a client', (start) => {
 
   test('an iteration records a span for each task', async () => {
     const spans = startSdk();
-    const { connect } = await start();
-    const client = connect();
+    const { client } = await startWorld(kind);
     await client.publisher().publish('t', 1);
     for await (const task of client.subscriber('t', { prefetch: 1 })) {
       await task.success();
@@ -195,8 +177,7 @@ onBoth('a client', (start) => {
   });
 
   test('without an SDK nothing is added to tasks, and no span is recorded', async () => {
-    const { connect, queue } = await start();
-    const client = connect();
+    const { client, queue } = await startWorld(kind);
     await client.publisher().publish('t', 1);
     await client.publisher().publish('t', 2, { metadata: { mine: 'as it is' } });
     const leased = await queue.lease({ max: 10 });
@@ -209,8 +190,8 @@ onBoth('a client', (start) => {
 describe('over HTTP', () => {
   test('calls of the client are in the server’s spans, which are those of its routes', async () => {
     const spans = startSdk();
-    const { connect } = await startWorld('over HTTP');
-    await connect().publisher().publish('t', 1);
+    const { client } = await startWorld('over HTTP');
+    await client.publisher().publish('t', 1);
     const [request] = await spans.until('POST /v1/tasks');
     expect(brief(request!)).toEqual({
       kind: 'SERVER',
@@ -264,18 +245,17 @@ describe('over HTTP', () => {
 
   test('a request that is refused ends its span; the server’s own fault is an error', async () => {
     const spans = startSdk();
-    const server = await startServer({}, (app) => {
+    const server = await serverForTest({}, (app) => {
       app.post('/v1/broken', { schema: { hide: true }, config: { access: 'open' } }, () => {
         throw new Error('unforeseen');
       });
     });
-    onTestFinished(() => server.close());
     await server.post(tasksPath('t'), { tasks: [{}] });
     await server.post('/v1/broken');
     const [refused] = await spans.until('POST /v1/topics/:topic/tasks');
     expect(brief(refused!)).toMatchObject({ status: 'UNSET', attributes: { 'http.response.status_code': 400 } });
     const [broken] = await spans.until('POST /v1/broken');
-    expect(brief(broken!)).toMatchObject({ status: 'ERROR', attributes: { 'error.type': '500' } });
+    expect(brief(broken!)).toMatchObject(failedWith('500'));
     await server.get('/healthz');
     expect(spans.all().some(({ name }) => name.includes('healthz'))).toBe(false);
   });
@@ -285,7 +265,9 @@ describe('a queue in process', () => {
   test('records one span for a batch; each task is created in its context', async () => {
     const spans = startSdk();
     const { queue } = await testQueue();
-    await inSpan('caller', () => queue.enqueue('t', [...tasks(2), { payload: 3, metadata: { traceparent: FOREIGN } }]));
+    await inSpan('caller', () =>
+      queue.enqueue('t', [...tasksOf(2), { payload: 3, metadata: { traceparent: FOREIGN } }]),
+    );
     const sent = spans.one('send t');
     expect(parentOf(sent)).toBe(idOf(spans.one('caller')));
     expect(brief(sent)).toMatchObject({
@@ -305,8 +287,8 @@ describe('a queue in process', () => {
     const { queue } = await testQueue();
     expect(await queue.lease()).toEqual([]);
     expect(spans.all()).toEqual([]);
-    await queue.enqueue('a', tasks(2));
-    await queue.enqueue('b', tasks(2));
+    await queue.enqueue('a', tasksOf(2));
+    await queue.enqueue('b', tasksOf(2));
     const leased = await queue.lease({ max: 4 });
     expect(brief(spans.one('receive')).attributes).toMatchObject({ 'messaging.batch.message_count': 4 });
     const of = (topic: string) => leased.filter((task) => task.topic === topic).map(({ leaseId }) => ({ leaseId }));
@@ -316,10 +298,7 @@ describe('a queue in process', () => {
     await queue.settle({ ack: of('b').slice(0, 1), nack: of('b').slice(1) });
     expect(brief(spans.one('settle b'))).toMatchObject({ kind: 'CLIENT', status: 'UNSET' });
     await queue.settle({ release: of('a') });
-    expect(brief(spans.one('release a'))).toMatchObject({
-      status: 'ERROR',
-      attributes: { 'error.type': 'lease-lost' },
-    });
+    expect(brief(spans.one('release a'))).toMatchObject(failedWith('lease-lost'));
   });
 
   test('a redelivery goes on in the same trace', async () => {
@@ -347,10 +326,7 @@ describe('a queue in process', () => {
     const wrong = [null, { payload: 1, metadata: 7 }, { payload: 1, metadata: [] }] as never[];
     const results = await queue.enqueue('t', wrong);
     expect(results.map((result) => 'code' in result && result.code)).toEqual(wrong.map(() => 'invalid-input'));
-    expect(brief(spans.one('send t'))).toMatchObject({
-      status: 'ERROR',
-      attributes: { 'error.type': 'invalid-input' },
-    });
+    expect(brief(spans.one('send t'))).toMatchObject(failedWith('invalid-input'));
     await expect(queue.enqueue('u', null as never)).rejects.toMatchObject({ code: 'invalid-input' });
     await expect(queue.settle(null as never)).rejects.toMatchObject({ code: 'invalid-input' });
   });

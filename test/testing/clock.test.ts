@@ -1,12 +1,12 @@
 /** The virtual clock: what falls due, in which order, and what is not waited for. */
 import { readFile } from 'node:fs/promises';
-import { afterEach, describe, expect, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, vi } from 'vitest';
 import { QueueError } from '../../src/core/errors.ts';
-import { payloads, started, worker } from './support/testing.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import { payloads, started, test, worker } from './support/testing.ts';
 
 describe('where it begins', () => {
-  test('is the first of January 2024, and stays until it is moved', async () => {
-    const queue = await started();
+  test('is the first of January 2024, and stays until it is moved', async ({ queue }) => {
     expect(new Date(queue.now).toISOString()).toBe('2024-01-01T00:00:00.000Z');
     await queue.enqueue('t', { payload: 1 });
     await queue.lease();
@@ -40,8 +40,7 @@ describe('where it begins', () => {
 });
 
 describe('advance', () => {
-  test('a delayed task is there at its time, not before', async () => {
-    const queue = await started();
+  test('a delayed task is there at its time, not before', async ({ queue }) => {
     await queue.enqueue('t', { payload: 'x', delayMs: 90_000 });
     await queue.advance(89_999);
     expect(await queue.lease()).toEqual([]);
@@ -49,8 +48,7 @@ describe('advance', () => {
     expect(payloads(await queue.lease())).toEqual(['x']);
   });
 
-  test('a lease that runs out comes back, with the next attempt', async () => {
-    const queue = await started();
+  test('a lease that runs out comes back, with the next attempt', async ({ queue }) => {
     await queue.enqueue('t', { payload: 'x' });
     const [first] = await queue.lease({ leaseMs: 10_000 });
     await queue.advance(9_999);
@@ -62,8 +60,7 @@ describe('advance', () => {
     expect(late.ack[0]).toMatchObject({ ok: false, code: 'lease-lost' });
   });
 
-  test('a lease call waits for work, or for its time, and for no other', async () => {
-    const queue = await started();
+  test('a lease call waits for work, or for its time, and for no other', async ({ queue }) => {
     let tasks: readonly unknown[] | null = null;
     const call = queue.lease({ waitMs: 30_000 }).then((got) => {
       tasks = got;
@@ -78,8 +75,7 @@ describe('advance', () => {
     expect(payloads(await next)).toEqual(['x']);
   });
 
-  test('what falls due runs at its time, in order, and what follows from it before the next', async () => {
-    const queue = await started();
+  test('what falls due runs at its time, in order, and what follows from it before the next', async ({ queue }) => {
     const { timer } = queue.environment;
     const told: string[] = [];
     const tell = (what: string) => told.push(`${queue.now - Date.UTC(2024, 0, 1)} ${what}`);
@@ -101,8 +97,7 @@ describe('advance', () => {
     expect(told.slice(4)).toEqual(['200 b', '200 d', '200 c']);
   });
 
-  test('what was called off does not run, and moves nothing', async () => {
-    const queue = await started();
+  test('what was called off does not run, and moves nothing', async ({ queue }) => {
     const { timer } = queue.environment;
     const told: string[] = [];
     for (const ms of [0, 10]) timer(ms, () => told.push(`${ms} called off`))();
@@ -114,24 +109,16 @@ describe('advance', () => {
     expect(told).toEqual(['100']);
   });
 
-  test('runs what is due now, and moves nothing, by 0', async () => {
-    const queue = await started();
+  test('runs what is due now, and moves nothing, by 0', async ({ queue }) => {
     const { timer } = queue.environment;
-    let isRun = false;
-    timer(0, () => {
-      timer(0, () => {
-        timer(0, () => {
-          isRun = true;
-        });
-      });
-    });
+    const innermost = vi.fn();
+    timer(0, () => timer(0, () => timer(0, innermost)));
     await queue.advance(0);
-    expect(isRun).toBe(true);
+    expect(innermost).toHaveBeenCalled();
     expect(queue.now).toBe(Date.UTC(2024, 0, 1));
   });
 
-  test('calls follow each other, also those made while one runs', async () => {
-    const queue = await started();
+  test('calls follow each other, also those made while one runs', async ({ queue }) => {
     const seen: number[] = [];
     queue.environment.timer(50, () => void queue.advance(1_000).then(() => seen.push(queue.now)));
     await Promise.all([queue.advance(100), queue.advance(100)]);
@@ -139,14 +126,12 @@ describe('advance', () => {
     expect(seen).toEqual([Date.UTC(2024, 0, 1) + 1_200]);
   });
 
-  test('to a time that is over when its turn comes does not go back', async () => {
-    const queue = await started();
+  test('to a time that is over when its turn comes does not go back', async ({ queue }) => {
     await Promise.all([queue.advance(1_000), queue.advanceTo(queue.now + 500)]);
     expect(queue.now).toBe(Date.UTC(2024, 0, 1) + 1_000);
   });
 
-  test('goes on after one that failed', async () => {
-    const queue = await started();
+  test('goes on after one that failed', async ({ queue }) => {
     queue.environment.timer(10, () => {
       throw new Error('of a timer');
     });
@@ -155,16 +140,14 @@ describe('advance', () => {
     expect(queue.now).toBe(Date.UTC(2024, 0, 1) + 30);
   });
 
-  test('goes to a time', async () => {
-    const queue = await started();
+  test('goes to a time', async ({ queue }) => {
     await queue.advanceTo(new Date('2024-01-01T06:00:00Z'));
     await queue.advanceTo(queue.now);
     await queue.advanceTo(queue.now + 1);
     expect(new Date(queue.now).toISOString()).toBe('2024-01-01T06:00:00.001Z');
   });
 
-  test('refuses what is no time to go to', async () => {
-    const queue = await started();
+  test('refuses what is no time to go to', async ({ queue }) => {
     await queue.advance(10_000);
     await expect(queue.advance(-1)).rejects.toThrow(/\/ms: "-1" is not an integer from 0/);
     await expect(queue.advance(0.5)).rejects.toThrow(/\/ms: "0.5" is not/);
@@ -174,8 +157,7 @@ describe('advance', () => {
     expect(queue.now).toBe(Date.UTC(2024, 0, 1) + 10_000);
   });
 
-  test('lets a worker go on that takes some turns of the event loop', async () => {
-    const queue = await started();
+  test('lets a worker go on that takes some turns of the event loop', async ({ queue }) => {
     const done: unknown[] = [];
     worker(queue, 't', async ({ payload }) => {
       for (let turn = 0; turn < 5; turn++) await new Promise<void>((resolve) => setImmediate(resolve));
@@ -190,13 +172,9 @@ describe('advance', () => {
     expect(await queue.pending()).toEqual([]);
   });
 
-  test('passes over real work, as time passes over a process that is paused', async () => {
-    const queue = await started();
+  test('passes over real work, as time passes over a process that is paused', async ({ queue }) => {
     const lengths: number[] = [];
-    let release = () => {};
-    const released = new Promise<void>((resolve) => {
-      release = resolve;
-    });
+    const { promise: released, resolve: release } = deferred<void>();
     worker(queue, 't', async () => {
       const { length } = await readFile(import.meta.filename);
       if (lengths.push(length) === 1) await released;
@@ -211,12 +189,9 @@ describe('advance', () => {
 });
 
 describe('fake timers', () => {
-  afterEach(() => {
-    vi.useRealTimers();
-  });
-
   test('of a test’s own do not hold the queue up', async () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setImmediate', 'Date', 'performance'] });
+    onTestFinished(() => void vi.useRealTimers());
     const queue = await started();
     await queue.enqueue('t', { payload: 1, delayMs: 5_000 });
     await queue.advance(5_000);

@@ -1,23 +1,22 @@
 /** Working a queue off. */
 import { readFile } from 'node:fs/promises';
-import { describe, expect, test } from 'vitest';
+import { describe, expect } from 'vitest';
 import type { LeasedTask } from '../../src/api/queue.ts';
+import { UnrecoverableError } from '../../src/client/index.ts';
 import { TestTimeoutError } from '../../src/testing/index.ts';
 import { tasksOf } from '../support/queue.ts';
-import { payloads, started, worker } from './support/testing.ts';
+import { payloads, started, test, worker } from './support/testing.ts';
 
 const BEGINNING = Date.UTC(2024, 0, 1);
 const NOTHING = { delivered: 0, succeeded: 0, failed: 0, deadLettered: 0, expired: 0, tookMs: 0, errors: [] };
 
 describe('with a handler', () => {
-  test('an empty queue is drained at once', async () => {
-    const queue = await started();
+  test('an empty queue is drained at once', async ({ queue }) => {
     expect(await queue.drain(() => null)).toEqual(NOTHING);
     expect(await queue.drain()).toEqual(NOTHING);
   });
 
-  test('each task is worked on, the highest priority first, and has the result', async () => {
-    const queue = await started();
+  test('each task is worked on, the highest priority first, and has the result', async ({ queue }) => {
     await queue.enqueue('t', [
       { payload: 'low', priority: 1 },
       { payload: 'high', priority: 9, messageId: 'h' },
@@ -54,8 +53,7 @@ describe('with a handler', () => {
     expect(task.attempts.map(({ reason }) => reason)).toEqual(['no such address', 'a text', 'no such address']);
   });
 
-  test('delays, and what handlers put in, are worked off as well', async () => {
-    const queue = await started();
+  test('delays, and what handlers put in, are worked off as well', async ({ queue }) => {
     await queue.enqueue('t', { payload: 3, delayMs: 86_400_000 });
     const seen: unknown[] = [];
     const report = await queue.drain(async ({ payload }) => {
@@ -78,8 +76,7 @@ describe('with a handler', () => {
     expect([at[1]! - at[0]!, at[2]! - at[1]!]).toEqual([10_000, 10_000]);
   });
 
-  test('one at a time, or as many as it is told', async () => {
-    const queue = await started();
+  test('one at a time, or as many as it is told', async ({ queue }) => {
     const most = async (concurrency?: number) => {
       await queue.enqueue('t', tasksOf(10));
       let running = 0;
@@ -106,8 +103,7 @@ describe('with a handler', () => {
     expect(report).toMatchObject({ delivered: 2, succeeded: 2, tookMs: 50 });
   });
 
-  test('a handler moves the clock itself where it is to be slow: its lease is lost, and another one has the task', async () => {
-    const queue = await started();
+  test('a handler that moves the clock loses its lease, and its task runs again', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1, messageId: 'one' });
     const report = await queue.drain(async ({ attempt }) => {
       if (attempt === 1) await queue.advance(45_000);
@@ -117,8 +113,7 @@ describe('with a handler', () => {
     expect(await queue.taskByMessageId('t', 'one')).toMatchObject({ result: 2, attempt: 2 });
   });
 
-  test('a handler that has lost its lease is waited for all the same', async () => {
-    const queue = await started();
+  test('a handler that has lost its lease is waited for all the same', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     const ended: number[] = [];
     const report = await queue.drain(
@@ -135,8 +130,7 @@ describe('with a handler', () => {
     expect(report).toMatchObject({ succeeded: 1, failed: 1 });
   });
 
-  test('only the topics that are asked for', async () => {
-    const queue = await started();
+  test('only the topics that are asked for', async ({ queue }) => {
     for (const topic of ['mail', 'mail.eu', 'sms', 'img.a', 'img.b']) await queue.enqueue(topic, { payload: topic });
     const seen: LeasedTask[] = [];
     await queue.drain((task) => void seen.push(task), { topics: ['mail', 'img.*'] });
@@ -144,8 +138,7 @@ describe('with a handler', () => {
     expect(payloads(await queue.pending()).sort()).toEqual(['mail.eu', 'sms']);
   });
 
-  test('a result that is none ends the drain', async () => {
-    const queue = await started();
+  test('a result that is none ends the drain', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     await expect(queue.drain(() => 'x'.repeat(1_100_000))).rejects.toThrow(
       /what the handler returned for t \S+: \/result: 1100002 bytes are more than the limit of \d+; for example/,
@@ -165,8 +158,7 @@ describe('with a handler', () => {
 });
 
 describe('without a handler', () => {
-  test('waits for those who work already', async () => {
-    const queue = await started();
+  test('waits for those who work already', async ({ queue }) => {
     const seen: unknown[] = [];
     worker(queue, 't', async ({ payload, attempt }) => {
       await readFile(import.meta.filename);
@@ -180,8 +172,7 @@ describe('without a handler', () => {
     expect(seen).toEqual(['a', 'b', 'c']);
   });
 
-  test('a lease that nobody settles is not run over', async () => {
-    const queue = await started();
+  test('a lease that nobody settles is not run over', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     await queue.lease();
     const drained = queue.drain(null, { realMs: 20 });
@@ -192,8 +183,7 @@ describe('without a handler', () => {
     expect(queue.now).toBe(BEGINNING);
   });
 
-  test('says that nobody works, and how somebody would', async () => {
-    const queue = await started();
+  test('says that nobody works, and how somebody would', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     await expect(queue.drain(null, { realMs: 20 })).rejects.toThrow(
       /^drain: tasks are ready, but no worker leases them\. Pass a handler to drain, or start a worker before: await queue\.drain\(async \(task\) => …\)\n1 task is not settled/,
@@ -202,8 +192,7 @@ describe('without a handler', () => {
 });
 
 describe('where it does not come to an end', () => {
-  test('says what is left, what is in its way, and how to go on for longer', async () => {
-    const queue = await started();
+  test('says what is left, what is in its way, and how to go on for longer', async ({ queue }) => {
     await queue.enqueue('t', [{ payload: 1 }, { payload: 2, delayMs: 8 * 86_400_000, messageId: 'late' }]);
     await queue.enqueue('u', { payload: 3 });
     await queue.pause('t');
@@ -224,8 +213,7 @@ describe('where it does not come to an end', () => {
     expect(await queue.drain(() => null)).toMatchObject({ succeeded: 2 });
   });
 
-  test('a handler that keeps putting tasks in ends by the clock', async () => {
-    const queue = await started();
+  test('a handler that keeps putting tasks in ends by the clock', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     const again = async () => {
       await queue.enqueue('t', { payload: 1, delayMs: 1_000 });
@@ -235,18 +223,34 @@ describe('where it does not come to an end', () => {
     );
   });
 
-  test('a handler that never comes back is told of', async () => {
-    const queue = await started();
+  test('a handler that never comes back is told of', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     await expect(queue.drain(() => new Promise(() => {}), { realMs: 20 })).rejects.toThrow(/a worker has a task/);
   });
 });
 
-test('works off more tasks than one call can lease', async () => {
-  const queue = await started();
+test('works off more tasks than one call can lease', async ({ queue }) => {
   for (let index = 0; index < 2; index++) {
     await queue.enqueue('t', tasksOf(1_000));
   }
   const { succeeded } = await queue.drain(({ payload }) => payload);
   expect(succeeded).toBe(2_000);
+});
+
+test('a handler can time out, snooze and give up, all on the clock of the queue', async ({ queue }) => {
+  const { id } = await queue.enqueue('t', { payload: 1, maxAttempts: 9, maxRunMs: 10_000 });
+  const reasons: unknown[] = [];
+  let runs = 0;
+  await queue.drain(async ({ signal, snooze }) => {
+    if (++runs === 2) return snooze(3_600_000);
+    if (runs === 3) throw new UnrecoverableError('never');
+    await queue.advance(11_000);
+    return reasons.push(signal.reason);
+  });
+  expect(reasons).toMatchObject([{ code: 'timed-out' }]);
+  expect((await queue.task('t', id!)).attempts).toMatchObject([
+    { attempt: 1, outcome: 'timed-out' },
+    { attempt: 2, outcome: 'released' },
+    { attempt: 2, outcome: 'dead', error: { name: 'UnrecoverableError' } },
+  ]);
 });

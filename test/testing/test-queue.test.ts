@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
-import { describe, expect, test } from 'vitest';
+import { describe, expect } from 'vitest';
 import { silentLogger } from '../../src/api/logger.ts';
 import type { Queue } from '../../src/api/queue.ts';
 import { EngineQueue } from '../../src/engine/queue.ts';
@@ -11,7 +11,7 @@ import { SqliteStore } from '../../src/storage/sqlite/store.ts';
 import type { TestQueueOptions } from '../../src/testing/index.ts';
 import { VirtualClock } from '../../src/testing/virtual-clock.ts';
 import { tempDir } from '../support/temp.ts';
-import { payloads, started } from './support/testing.ts';
+import { payloads, started, test } from './support/testing.ts';
 
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
@@ -134,8 +134,7 @@ test('many stand side by side, each with its own tasks and its own clock', async
   expect(got.map(payloads)).toEqual(queues.map((_, index) => [index]));
 });
 
-test('a purge ends what was put in before it, and nothing that comes after', async () => {
-  const queue = await started();
+test('a purge ends what was put in before it, and nothing that comes after', async ({ queue }) => {
   await queue.enqueue('t', [{ payload: 'old' }, { payload: 'old', delayMs: 1_000 }]);
   await queue.purge('t');
   await queue.enqueue('t', { payload: 'new' });
@@ -143,8 +142,7 @@ test('a purge ends what was put in before it, and nothing that comes after', asy
   expect(queue.now).toBe(Date.UTC(2024, 0, 1));
 });
 
-test('what waits, tasks in hand first, in a topic or in all', async () => {
-  const queue = await started();
+test('what waits, tasks in hand first, in a topic or in all', async ({ queue }) => {
   await queue.enqueue('t', [
     { payload: 'delayed', delayMs: 1_000 },
     { payload: 'ready' },
@@ -161,8 +159,7 @@ test('what waits, tasks in hand first, in a topic or in all', async () => {
   expect(await queue.pending('nothing')).toEqual([]);
 });
 
-test('all topics are looked at, also where there are more than one page of them', async () => {
-  const queue = await started();
+test('all topics are looked at, also where there are more than one page of them', async ({ queue }) => {
   for (let index = 0; index < 1_200; index++) await queue.enqueue(`t${index}`, { payload: index });
   expect(await queue.pending()).toHaveLength(1_200);
   expect(await queue.drain(() => null)).toMatchObject({ succeeded: 1_200 });
@@ -188,8 +185,7 @@ test('a process that forgets to stop it ends all the same, whatever waits', asyn
   expect(stdout).toBe('[]\n');
 });
 
-test('endLeases ends only the leases inside the given prefixes', async () => {
-  const queue = await started();
+test('endLeases ends only the leases inside the given prefixes', async ({ queue }) => {
   for (const topic of ['mine/a', 'other/a']) await queue.enqueue(topic, { payload: 1 });
   await queue.lease({ max: 2, worker: 'w', leaseMs: 60_000 });
   await queue.endLeases('w', ['mine/']);

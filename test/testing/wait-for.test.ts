@@ -1,11 +1,11 @@
 /** Waiting for a task or a condition: what moves the clock, and what holds it. */
 import { readFile } from 'node:fs/promises';
-import { describe, expect, test } from 'vitest';
+import { describe, expect } from 'vitest';
 import { TestTimeoutError } from '../../src/testing/index.ts';
 import { Pace, Patience } from '../../src/testing/pace.ts';
 import { VirtualClock } from '../../src/testing/virtual-clock.ts';
 import { tasksOf } from '../support/queue.ts';
-import { started, worker } from './support/testing.ts';
+import { started, test, worker } from './support/testing.ts';
 
 const BEGINNING = Date.UTC(2024, 0, 1);
 
@@ -15,8 +15,7 @@ async function turns(count: number): Promise<void> {
 }
 
 describe('a task', () => {
-  test('that is there already moves nothing', async () => {
-    const queue = await started();
+  test('that is there already moves nothing', async ({ queue }) => {
     const { id } = await queue.enqueue('t', { payload: 'x' });
     for (const filter of [{ topic: 't' }, { topic: 't', id: id! }, { topic: 't', state: 'ready' } as const]) {
       expect(await queue.waitFor(filter)).toMatchObject({ id, payload: 'x', state: 'ready' });
@@ -24,15 +23,13 @@ describe('a task', () => {
     expect(queue.now).toBe(BEGINNING);
   });
 
-  test('comes when its delay is over, and no later', async () => {
-    const queue = await started();
+  test('comes when its delay is over, and no later', async ({ queue }) => {
     await queue.enqueue('t', { payload: 'x', messageId: 'one', delayMs: 600_000 });
     await queue.waitFor({ topic: 't', messageId: 'one', state: 'ready' });
     expect(queue.now).toBe(BEGINNING + 600_000);
   });
 
-  test('that nobody has put in yet is waited for, in a topic that is not there', async () => {
-    const queue = await started();
+  test('that nobody has put in yet is waited for, in a topic that is not there', async ({ queue }) => {
     queue.environment.timer(1_000, () => void queue.enqueue('t', { payload: 'x', messageId: 'one' }));
     expect(await queue.waitFor({ topic: 't', messageId: 'one' })).toMatchObject({ payload: 'x' });
     queue.environment.timer(1_000, () => void queue.enqueue('u', { payload: 'y' }));
@@ -50,8 +47,7 @@ describe('a task', () => {
     expect(queue.now).toBeGreaterThan(BEGINNING + 2_000);
   });
 
-  test('is looked for in all pages', async () => {
-    const queue = await started();
+  test('is looked for in all pages', async ({ queue }) => {
     for (let index = 0; index < 3; index++) {
       await queue.enqueue('t', tasksOf(1_000));
     }
@@ -85,8 +81,7 @@ describe('a task', () => {
 });
 
 describe('a condition', () => {
-  test('is asked again whenever something has happened, and its answer is handed on', async () => {
-    const queue = await started();
+  test('is asked again whenever something has happened, and its answer is handed on', async ({ queue }) => {
     const sent: unknown[] = [];
     worker(queue, 't', ({ payload }) => void sent.push(payload));
     await queue.enqueue('t', [{ payload: 'a' }, { payload: 'b', delayMs: 60_000 }]);
@@ -94,8 +89,7 @@ describe('a condition', () => {
     expect(queue.now).toBe(BEGINNING + 60_000);
   });
 
-  test('may be asynchronous, and ask the queue', async () => {
-    const queue = await started();
+  test('may be asynchronous, and ask the queue', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1, delayMs: 1_000 });
     await queue.waitFor(async () => (await queue.topic('t')).counts.ready === 1);
     await expect(
@@ -103,8 +97,7 @@ describe('a condition', () => {
     ).rejects.toBeInstanceOf(TestTimeoutError);
   });
 
-  test('that comes about outside of the queue has real time, once the virtual one is over', async () => {
-    const queue = await started();
+  test('that comes about outside of the queue has real time, once the virtual one is over', async ({ queue }) => {
     let text: string | null = null;
     const condition = () => {
       // An earlier read could end before the clock has moved.
@@ -115,8 +108,7 @@ describe('a condition', () => {
     expect(queue.now).toBe(BEGINNING + 1);
   });
 
-  test('that throws ends the wait', async () => {
-    const queue = await started();
+  test('that throws ends the wait', async ({ queue }) => {
     const condition = () => {
       throw new Error('of the condition');
     };
@@ -136,8 +128,7 @@ describe('while a task is in hand', () => {
     expect(queue.now).toBe(BEGINNING);
   });
 
-  test('and is not brought further, the wait ends and says what is in hand', async () => {
-    const queue = await started();
+  test('and is not brought further, the wait ends and says what is in hand', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1, messageId: 'one' });
     await queue.lease();
     const error = await queue.waitFor({ topic: 't', messageId: 'one', state: 'done' }, { realMs: 20 }).catch((e) => e);
@@ -166,8 +157,7 @@ describe('while a task is in hand', () => {
     expect(patience.isOver).toBe(true);
   });
 
-  test('what it does is seen at once', async () => {
-    const queue = await started();
+  test('what it does is seen at once', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     const [task] = await queue.lease();
     let isOver = false;
@@ -183,8 +173,7 @@ describe('while a task is in hand', () => {
 });
 
 describe('in vain', () => {
-  test('says by when, how to wait for longer, what is left, and what is in its way', async () => {
-    const queue = await started();
+  test('says by when, how to wait for longer, what is left, and what is in its way', async ({ queue }) => {
     await queue.enqueue('t', [{ payload: 1, messageId: 'one', delayMs: 7_200_000 }, { payload: 2 }]);
     await queue.pause('t');
     const error = await queue.waitFor({ topic: 't', state: 'done' }, { realMs: 20 }).catch((e) => e);
@@ -202,8 +191,7 @@ describe('in vain', () => {
     expect(queue.now).toBe(BEGINNING + 3_600_000);
   });
 
-  test('where nothing is left, says so, and how the task was last seen', async () => {
-    const queue = await started();
+  test('where nothing is left, says so, and how the task was last seen', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1, messageId: 'one' });
     await queue.drain(() => null);
     const wait = queue.waitFor({ topic: 't', messageId: 'one', state: 'dead' }, { withinMs: 1_000, realMs: 10 });
@@ -211,8 +199,7 @@ describe('in vain', () => {
     await expect(wait).rejects.toThrow(/\nAll tasks in the queue are settled\.$/);
   });
 
-  test('names no more than twenty tasks', async () => {
-    const queue = await started();
+  test('names no more than twenty tasks', async ({ queue }) => {
     await queue.enqueue('t', tasksOf(25));
     const wait = queue.waitFor({ topic: 'u' }, { withinMs: 1, realMs: 10 });
     await expect(wait).rejects.toThrow(
@@ -220,8 +207,7 @@ describe('in vain', () => {
     );
   });
 
-  test('ends with the queue', async () => {
-    const queue = await started();
+  test('ends with the queue', async ({ queue }) => {
     await queue.enqueue('t', { payload: 1 });
     await queue.lease();
     const wait = queue.waitFor({ topic: 't', state: 'done' });

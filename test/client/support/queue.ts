@@ -1,50 +1,56 @@
 /** Queues of both kinds for the client's tests, and clients of them that keep what went wrong. */
-import { describe, onTestFinished } from 'vitest';
+
+import { setImmediate } from 'node:timers/promises';
+import { describe, onTestFinished, test } from 'vitest';
 import {
   type AnyTopics,
   type Backend,
   Client,
   type ClientOptions,
   type ErrorContext,
+  type Task,
   type Topics,
 } from '../../../src/client/index.ts';
-import { openQueue, type Queue, type TaskInfo } from '../../../src/index.ts';
-import { eventually, startServer } from '../../http/support/server.ts';
-
-export type Told = ErrorContext & { readonly error: unknown };
-
-export interface ClientWorld {
-  readonly queue: Queue;
-  /** What clients were told of in the background. */
-  readonly told: readonly Told[];
-  connect<T extends Topics<T> = AnyTopics>(options?: ClientOptions<T>): Client<T>;
-}
+import { deferred } from '../../../src/engine/util/deferred.ts';
+import type { Queue, TaskInfo } from '../../../src/index.ts';
+import { eventually, serverForTest } from '../../http/support/server.ts';
+import { memoryQueue } from '../../support/memory-queue.ts';
 
 export const KINDS = ['over HTTP', 'in process'] as const;
 export type Kind = (typeof KINDS)[number];
 
-/** The same tests for a client over a socket, and for one that has the queue in its own process. */
-export const onBoth = (name: string, tests: (start: () => Promise<ClientWorld>) => void): void =>
-  describe.each(KINDS)(`${name}, %s`, (kind) => tests(() => startWorld(kind)));
-
-export async function startWorld(kind: Kind): Promise<ClientWorld> {
-  const told: Told[] = [];
-  const server = kind === 'over HTTP' ? await startServer() : null;
-  const queue = server?.queue ?? (await openQueue({ store: 'sqlite::memory:' }));
-  onTestFinished(() => (server === null ? queue.stop() : server.close()));
-  return {
-    queue,
-    told,
-    connect(options) {
-      const client = new Client(server?.url ?? queue, {
-        onError: (error, trouble) => told.push({ ...trouble, error }),
-        ...options,
-      });
-      onTestFinished(() => client.close());
-      return client;
-    },
-  };
+/** Creates a client that closes when the current test ends. */
+export function clientFor<T extends Topics<T> = AnyTopics>(queue: string | Backend, options?: ClientOptions<T>) {
+  const client = new Client<T>(queue, options);
+  onTestFinished(() => client.close());
+  return client;
 }
+
+/** Starts a queue and a client. `connect` creates more clients, and `told` has the background errors of all. */
+export async function startWorld(kind: Kind = 'in process') {
+  const told: (ErrorContext & { readonly error: unknown })[] = [];
+  const server = kind === 'over HTTP' ? await serverForTest() : null;
+  const queue: Queue = server?.queue ?? (await memoryQueue());
+  const connect = <T extends Topics<T> = AnyTopics>(options?: ClientOptions<T>) =>
+    clientFor<T>(server?.url ?? queue, { onError: (error, context) => told.push({ ...context, error }), ...options });
+  return { queue, told, connect, client: connect<AnyTopics>() };
+}
+
+const withFixtures = (kind: Kind) =>
+  test
+    .extend('world', () => startWorld(kind))
+    .extend('queue', ({ world }) => world.queue)
+    .extend('told', ({ world }) => world.told)
+    .extend('connect', ({ world }) => world.connect)
+    .extend('client', ({ world }) => world.client)
+    .extend('publisher', ({ client }) => client.publisher());
+
+/** Vitest's `it`, with the parts of `startWorld` as fixtures. The queue is in this process. */
+export const it = withFixtures('in process');
+
+/** The same tests for a client over a socket, and for one that has the queue in its own process. */
+export const onBoth = (name: string, tests: (test: typeof it) => void): void =>
+  describe.each(KINDS)(`${name}, %s`, (kind) => tests(withFixtures(kind)));
 
 /** A queue as clients call it, with some calls in the test's hand. */
 export const tapped = (queue: Queue, calls: Partial<Backend>): Backend => ({
@@ -65,23 +71,23 @@ export async function untilState(queue: Queue, topic: string, id: string, state:
 
 /** How a promise stands, without waiting for it. */
 export async function stands(promise: Promise<unknown>): Promise<'pending' | 'resolved' | 'rejected'> {
-  let is: 'pending' | 'resolved' | 'rejected' = 'pending';
-  promise.then(
-    () => {
-      is = 'resolved';
-    },
-    () => {
-      is = 'rejected';
-    },
+  return Promise.race([promise.then(() => 'resolved' as const), setImmediate('pending' as const)]).catch(
+    () => 'rejected',
   );
-  await new Promise((resolve) => setImmediate(resolve));
-  return is;
 }
 
 /** Starts a queue in this process, and a client for which the test replaces some calls of that queue. */
 export async function startTapped(calls: (queue: Queue) => Partial<Backend>, options?: ClientOptions) {
-  const { queue } = await startWorld('in process');
-  const client = new Client(tapped(queue, calls(queue)), options);
-  onTestFinished(() => client.close());
-  return { queue, client };
+  const queue: Queue = await memoryQueue();
+  return { queue, client: clientFor(tapped(queue, calls(queue)), options) };
+}
+
+/** Returns a handler that runs until the test calls `finish` with its result. `begun` resolves with the first task. */
+export function heldHandler() {
+  const [begun, finished] = [deferred<Task>(), deferred<unknown>()];
+  const handler = (task: Task) => {
+    begun.resolve(task);
+    return finished.promise;
+  };
+  return { handler, begun: begun.promise, finish: (result?: unknown) => finished.resolve(result) };
 }

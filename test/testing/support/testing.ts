@@ -1,4 +1,4 @@
-import { onTestFinished } from 'vitest';
+import { test as base, onTestFinished } from 'vitest';
 import type { LeasedTask } from '../../../src/api/queue.ts';
 import { TestQueue, type TestQueueOptions } from '../../../src/testing/index.ts';
 
@@ -8,6 +8,9 @@ export async function started(options?: TestQueueOptions): Promise<TestQueue> {
   onTestFinished(() => queue.stop());
   return queue;
 }
+
+/** Vitest's `test`, with a queue of default options as a fixture. */
+export const test = base.extend('queue', () => started());
 
 /** A worker as programs have them: it asks for a task, works, settles, and asks again until the queue stops. */
 export function worker(queue: TestQueue, topic: string, work: (task: LeasedTask) => Promise<void> | void): void {
