@@ -69,7 +69,8 @@ const projects = [
   },
   { ...PARALLEL, name: 'fast-isolated', include: ISOLATED, exclude: NOT_FAST },
   { ...PARALLEL, name: 'thorough', isolate: false, include: THOROUGH, exclude: ISOLATED },
-  { ...PARALLEL, name: 'cli', isolate: false, include: CLI, exclude: ISOLATED },
+  // A test starts several processes, and on a busy machine a start can take ten seconds.
+  { ...PARALLEL, name: 'cli', isolate: false, include: CLI, exclude: ISOLATED, testTimeout: 180_000 },
   { ...PARALLEL, name: 'aws', include: AWS },
   {
     ...COMMON,

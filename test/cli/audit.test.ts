@@ -1,25 +1,17 @@
-/** `ebbmark audit` as a person runs it. */
-import { join } from 'node:path';
 import Database from 'better-sqlite3';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { openQueue } from '../../src/index.ts';
-import { tempDir } from '../support/temp.ts';
+import { tempFile } from '../support/temp.ts';
 import { run } from './support/run.ts';
-
-// A test starts several processes, and on a busy machine a start can take ten seconds.
-vi.setConfig({ testTimeout: 180_000 });
 
 /** A store that was worked on, and in which something is wrong then. */
 async function damagedStore(sql = ''): Promise<string> {
-  const directory = tempDir();
-  const path = join(directory, 'queue.db');
+  const path = tempFile();
   const queue = await openQueue({ store: `sqlite:${path}` });
   await queue.enqueue('mail', [{ payload: 1 }, { payload: 2, messageId: 'm' }]);
   await queue.lease({ max: 1 });
   await queue.stop();
-  const db = new Database(path);
-  if (sql !== '') db.exec(sql);
-  db.close();
+  new Database(path).exec(sql).close();
   return `sqlite:${path}`;
 }
 

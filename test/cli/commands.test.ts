@@ -3,16 +3,13 @@ import { execFile } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { describe, expect, it, vi } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { createProgram } from '../../src/cli/command-tree.ts';
 import { SERVER_SETTINGS, SETTINGS } from '../../src/cli/config/settings.ts';
-import { main } from '../../src/cli/main.ts';
 import { serverForFile } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
+import { failed, printed, runHere, storeWith, words } from './support/commands.ts';
 import { type Run, type RunOptions, run } from './support/run.ts';
-
-// A test starts several processes, and on a busy machine a start can take ten seconds.
-vi.setConfig({ testTimeout: 180_000 });
 
 const server = await serverForFile();
 const directory = tempDirForFile();
@@ -30,21 +27,8 @@ async function json(args: readonly string[], options: RunOptions = {}): Promise<
 
 describe('the way of a task, against a running server', () => {
   it('enqueue, task, lease, ack', async () => {
-    const { id } = await json([
-      'enqueue',
-      'way',
-      '{"n":1}',
-      '--priority',
-      '7',
-      '--message-id',
-      'm1',
-      '--ttl',
-      '1h',
-      '--metadata',
-      'a=b=c',
-      '--metadata',
-      'd=',
-    ]);
+    const flags = words('--priority 7 --message-id m1 --ttl 1h --metadata a=b=c --metadata d=');
+    const { id } = await json(['enqueue', 'way', '{"n":1}', ...flags]);
     expect(await json(['task', 'way', id])).toMatchObject({
       state: 'ready',
       priority: 7,
@@ -57,7 +41,7 @@ describe('the way of a task, against a running server', () => {
     const { tasks } = await json(['lease', 'way', '--max', '5', '--lease', '2m', '--worker', 'me']);
     expect(tasks).toMatchObject([{ id, payload: { n: 1 } }]);
     const acked = await ebbmark(['ack', tasks[0].leaseId, '--result', '{"ok":true}']);
-    expect(acked).toMatchObject({ code: 0, out: `${tasks[0].leaseId}: ok\n` });
+    expect(acked).toMatchObject(printed(`${tasks[0].leaseId}: ok\n`));
     const done = await ebbmark(['task', 'way', id, '--wait', '5s']);
     expect(done.out).toMatch(/^state +done$/m);
     expect(done.out).toMatch(/^result +\{"ok":true\}$/m);
@@ -66,17 +50,7 @@ describe('the way of a task, against a running server', () => {
 
   it('enqueue, task, lease and extend with all that goes with them', async () => {
     const at = new Date(Date.now() + 3_600_000).toISOString();
-    const later = await json([
-      'enqueue',
-      'more-flags',
-      '1',
-      '--run-at',
-      at,
-      '--message-id',
-      'm2',
-      '--max-attempts',
-      '2',
-    ]);
+    const later = await json(words(`enqueue more-flags 1 --run-at ${at} --message-id m2 --max-attempts 2`));
     expect(await json(['task', 'more-flags', '--message-id', 'm2'])).toMatchObject({
       id: later.id,
       state: 'delayed',
@@ -107,7 +81,7 @@ describe('the way of a task, against a running server', () => {
     const list = await ebbmark(['tasks', 'dead', '--state', 'dead']);
     expect(list.out).toMatch(/^id +state +priority +attempt/);
     expect(list.out).toContain('no\\u{1b}[31mgood');
-    expect(await ebbmark(['redrive', 'dead'])).toMatchObject({ code: 0, out: '1 will be retried, 0 refused.\n' });
+    expect(await ebbmark(['redrive', 'dead'])).toMatchObject(printed('1 will be retried, 0 refused.\n'));
     const refused = await ebbmark(['redrive', 'dead', '--id', 'nothing']);
     expect(refused).toMatchObject({
       code: 1,
@@ -131,17 +105,11 @@ describe('the way of a task, against a running server', () => {
       cooldownMs: 5,
     });
     expect((await ebbmark(['topic', 'set'])).out).toMatch(/^cooldownMs +5ms\nrate +10\/s$/m);
-    expect(await ebbmark(['pause', 'set'])).toMatchObject({
-      code: 0,
-      out: 'set is paused. To go on: ebbmark resume set\n',
-    });
-    expect(await ebbmark(['lease', 'set'])).toMatchObject({ code: 0, out: 'Nothing is ready.\n' });
-    expect(await ebbmark(['resume', 'set'])).toMatchObject({ code: 0, out: 'set is resumed.\n' });
+    expect(await ebbmark(['pause', 'set'])).toMatchObject(printed('set is paused. To go on: ebbmark resume set\n'));
+    expect(await ebbmark(['lease', 'set'])).toMatchObject(printed('Nothing is ready.\n'));
+    expect(await ebbmark(['resume', 'set'])).toMatchObject(printed('set is resumed.\n'));
     expect((await ebbmark(['topic', 'set'])).out).toMatch(/^ready +1$/m);
-    expect(await ebbmark(['purge', 'set'])).toMatchObject({
-      code: 0,
-      out: 'All tasks of set are cancelled.\n',
-    });
+    expect(await ebbmark(['purge', 'set'])).toMatchObject(printed('All tasks of set are cancelled.\n'));
     expect(await ebbmark(['lease', 'set'])).toMatchObject({ out: 'Nothing is ready.\n' });
     const enqueue = () => json(['enqueue', 'crawl/a', '1', '--message-id', 'page']);
     await enqueue();
@@ -154,14 +122,11 @@ describe('the way of a task, against a running server', () => {
     const first = await json(['enqueue', 'more', '1']);
     const second = await json(['enqueue', 'more', '2', '--delay', '1h']);
     expect(await json(['reschedule', 'more', first.id, '--priority', '9'])).toMatchObject({ priority: 9 });
-    expect(await ebbmark(['cancel', 'more', second.id, '--reason', 'why'])).toMatchObject({
-      code: 0,
-      out: `${second.id.slice(0, 26)}… is cancelled.\n`,
-    });
-    const [held] = (await json(['lease', 'mo*'])).tasks;
-    expect((await ebbmark(['nack', held.leaseId, '--delay', '0s', '--priority', '7', '--payload', '[7]'])).code).toBe(
-      0,
+    expect(await ebbmark(['cancel', 'more', second.id, '--reason', 'why'])).toMatchObject(
+      printed(`${second.id.slice(0, 26)}… is cancelled.\n`),
     );
+    const [held] = (await json(['lease', 'mo*'])).tasks;
+    expect((await ebbmark(words(`nack ${held.leaseId} --delay 0s --priority 7 --payload [7]`))).code).toBe(0);
     const { tasks } = await json(['lease', 'mo*']);
     expect(tasks).toMatchObject([{ id: first.id, priority: 7, payload: [7], attempt: 2 }]);
     expect(await ebbmark(['release', tasks[0].leaseId, 'garbage'])).toMatchObject({
@@ -203,7 +168,7 @@ describe('the way of a task, against a running server', () => {
     const one = await ebbmark(['topics', '--prefix', 'list/', '--limit', '1']);
     expect(one.err).toContain('--after list/b');
     expect((await json(['topics', '--prefix', 'list/', '--after', 'list/b'])).topics).toHaveLength(1);
-    expect(await ebbmark(['topics', '--prefix', 'nothing'])).toMatchObject({ code: 0, out: 'No topic has tasks.\n' });
+    expect(await ebbmark(['topics', '--prefix', 'nothing'])).toMatchObject(printed('No topic has tasks.\n'));
     expect((await ebbmark(['status'])).out).toMatch(/^Ebbmark \d/);
     expect((await ebbmark(['servers'])).out).toMatch(/^server +shards +ready +leased +state\n.* up since \S+\n$/);
     expect(await json(['status'])).toMatchObject({ queue: { store: expect.any(String) } });
@@ -216,10 +181,9 @@ describe('the way of a task, against a running server', () => {
     expect((await json(['task', 'files', id])).payload).toEqual({ base64: 'AP8K' });
     await json(['enqueue', 'files', '--file', '-'], { input: '[1]' });
     expect((await ebbmark(['enqueue', 'files', '--file', file])).code).toBe(2);
-    expect(await ebbmark(['enqueue', 'files', '--file', join(directory, 'none')])).toMatchObject({
-      code: 1,
-      err: expect.stringContaining('cannot be read'),
-    });
+    expect(await ebbmark(['enqueue', 'files', '--file', join(directory, 'none')])).toMatchObject(
+      failed(1, 'cannot be read'),
+    );
 
     const lines = Array.from({ length: 450 }, (_, at) => `{"at":${at}}`).join('\n');
     expect(await json(['enqueue', 'lines', '--lines'], { input: `${lines}\r\n\n` })).toEqual({
@@ -232,7 +196,7 @@ describe('the way of a task, against a running server', () => {
     expect(large).toMatchObject({ code: 1, out: '2 enqueued, 0 already there, 1 refused\n' });
     expect(large.err).toMatch(/^line 2: payload-too-large: /);
     const broken = await ebbmark(['enqueue', 'lines', '--lines'], { input: '1\n{oops\n3\n' });
-    expect(broken).toMatchObject({ code: 1, err: expect.stringMatching(/^line 2: "\{oops" is not JSON/) });
+    expect(broken).toMatchObject(failed(1, /^line 2: "\{oops" is not JSON/));
   });
 });
 
@@ -251,7 +215,7 @@ describe('tables', () => {
     for (const typed of [short, short.slice(0, -1)]) expect((await json(['task', 'long/ids', typed])).id).toBe(id);
     expect((await json(['why', 'long/ids', short])).task.id).toBe(id);
     const other = await ebbmark(['task', 'long/ids', '01JC3V5H8N6N3Q0QAZ0S9QF6YD']);
-    expect(other).toMatchObject({ code: 1, err: expect.stringContaining('ebbmark tasks long/ids --wide') });
+    expect(other).toMatchObject(failed(1, 'ebbmark tasks long/ids --wide'));
     expect((await json(['reschedule', 'long/ids', short, '--priority', '9'])).priority).toBe(9);
     const leased = await ebbmark(['lease', 'long/ids']);
     expect(Math.max(...widthsOf(leased.out))).toBeLessThanOrEqual(100);
@@ -280,7 +244,7 @@ describe('a command to copy', () => {
 describe('an empty lease', () => {
   it('says why, and what to do', async () => {
     const typo = await ebbmark(['lease', 'no/such/topic']);
-    expect(typo).toMatchObject({ code: 0, out: 'Nothing is ready.\n' });
+    expect(typo).toMatchObject(printed('Nothing is ready.\n'));
     expect(typo.err).toMatch(/^topic-not-found: .*\nSee what there is: +ebbmark topics$/m);
     await json(['enqueue', 'waits', '1']);
     await json(['pause', 'waits']);
@@ -325,24 +289,21 @@ describe('schedules', () => {
     expect(listed.out).toMatch(/^bytes +reports +@daily +UTC +\d{4}-\d\d-\d\dT00:00:00Z +0 +0$/m);
     expect((await ebbmark(['schedule', 'list', '--after', 'bytes'])).out).toContain('nightly');
 
-    expect(await ebbmark(['schedule', 'delete', 'nightly'])).toMatchObject({ code: 0, out: 'nightly is deleted.\n' });
+    expect(await ebbmark(['schedule', 'delete', 'nightly'])).toMatchObject(printed('nightly is deleted.\n'));
     await json(['schedule', 'delete', 'bytes']);
-    expect(await ebbmark(['schedule', 'list'])).toMatchObject({ code: 0, out: 'There are no schedules.\n' });
+    expect(await ebbmark(['schedule', 'list'])).toMatchObject(printed('There are no schedules.\n'));
     const gone = await ebbmark(['schedule', 'show', 'nightly']);
-    expect(gone).toMatchObject({
-      code: 1,
-      err: expect.stringContaining('There is no schedule with the name "nightly"'),
-    });
+    expect(gone).toMatchObject(failed(1, 'There is no schedule with the name "nightly"'));
   });
 
   it('are refused with the rule that they break', async () => {
     const set = (...args: readonly string[]) => ebbmark(['schedule', 'set', ...args]);
     const pattern = await set('s', 't', '61 * * * *', '1');
-    expect(pattern).toMatchObject({ code: 2, err: expect.stringContaining('for example: "30 8 * * MON-FRI"') });
+    expect(pattern).toMatchObject(failed(2, 'for example: "30 8 * * MON-FRI"'));
     const zone = await set('s', 't', '@daily', '1', '--time-zone', 'Berlin');
-    expect(zone).toMatchObject({ code: 2, err: expect.stringContaining('"Berlin" is not the IANA name') });
+    expect(zone).toMatchObject(failed(2, '"Berlin" is not the IANA name'));
     const two = await set('s', 't', '@daily', '1', '--file', '-');
-    expect(two).toMatchObject({ code: 2, err: expect.stringContaining('Give one payload') });
+    expect(two).toMatchObject(failed(2, 'Give one payload'));
     expect(await set('s', 'a*', '@daily', '1')).toMatchObject({ code: 2 });
   });
 });
@@ -351,24 +312,24 @@ describe('with --store', () => {
   it('does the same on the store of a stopped server', async () => {
     const store = `sqlite:${join(directory, 'stopped.db')}`;
     const missing = await run(['topics', '--store', store]);
-    expect(missing).toMatchObject({ code: 1, err: expect.stringContaining(`ebbmark migrate --store ${store}`) });
-    expect(await run(['migrate', '--store', store])).toMatchObject({
-      code: 0,
-      out: `${store} was created (schema 1).\n`,
-    });
-    expect(await run(['migrate', '--store', store])).toMatchObject({
-      code: 0,
-      out: `${store} is up to date (schema 1).\n`,
-    });
+    expect(missing).toMatchObject(failed(1, `ebbmark migrate --store ${store}`));
+    expect(await run(['migrate', '--store', store])).toMatchObject(printed(`${store} was created (schema 1).\n`));
+    expect(await run(['migrate', '--store', store])).toMatchObject(printed(`${store} is up to date (schema 1).\n`));
 
-    const with_ = (args: readonly string[]) => run([...args, '--store', store, '--json']);
-    const { id } = JSON.parse((await with_(['enqueue', 'a', '{"n":1}'])).out);
-    const { tasks } = JSON.parse((await with_(['lease', 'a', '--lease', '10m'])).out);
+    const onStore = async (...args: string[]) => JSON.parse((await run([...args, '--store', store, '--json'])).out);
+    const { id } = await onStore('enqueue', 'a', '{"n":1}');
+    const { tasks } = await onStore('lease', 'a', '--lease', '10m');
     expect(tasks).toMatchObject([{ id, payload: { n: 1 } }]);
-    expect(JSON.parse((await with_(['ack', tasks[0].leaseId, '--result', '1'])).out)).toMatchObject([{ ok: true }]);
-    expect(JSON.parse((await with_(['task', 'a', id])).out)).toMatchObject({ state: 'done', result: 1 });
-    expect(JSON.parse((await with_(['topics'])).out)).toMatchObject({ topics: [{ topic: 'a' }] });
-    expect(JSON.parse((await with_(['status'])).out)).toMatchObject({ queue: { store: expect.any(String) } });
+    expect(await onStore('ack', tasks[0].leaseId, '--result', '1')).toMatchObject([{ ok: true }]);
+    expect(await onStore('task', 'a', id)).toMatchObject({ state: 'done', result: 1 });
+    expect(await onStore('topics')).toMatchObject({ topics: [{ topic: 'a' }] });
+    expect(await onStore('status')).toMatchObject({ queue: { store: expect.any(String) } });
+  });
+
+  it('obeys the limit on payloads in the environment', async () => {
+    const args = ['enqueue', 'mail', JSON.stringify('x'.repeat(2_000)), '--store', await storeWith([])];
+    const { out } = await run(args, { env: { EBBMARK_MAX_PAYLOAD_BYTES: '1k' } });
+    expect(out).toContain('payload-too-large');
   });
 });
 
@@ -392,17 +353,10 @@ describe('what goes wrong', () => {
       out: '',
       err: expect.stringMatching(/^task-not-found: /),
     });
-    expect(await ebbmark(['topic', 'never'])).toMatchObject({
-      code: 1,
-      err: expect.stringMatching(/^topic-not-found: /),
-    });
+    expect(await ebbmark(['topic', 'never'])).toMatchObject(failed(1, /^topic-not-found: /));
     // A typing mistake looks the same in every command.
-    for (const args of [
-      ['tasks', 'never'],
-      ['why', 'never'],
-      ['cursors', 'never'],
-    ]) {
-      expect(await ebbmark(args), args[0]).toMatchObject({
+    for (const command of ['tasks', 'why', 'cursors']) {
+      expect(await ebbmark([command, 'never']), command).toMatchObject({
         code: 1,
         out: '',
         err: expect.stringMatching(/^topic-not-found: .*\nSee what there is: +ebbmark topics$/m),
@@ -412,49 +366,36 @@ describe('what goes wrong', () => {
   });
 
   it.each([
-    [['nonsense'], 'unknown command'],
-    [['topics', '--nonsense'], 'unknown option'],
-    [['enqueue'], 'missing required argument'],
-    [['enqueue', 'a'], 'Give one payload'],
-    [['enqueue', 'a', '1', '--lines'], 'Give one payload'],
-    [['enqueue', 'a', 'hello'], 'payload: "hello" is not JSON (text needs double quotes inside single ones)'],
-    [['enqueue', 'a*', '1'], "free of '*'"],
-    [
-      ['enqueue', 'a', '1', '--delay', '5'],
-      '--delay: "5" is not a number with a unit (ms, s, m, h, d); for example: 30s',
-    ],
-    [
-      ['schedule', 'set', 's', 't', '30', '8', '*', '*', '*'],
-      'A value with spaces or * needs quotes around it.\nSee how it is used:',
-    ],
-    [['schedule', 'set', 's'], 'ebbmark schedule set --help'],
-    [['enqueue', 'a', '1', '--priority', 'high'], 'an integer'],
-    [['enqueue', 'a', '1', '--metadata', 'x'], 'NAME=VALUE'],
-    [['tasks', 'a', '--state', 'gone'], 'is not one of ready'],
-    [['topics', '--limit', '0'], 'a positive integer'],
-    [['set', 'a', 'nonsense=1'], 'is not SETTING=VALUE'],
-    [['set', 'a', 'maxInFlight=many'], 'is not a value; for example: maxInFlight=1'],
-    [['set', 'a', 'leaseMs=soon'], 'for example: leaseMs=30s (a plain number is milliseconds)'],
-    [['set', 'a', 'leaseMs=30'], 'leaseMs=30 means milliseconds. Seconds are:  leaseMs=30s'],
-    [['set', 'a', 'rate=10/x'], 'for example: rate=10/s'],
-    [['serve', 'now'], 'too many arguments'],
-    [['set', 'a', 'maxInFlight=0'], 'invalid-input'],
-    [['reschedule', 'a', 'b'], 'Give --priority or --delay'],
-    [['task', 'a'], 'Name one task'],
-    [['extend', 'x'], 'required option'],
-    [['enqueue', 'a', '1', '--run-at', 'tomorrow'], 'a time with its offset'],
-    [['topics', '--url', 'nonsense'], '--url: "nonsense" is not'],
-    [['topics', '--store', 'nonsense'], '--store: "nonsense" is not the address of a store'],
-    [['topics', '--store', 'cassandra://a/B'], '--store: "B" is not a keyspace'],
-  ])('%j is bad usage', async (args, message) => {
-    // In this process: a process of its own for each would take most of the time of these tests.
-    let err = '';
-    const told = vi.spyOn(process.stderr, 'write').mockImplementation((text) => {
-      err += text;
-      return true;
-    });
-    const code = await main(args, { EBBMARK_URL: server.url });
-    told.mockRestore();
+    ['nonsense', 'unknown command'],
+    ['topics --nonsense', 'unknown option'],
+    ['enqueue', 'missing required argument'],
+    ['enqueue a', 'Give one payload'],
+    ['enqueue a 1 --lines', 'Give one payload'],
+    ['enqueue a hello', 'payload: "hello" is not JSON (text needs double quotes inside single ones)'],
+    ['enqueue a* 1', "free of '*'"],
+    ['enqueue a 1 --delay 5', '--delay: "5" is not a number with a unit (ms, s, m, h, d); for example: 30s'],
+    ['schedule set s t 30 8 * * *', 'A value with spaces or * needs quotes around it.\nSee how it is used:'],
+    ['schedule set s', 'ebbmark schedule set --help'],
+    ['enqueue a 1 --priority high', 'an integer'],
+    ['enqueue a 1 --metadata x', 'NAME=VALUE'],
+    ['tasks a --state gone', 'is not one of ready'],
+    ['topics --limit 0', 'a positive integer'],
+    ['set a nonsense=1', 'is not SETTING=VALUE'],
+    ['set a maxInFlight=many', 'is not a value; for example: maxInFlight=1'],
+    ['set a leaseMs=soon', 'for example: leaseMs=30s (a plain number is milliseconds)'],
+    ['set a leaseMs=30', 'leaseMs=30 means milliseconds. Seconds are:  leaseMs=30s'],
+    ['set a rate=10/x', 'for example: rate=10/s'],
+    ['serve now', 'too many arguments'],
+    ['set a maxInFlight=0', 'invalid-input'],
+    ['reschedule a b', 'Give --priority or --delay'],
+    ['task a', 'Name one task'],
+    ['extend x', 'required option'],
+    ['enqueue a 1 --run-at tomorrow', 'a time with its offset'],
+    ['topics --url nonsense', '--url: "nonsense" is not'],
+    ['topics --store nonsense', '--store: "nonsense" is not the address of a store'],
+    ['topics --store cassandra://a/B', '--store: "B" is not a keyspace'],
+  ])('%j is bad usage', async (line, message) => {
+    const { code, err } = await runHere(words(line), { EBBMARK_URL: server.url });
     expect(code, err).toBe(2);
     expect(err).toContain(message);
     expect(err).not.toMatch(/\n\s+at /);
@@ -487,7 +428,7 @@ describe('the whole API', () => {
 
   it('refuses an integer that would lose digits', async () => {
     const refused = await ebbmark(['enqueue', 'ids', '{"id": 3889108265204450031}']);
-    expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('would lose digits') });
+    expect(refused).toMatchObject(failed(2, 'would lose digits'));
   });
 });
 
@@ -495,12 +436,8 @@ describe('help', () => {
   it('suffices', async () => {
     const { out, code } = await run(['--help']);
     expect(code).toBe(0);
-    const commands = [
-      ...out
-        .split('Server:')[1]!
-        .split('Examples:')[0]!
-        .matchAll(/^ {2}(\w+) /gm),
-    ].map((match) => match[1]!);
+    const list = out.split('Server:')[1]!.split('Examples:')[0]!;
+    const commands = [...list.matchAll(/^ {2}(\w+) /gm)].map((match) => match[1]!);
     expect(commands).toEqual(
       expect.arrayContaining(['serve', 'topics', 'cursors', 'enqueue', 'migrate', 'lease', 'ack', 'status']),
     );

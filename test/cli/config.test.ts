@@ -22,65 +22,23 @@ const faultsOf = (flags: object, env: Environment): readonly string[] => {
   return [];
 };
 
-/** Every kind of wrong value that a number can have: nothing, zero, signs, fractions, blanks inside, other notations, overflow. */
-const WRONG_NUMBERS = [
-  '',
-  ' ',
-  '0',
-  '00',
-  '-1',
-  '+1',
-  '--1',
-  '1.5',
-  '1.0',
-  '1,000',
-  '1_000',
-  '.5',
-  '5.',
-  '1 000',
-  '1 0',
-  '1e3',
-  '0x10',
-  '0b1',
-  '1n',
-  'Infinity',
-  '-Infinity',
-  'NaN',
-  'null',
-  'true',
-  'max',
-  '½',
-  '١٢',
-  '１２',
-  '99999999999999999999',
-];
-const WRONG_SIZES = [
-  ...WRONG_NUMBERS,
-  '0g',
-  '0b',
-  '-4g',
-  '+4g',
-  '1.5g',
-  '4 g',
-  '4\tg',
-  '4\u00a0g',
-  'g',
-  'g4',
-  '4gb',
-  '4Gi',
-  '4kb',
-  '4t',
-  '4bb',
-  '4gg',
-  '4 bytes',
-  '4%',
-  // The Kelvin sign, which some take for a k.
-  '4\u212a',
-  '9007199254740992',
-  '9007199254740991k',
-  '8388608g',
-  '9999999999999999g',
-];
+/** Every kind of wrong value that a number can have. */
+const WRONG_NUMBERS = Object.values({
+  nothing: ['', ' ', '0', '00'],
+  signs: ['-1', '+1', '--1'],
+  fractions: ['1.5', '1.0', '.5', '5.', '½'],
+  separators: ['1,000', '1_000', '1 000', '1 0'],
+  notations: ['1e3', '0x10', '0b1', '1n', '١٢', '１２'],
+  words: ['Infinity', '-Infinity', 'NaN', 'null', 'true', 'max'],
+  overflow: ['99999999999999999999'],
+}).flat();
+const WRONG_SIZES = Object.values({
+  numbers: [...WRONG_NUMBERS, '0g', '0b', '-4g', '+4g', '1.5g', 'g', 'g4'],
+  blanks: ['4 g', '4\tg', '4\u00a0g'],
+  // The last has the Kelvin sign, which some take for a k.
+  units: ['4gb', '4Gi', '4kb', '4t', '4bb', '4gg', '4 bytes', '4%', '4\u212a'],
+  overflow: ['9007199254740992', '9007199254740991k', '8388608g', '9999999999999999g'],
+}).flat();
 /** Counts have no units. */
 const WRONG_COUNTS = [...WRONG_NUMBERS, '1k', '1m', '1b'];
 
@@ -230,55 +188,27 @@ describe('server settings', () => {
     expect(readServerSettings({}, { [name]: text })[setting]).toEqual(value);
   });
 
-  it.each([
-    ['EBBMARK_STORE', ''],
-    ['EBBMARK_STORE', './ebbmark.db'],
-    ['EBBMARK_STORE', 'sqlite:'],
-    ['EBBMARK_STORE', 'postgres://localhost/x'],
-    ['EBBMARK_LISTEN', ''],
-    ['EBBMARK_LISTEN', '8080'],
-    ['EBBMARK_LISTEN', ':8080'],
-    ['EBBMARK_LISTEN', '127.0.0.1'],
-    ['EBBMARK_LISTEN', '127.0.0.1:'],
-    ['EBBMARK_LISTEN', '127.0.0.1:65536'],
-    ['EBBMARK_LISTEN', '127.0.0.1:-1'],
-    ['EBBMARK_LISTEN', '127.0.0.1:http'],
-    ['EBBMARK_LISTEN', '127.0.0.256:80'],
-    ['EBBMARK_LISTEN', '::1:8080'],
-    ['EBBMARK_LISTEN', '[::1]'],
-    ['EBBMARK_LISTEN', '[127.0.0.1]:80'],
-    ['EBBMARK_LISTEN', 'example.org:80'],
-    ['EBBMARK_LISTEN', 'http://127.0.0.1:80'],
-    ['EBBMARK_MAX_BODY_BYTES', ''],
-    ['EBBMARK_MAX_BODY_BYTES', '0'],
-    ['EBBMARK_MAX_BODY_BYTES', '-1m'],
-    ['EBBMARK_MAX_BODY_BYTES', '+1m'],
-    ['EBBMARK_MAX_BODY_BYTES', '1.5m'],
-    ['EBBMARK_MAX_BODY_BYTES', '1 m'],
-    ['EBBMARK_MAX_BODY_BYTES', '1mb'],
-    ['EBBMARK_MAX_BODY_BYTES', '1t'],
-    ['EBBMARK_MAX_BODY_BYTES', '257m'],
-    ['EBBMARK_MAX_BODY_BYTES', '99999999999999999999g'],
-    ['EBBMARK_MAX_BODY_BYTES', '1e6'],
-    ...WRONG_SIZES.map((text) => ['EBBMARK_MAX_MEMORY_BYTES', text] as const),
-    ...['EBBMARK_MAX_TASKS', 'EBBMARK_MAX_CONNECTIONS'].flatMap((name) =>
-      WRONG_COUNTS.map((text) => [name, text] as const),
-    ),
-    ['EBBMARK_MAX_TASKS', '1000000001'],
-    ['EBBMARK_MAX_CONNECTIONS', '1000001'],
-    ['EBBMARK_LOG_LEVEL', 'verbose'],
-    ['EBBMARK_LOG_LEVEL', 'INFO'],
-    ['EBBMARK_MIGRATE', 'true'],
-    ['EBBMARK_ALLOW_PUBLIC', '1'],
-    ['EBBMARK_ALLOWED_HOSTS', 'queue.example.org:8080'],
-    ['EBBMARK_REQUIRE_KEYS', ''],
-    ['EBBMARK_REQUIRE_KEYS', 'true'],
-    ['EBBMARK_REQUIRE_KEYS', 'ON'],
-  ] as const)('%s=%j is refused: the value, the rule and an example', (name, text) => {
-    const setting = Object.values(SETTINGS).find(({ env }) => env === name)!;
-    const [fault, ...more] = faultsOf({}, { [name]: text });
-    expect(more).toEqual([]);
-    expect(fault).toBe(`${name}: ${JSON.stringify(text)} is not ${setting.rule}; for example: ${setting.example}`);
+  describe.each([
+    ['EBBMARK_STORE', ['', './ebbmark.db', 'sqlite:', 'postgres://localhost/x']],
+    ['EBBMARK_LISTEN', ['', '8080', ':8080', '127.0.0.1', '127.0.0.1:', '[::1]']],
+    ['EBBMARK_LISTEN', ['127.0.0.1:65536', '127.0.0.1:-1', '127.0.0.1:http']],
+    ['EBBMARK_LISTEN', ['127.0.0.256:80', '::1:8080', '[127.0.0.1]:80', 'example.org:80', 'http://127.0.0.1:80']],
+    ['EBBMARK_MAX_BODY_BYTES', ['', '0', '-1m', '+1m', '1.5m', '1 m', '1mb', '1t', '1e6']],
+    ['EBBMARK_MAX_BODY_BYTES', ['257m', '99999999999999999999g']],
+    ['EBBMARK_MAX_MEMORY_BYTES', WRONG_SIZES],
+    ['EBBMARK_MAX_TASKS', [...WRONG_COUNTS, '1000000001']],
+    ['EBBMARK_MAX_CONNECTIONS', [...WRONG_COUNTS, '1000001']],
+    ['EBBMARK_LOG_LEVEL', ['verbose', 'INFO']],
+    ['EBBMARK_MIGRATE', ['true']],
+    ['EBBMARK_ALLOW_PUBLIC', ['1']],
+    ['EBBMARK_ALLOWED_HOSTS', ['queue.example.org:8080']],
+    ['EBBMARK_REQUIRE_KEYS', ['', 'true', 'ON']],
+  ])('%s', (name, texts) => {
+    it.each(texts)('refuses %j, with the value, the rule and an example', (text) => {
+      const { rule, example } = Object.values(SETTINGS).find(({ env }) => env === name)!;
+      const fault = `${name}: ${JSON.stringify(text)} is not ${rule}; for example: ${example}`;
+      expect(faultsOf({}, { [name]: text })).toEqual([fault]);
+    });
   });
 
   it('are all reported at once, under the name that the user gave', () => {

@@ -2,18 +2,16 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { expect, it, vi } from 'vitest';
+import { expect, it } from 'vitest';
 import { openQueue } from '../../src/index.ts';
 import { stageRestore } from '../../src/open.ts';
-import { tempDir } from '../support/temp.ts';
+import { tempDir, tempFile, tempStore } from '../support/temp.ts';
+import { failed, storeWith } from './support/commands.ts';
 import { run } from './support/run.ts';
-
-// On a busy machine a process can take ten seconds to start.
-vi.setConfig({ testTimeout: 180_000 });
 
 it('does not advise creating a missing source, because its copy would be an empty queue', async () => {
   const missing = join(tempDir(), 'typo.db');
-  expect(await run(['copy', `sqlite:${missing}`, `sqlite:${join(tempDir(), 'new.db')}`])).toMatchObject({
+  expect(await run(['copy', `sqlite:${missing}`, tempStore()])).toMatchObject({
     code: 1,
     err: `There is no store at ${missing}. Name the store that has the queue.\n`,
   });
@@ -22,7 +20,7 @@ it('does not advise creating a missing source, because its copy would be an empt
 it('does not advise creating the tables of a source that has none', async () => {
   const empty = join(tempDir(), 'empty.db');
   writeFileSync(empty, '');
-  const { err } = await run(['copy', `sqlite:${empty}`, `sqlite:${join(tempDir(), 'new.db')}`]);
+  const { err } = await run(['copy', `sqlite:${empty}`, tempStore()]);
   expect(err).toBe(`There is no store at ${empty}. Name the store that has the queue.\n`);
 });
 
@@ -39,10 +37,7 @@ it('names the log of a deleted target, and refuses a keyspace as its own target'
 });
 
 it('tells interim counts from the total, protects the new file, and creates none when it refuses', async () => {
-  const store = `sqlite:${join(tempDir(), 'old.db')}`;
-  const queue = await openQueue({ store });
-  await queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }]);
-  await queue.stop();
+  const store = await storeWith([{ payload: 1 }, { payload: 2 }]);
   const [target, second] = [join(tempDir(), 'new.db'), join(tempDir(), 'second.db')];
   writeFileSync(target, '', { mode: 0o644 });
   const { code, out, err } = await run(['copy', store, `sqlite:${target}`]);
@@ -60,22 +55,17 @@ it('tells interim counts from the total, protects the new file, and creates none
 
 // A limit on the size of files stands in for a full disk. Only Linux has `prlimit`.
 it.skipIf(spawnSync('prlimit').error)('says that a failed copy leaves its source sealed, and can go on', async () => {
-  const store = `sqlite:${join(tempDir(), 'old.db')}`;
-  const queue = await openQueue({ store });
-  await queue.enqueue('mail', Array(100).fill({ payload: 'x'.repeat(20_000) }));
-  await queue.stop();
-  const args = ['copy', store, `sqlite:${join(tempDir(), 'new.db')}`];
-  const failed = spawnSync('prlimit', ['--fsize=1000000', process.execPath, 'dist/cli.js', ...args]);
-  expect([failed.status, String(failed.stderr)]).toEqual([1, expect.stringContaining(`unseal --store ${store}`)]);
+  const store = await storeWith(Array(100).fill({ payload: 'x'.repeat(20_000) }));
+  const args = ['copy', store, tempStore()];
+  const cut = spawnSync('prlimit', ['--fsize=1000000', process.execPath, 'dist/cli.js', ...args]);
+  expect([cut.status, String(cut.stderr)]).toEqual([1, expect.stringContaining(`unseal --store ${store}`)]);
   expect((await run(args)).out).toMatch(/^Copied 100 task rows/);
 });
 
 // Only Linux has prlimit, which stands in for a full disk.
 it.skipIf(spawnSync('prlimit').error)('reports no success while a part of the copy is only in the log', async () => {
-  const [store, target] = [`sqlite:${join(tempDir(), 'old.db')}`, join(tempDir(), 'backup.db')];
-  const queue = await openQueue({ store });
-  for (let count = 0; count < 24; count++) await queue.enqueue('mail', { payload: new Uint8Array(1_000_000) });
-  await queue.stop();
+  const store = await storeWith(Array(24).fill({ payload: new Uint8Array(1_000_000) }));
+  const target = tempFile();
   // The log stays below this limit, so only its last checkpoint fails.
   const args = ['--fsize=21000000', process.execPath, 'dist/cli.js', 'copy', '--keep', store, `sqlite:${target}`];
   expect(spawnSync('prlimit', args, { encoding: 'utf8' })).toMatchObject({
@@ -105,7 +95,7 @@ it('refuses to write into the side file of a store, as backup and restore do', a
     ['backup', `${path}-journal`, '--force', '--store', `sqlite:${path}`],
     ['restore', backup, '--store', `sqlite:${path}-shm`],
   ]) {
-    expect(await run(args)).toMatchObject({ code: 1, err: expect.stringContaining('Choose another name') });
+    expect(await run(args)).toMatchObject(failed(1, 'Choose another name'));
   }
   await (await openQueue({ store: `sqlite:${path}` })).stop();
 });
@@ -113,7 +103,7 @@ it('refuses to write into the side file of a store, as backup and restore do', a
 it('says that a restored store is sealed', async () => {
   const [old, restored] = [join(tempDir(), 'old.db'), `sqlite:${join(tempDir(), 'restored.db')}`];
   await (await openQueue({ store: `sqlite:${old}` })).stop();
-  await run(['copy', `sqlite:${old}`, `sqlite:${join(tempDir(), 'new.db')}`]);
+  await run(['copy', `sqlite:${old}`, tempStore()]);
   const { code, out } = await run(['restore', old, '--store', restored]);
   expect([code, out]).toEqual([0, expect.stringContaining(`ebbmark unseal --store ${restored}`)]);
 });

@@ -5,7 +5,6 @@ import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { chmod, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { gzipSync } from 'node:zlib';
@@ -16,16 +15,34 @@ import { readIngestSettings } from '../../src/cli/ingest/settings.ts';
 import { openTable } from '../../src/cli/ingest/table-writer.ts';
 import { blocksOf, readPage } from '../docs/support/markdown.ts';
 import { serverForTest } from '../http/support/server.ts';
+import { listen } from '../support/listen.ts';
 import { noPostgres, startPostgres } from '../support/postgres.ts';
-import { tempDir, tempDirForFile } from '../support/temp.ts';
+import { tempDir, tempDirForFile, tempFile } from '../support/temp.ts';
+import { failed } from './support/commands.ts';
 import { run, start } from './support/run.ts';
 
+const NEEDS_POSTGRES = { skip: noPostgres !== null };
 const directory = tempDirForFile();
 const WAIT = { timeout: 60_000, interval: 50 };
 
 async function file(name: string, content: string | Buffer): Promise<string> {
   await writeFile(join(directory, name), content);
   return join(directory, name);
+}
+
+async function postgresForTest(...settings: string[]) {
+  const server = await startPostgres('fsync=off', ...settings);
+  const pool = server.pool();
+  onTestFinished(() => pool.end().then(server.stop));
+  return { pool, database: `postgres://postgres@/postgres?host=${server.connection.host}` };
+}
+
+/** Creates the SQLite table `t`, and opens it as the command does. */
+async function sqliteTable(columns: string, { isCsv }: { isCsv: boolean }) {
+  const database = new Database(tempFile()).exec(`CREATE TABLE t (${columns})`);
+  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv });
+  onTestFinished(() => void [table.close(), database.close()]);
+  return { database, table };
 }
 
 /** Runs the command until a topic's tasks are all acknowledged. */
@@ -58,10 +75,8 @@ test('tasks become rows of SQLite, and a redrive stores those that did not fit',
     { id: '12345678901234567890123' },
   ];
   const { code, out, err } = await ingest(settings, payloads);
-  expect([code, out]).toEqual([
-    0,
-    expect.stringContaining('Records stored: 2. Rejected: 0. Inputs marked as dead: 2.'),
-  ]);
+  expect(code).toBe(0);
+  expect(out).toContain('Records stored: 2. Rejected: 0. Inputs marked as dead: 2.');
   expect(err).toContain('has no column "note"');
   expect(err).toContain('SQLite would round');
   database.exec('ALTER TABLE orders ADD note TEXT');
@@ -74,91 +89,79 @@ test('tasks become rows of SQLite, and a redrive stores those that did not fit',
     [2, 'none', null, 'a\0b', null],
     [3, 'none', null, null, 'new'],
   ]);
-}, 90_000);
+});
 
-test.skipIf(noPostgres !== null)(
-  'files become rows of PostgreSQL, with each number as it is written',
-  async () => {
-    const server = await startPostgres('fsync=off');
-    const pool = server.pool();
-    onTestFinished(() => pool.end().then(server.stop));
-    await pool.query(
-      `CREATE SCHEMA "Logs"; CREATE TABLE "Logs".events (id bigint, words tsvector, "user" text DEFAULT 'nobody', tags text[], event json)`,
-    );
-    const good = [
-      '{"id":1780921717355446273,"by":{"name":1.0},"tags":["a,b",null]}',
-      '{"id":2,"amount":12345678901234.56789}',
-    ];
-    const trail = await file(
-      'trail.json.gz',
-      gzipSync(
-        `{"Records":[${good[0]},{"id":"x"},{"id":5,"words":"'open"},{"id":3,"by":{"name":"\\u0000"}},${good[1]}]}`,
-      ),
-    );
-    const settings = {
-      name: 'events',
-      from: { topics: ['in'] },
-      messages: 'raw-uri',
-      read: 'files',
-      exclude: 'digest',
-      format: { type: 'json', array: 'Records' },
-      badRecords: 'reject',
-      into: {
-        database: `postgres://postgres@/postgres?host=${server.connection.host}`,
-        table: 'Logs.events',
-        columns: { id: 'id', user: 'by.name', tags: 'tags', words: 'words', event: '.' },
-      },
-    };
-    const { code, out } = await ingest(await file('events.json', JSON.stringify(settings)), [trail, 'digest.json']);
-    expect([code, out]).toEqual([
-      0,
-      expect.stringContaining('Records stored: 2. Rejected: 3. Inputs marked as dead: 0.'),
-    ]);
-    expect((await pool.query('SELECT id, "user", tags, event::text FROM "Logs".events ORDER BY id DESC')).rows).toEqual(
-      [
-        { id: '1780921717355446273', user: '1.0', tags: ['a,b', null], event: good[0] },
-        { id: '2', user: 'nobody', tags: null, event: good[1] },
-      ],
-    );
-    const { rows } = await pool.query(`SELECT convert_from(data, 'UTF8') AS data FROM ebbmark_rejects `);
-    expect(rows.map(({ data }) => data).sort()).toEqual(
-      ['{"id":"x"}', '{"id":3,"by":{"name":"\\u0000"}}', `{"id":5,"words":"'open"}`].sort(),
-    );
-    // A column that is added while the command runs takes its field. JSON keeps its types in a domain and in an array.
-    const table = await openTable(settings.into.database, { table: 'Logs.events', columns: null, isCsv: false });
-    await pool.query(
-      'CREATE DOMAIN doc AS jsonb; CREATE DOMAIN docs AS jsonb[]; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[], ADD docs docs, ADD raw bytea, ADD raws bytea[], ADD grid text[], ADD seen timestamptz, ADD span interval, ADD spans interval[]',
-    );
-    const added = {
-      note: '12',
-      notes: ['12', [1], { a: 2 }],
-      docs: ['12'],
-      grid: [
-        ['"\\', 'NULL'],
-        ['', null],
-      ],
-    };
-    await table.write([{ id: 4, ...added, raw: '\\x41', raws: ['é'] }], pool);
-    for (const grid of ['[[[1,2],[3,4]],[5,6]]', '[[[1]],[null]]', '[[1],[[2]]]', '[1,[2]]', '[[],[]]'])
-      await expect(table.write([{ id: 5, grid: JSON.parse(grid) }], pool)).rejects.toThrow('differ in length or depth');
-    for (const row of [{ span: { days: 30 } }, { spans: [{ days: 2 }] }, { seen: [2024, 3, 15] }, { grid: {} }])
-      await expect(table.write([{ id: 5, ...row }], pool)).rejects.toThrow('takes no object or array');
-    await table.write([{ id: 6, seen: '2026-03-15T12:00:00.123456789Z', spans: ['P2D'], grid: [{ a: 1 }] }], pool);
-    await table.close();
-    expect(
-      (await pool.query('SELECT note, notes, docs, raw, raws, grid FROM "Logs".events WHERE id = 4')).rows,
-    ).toEqual([{ ...added, raw: Buffer.from('\\x41'), raws: [Buffer.from('é')] }]);
-  },
-  90_000,
-);
+test('files become rows of PostgreSQL, with each number as it is written', NEEDS_POSTGRES, async () => {
+  const { pool, database } = await postgresForTest();
+  await pool.query(
+    `CREATE SCHEMA "Logs"; CREATE TABLE "Logs".events (id bigint, words tsvector, "user" text DEFAULT 'nobody', tags text[], event json)`,
+  );
+  const good = [
+    '{"id":1780921717355446273,"by":{"name":1.0},"tags":["a,b",null]}',
+    '{"id":2,"amount":12345678901234.56789}',
+  ];
+  const trail = await file(
+    'trail.json.gz',
+    gzipSync(
+      `{"Records":[${good[0]},{"id":"x"},{"id":5,"words":"'open"},{"id":3,"by":{"name":"\\u0000"}},${good[1]}]}`,
+    ),
+  );
+  const settings = {
+    name: 'events',
+    from: { topics: ['in'] },
+    messages: 'raw-uri',
+    read: 'files',
+    exclude: 'digest',
+    format: { type: 'json', array: 'Records' },
+    badRecords: 'reject',
+    into: {
+      database,
+      table: 'Logs.events',
+      columns: { id: 'id', user: 'by.name', tags: 'tags', words: 'words', event: '.' },
+    },
+  };
+  const { code, out } = await ingest(await file('events.json', JSON.stringify(settings)), [trail, 'digest.json']);
+  expect(code).toBe(0);
+  expect(out).toContain('Records stored: 2. Rejected: 3. Inputs marked as dead: 0.');
+  expect((await pool.query('SELECT id, "user", tags, event::text FROM "Logs".events ORDER BY id DESC')).rows).toEqual([
+    { id: '1780921717355446273', user: '1.0', tags: ['a,b', null], event: good[0] },
+    { id: '2', user: 'nobody', tags: null, event: good[1] },
+  ]);
+  const { rows } = await pool.query(`SELECT convert_from(data, 'UTF8') AS data FROM ebbmark_rejects `);
+  expect(rows.map(({ data }) => data).sort()).toEqual(
+    ['{"id":"x"}', '{"id":3,"by":{"name":"\\u0000"}}', `{"id":5,"words":"'open"}`].sort(),
+  );
+  // A column that is added while the command runs takes its field. JSON keeps its types in a domain and in an array.
+  const table = await openTable(database, { table: 'Logs.events', columns: null, isCsv: false });
+  await pool.query(
+    'CREATE DOMAIN doc AS jsonb; CREATE DOMAIN docs AS jsonb[]; ALTER TABLE "Logs".events ADD note doc, ADD notes jsonb[], ADD docs docs, ADD raw bytea, ADD raws bytea[], ADD grid text[], ADD seen timestamptz, ADD span interval, ADD spans interval[]',
+  );
+  const added = {
+    note: '12',
+    notes: ['12', [1], { a: 2 }],
+    docs: ['12'],
+    grid: [
+      ['"\\', 'NULL'],
+      ['', null],
+    ],
+  };
+  await table.write([{ id: 4, ...added, raw: '\\x41', raws: ['é'] }], pool);
+  for (const grid of ['[[[1,2],[3,4]],[5,6]]', '[[[1]],[null]]', '[[1],[[2]]]', '[1,[2]]', '[[],[]]'])
+    await expect(table.write([{ id: 5, grid: JSON.parse(grid) }], pool)).rejects.toThrow('differ in length or depth');
+  for (const row of [{ span: { days: 30 } }, { spans: [{ days: 2 }] }, { seen: [2024, 3, 15] }, { grid: {} }])
+    await expect(table.write([{ id: 5, ...row }], pool)).rejects.toThrow('takes no object or array');
+  await table.write([{ id: 6, seen: '2026-03-15T12:00:00.123456789Z', spans: ['P2D'], grid: [{ a: 1 }] }], pool);
+  await table.close();
+  expect((await pool.query('SELECT note, notes, docs, raw, raws, grid FROM "Logs".events WHERE id = 4')).rows).toEqual([
+    { ...added, raw: Buffer.from('\\x41'), raws: [Buffer.from('é')] },
+  ]);
+});
 
-test.skipIf(noPostgres !== null)(
+test(
   'a time, an interval or an amount of money reaches PostgreSQL as it was meant, or is refused',
+  NEEDS_POSTGRES,
   async () => {
-    const server = await startPostgres('fsync=off');
-    const pool = server.pool();
-    onTestFinished(() => pool.end().then(server.stop));
-    const database = `postgres://postgres@/postgres?host=${server.connection.host}`;
+    const { pool, database } = await postgresForTest();
     await pool.query(
       `CREATE DOMAIN stay AS daterange;
        CREATE TABLE facts (seen timestamptz, span interval, price money, days stay, shifts tstzrange[], sizes int4range)`,
@@ -243,7 +246,6 @@ test.skipIf(noPostgres !== null)(
         await expect(table.write([{ [column]: text }], pool), `${text}`).rejects.toThrow('could misread');
     await expect(noOrder.write([{ seen: '03.04.2026' }], pool)).rejects.toThrow('could misread');
   },
-  90_000,
 );
 
 const GERMAN = '/usr/share/i18n/locales/de_DE';
@@ -256,24 +258,18 @@ test.skipIf(noPostgres !== null || !existsSync(GERMAN))(
     await chmod(locales, 0o755);
     await promisify(execFile)('localedef', ['-i', GERMAN, '-f', 'UTF-8', join(locales, 'de_DE.UTF-8')]);
     vi.stubEnv('LOCPATH', locales);
-    const server = await startPostgres('fsync=off', 'lc_monetary=de_DE.UTF-8').finally(vi.unstubAllEnvs);
-    const pool = server.pool();
-    onTestFinished(() => pool.end().then(server.stop));
+    const { pool, database } = await postgresForTest('lc_monetary=de_DE.UTF-8').finally(vi.unstubAllEnvs);
     await pool.query('CREATE DOMAIN price AS money; CREATE TABLE offers (price price, earlier money[])');
-    const database = `postgres://postgres@/postgres?host=${server.connection.host}`;
     const table = await openTable(database, { table: 'offers', columns: null, isCsv: false });
     onTestFinished(async () => void (await table.close()));
     await table.write([{ price: 9.99, earlier: ['-1,234.50', null] }], pool);
     const { rows } = await pool.query('SELECT price::text, earlier::numeric[]::text FROM offers');
     expect(rows).toEqual([{ price: '9,99 €', earlier: '{-1234.50,NULL}' }]);
   },
-  90_000,
 );
 
 test('a backfill that a signal stops in its listing does not report success', async () => {
-  const silent = createServer().listen(0, '127.0.0.1');
-  onTestFinished(() => void silent.close().closeAllConnections());
-  await once(silent, 'listening');
+  const silent = createServer();
   const path = join(directory, 'stopped.db');
   new Database(path).exec('CREATE TABLE logs (line TEXT)').close();
   const settings = await file(
@@ -282,7 +278,7 @@ test('a backfill that a signal stops in its listing does not report success', as
   );
   const running = start(['ingest', settings, '--backfill', 's3://logs/'], {
     env: {
-      AWS_ENDPOINT_URL: `http://127.0.0.1:${(silent.address() as AddressInfo).port}`,
+      AWS_ENDPOINT_URL: (await listen(silent)).url,
       AWS_REGION: 'us-east-1',
       AWS_ACCESS_KEY_ID: 'test',
       AWS_SECRET_ACCESS_KEY: 'test',
@@ -291,14 +287,11 @@ test('a backfill that a signal stops in its listing does not report success', as
   onTestFinished(() => void running.child.kill('SIGKILL'));
   await once(silent, 'request');
   running.child.kill('SIGTERM');
-  expect(await running.ended).toMatchObject({ code: 1, err: expect.stringContaining('Stopped early') });
-}, 90_000);
+  expect(await running.ended).toMatchObject(failed(1, 'Stopped early'));
+});
 
 test('SQLite: a column that is added while the command runs takes its field', async () => {
-  const database = new Database(join(directory, 'altered.db'));
-  database.exec('CREATE TABLE t (id INTEGER)');
-  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: false });
-  onTestFinished(() => void [table.close(), database.close()]);
+  const { database, table } = await sqliteTable('id INTEGER', { isCsv: false });
   table.write([{ id: 1 }], database);
   database.exec(`ALTER TABLE t ADD note TEXT DEFAULT 'none'`);
   table.write(
@@ -312,10 +305,7 @@ test('SQLite: a column that is added while the command runs takes its field', as
 });
 
 test('SQLite rounds no number that has spaces around it, or a decimal point', async () => {
-  const database = new Database(join(directory, 'padded.db'));
-  database.exec('CREATE TABLE t (n NUMERIC)');
-  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: true });
-  onTestFinished(() => void [table.close(), database.close()]);
+  const { database, table } = await sqliteTable('n NUMERIC', { isCsv: true });
   expect(() => table.write([{ n: ' 12345678901234567890123' }], database)).toThrow('SQLite would round');
   expect(() => table.write([{ n: '1234567890123450000.0' }], database)).toThrow('SQLite would round');
   table.write([{ n: ' 9007199254740993\t' }], database);
@@ -323,20 +313,14 @@ test('SQLite rounds no number that has spaces around it, or a decimal point', as
 });
 
 test('a long text that begins as a number does not block the process', async () => {
-  const database = new Database(join(directory, 'digits.db'));
-  database.exec('CREATE TABLE t (n INTEGER)');
-  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: true });
-  onTestFinished(() => void [table.close(), database.close()]);
+  const { database, table } = await sqliteTable('n INTEGER', { isCsv: true });
   // A regular expression that backtracks needs many minutes for this.
   table.write([{ n: `${'1'.repeat(1_000_000)}x` }], database);
   expect(database.prepare('SELECT length(n) FROM t').pluck().get()).toBe(1_000_001);
 });
 
 test('SQLite changes no text in a column whose type does not ask for a number', async () => {
-  const database = new Database(join(directory, 'affinity.db'));
-  database.exec('CREATE TABLE t (code STRING, n INTEGER)');
-  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: true });
-  onTestFinished(() => void [table.close(), database.close()]);
+  const { database, table } = await sqliteTable('code STRING, n INTEGER', { isCsv: true });
   for (const code of ['01234', '+4915112345', '1.10', '12e4', ' 7'])
     expect(() => table.write([{ code }], database)).toThrow('use the type TEXT, not STRING');
   table.write([{ code: '1234', n: '007' }], database);
@@ -363,10 +347,7 @@ test.each([
 });
 
 test('a JSON column of SQLite keeps a text apart from a number', async () => {
-  const database = new Database(join(directory, 'json.db'));
-  database.exec('CREATE TABLE t (value JSON)');
-  const table = await openTable(`sqlite:${database.name}`, { table: 't', columns: null, isCsv: false });
-  onTestFinished(() => void [table.close(), database.close()]);
+  const { database, table } = await sqliteTable('value JSON', { isCsv: false });
   table.write([{ value: '123' }, { value: 123 }, { value: true }], database);
   expect(database.prepare('SELECT * FROM t').pluck().all()).toEqual(['"123"', 123, 'true']);
 });

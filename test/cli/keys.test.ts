@@ -3,49 +3,20 @@ import { existsSync } from 'node:fs';
 import { chmod, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
-import { describe, expect, it, vi } from 'vitest';
-import { main } from '../../src/cli/main.ts';
+import { describe, expect, it } from 'vitest';
 import { tempDirForFile, tempStore } from '../support/temp.ts';
+import { failed, runHere, words } from './support/commands.ts';
 import { run } from './support/run.ts';
 import { type Served, serveWith } from './support/servers.ts';
 
 const directory = tempDirForFile();
 
-// A test starts several processes, and on a busy machine a start can take ten seconds.
-vi.setConfig({ testTimeout: 180_000 });
-
 const ASKING = ['--require-keys', 'on', '--log-level', 'trace', '--store'];
 const SERVE = ['serve', '--listen', '127.0.0.1:0', ...ASKING];
 const serve = (store: string): Promise<Served> => serveWith([...ASKING, store]);
 
-interface Told {
-  readonly code: number;
-  readonly out: string;
-  readonly err: string;
-}
-
-/** Runs a command in this process: one of its own for each would take most of the time of these tests. */
-async function ebbmark(args: readonly string[], env: Readonly<Record<string, string>> = {}): Promise<Told> {
-  let [out, err] = ['', ''];
-  const spies = [
-    vi.spyOn(process.stdout, 'write').mockImplementation((text) => {
-      out += text;
-      return true;
-    }),
-    vi.spyOn(process.stderr, 'write').mockImplementation((text) => {
-      err += text;
-      return true;
-    }),
-  ];
-  const code = await main(args, env);
-  for (const spy of spies) spy.mockRestore();
-  const exitCode = code ?? Number(process.exitCode ?? 0);
-  process.exitCode = undefined;
-  return { code: exitCode, out, err };
-}
-
 const ALL = ['--role', 'admin', '--role', 'produce', '--role', 'consume'];
-const create = (...args: readonly string[]): Promise<Told> => ebbmark(['keys', 'create', ...args]);
+const create = (...args: readonly string[]) => runHere(['keys', 'create', ...args]);
 
 /** Makes the first key of a store. */
 async function firstKey(store: string, ...args: readonly string[]): Promise<string> {
@@ -75,7 +46,7 @@ describe('a server that asks for keys', () => {
   it('does not start where the only one was revoked', async () => {
     const store = tempStore();
     const key = await firstKey(store);
-    const revoked = await ebbmark(['keys', 'revoke', key.split('_')[1]!, '--store', store]);
+    const revoked = await runHere(['keys', 'revoke', key.split('_')[1]!, '--store', store]);
     expect(revoked).toMatchObject({ code: 0, out: expect.stringContaining('(first) is revoked.') });
     const { code, err } = await run([...SERVE, store]);
     expect({ code, err }).toEqual({ code: 1, err: expect.stringContaining('its store has no valid key') });
@@ -88,9 +59,7 @@ describe('a server that asks for keys', () => {
     const store = tempStore();
     await firstKey(store);
     const path = store.slice('sqlite:'.length);
-    const db = new Database(path);
-    db.exec(`UPDATE api_key SET value = 'x'`);
-    db.close();
+    new Database(path).exec(`UPDATE api_key SET value = 'x'`).close();
     expect(await run([...SERVE, store])).toMatchObject({ code: 1, signal: null });
     expect(existsSync(`${path}-wal`)).toBe(false);
   });
@@ -116,8 +85,8 @@ describe('commands', () => {
     const file = join(directory, 'key');
     await writeFile(file, `${key}\n`);
     await chmod(file, 0o600);
-    const ask = (args: readonly string[], env: Readonly<Record<string, string>> = {}): Promise<Told> =>
-      ebbmark(args, { EBBMARK_URL: server.url, ...env });
+    const ask = (args: readonly string[], env: Readonly<Record<string, string>> = {}) =>
+      runHere(args, { EBBMARK_URL: server.url, ...env });
 
     const without = await ask(['topics']);
     expect(without).toMatchObject({ code: 1, out: '' });
@@ -148,24 +117,10 @@ describe('commands', () => {
     const store = tempStore();
     const admin = await firstKey(store);
     const server = await serve(store);
-    const ask = (args: readonly string[], key = admin): Promise<Told> =>
-      ebbmark(args, { EBBMARK_URL: server.url, EBBMARK_KEY: key });
+    const ask = (args: readonly string[], key = admin) => runHere(args, { EBBMARK_URL: server.url, EBBMARK_KEY: key });
 
-    const made = await ask(
-      [
-        'keys',
-        'create',
-        'mailer',
-        '--role',
-        'produce',
-        '--prefix',
-        'mail/',
-        '--prefix',
-        'news/',
-        '--expires',
-        '1h',
-      ].concat(['--rate', '100', '--burst', '200', '--description', 'of the shop', '--json']),
-    );
+    const limits = words('--role produce --prefix mail/ --prefix news/ --expires 1h --rate 100 --burst 200');
+    const made = await ask(['keys', 'create', 'mailer', ...limits, '--description', 'of the shop', '--json']);
     expect(made).toMatchObject({ code: 0, err: '' });
     const { key, ...shown } = JSON.parse(made.out);
     expect(shown).toMatchObject({
@@ -178,7 +133,7 @@ describe('commands', () => {
     });
     expect(await ask(['enqueue', 'mail/a', '1'], key)).toMatchObject({ code: 0 });
     const outside = await ask(['enqueue', 'other', '1'], key);
-    expect(outside).toMatchObject({ code: 1, err: expect.stringContaining('begin with "mail/" or "news/"') });
+    expect(outside).toMatchObject(failed(1, 'begin with "mail/" or "news/"'));
     expect((await ask(['keys', 'list'], key)).err).toContain('forbidden');
 
     const listed = await ask(['keys', 'list', '--wide']);
@@ -187,13 +142,13 @@ describe('commands', () => {
     const first = await ask(['keys', 'list', '--limit', '1']);
     expect(first.err).toMatch(/^There are more keys: --limit N, or --after [0-9a-f]{12}$/m);
 
-    const inUse = await ebbmark(['keys', 'list', '--store', store]);
+    const inUse = await runHere(['keys', 'list', '--store', store]);
     expect(inUse).toMatchObject({
       code: 1,
       err: expect.stringMatching(`kill ${server.child.pid}\n.*ebbmark keys create me`),
     });
     // With a key, the server that has the store does it.
-    const asked = await ebbmark(['keys', 'list', '--store', store], { EBBMARK_KEY: admin });
+    const asked = await runHere(['keys', 'list', '--store', store], { EBBMARK_KEY: admin });
     expect(asked).toMatchObject({
       code: 0,
       err: expect.stringContaining(`server at ${server.url}, so this command asks that server`),
@@ -206,10 +161,7 @@ describe('commands', () => {
     const leaked = JSON.parse((await ask(['keys', 'create', 'leaked', '--role', 'consume', '--json'])).out);
     const revoked = await ask(['keys', 'revoke', leaked.key]);
     expect(revoked).toMatchObject({ code: 0, out: `${leaked.id} (leaked) is revoked.\n`, err: '' });
-    expect(await ask(['keys', 'revoke', 'nobody'])).toMatchObject({
-      code: 1,
-      err: expect.stringContaining('key-not-found'),
-    });
+    expect(await ask(['keys', 'revoke', 'nobody'])).toMatchObject(failed(1, 'key-not-found'));
 
     expect(await ask(['pause', 'mail/*'])).toMatchObject({ code: 0 });
 
@@ -221,7 +173,7 @@ describe('commands', () => {
       new RegExp(`"key":"${shown.id}","name":"mailer","by":"[0-9a-f]{12}","msg":"revoked an API key"`),
     );
     expect(out).not.toContain(key.slice(17, -8));
-    const afterwards = await ebbmark(['keys', 'list', '--store', store]);
+    const afterwards = await runHere(['keys', 'list', '--store', store]);
     expect(afterwards.out).toMatch(new RegExp(`^${shown.id} .*  revoked$`, 'm'));
   });
 
@@ -242,14 +194,14 @@ describe('commands', () => {
   it('say how to begin where the server works without keys', async () => {
     const store = tempStore();
     const server = await serveWith(['--store', store]);
-    const { code, err } = await ebbmark(['keys', 'create', 'me', '--role', 'admin'], { EBBMARK_URL: server.url });
+    const { code, err } = await runHere(['keys', 'create', 'me', '--role', 'admin'], { EBBMARK_URL: server.url });
     expect(code).toBe(1);
     expect(err).toContain(`The server at ${server.url} works without API keys`);
     expect(err).toContain(`ebbmark keys create me ${ALL.join(' ')} --store ${store}`);
   });
 
   it('list and revoke nothing where there is no store', async () => {
-    const { code, err } = await ebbmark(['keys', 'list', '--store', tempStore()]);
+    const { code, err } = await runHere(['keys', 'list', '--store', tempStore()]);
     expect({ code, err }).toEqual({ code: 1, err: expect.stringContaining('There is no store at') });
   });
 });

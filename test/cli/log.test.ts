@@ -3,13 +3,10 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, openSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { LineBuffer } from '../../src/cli/logging/line-buffer.ts';
 import { freePort } from '../support/free-port.ts';
 import { tempStore } from '../support/temp.ts';
-
-// A test starts several processes, and on a busy machine a start can take ten seconds.
-vi.setConfig({ testTimeout: 180_000 });
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 

@@ -5,17 +5,15 @@ import { existsSync } from 'node:fs';
 import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import Database from 'better-sqlite3';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
-import { connectRaw, rawPost } from '../http/support/server.ts';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { rawPost, sendRaw } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
 import { tempDirForFile, tempStore } from '../support/temp.ts';
+import { failed } from './support/commands.ts';
 import { run } from './support/run.ts';
 import { type Served, serveWith } from './support/servers.ts';
 
 const directory = tempDirForFile();
-
-// A test starts several processes, and on a busy machine a start can take ten seconds.
-vi.setConfig({ testTimeout: 180_000 });
 
 /** Gives a program a terminal. Its flags are those of Linux. */
 const SCRIPT = '/usr/bin/script';
@@ -23,8 +21,14 @@ const SCRIPT = '/usr/bin/script';
 const serve = (args: readonly string[] = [], env: Readonly<Record<string, string>> = {}): Promise<Served> =>
   serveWith([...(args.includes('--store') ? [] : ['--store', tempStore()]), ...args], { env });
 
+/** Runs a server that is expected to refuse to start. */
+const tryServe = (...args: string[]) => run(['serve', '--listen', '127.0.0.1:0', ...args]);
+
 const post = (url: string, path: string, body: unknown) =>
   fetch(url + path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
+
+const lease = async (url: string, request: object) =>
+  (await (await post(url, '/v1/leases', request)).json()) as { tasks: Record<string, string>[] };
 
 /** Resolves once so many lease calls wait. */
 async function untilWaiting(url: string, calls: number): Promise<void> {
@@ -36,9 +40,7 @@ async function untilWaiting(url: string, calls: number): Promise<void> {
 
 /** Begins a request and never finishes it. Resolves once the server has received its first bytes. */
 async function sendHalfRequest(url: string): Promise<void> {
-  const { socket } = await connectRaw(Number(new URL(url).port));
-  onTestFinished(() => void socket.destroy());
-  socket.write(rawPost('/v1/topics/a/tasks', '{', 1_000));
+  await sendRaw(Number(new URL(url).port), rawPost('/v1/topics/a/tasks', '{', 1_000));
   await fetch(`${url}/healthz`);
 }
 
@@ -93,9 +95,7 @@ describe('ebbmark serve', () => {
       await server.ended;
     }
     const server = await serve(['--store', store]);
-    const leased = (await (await post(server.url, '/v1/leases', { topics: ['kept'], max: 10 })).json()) as {
-      tasks: { payload: string }[];
-    };
+    const leased = await lease(server.url, { topics: ['kept'], max: 10 });
     expect(leased.tasks.map((task) => task.payload)).toEqual(['SIGTERM', 'SIGKILL']);
   });
 
@@ -103,9 +103,7 @@ describe('ebbmark serve', () => {
     const server = await serve(['--max-payload-bytes', '16m']);
     const payloadBase64 = Buffer.alloc(16 * 1024 * 1024, 7).toString('base64');
     expect((await post(server.url, '/v1/topics/images/tasks', { tasks: [{ payloadBase64 }] })).status).toBe(201);
-    const { tasks } = (await (await post(server.url, '/v1/leases', { topics: ['images'] })).json()) as {
-      readonly tasks: readonly { readonly payloadBase64: string }[];
-    };
+    const { tasks } = await lease(server.url, { topics: ['images'] });
     expect(tasks[0]!.payloadBase64 === payloadBase64).toBe(true);
   });
 
@@ -117,15 +115,7 @@ describe('ebbmark serve', () => {
     const nowhere = await serve([], { EBBMARK_STATUS_LISTEN: 'off' });
     expect((await fetch(`${nowhere.url}/status`)).status).toBe(404);
     const { port } = new URL(page!);
-    const third = await run([
-      'serve',
-      '--store',
-      tempStore(),
-      '--status-listen',
-      `127.0.0.1:${port}`,
-      '--listen',
-      '127.0.0.1:0',
-    ]);
+    const third = await tryServe('--store', tempStore(), '--status-listen', `127.0.0.1:${port}`);
     expect(third.code).toBe(1);
     expect(third.err).toMatch(
       `127.0.0.1:${port} is in use by another program.\nUse another port:      ebbmark serve --status-listen`,
@@ -142,9 +132,7 @@ describe('ebbmark serve', () => {
     expect(answer.status).toBe(507);
     expect(answer.headers.get('retry-after')).toBe('30');
     expect(await answer.json()).toMatchObject({ code: 'store-full' });
-    const leased = (await (await post(server.url, '/v1/leases', { topics: ['t'] })).json()) as {
-      tasks: { leaseId: string }[];
-    };
+    const leased = await lease(server.url, { topics: ['t'] });
     const settled = await post(server.url, '/v1/leases/settle', { ack: [{ leaseId: leased.tasks[0]!.leaseId }] });
     expect(await settled.json()).toMatchObject({ ack: [{ ok: true }] });
   });
@@ -179,7 +167,7 @@ describe('ebbmark serve', () => {
       ],
     });
     await post(server.url, '/v1/topics/logs/tasks', { tasks: [{ payload: secret, [secret]: 1 }] });
-    const leased = (await (await post(server.url, '/v1/leases', {})).json()) as { tasks: { leaseId: string }[] };
+    const leased = await lease(server.url, {});
     await post(server.url, '/v1/leases/settle', { ack: [{ leaseId: leased.tasks[0]!.leaseId, result: secret }] });
     server.child.kill('SIGTERM');
     const { out, err } = await server.ended;
@@ -201,16 +189,16 @@ describe('ebbmark serve', () => {
     expect(server.url).toMatch(/^http:\/\/127\.0\.0\.2:\d+$/);
     // Nor is this one: it is nobody's (RFC 5737).
     const page = ['--status-listen', '192.0.2.1:9001', '--allow-public', '--store', tempStore()];
-    const apart = await run(['serve', '--listen', '127.0.0.1:0', ...page]);
-    expect(apart).toMatchObject({ code: 1, err: expect.stringContaining('does not have the address 192.0.2.1') });
+    const apart = await tryServe(...page);
+    expect(apart).toMatchObject(failed(1, 'does not have the address 192.0.2.1'));
     expect(apart.out).toContain('ANYONE who reaches the address of the status page');
   });
 
   it('ignores the keys of its store only on request', async () => {
     const store = tempStore();
     await run(['keys', 'create', 'me', '--role', 'admin', '--store', store]);
-    const refused = await run(['serve', '--listen', '127.0.0.1:0', '--store', store]);
-    expect(refused).toMatchObject({ code: 1, err: expect.stringContaining('EBBMARK_REQUIRE_KEYS=on ebbmark serve') });
+    const refused = await tryServe('--store', store);
+    expect(refused).toMatchObject(failed(1, 'EBBMARK_REQUIRE_KEYS=on ebbmark serve'));
     const { url } = await serve(['--store', store, '--require-keys', 'off']);
     expect((await fetch(`${url}/v1/topics`)).status).toBe(200);
   });
@@ -256,7 +244,7 @@ describe('ebbmark serve', () => {
 
   it('creates no store where it may not', async () => {
     const store = tempStore();
-    const { code, err } = await run(['serve', '--listen', '127.0.0.1:0', '--store', store, '--migrate', 'off']);
+    const { code, err } = await tryServe('--store', store, '--migrate', 'off');
     expect(code).toBe(1);
     expect(err).toContain(`ebbmark migrate --store ${store}`);
     await expect(stat(store.slice('sqlite:'.length))).rejects.toThrow('ENOENT');
@@ -280,7 +268,7 @@ describe('ebbmark serve', () => {
     expect(older).toMatchObject({ code: 1, out: '' });
     expect(older.err).toMatch(/has a format that this version cannot read/);
     setVersion(999);
-    expect(await run(args)).toMatchObject({ code: 1, err: expect.stringContaining('was written by a newer Ebbmark') });
+    expect(await run(args)).toMatchObject(failed(1, 'was written by a newer Ebbmark'));
     setVersion(current);
     await serve(['--store', store, '--migrate', 'off']);
   });
@@ -305,7 +293,7 @@ describe('ebbmark serve', () => {
   it('does not start on a store that is in use, and leaves the other server running', async () => {
     const store = tempStore();
     const first = await serve(['--store', store]);
-    const second = await run(['serve', '--listen', '127.0.0.1:0', '--store', store]);
+    const second = await tryServe('--store', store);
     expect(second.code).toBe(1);
     expect(second.err).toContain(`in use by a running server (process ${first.child.pid}, ${first.url})`);
     expect(second.err).toContain(`--url ${first.url}`);
@@ -314,9 +302,9 @@ describe('ebbmark serve', () => {
     const again = await run(['serve', '--listen', first.url.slice('http://'.length), '--store', store]);
     expect(again).toMatchObject({ code: 1, err: second.err });
     const asked = await run(['topics', '--store', store]);
-    expect(asked).toMatchObject({ code: 1, err: expect.stringContaining(`--url ${first.url} in place of --store`) });
+    expect(asked).toMatchObject(failed(1, `--url ${first.url} in place of --store`));
     const migrated = await run(['migrate', '--store', store]);
-    expect(migrated).toMatchObject({ code: 1, err: expect.stringMatching(/^Stop it first:/m) });
+    expect(migrated).toMatchObject(failed(1, /^Stop it first:/m));
     expect(migrated.err).not.toContain('--url');
     expect((await fetch(`${first.url}/readyz`)).status).toBe(200);
     first.child.kill('SIGTERM');
@@ -336,7 +324,7 @@ describe('ebbmark serve', () => {
 
   it('does not start on a store in a folder that is not there', async () => {
     const store = `sqlite:${join(directory, 'nope', 'x.db')}`;
-    const { code, err } = await run(['serve', '--listen', '127.0.0.1:0', '--store', store]);
+    const { code, err } = await tryServe('--store', store);
     expect(code).toBe(1);
     expect(err).toContain(`the directory ${join(directory, 'nope')} does not exist`);
     await expect(stat(join(directory, 'nope'))).rejects.toThrow('ENOENT');
@@ -346,7 +334,7 @@ describe('ebbmark serve', () => {
     const path = join(directory, 'damaged.db');
     await writeFile(path, 'this is a letter to my aunt, not a database'.repeat(100));
     const before = await readFile(path);
-    const { code, err } = await run(['serve', '--listen', '127.0.0.1:0', '--store', `sqlite:${path}`]);
+    const { code, err } = await tryServe('--store', `sqlite:${path}`);
     expect(code).toBe(1);
     expect(err).toContain(path);
     expect(err).not.toMatch(/\n\s+at /);

@@ -5,25 +5,18 @@ import { once } from 'node:events';
 import { chmod, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
-import { beforeAll, expect, it, vi } from 'vitest';
+import { expect, it } from 'vitest';
 import { Client } from '../../src/client/index.ts';
 import { eventually } from '../http/support/server.ts';
-import { type Authority, makeAuthority, type Pair, writeFiles } from '../support/authority.ts';
+import { makeAuthority, writeFiles } from '../support/authority.ts';
 import { tempDir } from '../support/temp.ts';
+import { failed } from './support/commands.ts';
 import { run } from './support/run.ts';
 import { serveWith } from './support/servers.ts';
 
-// A test starts several processes, and on a busy machine a start can take ten seconds.
-vi.setConfig({ testTimeout: 180_000 });
-
-let authority: Authority;
-let own: Pair;
-let client: Pair;
-beforeAll(async () => {
-  authority = await makeAuthority('tests');
-  own = await authority.issue('first', { uses: ['server'] });
-  client = await authority.issue('client', { uses: ['client'] });
-});
+const authority = await makeAuthority('tests');
+const own = await authority.issue('first', { uses: ['server'] });
+const client = await authority.issue('client', { uses: ['client'] });
 
 const write = () =>
   writeFiles({ cert: own.cert, key: own.key, ca: authority.ca, clientCert: client.cert, clientKey: client.key });
@@ -74,12 +67,9 @@ it('is spoken by the server and by every way to call it, with certificates on bo
   const backup = (more: readonly string[]) => run(['backup', join(directory, 'copy.db'), ...more]);
   expect(await backup([...flags, ...shown])).toMatchObject({ code: 0, err: '' });
   const mistrusted = await backup(['--url', server.url, ...shown, '--force']);
-  expect(mistrusted).toMatchObject({ code: 1, err: expect.stringContaining('cannot be verified') });
+  expect(mistrusted).toMatchObject(failed(1, 'cannot be verified'));
   expect(await run([...flags, 'backup', join(directory, 'other.db'), ...shown])).toMatchObject({ code: 0, err: '' });
-  expect(await run([...flags, 'keys', 'list', ...shown])).toMatchObject({
-    code: 1,
-    err: expect.stringContaining('works without API keys'),
-  });
+  expect(await run([...flags, 'keys', 'list', ...shown])).toMatchObject(failed(1, 'works without API keys'));
 
   const unknown = await run(['topics'], { env: { EBBMARK_URL: server.url } });
   expect(unknown).toMatchObject({ code: 1, out: '' });
@@ -89,9 +79,9 @@ it('is spoken by the server and by every way to call it, with certificates on bo
   expect(uninvited).toMatchObject({ code: 1, out: '' });
   expect(uninvited.err).toContain('EBBMARK_TLS_CLIENT_CERT');
   const misspelt = await run(['topics'], { env: { ...env, EBBMARK_TLS_CA: '/nowhere' } });
-  expect(misspelt).toMatchObject({ code: 2, err: expect.stringMatching(/^EBBMARK_TLS_CA: "\/nowhere" is not a file/) });
+  expect(misspelt).toMatchObject(failed(2, /^EBBMARK_TLS_CA: "\/nowhere" is not a file/));
   const plain = await run(['topics'], { env: { EBBMARK_URL: server.url.replace('https', 'http') } });
-  expect(plain).toMatchObject({ code: 2, err: expect.stringContaining('This port needs HTTPS') });
+  expect(plain).toMatchObject(failed(2, 'This port needs HTTPS'));
 });
 
 it('is renewed on SIGHUP under load without a failed call, and invalid files are ignored', async () => {
@@ -187,11 +177,7 @@ it('warns of a certificate that is over, of a key open to everyone, and of an ad
   await chmod(files.key, 0o604);
   const env = { EBBMARK_TLS_CERT: files.cert, EBBMARK_TLS_KEY: files.key };
   const server = await serve(env, ['--advertise', 'http://127.0.0.1:1']);
-  const warnings = server
-    .out()
-    .split('\n')
-    .filter((line) => line.includes('"level":"warn"'));
-  expect(warnings).toEqual([
+  expect(server.out().match(/.*"level":"warn".*/g)).toEqual([
     expect.stringContaining('has expired'),
     expect.stringContaining('every user of this machine'),
     expect.stringContaining('advertise https://'),
