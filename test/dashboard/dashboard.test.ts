@@ -1,32 +1,18 @@
 /** The dashboard in a real browser, against a real server. */
 import { createServer, request } from 'node:http';
-import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, describe, expect, it } from 'vitest';
 import { serverForTest } from '../http/support/server.ts';
+import { listen } from '../support/listen.ts';
 import { tasksOf } from '../support/queue.ts';
 import { expectAccessible } from './support/accessible.ts';
-import { openPage, startBrowser } from './support/browser.ts';
+import { browserForFile, click, confirm, faultlessPage, logIn, pageForTest } from './support/pages.ts';
 import { startScene } from './support/scene.ts';
 
-let scene: Awaited<ReturnType<typeof startScene>>;
-let browser: Browser;
-beforeAll(async () => {
-  [scene, browser] = await Promise.all([startScene(300), startBrowser()]);
-});
-afterAll(async () => {
-  await browser.close();
-  await scene.close();
-});
+const scene = await startScene(300);
+afterAll(scene.close);
+const browser = await browserForFile();
 
-/** Opens a view, and expects that nothing has gone wrong in it when the test is over. */
-async function open(hash: string, options?: object, url = scene.url): Promise<Page> {
-  const { page, faults } = await openPage(browser, `${url}/ui/${hash}`, options);
-  onTestFinished(async () => {
-    await page.context().close();
-    expect(faults).toEqual([]);
-  });
-  return page;
-}
+const open = (hash: string, url = scene.url) => faultlessPage(browser, `${url}/ui/${hash}`);
 
 const VIEWS = {
   Overview: ['#/', 'Most ready tasks'],
@@ -62,7 +48,7 @@ it.each(Object.entries(VIEWS))('%s is accessible, and fits a phone', async (_, [
 
 it.each(Object.entries(EMPTY))('%s is accessible on an empty server', async (hash, text) => {
   const server = await serverForTest();
-  const page = await open(hash, {}, server.url);
+  const page = await open(hash, server.url);
   await page.getByText(text).first().waitFor();
   await expectAccessible(page);
 });
@@ -74,7 +60,7 @@ it('lists topics with leased or dead tasks before those that only come first by 
   await queue.lease({ topics: ['leased'], leaseMs: 600_000 });
   const [doomed] = await queue.lease({ topics: ['dead'] });
   await queue.settle({ nack: [{ leaseId: doomed!.leaseId, dead: true }] });
-  const page = await open('#/topics', {}, url);
+  const page = await open('#/topics', url);
   await expect
     .poll(() => page.locator('tbody th a').allTextContents(), { timeout: 30_000 })
     .toEqual(['leased', 'dead', 'a']);
@@ -112,7 +98,7 @@ describe('an operator', () => {
     await scene.queue.enqueue('old', tasks);
     await scene.queue.enqueue('old', { payload: 1 });
     const page = await open('#/topics/old');
-    await page.getByRole('button', { name: 'Purge…' }).click();
+    await click(page, 'Purge…');
     const dialog = page.getByRole('dialog');
     expect(await dialog.textContent()).toContain(
       'dead letters of old? The page has counted 1,001 waiting tasks. Any that arrive',
@@ -139,7 +125,7 @@ describe('an operator', () => {
     const dialog = page.getByRole('dialog');
     expect(await dialog.textContent()).toContain('Give 1 task of broken another try, with new attempts?');
     expect(await dialog.evaluate((box) => box.scrollWidth - box.clientWidth), 'hidden width').toBe(0);
-    await dialog.getByRole('button', { name: 'Redrive' }).click();
+    await click(dialog, 'Redrive');
     await page.getByText('Redrove 1 dead letter of broken.').waitFor();
     expect(await scene.queue.topic('broken')).toMatchObject({ counts: { ready: 1, dead: 1 } });
   });
@@ -153,9 +139,9 @@ describe('an operator', () => {
       }
     }
     const page = await open('#/topics?prefix=hooks%2F');
-    await page.getByRole('button', { name: 'Redrive all dead letters' }).click();
+    await click(page, 'Redrive all dead letters');
     await page.getByRole('dialog').getByLabel('Type hooks/* to confirm').fill('hooks/*');
-    await page.getByRole('dialog').getByRole('button', { name: 'Redrive' }).click();
+    await confirm(page, 'Redrive');
     await page.getByText('Redrove 1,002 dead letters of hooks/*.').waitFor();
     expect(await scene.queue.topic('hooks/b')).toMatchObject({ counts: { ready: 501, dead: 0 } });
   });
@@ -175,10 +161,10 @@ describe('an operator', () => {
     await scene.queue.enqueue('feeds/a', [{ payload: 1 }, { payload: 2 }]);
     await scene.queue.enqueue('feeds/b', { payload: 3 });
     const page = await open('#/topics?prefix=feeds%2F');
-    await page.getByRole('button', { name: 'Pause…' }).click();
+    await click(page, 'Pause…');
     const dialog = page.getByRole('dialog');
     expect(await dialog.textContent()).toContain('none of the 3 ready tasks of 2 active topics');
-    await dialog.getByRole('button', { name: 'Pause' }).click();
+    await click(dialog, 'Pause');
     await page.getByText('Paused feeds/*.').waitFor();
     expect(await scene.queue.topic('feeds/b')).toMatchObject({ settings: { paused: true } });
     await page.getByRole('link', { name: 'feeds/b' }).click();
@@ -208,12 +194,12 @@ describe('an operator', () => {
     const row = page.getByRole('row', { name: 'reports/weekly' });
     await row.locator('summary').click();
     await row.locator('details div').nth(2).waitFor();
-    await row.getByRole('button', { name: 'Run now' }).click();
+    await click(row, 'Run now');
     await page.getByText('Put a task of reports/weekly into reports/weekly.').waitFor();
-    await row.getByRole('button', { name: 'Pause' }).click();
+    await click(row, 'Pause');
     await row.getByText('Paused', { exact: true }).waitFor();
     expect(await scene.queue.schedule('reports/weekly')).toMatchObject({ paused: true, payload: { kind: 'weekly' } });
-    await row.getByRole('button', { name: 'Resume' }).click();
+    await click(row, 'Resume');
     await page.getByText('Resumed the schedule reports/weekly.').waitFor();
     const { tasks } = await scene.queue.tasks('reports/weekly', { state: 'ready' });
     expect(tasks).toMatchObject([{ metadata: { 'ebbmark-schedule': 'reports/weekly' } }]);
@@ -222,7 +208,7 @@ describe('an operator', () => {
   it('changes the priority of a task, is told of dead letters before a purge, and cancels one', async () => {
     const [, second] = await scene.queue.enqueue('urgent', [{ payload: 1 }, { payload: 2 }]);
     const page = await open(`#/topics/urgent/${second!.id}`);
-    await page.getByRole('button', { name: 'Change priority…' }).click();
+    await click(page, 'Change priority…');
     await page.getByLabel('New priority').fill('7');
     await page.keyboard.press('Enter');
     await page.getByText('Changed the priority.').waitFor();
@@ -231,13 +217,13 @@ describe('an operator', () => {
     await scene.queue.settle({ nack: [{ leaseId: leased!.leaseId, dead: true }] });
 
     const topic = await open('#/topics/urgent');
-    await topic.getByRole('button', { name: 'Purge…' }).click();
+    await click(topic, 'Purge…');
     expect(await topic.getByRole('dialog').textContent()).toContain(
       'of urgent? The page has counted 1 waiting task and 1 dead letter.',
     );
     await page.getByRole('button', { name: 'Redrive' }).waitFor();
-    await page.getByRole('button', { name: 'Cancel the task…' }).click();
-    await page.getByRole('dialog').getByRole('button', { name: 'Cancel' }).click();
+    await click(page, 'Cancel the task…');
+    await confirm(page, 'Cancel');
     await page.getByText('Cancelled the task.').waitFor();
     expect(await scene.queue.topic('urgent')).toMatchObject({ counts: { ready: 1, dead: 0 } });
   });
@@ -251,19 +237,19 @@ describe('an operator', () => {
     await page.getByLabel('Weight').fill('5');
     await page.getByLabel('Most waiting data', { exact: true }).fill('2');
     await page.getByRole('switch', { name: 'Keep the order' }).check();
-    await page.getByRole('button', { name: 'Save' }).click();
+    await click(page, 'Save');
     expect(await page.getByRole('dialog').textContent()).toMatch(
       /concerns 1 active topic.*14 d → 1 d 12 h.*2.0 MiB.*An undo does not bring deleted data back/,
     );
-    await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click();
+    await confirm(page, 'Save');
     await page.getByText(/^Changed /).waitFor();
     const changed = { deadRetentionMs: 36 * 3_600_000, weight: 5, ordered: true, maxWaitingBytes: 2 ** 21 };
     expect((await scene.queue.topic('shops/a')).settings).toMatchObject(changed);
     // A later message leaves the offer to undo in place.
     await page.evaluate("dispatchEvent(new CustomEvent('say', { detail: { text: 'Later.' } }))");
     await page.getByText('Later.').waitFor();
-    await page.getByRole('button', { name: 'Undo' }).click();
-    await page.getByRole('dialog').getByRole('button', { name: 'Undo' }).click();
+    await click(page, 'Undo');
+    await confirm(page, 'Undo');
     await page.getByText(/^Restored /).waitFor();
     const { settings, sources } = await scene.queue.topic('shops/a');
     expect([settings.weight, sources]).toEqual([3, { weight: 'shops/*' }]);
@@ -297,7 +283,7 @@ describe('an operator', () => {
       await page.getByRole('button', { name: 'Pause' }).waitFor();
       await page.getByText(JSON.stringify(topic)).waitFor();
       await page.reload();
-      await page.getByRole('button', { name: 'Pause' }).click();
+      await click(page, 'Pause');
       await page.getByText(`Paused ${topic}.`).waitFor();
       expect(await scene.queue.topic(topic)).toMatchObject({ settings: { paused: true } });
     },
@@ -308,10 +294,8 @@ describe('with keys', () => {
   it('makes a key, shows it once, and revokes it', async () => {
     const server = await serverForTest({ needsKeys: true });
     const { key } = await server.newKey({ name: 'operator' });
-    const { page } = await openPage(browser, `${server.url}/ui/#/keys`);
-    onTestFinished(() => page.context().close());
-    await page.getByLabel('API key').fill(key);
-    await page.keyboard.press('Enter');
+    const { page } = await pageForTest(browser, `${server.url}/ui/#/keys`);
+    await logIn(page, key);
     await page.getByRole('textbox', { name: 'Name' }).fill('billing');
     await page.keyboard.press('Enter');
     await page.getByText('Tick at least one role.').waitFor();
@@ -329,7 +313,7 @@ describe('with keys', () => {
     expect((await callWith()).json).toMatchObject({ name: 'billing', roles: ['produce'] });
     await expectAccessible(page);
     await page.getByRole('row', { name: 'billing' }).getByRole('button', { name: 'Revoke…' }).click();
-    await page.getByRole('dialog').getByRole('button', { name: 'Revoke' }).click();
+    await confirm(page, 'Revoke');
     await page.getByText('Revoked the key billing.').waitFor();
     expect((await callWith()).status).toBe(401);
     expect(await page.getByRole('row', { name: 'billing' }).count()).toBe(1);
@@ -341,14 +325,13 @@ describe('with keys', () => {
     const server = await serverForTest({ needsKeys: true });
     await server.queue.enqueue('mail', { payload: 'hello' });
     const { key } = await server.newKey({ name: 'looker', roles: ['observe'] });
-    const { page } = await openPage(browser, `${server.url}/ui/#/topics/mail`);
-    onTestFinished(() => page.context().close());
+    const { page } = await pageForTest(browser, `${server.url}/ui/#/topics/mail`);
     await page.getByLabel('API key').fill(key);
     await expectAccessible(page);
     await page.keyboard.press('Enter');
     await page.getByText('"hello"').waitFor();
     expect(await page.getByRole('button').allTextContents()).toEqual(['Log out']);
-    await page.getByRole('button', { name: 'Log out' }).click();
+    await click(page, 'Log out');
     await page.getByLabel('API key').waitFor();
   });
 });
@@ -360,10 +343,8 @@ it.each([['observe'], ['produce'], ['consume', 'admin']] as const)(
     await server.queue.enqueue('mine/a', { payload: 'hello' });
     await server.queue.enqueue('other/a', { payload: 'secret' });
     const { key } = await server.newKey({ name: 'somebody', roles, prefixes: ['mine/'] });
-    const { page, faults } = await openPage(browser, `${server.url}/ui/`);
-    onTestFinished(() => page.context().close());
-    await page.getByLabel('API key').fill(key);
-    await page.keyboard.press('Enter');
+    const { page, faults } = await pageForTest(browser, `${server.url}/ui/`);
+    await logIn(page, key);
     await page.getByRole('button', { name: 'Log out' }).waitFor();
     // The server refuses the calls from before the login. A reload ends them, so no refusal arrives late.
     await page.reload();
@@ -384,16 +365,15 @@ it.each([['observe'], ['produce'], ['consume', 'admin']] as const)(
 
 it('the page of the HTTP API wears the mark, keeps its policy, and stays below the base path', async () => {
   const server = await serverForTest({ basePath: '/queue' });
-  const { page, faults } = await openPage(browser, 'about:blank');
-  onTestFinished(() => page.context().close());
+  const { page, faults } = await pageForTest(browser, 'about:blank');
   page.on('request', (request) => /^data:|\/queue\//.test(request.url()) || faults.push(request.url()));
   await page.goto(`${server.url}/queue/docs`);
   await page.locator('.topbar img').waitFor();
   await page.getByText('List active topics by name').waitFor();
   await expectAccessible(page);
   await page.getByText('List active topics by name').click();
-  await page.getByRole('button', { name: 'Try it out' }).click();
-  await Promise.all([page.waitForResponse('**/v1/topics?*'), page.getByRole('button', { name: 'Execute' }).click()]);
+  await click(page, 'Try it out');
+  await Promise.all([page.waitForResponse('**/v1/topics?*'), click(page, 'Execute')]);
   expect(faults).toEqual([]);
 });
 
@@ -409,10 +389,7 @@ it('works below a path of a proxy that rewrites the host', async () => {
     onward.on('error', () => to.destroy());
     from.pipe(onward);
   });
-  await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve));
-  onTestFinished(() => void proxy.close());
-  const { port: own } = proxy.address() as { readonly port: number };
-  const page = await open('#/topics/reports%2Fweekly', {}, `http://127.0.0.1:${own}/a/b`);
-  await page.getByRole('button', { name: 'Pause' }).click();
+  const page = await open('#/topics/reports%2Fweekly', `${(await listen(proxy)).url}/a/b`);
+  await click(page, 'Pause');
   await page.getByText('Paused reports/weekly.').waitFor();
 });

@@ -1,48 +1,38 @@
-/** Completions, facets, the timeline of a task, and the headline of a topic. */
-import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { createServer } from '../../src/http/server.ts';
 import { openLocalQueue } from '../../src/open.ts';
 import { tasksOf } from '../support/queue.ts';
 import { expectAccessible } from './support/accessible.ts';
-import { openPage, startBrowser } from './support/browser.ts';
+import { openPage } from './support/browser.ts';
+import { browserForFile, click } from './support/pages.ts';
 import { addCrawl, startFilled } from './support/scene.ts';
 
 const POLL = { timeout: 30_000 };
 
-let scene: Awaited<ReturnType<typeof startFilled>>;
-let browser: Browser;
-let page: Page;
-let faults: string[];
 let retried: string;
 let expired: string;
 
-beforeAll(async () => {
-  const fill: Parameters<typeof startFilled>[0] = async (queue, skip) => {
-    const leaseIds = async (topic: string) =>
-      (await queue.lease({ topics: [topic], max: 10, worker: 'w' })).map(({ leaseId }) => ({ leaseId }));
-    for (const topic of ['hooks/good', 'hooks/bad']) await queue.enqueue(topic, tasksOf(10));
-    await queue.settle({ ack: await leaseIds('hooks/good') });
-    await queue.settle({ nack: (await leaseIds('hooks/bad')).map((one) => ({ ...one, dead: true, reason: '503' })) });
-    expired = (await queue.enqueue('brief', [{ payload: 1, ttlMs: 60_000 }]))[0]!.id!;
-    retried = (await queue.enqueue('retried', [{ payload: 1 }]))[0]!.id!;
-    await skip(20_000);
-    const [first] = await leaseIds('retried');
-    await skip(20_000);
-    await queue.settle({ nack: [{ ...first!, dead: true, reason: 'no route' }] });
-    await vi.waitUntil(async () => (await queue.history('hooks/bad')).failed.includes(10), POLL);
-    await skip(30_000);
-    await addCrawl(queue, 40);
-    for (const topic of ['mail/eu/welcome', 'mail/receipt']) await queue.enqueue(topic, tasksOf(2));
-  };
-  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 70_000 }), startBrowser()]);
-  ({ page, faults } = await openPage(browser, 'about:blank'));
-});
-afterAll(async () => {
-  await browser.close();
-  await scene.close();
-  expect(faults).toEqual([]);
-});
+const fill: Parameters<typeof startFilled>[0] = async (queue, skip) => {
+  const leaseIds = async (topic: string) =>
+    (await queue.lease({ topics: [topic], max: 10, worker: 'w' })).map(({ leaseId }) => ({ leaseId }));
+  for (const topic of ['hooks/good', 'hooks/bad']) await queue.enqueue(topic, tasksOf(10));
+  await queue.settle({ ack: await leaseIds('hooks/good') });
+  await queue.settle({ nack: (await leaseIds('hooks/bad')).map((one) => ({ ...one, dead: true, reason: '503' })) });
+  expired = (await queue.enqueue('brief', [{ payload: 1, ttlMs: 60_000 }]))[0]!.id!;
+  retried = (await queue.enqueue('retried', [{ payload: 1 }]))[0]!.id!;
+  await skip(20_000);
+  const [first] = await leaseIds('retried');
+  await skip(20_000);
+  await queue.settle({ nack: [{ ...first!, dead: true, reason: 'no route' }] });
+  await vi.waitUntil(async () => (await queue.history('hooks/bad')).failed.includes(10), POLL);
+  await skip(30_000);
+  await addCrawl(queue, 40);
+  for (const topic of ['mail/eu/welcome', 'mail/receipt']) await queue.enqueue(topic, tasksOf(2));
+};
+const scene = await startFilled(fill, { agoMs: 70_000 });
+afterAll(scene.close);
+const { page, faults } = await openPage(await browserForFile(), 'about:blank');
+afterAll(() => expect(faults).toEqual([]));
 
 async function visit(hash: string, url = scene.url): Promise<void> {
   await page.goto('about:blank');
@@ -113,7 +103,7 @@ it('shows the end of a long message id, and says that a cancel takes a replaced 
   await scene.queue.enqueue('urls', { payload: 1, messageId: `https://example.org/${'a/'.repeat(60)}page-17` });
   await visit('#/tasks?prefix=urls');
   await page.getByRole('link', { name: /^https.*….*page-17$/ }).click();
-  await page.getByRole('button', { name: 'Cancel the task…' }).click();
+  await click(page, 'Cancel the task…');
   await page.getByRole('dialog').getByText('This cancels the newest payload').waitFor();
 });
 

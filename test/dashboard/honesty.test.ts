@@ -1,23 +1,21 @@
 /** The dashboard says what it does not know, and warns before it breaks something. */
-import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
+import type { Page } from 'playwright-core';
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
 import { RECORD_RUNS_MS } from '../../src/core/bounds.ts';
 import { shortIdOf } from '../../src/core/short-id.ts';
 import { cutAt } from '../../src/dashboard/parts/chart-axes.ts';
 import { createServer } from '../../src/http/server.ts';
+import { startProxy } from '../client/support/proxy.ts';
 import { started } from '../engine/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
-import { TcpProxy } from '../support/tcp-proxy.ts';
 import { expectAccessible } from './support/accessible.ts';
-import { openPage, startBrowser } from './support/browser.ts';
+import { browserForFile, click, confirm, filledAgo, pageForTest } from './support/pages.ts';
 import { addCrawl, startFilled } from './support/scene.ts';
 
 const HOUR = 3_600_000;
 
-let scene: Awaited<ReturnType<typeof startFilled>>;
 let queue: Queue;
-let browser: Browser;
 let forgotten: string;
 
 async function leaseOne(topic: string) {
@@ -25,61 +23,58 @@ async function leaseOne(topic: string) {
   return task!;
 }
 
-beforeAll(async () => {
-  const fill: Parameters<typeof startFilled>[0] = async (filled, skip) => {
-    queue = filled;
-    // Seven good runs, and two in a lower priority that nobody takes. A list of the topic has those two last.
-    await queue.configure('sync', { retentionMs: 24 * HOUR });
-    const sync = { topic: 'sync', pattern: '0 * * * *', payload: 1, priority: 5 };
-    await queue.setSchedule('sync', sync);
-    for (let run = 0; run < 7; run++) {
-      await skip(HOUR);
-      await queue.settle({ ack: [{ leaseId: (await leaseOne('sync')).leaseId }] });
+async function addDeadLetter(topic: string): Promise<void> {
+  await queue.enqueue(topic, tasksOf(1));
+  await queue.settle({ nack: [{ leaseId: (await leaseOne(topic)).leaseId, dead: true }] });
+}
+
+const fill: Parameters<typeof startFilled>[0] = async (filled, skip) => {
+  queue = filled;
+  // Seven good runs, and two in a lower priority that nobody takes. A list of the topic has those two last.
+  await queue.configure('sync', { retentionMs: 24 * HOUR });
+  const sync = { topic: 'sync', pattern: '0 * * * *', payload: 1, priority: 5 };
+  await queue.setSchedule('sync', sync);
+  for (let run = 0; run < 7; run++) {
+    await skip(HOUR);
+    await queue.settle({ ack: [{ leaseId: (await leaseOne('sync')).leaseId }] });
+  }
+  await queue.setSchedule('sync', { ...sync, priority: 3, ttlMs: 1_000 });
+  for (const fired of [8, 9]) {
+    await skip(HOUR);
+    await vi.waitUntil(async () => (await queue.schedule('sync')).fired === fired, 30_000);
+  }
+  await queue.setSchedule('sync', { ...sync, paused: true });
+  for (const [name, topic, outcomes] of [
+    ['nightly', 'reports', ['ack']],
+    ['crm', 'crm', ['dead', 'ack']],
+  ] as const) {
+    const schedule = { topic, pattern: '* * * * *', payload: 1 };
+    await queue.setSchedule(name, schedule);
+    for (const outcome of outcomes) {
+      await skip(60_000);
+      const { leaseId } = await leaseOne(topic);
+      await queue.settle(outcome === 'ack' ? { ack: [{ leaseId }] } : { nack: [{ leaseId, dead: true }] });
     }
-    await queue.setSchedule('sync', { ...sync, priority: 3, ttlMs: 1_000 });
-    for (const fired of [8, 9]) {
-      await skip(HOUR);
-      await vi.waitUntil(async () => (await queue.schedule('sync')).fired === fired, 30_000);
-    }
-    await queue.setSchedule('sync', { ...sync, paused: true });
-    for (const [name, topic, outcomes] of [
-      ['nightly', 'reports', ['ack']],
-      ['crm', 'crm', ['dead', 'ack']],
-    ] as const) {
-      const schedule = { topic, pattern: '* * * * *', payload: 1 };
-      await queue.setSchedule(name, schedule);
-      for (const outcome of outcomes) {
-        await skip(60_000);
-        const { leaseId } = await leaseOne(topic);
-        await queue.settle(outcome === 'ack' ? { ack: [{ leaseId }] } : { nack: [{ leaseId, dead: true }] });
-      }
-      await queue.setSchedule(name, { ...schedule, paused: true });
-      // The last run of `crm` is past its retention before the recorder's next pass.
-      if (name === 'crm') continue;
-      await skip(RECORD_RUNS_MS);
-      await vi.waitUntil(async () => (await queue.schedule(name)).lastRuns[0]!.outcome, 30_000);
-    }
-    await queue.enqueue('hanging', tasksOf(2));
-    await leaseOne('hanging');
-    await queue.enqueue('starved/low', [{ payload: 1, priority: 1 }]);
-    forgotten = (await queue.enqueue('small', [{ payload: 'forgotten' }]))[0]!.id!;
-    await skip(2 * HOUR);
-    await addCrawl(queue, 300);
-  };
-  [scene, browser] = await Promise.all([
-    startFilled(fill, { agoMs: 11 * HOUR + 3 * 60_000 + RECORD_RUNS_MS }),
-    startBrowser(),
-  ]);
-});
-afterAll(async () => {
-  await browser.close();
-  await scene.close();
-});
+    await queue.setSchedule(name, { ...schedule, paused: true });
+    // The last run of `crm` is past its retention before the recorder's next pass.
+    if (name === 'crm') continue;
+    await skip(RECORD_RUNS_MS);
+    await vi.waitUntil(async () => (await queue.schedule(name)).lastRuns[0]!.outcome, 30_000);
+  }
+  await queue.enqueue('hanging', tasksOf(2));
+  await leaseOne('hanging');
+  await queue.enqueue('starved/low', [{ payload: 1, priority: 1 }]);
+  forgotten = (await queue.enqueue('small', [{ payload: 'forgotten' }]))[0]!.id!;
+  await skip(2 * HOUR);
+  await addCrawl(queue, 300);
+};
+const scene = await startFilled(fill, { agoMs: 11 * HOUR + 3 * 60_000 + RECORD_RUNS_MS });
+afterAll(scene.close);
+const browser = await browserForFile();
 
 /** Opens a page whose timers the test can advance. */
 async function open(hash: string, time = Date.now()): Promise<Page> {
-  const { page } = await openPage(browser, 'about:blank');
-  onTestFinished(() => page.context().close());
+  const { page } = await pageForTest(browser, 'about:blank');
   await page.clock.install({ time });
   await page.goto(`${scene.url}/ui/${hash}`);
   return page;
@@ -127,59 +122,44 @@ it('shows new figures only together with the new table below them', async () => 
 
 it('offers nothing that the server refuses in a folder that is too deep for a prefix', async () => {
   const prefix = 'a/b/c/d/e/f/g/h/i/';
-  await queue.enqueue(`${prefix}mail`, tasksOf(1));
-  await queue.settle({ nack: [{ leaseId: (await leaseOne(`${prefix}mail`)).leaseId, dead: true }] });
-  const { page, faults } = await openPage(browser, `${scene.url}/ui/#/topics?tab=charts&prefix=${prefix}`);
-  onTestFinished(() => page.context().close());
+  await addDeadLetter(`${prefix}mail`);
+  const { page, faults } = await pageForTest(browser, `${scene.url}/ui/#/topics?tab=charts&prefix=${prefix}`);
   await page.getByRole('link', { name: `${prefix}mail` }).waitFor();
   await page.goto(`${scene.url}/ui/#/dead?prefix=${prefix}`);
-  await page.getByRole('button', { name: 'Redrive' }).click();
-  await page.getByRole('dialog').getByRole('button', { name: 'Redrive' }).click();
+  await click(page, 'Redrive');
+  await confirm(page, 'Redrive');
   await page.getByText('Redrove 1 dead letter').waitFor();
   expect(faults).toEqual([]);
 });
 
 it('names the refusals of each topic after the redrive of a group', async () => {
-  for (const topic of ['full/a', 'full/b']) {
-    await queue.enqueue(topic, tasksOf(1));
-    await queue.settle({ nack: [{ leaseId: (await leaseOne(topic)).leaseId, dead: true }] });
-  }
+  for (const topic of ['full/a', 'full/b']) await addDeadLetter(topic);
   const page = await open('#/dead?prefix=full%2F');
   const refused = [{ id: '1', code: 'topic-full', detail: 'The topic is full' }];
   await page.route('**/redrive', (route) => route.fulfill({ json: { redriven: 0, refused } }));
-  await page.getByRole('button', { name: 'Redrive' }).click();
-  await page.getByRole('dialog').getByRole('button', { name: 'Redrive' }).click();
+  await click(page, 'Redrive');
+  await confirm(page, 'Redrive');
   await page.getByText(/refused 1 in full\/[ab].*refused 1 in full\/[ab]/).waitFor();
 });
 
 it('says that tasks expire, although no attempt fails', async () => {
-  const expiring = await startFilled(
-    async (queue, skip) => {
-      await queue.enqueue('codes', [...tasksOf(9, { ttlMs: 5_000 }), { payload: 1 }]);
-      for (let step = 0; step < 4; step++) await skip(10_000);
-    },
-    { agoMs: 60_000 },
-  );
-  onTestFinished(expiring.close);
-  const { page } = await openPage(browser, `${expiring.url}/ui/#/topics/codes`);
-  onTestFinished(() => page.context().close());
+  const expiring = await filledAgo(60_000, async (queue, skip) => {
+    await queue.enqueue('codes', [...tasksOf(9, { ttlMs: 5_000 }), { payload: 1 }]);
+    for (let step = 0; step < 4; step++) await skip(10_000);
+  });
+  const { page } = await pageForTest(browser, `${expiring.url}/ui/#/topics/codes`);
   await page.getByRole('link', { name: '9 tasks expired' }).waitFor();
 });
 
 it('offers no redrive of a dead letter whose time to live is over', async () => {
-  const late = await startFilled(
-    async (queue, skip) => {
-      await queue.enqueue('codes', { payload: 1, ttlMs: 5_000 });
-      const [task] = await queue.lease({ topics: ['codes'] });
-      await queue.settle({ nack: [{ leaseId: task!.leaseId, dead: true }] });
-      await skip(60_000);
-    },
-    { agoMs: 60_000 },
-  );
-  onTestFinished(late.close);
+  const late = await filledAgo(60_000, async (queue, skip) => {
+    await queue.enqueue('codes', { payload: 1, ttlMs: 5_000 });
+    const [task] = await queue.lease({ topics: ['codes'] });
+    await queue.settle({ nack: [{ leaseId: task!.leaseId, dead: true }] });
+    await skip(60_000);
+  });
   const [task] = (await late.queue.tasks('codes', { state: 'dead' })).tasks;
-  const { page } = await openPage(browser, `${late.url}/ui/#/topics/codes/${encodeURIComponent(task!.id)}`);
-  onTestFinished(() => page.context().close());
+  const { page } = await pageForTest(browser, `${late.url}/ui/#/topics/codes/${encodeURIComponent(task!.id)}`);
   await page.getByText('it cannot be redriven').waitFor();
   expect(await page.getByRole('button', { name: 'Redrive' }).count()).toBe(0);
 });
@@ -196,37 +176,33 @@ it('does not cancel a ticked dead letter that runs again by now', async () => {
     ({ leaseId } = await leaseOne('ticked'));
     await route.continue();
   });
-  await page.getByRole('button', { name: 'Cancel 1' }).click();
+  await click(page, 'Cancel 1');
   await page
     .getByRole('dialog')
     .getByText(/^Cancel 1 task of \S+\? They/)
     .waitFor();
-  await page.getByRole('dialog').getByRole('button', { name: 'Cancel 1' }).click();
+  await confirm(page, 'Cancel 1');
   await page.getByText('Cancelled 0 of 1 task. invoice-7: Refused: The task is leased now, not dead.').waitFor();
   expect((await queue.topic('ticked')).counts.leased).toBe(1);
   await queue.settle({ ack: [{ leaseId }] });
 });
 
 it('spares the dead letters and the attempt that came while a question was open', async () => {
-  const fail = async (topic: string) => {
-    await queue.enqueue(topic, tasksOf(1));
-    await queue.settle({ nack: [{ leaseId: (await leaseOne(topic)).leaseId, dead: true }] });
-  };
   const confirmAfter = async (name: string, meanwhile: () => Promise<unknown>) => {
     await page.getByRole('button', { name }).click();
     await page.getByRole('dialog').waitFor();
     await meanwhile();
     await page.getByRole('dialog').getByRole('button', { name }).click();
   };
-  await fail('late/a');
+  await addDeadLetter('late/a');
   const page = await open('#/dead?prefix=late/');
-  await confirmAfter('Discard', () => fail('late/b'));
+  await confirmAfter('Discard', () => addDeadLetter('late/b'));
   await page.getByText('Discarded 1 task.').waitFor();
   await page.getByRole('link', { name: 'late/b' }).waitFor();
-  await confirmAfter('Redrive', () => fail('late/a').then(() => fail('late/b')));
+  await confirmAfter('Redrive', () => addDeadLetter('late/a').then(() => addDeadLetter('late/b')));
   await page.getByText('Redrove 1 dead letter of late/b.').waitFor();
   await page.goto(`${scene.url}/ui/#/topics/late%2Fa`);
-  await confirmAfter('Redrive 1 dead letter', () => fail('late/a'));
+  await confirmAfter('Redrive 1 dead letter', () => addDeadLetter('late/a'));
   await page.getByText('Redrove 1 dead letter of late/a.').waitFor();
 
   await queue.enqueue('late/c', tasksOf(1));
@@ -246,7 +222,7 @@ it('warns before a retry starts a delayed task that has never run, and offers no
   const [held] = await queue.enqueue('early', [debounced, { payload: 2, delayMs: HOUR }]);
   const page = await open('#/topics/early?state=delayed');
   await page.getByLabel('Select all tasks').check();
-  await page.getByRole('button', { name: 'Retry 1 now' }).click();
+  await click(page, 'Retry 1 now');
   await page.getByRole('dialog').getByText('This starts 1 delayed task early').waitFor();
   await page.goto(`${scene.url}/ui/#/topics/early/${held!.id}`);
   await page.getByText('waits for a running task with its message id').waitFor();
@@ -316,16 +292,16 @@ it('does not undo a setting that somebody has changed since', async () => {
   await queue.enqueue('contested', tasksOf(1));
   const page = await open('#/topics/contested?tab=settings');
   await page.getByLabel('Tasks at a time').fill('5');
-  await page.getByRole('button', { name: 'Save' }).click();
-  await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click();
+  await click(page, 'Save');
+  await confirm(page, 'Save');
   await page.getByText(/^Changed /).waitFor();
   // The other change arrives while the undo is under way.
   await page.route('**/topics/contested', async (route) => {
     if (route.request().method() === 'PUT') await queue.configure('contested', { maxInFlight: 1 });
     await route.continue();
   });
-  await page.getByRole('button', { name: 'Undo' }).click();
-  await page.getByRole('dialog').getByRole('button', { name: 'Undo' }).click();
+  await click(page, 'Undo');
+  await confirm(page, 'Undo');
   await page.getByText('Another call has changed maxInFlight meanwhile.').waitFor();
   expect((await queue.topic('contested')).settings.maxInFlight).toBe(1);
 });
@@ -335,7 +311,7 @@ it('says that a longer retention saves no existing dead letter, and that an end 
   const page = await open('#/topics/kept?tab=settings');
   await page.getByLabel('Keep dead letters', { exact: true }).fill('90');
   await page.getByLabel('Keep message ids', { exact: true }).fill('60');
-  await page.getByRole('button', { name: 'Save' }).click();
+  await click(page, 'Save');
   for (const text of ['still deletes earlier ones at their old time', 'for ever → 1 min', 'may delete data sooner'])
     await page.getByRole('dialog').getByText(text).waitFor();
 });
@@ -343,7 +319,7 @@ it('says that a longer retention saves no existing dead letter, and that an end 
 it('takes a double click for one click, also if the server answers in between', async () => {
   await queue.enqueue('doubled', tasksOf(1));
   const page = await open('#/topics/doubled');
-  await page.getByRole('button', { name: 'Pause' }).click();
+  await click(page, 'Pause');
   await page.getByRole('button', { name: 'Resume' }).first().hover();
   await page.evaluate(
     '{ const send = fetch; window.sent = []; fetch = (url, init) => (sent.push(init.method), send(url, init)); }',
@@ -355,10 +331,8 @@ it('takes a double click for one click, also if the server answers in between', 
 
 it('runs a schedule once for each click, also if the browser repeats the call after a lost answer', async () => {
   await queue.setSchedule('yearly', { topic: 'yearly', pattern: '0 0 1 1 *', payload: 1, paused: true });
-  const proxy = new TcpProxy(new URL(scene.url).host);
-  onTestFinished(() => proxy.close());
-  const { page } = await openPage(browser, `http://127.0.0.1:${await proxy.listen()}/ui/#/schedules`);
-  onTestFinished(() => page.context().close());
+  const proxy = await startProxy(scene.url);
+  const { page } = await pageForTest(browser, `${proxy.url}/ui/#/schedules`);
   // Holds back the answer to the first POST. The click begins with a read, whose answer must pass.
   await page.exposeFunction('hold', () => proxy.hold());
   await page.evaluate(`{
@@ -440,7 +414,7 @@ it('takes a held Enter key for one press', async () => {
 
 it('lists more tasks on demand', async () => {
   const page = await open('#/tasks?state=ready');
-  await page.getByRole('button', { name: 'Look further' }).click();
+  await click(page, 'Look further');
   await page.locator('tbody tr').nth(99).waitFor();
 });
 
@@ -449,7 +423,7 @@ it('a question keeps its task, although another one has taken its place meanwhil
   await queue.enqueue('steps', tasksOf(3));
   const first = await leaseOne('steps');
   const page = await open('#/topics/steps');
-  await page.getByRole('button', { name: 'Cancel the first task…' }).click();
+  await click(page, 'Cancel the first task…');
   await page.getByRole('dialog').waitFor();
   await queue.settle({ ack: [{ leaseId: first.leaseId }] });
   await poll(page);
@@ -457,7 +431,7 @@ it('a question keeps its task, although another one has taken its place meanwhil
   const second = await leaseOne('steps');
   await poll(page);
   await page.locator('.callout a', { hasText: shortIdOf(second.id) }).waitFor();
-  await page.getByRole('dialog').getByRole('button', { name: 'Cancel the first task' }).click();
+  await confirm(page, 'Cancel the first task');
   await page.getByText('The task is done now, not leased.').waitFor();
   expect(await queue.task('steps', second.id)).toMatchObject({ state: 'leased' });
 });
@@ -470,7 +444,7 @@ it('says from when its numbers are if a read gets no answer, and that a change m
   await page.clock.fastForward(21_000);
   await page.getByRole('alert').getByText('numbers are from').waitFor();
   await page.route('**/pause', (route) => route.fulfill({ body: '<h1>Log in</h1>' }));
-  await page.getByRole('button', { name: 'Pause' }).click();
+  await click(page, 'Pause');
   await page.getByText('The change may have happened, or a part of it.').waitFor();
 });
 
@@ -513,7 +487,7 @@ it('leaves the later tasks of a topic alone after a refused retry, so that they 
         })
       : route.continue(),
   );
-  await page.getByRole('button', { name: 'Retry 3 now' }).click();
+  await click(page, 'Retry 3 now');
   await page.getByText(/^Retried 1 of 3 tasks.*left as they are/).waitFor();
   expect((await queue.topic('refused')).counts).toMatchObject({ ready: 1, dead: 2 });
 });
@@ -521,7 +495,7 @@ it('leaves the later tasks of a topic alone after a refused retry, so that they 
 it('asks before a reload that would stop a running change', async () => {
   const page = await open('#/topics/small');
   await page.route('**/pause', () => {});
-  await Promise.all([page.waitForRequest('**/pause'), page.getByRole('button', { name: 'Pause' }).click()]);
+  await Promise.all([page.waitForRequest('**/pause'), click(page, 'Pause')]);
   await page.clock.fastForward(600_000);
   await page.getByText('Keep this tab open').waitFor();
   const [dialog] = await Promise.all([
@@ -535,7 +509,7 @@ it('asks before a reload that would stop a running change', async () => {
 it("does not take a gateway's JSON error for a refusal of the server", async () => {
   const page = await open('#/topics/small');
   await page.route('**/pause', (route) => route.fulfill({ status: 504, json: { code: 504, message: 'time-out' } }));
-  await page.getByRole('button', { name: 'Pause' }).click();
+  await click(page, 'Pause');
   await page.getByText('The change may have happened, or a part of it.').waitFor();
 });
 
@@ -588,13 +562,8 @@ it('says which lists and numbers come from a sample', async () => {
   await engine.queue.stop();
   const server = await createServer(await engine.start({ topicBytes: 0, spareTopics: 0 }));
   const url = await server.listen('127.0.0.1', 0);
-  const { page } = await openPage(browser, 'about:blank');
-  onTestFinished(() =>
-    page
-      .context()
-      .close()
-      .then(() => server.stop(0)),
-  );
+  onTestFinished(() => server.stop(0));
+  const { page } = await pageForTest(browser, 'about:blank');
   for (const [hash, text] of [
     ['#/', 'Among 200 of 300 topics, none is stuck.'],
     ['#/topics?sort=paused', 'No match among 200 of 300 topics'],
@@ -639,7 +608,7 @@ it('discards only what its question names, also if the summary is incomplete', a
     // The clock stands still, so no time tells this letter from the counted ones. Nor would the clock of a slower server.
     await fail(`${prefix}a`, ['broken']);
     const answer = page.waitForResponse('**/discard');
-    await page.getByRole('dialog').getByRole('button', { name: 'Discard' }).click();
+    await confirm(page, 'Discard');
     expect(await (await answer).json(), prefix).toEqual({ discarded: 2 });
   }
 });

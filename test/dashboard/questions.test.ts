@@ -1,55 +1,40 @@
-/** The questions of an ordinary day, answered as a new user would. */
-import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
+import { afterAll, expect, it, vi } from 'vitest';
 import { tasksOf } from '../support/queue.ts';
 import { expectAccessible } from './support/accessible.ts';
-import { openPage, startBrowser } from './support/browser.ts';
+import { browserForFile, click, confirm, faultlessPage, filledAgo, pageForTest } from './support/pages.ts';
 import { startFilled } from './support/scene.ts';
 
 const HOUR = 3_600_000;
 
-let scene: Awaited<ReturnType<typeof startFilled>>;
-let browser: Browser;
-beforeAll(async () => {
-  const fill: Parameters<typeof startFilled>[0] = async (queue, skip) => {
-    // Thumbnails took a tenth of a second yesterday, and take five seconds today. So do the two daily reports.
-    for (const runMs of [100, 5_000]) {
-      await queue.enqueue('thumbnails', tasksOf(20));
-      await queue.enqueue('reports', tasksOf(2));
-      const leased = await queue.lease({ topics: ['thumbnails', 'reports'], max: 22 });
-      await skip(runMs);
-      await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
-      await skip(20_000);
-      await vi.waitUntil(async () => (await queue.history('thumbnails')).completed.includes(20), { timeout: 30_000 });
-      if (runMs === 100) await skip(25 * HOUR);
-    }
-    await queue.setSchedule('sync', { topic: 'crm', pattern: '* * * * *', payload: 1 });
-    await skip(60_000);
-    const [run] = await queue.lease({ topics: ['crm'], waitMs: 20_000 });
-    await queue.settle({ nack: [{ leaseId: run!.leaseId, dead: true, reason: 'no login' }] });
-    for (const name of ['ada', 'grace', 'linus']) {
-      await queue.enqueue(`mail/${name}`, { payload: 1, messageId: `welcome-${name}` });
-      const [mail] = await queue.lease({ topics: [`mail/${name}`] });
-      const causes = [{ name: 'SmtpError', message: 'Mailbox is full' }];
-      const error = { name: 'MailError', stack: 'MailError\n    at send (/app/mailer.js:87:13)', causes };
-      await queue.settle({ nack: [{ leaseId: mail!.leaseId, dead: true, reason: `no mail for ${name}`, error }] });
-    }
-  };
-  [scene, browser] = await Promise.all([startFilled(fill, { agoMs: 25 * HOUR + 180_000 }), startBrowser()]);
-});
-afterAll(async () => {
-  await browser.close();
-  await scene.close();
-});
+const fill: Parameters<typeof startFilled>[0] = async (queue, skip) => {
+  // Thumbnails took a tenth of a second yesterday, and take five seconds today. So do the two daily reports.
+  for (const runMs of [100, 5_000]) {
+    await queue.enqueue('thumbnails', tasksOf(20));
+    await queue.enqueue('reports', tasksOf(2));
+    const leased = await queue.lease({ topics: ['thumbnails', 'reports'], max: 22 });
+    await skip(runMs);
+    await queue.settle({ ack: leased.map(({ leaseId }) => ({ leaseId })) });
+    await skip(20_000);
+    await vi.waitUntil(async () => (await queue.history('thumbnails')).completed.includes(20), { timeout: 30_000 });
+    if (runMs === 100) await skip(25 * HOUR);
+  }
+  await queue.setSchedule('sync', { topic: 'crm', pattern: '* * * * *', payload: 1 });
+  await skip(60_000);
+  const [run] = await queue.lease({ topics: ['crm'], waitMs: 20_000 });
+  await queue.settle({ nack: [{ leaseId: run!.leaseId, dead: true, reason: 'no login' }] });
+  for (const name of ['ada', 'grace', 'linus']) {
+    await queue.enqueue(`mail/${name}`, { payload: 1, messageId: `welcome-${name}` });
+    const [mail] = await queue.lease({ topics: [`mail/${name}`] });
+    const causes = [{ name: 'SmtpError', message: 'Mailbox is full' }];
+    const error = { name: 'MailError', stack: 'MailError\n    at send (/app/mailer.js:87:13)', causes };
+    await queue.settle({ nack: [{ leaseId: mail!.leaseId, dead: true, reason: `no mail for ${name}`, error }] });
+  }
+};
+const scene = await startFilled(fill, { agoMs: 25 * HOUR + 180_000 });
+afterAll(scene.close);
+const browser = await browserForFile();
 
-async function open(hash: string): Promise<Page> {
-  const { page, faults } = await openPage(browser, `${scene.url}/ui/${hash}`);
-  onTestFinished(async () => {
-    await page.context().close();
-    expect(faults).toEqual([]);
-  });
-  return page;
-}
+const open = (hash: string) => faultlessPage(browser, `${scene.url}/ui/${hash}`);
 
 it('why did the mail to this customer not go out? The message id leads to the error, its cause and its stack', async () => {
   const page = await open('#/');
@@ -98,11 +83,10 @@ it('what got slower, if many topics wait for one? The overview names that one fi
       if (runMs === 500) await skip(25 * HOUR);
     }
   };
-  const shared = await startFilled(fill, { agoMs: 25 * HOUR + 60_000 });
-  const { page } = await openPage(browser, `${shared.url}/ui/`);
-  onTestFinished(() => page.context().close().then(shared.close));
+  const shared = await filledAgo(25 * HOUR + 60_000, fill);
+  const { page } = await pageForTest(browser, `${shared.url}/ui/`);
   const card = page.locator('.card', { hasText: 'Slower than yesterday' });
-  await card.getByRole('button', { name: 'Show all' }).click();
+  await click(card, 'Show all');
   await card.getByRole('row', { name: 'Waiting time' }).nth(6).waitFor();
   expect(await card.getByRole('row').nth(1).textContent()).toMatch(/^pdfRunning time/);
   // The row of a prefix stays, because unrecorded topics below it may be slower too.
@@ -110,16 +94,12 @@ it('what got slower, if many topics wait for one? The overview names that one fi
 });
 
 it('what is a new queue doing? Its charts show five minutes, not an empty hour', async () => {
-  const young = await startFilled(
-    async (queue, skip) => {
-      await queue.enqueue('first', tasksOf(1));
-      await skip(20_000);
-      await vi.waitUntil(async () => (await queue.history('*')).ready.includes(1), { timeout: 30_000 });
-    },
-    { agoMs: 20_000 },
-  );
-  const { page } = await openPage(browser, `${young.url}/ui/`);
-  onTestFinished(() => page.context().close().then(young.close));
+  const young = await filledAgo(20_000, async (queue, skip) => {
+    await queue.enqueue('first', tasksOf(1));
+    await skip(20_000);
+    await vi.waitUntil(async () => (await queue.history('*')).ready.includes(1), { timeout: 30_000 });
+  });
+  const { page } = await pageForTest(browser, `${young.url}/ui/`);
   await page.locator('[aria-current]', { hasText: '5 min' }).waitFor();
   await page.getByRole('link', { name: 'Hour' }).click();
   await page.locator('[aria-current]', { hasText: 'Hour' }).waitFor();
@@ -135,11 +115,11 @@ it('opens a group of dead letters, retries a ticked one, and discards the rest',
   const page = await open('#/dead');
   await page.getByRole('link', { name: 'MailError at /app/mailer.js:87' }).click();
   await page.getByLabel('Select welcome-ada').check();
-  await page.getByRole('button', { name: 'Retry 1 now' }).click();
+  await click(page, 'Retry 1 now');
   await page.getByText('Retried 1 task.').waitFor();
-  await page.getByRole('button', { name: 'Discard' }).click();
+  await click(page, 'Discard');
   await expectAccessible(page);
-  await page.getByRole('dialog').getByRole('button', { name: 'Discard' }).click();
+  await confirm(page, 'Discard');
   await page.getByText('Discarded 2 tasks.').waitFor();
   expect((await scene.queue.topic('mail/*')).counts).toMatchObject({ ready: 1, dead: 0 });
 });
@@ -149,8 +129,8 @@ it('changes the priority of tasks of several topics, and cancels them', async ()
   const page = await open('#/tasks?prefix=bulk%2F&state=ready');
   const act = async (button: string, outcome: string) => {
     await page.getByLabel('Select all tasks').check();
-    await page.getByRole('button', { name: button }).click();
-    await page.getByRole('dialog').getByRole('button', { name: button }).click();
+    await click(page, button);
+    await confirm(page, button);
     await page.getByText(outcome).waitFor();
   };
   await act('Change priority of 2', 'Changed the priority of 2 tasks.');

@@ -1,25 +1,16 @@
-/** Things that go wrong: the dashboard leads to the cause, says it, and its button helps. */
-import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import type { Queue, SettingsPatch } from '../../src/api/queue.ts';
 import { serverForTest, startServer } from '../http/support/server.ts';
 import { expectAccessible } from './support/accessible.ts';
-import { openPage, startBrowser } from './support/browser.ts';
-import { startFilled } from './support/scene.ts';
+import { browserForFile, click, confirm, filledAgo, logIn, pageForTest } from './support/pages.ts';
 
 const HOUR = 3_600_000;
 
-let browser: Browser;
-beforeAll(async () => {
-  browser = await startBrowser();
-});
-afterAll(() => browser.close());
+/** A topic counts as stuck after five minutes. */
+const STUCK_MS = 400_000;
 
-async function open(url: string): Promise<Page> {
-  const { page } = await openPage(browser, url);
-  onTestFinished(() => page.context().close());
-  return page;
-}
+const browser = await browserForFile();
+const open = async (url: string) => (await pageForTest(browser, url)).page;
 
 async function leaseOne(queue: Queue, topic: string, leaseMs = HOUR) {
   const [task] = await queue.lease({ topics: [topic], leaseMs, worker: 'worker-7' });
@@ -121,15 +112,8 @@ const CASES: Readonly<Record<string, Case>> = {
 };
 
 describe('a topic is stuck', () => {
-  /** Starts a server on which something has happened more than five minutes ago. */
-  async function longAfter(happens: (queue: Queue) => Promise<unknown>) {
-    const server = await startFilled(happens, { agoMs: 400_000 });
-    onTestFinished(server.close);
-    return server;
-  }
-
   it.each(Object.entries(CASES))('since %s', async (name, { happens, says, button, asks }) => {
-    const server = await longAfter(async (queue) => {
+    const server = await filledAgo(STUCK_MS, async (queue) => {
       await queue.enqueue(name, [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
       await happens(queue, name);
     });
@@ -142,16 +126,16 @@ describe('a topic is stuck', () => {
     await why.getByRole('heading', { name: 'Workers get no tasks' }).waitFor();
     await why.getByText(says).waitFor();
     await expectAccessible(page);
-    await why.getByRole('button', { name: button }).click();
+    await click(why, button);
     if (asks !== undefined) {
       await page.getByRole('dialog').getByText(asks).waitFor();
-      await page.getByRole('dialog').getByRole('button', { name: button }).click();
+      await confirm(page, button);
     }
     expect(await queue.lease({ topics: [name], waitMs: 20_000 })).toHaveLength(1);
   });
 
   it('since no worker asks for it', async () => {
-    const server = await longAfter((queue) => queue.enqueue('nobody', { payload: 1 }));
+    const server = await filledAgo(STUCK_MS, (queue) => queue.enqueue('nobody', { payload: 1 }));
     const page = await open(`${server.url}/ui/`);
     await page.getByText('No worker asks for it.').waitFor();
     await page.getByRole('heading', { name: 'Longest wait' }).waitFor();
@@ -182,15 +166,11 @@ describe('a handler hangs', () => {
 
   async function hang({ before, now }: (typeof BESIDE)[string]) {
     let hanging = '';
-    const server = await startFilled(
-      async (queue) => {
-        await queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
-        await before?.(queue);
-        hanging = (await leaseOne(queue, 'mail')).id;
-      },
-      { agoMs: 400_000 },
-    );
-    onTestFinished(server.close);
+    const server = await filledAgo(STUCK_MS, async (queue) => {
+      await queue.enqueue('mail', [{ payload: 1 }, { payload: 2 }, { payload: 3 }]);
+      await before?.(queue);
+      hanging = (await leaseOne(queue, 'mail')).id;
+    });
     await now?.(server.queue);
     return { ...server, hanging };
   }
@@ -203,8 +183,8 @@ describe('a handler hangs', () => {
     const headings = (await page.locator('.callout').getByRole('heading').allTextContents()).join();
     expect(headings).not.toMatch(/No worker asks|Tasks are ready/);
     expect(headings.includes('Workers get no tasks')).toBe(/rate|pause/.test(name));
-    await callout.getByRole('button', { name: 'End this attempt' }).click();
-    await page.getByRole('dialog').getByRole('button', { name: 'End this attempt' }).click();
+    await click(callout, 'End this attempt');
+    await confirm(page, 'End this attempt');
     await page.getByText('Ended the attempt.').waitFor();
     expect((await queue.task('mail', hanging)).state).not.toBe('leased');
   });
@@ -247,19 +227,16 @@ it('the key of the workers has ended: the topic says so, and another key takes i
   await server.queue.keys.revokeKey(old.id);
   const page = await open(`${server.url}/ui/#/topics/billing%2Fa`);
   const box = page.getByLabel('API key');
-  await box.fill(old.key);
-  await page.keyboard.press('Enter');
+  await logIn(page, old.key);
   await page.getByText('The server does not accept this key.').waitFor();
   await expectAccessible(page);
   // No header can hold this character.
-  await box.fill('ebb_12…');
-  await page.keyboard.press('Enter');
+  await logIn(page, 'ebb_12…');
   await expect.poll(() => box.inputValue(), { timeout: 20_000 }).toBe('');
-  await box.fill(key);
-  await page.keyboard.press('Enter');
+  await logIn(page, key);
   await page.getByRole('link', { name: 'key billing-workers' }).click();
   await page.getByRole('row', { name: old.id }).getByRole('button', { name: 'Replace' }).click();
-  await page.getByRole('dialog').getByRole('button', { name: 'Replace' }).click();
+  await confirm(page, 'Replace');
   const made = (await page.locator('.made code').textContent())!;
   await expectAccessible(page);
   const authorization = `Bearer ${made}`;

@@ -1,26 +1,15 @@
-/** Each button that breaks an order, a limit or a quota says so first. */
-import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
-import type { Queue, SettingsPatch } from '../../src/api/queue.ts';
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
+import type { SettingsPatch } from '../../src/api/queue.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { tasksOf } from '../support/queue.ts';
-import { openPage, startBrowser } from './support/browser.ts';
+import { openPage } from './support/browser.ts';
+import { browserForFile, click, confirm } from './support/pages.ts';
 import { startFilled } from './support/scene.ts';
 
-let scene: Awaited<ReturnType<typeof startFilled>>;
-let queue: Queue;
-let browser: Browser;
-let page: Page;
-
-beforeAll(async () => {
-  [scene, browser] = await Promise.all([startFilled(async () => {}), startBrowser()]);
-  ({ queue } = scene);
-  ({ page } = await openPage(browser, 'about:blank'));
-});
-afterAll(async () => {
-  await browser.close();
-  await scene.close();
-});
+const scene = await startFilled(async () => {});
+afterAll(scene.close);
+const { queue } = scene;
+const { page } = await openPage(await browserForFile(), 'about:blank');
 
 /** Gives the topic `FOLDER/a` some dead letters, a running task and a ready one. @returns the addresses of its pages */
 async function fill(folder: string, settings: SettingsPatch, dead = 0) {
@@ -49,7 +38,7 @@ async function visit(hash: string): Promise<void> {
 
 /** Clicks a button, and returns the warnings of its question, which stays open. */
 async function warningsOf(button: string): Promise<string> {
-  await page.getByRole('button', { name: button }).click();
+  await click(page, button);
   await page.getByRole('dialog').waitFor();
   return (await page.locator('dialog .warning').allTextContents()).join(' ');
 }
@@ -99,7 +88,6 @@ it('warns before each action that lets a task start beside a running handler', a
   expect(await warningsAt(pages.list('ready'), 'Cancel 1')).toBe('');
 });
 
-const confirm = (button: string) => page.getByRole('dialog').getByRole('button', { name: button }).click();
 const leaseAll = async (topic: string) =>
   (await queue.lease({ topics: [topic], max: 10 })).map(({ priority }) => priority);
 
@@ -108,7 +96,7 @@ it('warns before a setting that lets an urgent task wait behind earlier ones', a
   await visit('#/topics/banded?tab=settings');
   await page.getByLabel('Priority bands').fill('1, 101, 1001');
   expect(await warningsOf('Save')).toContain('An urgent task may wait');
-  await confirm('Save');
+  await confirm(page, 'Save');
   expect(await warningsOf('Undo')).toContain('An urgent task may wait');
   await queue.enqueue('banded', { payload: null, priority: 5_000 });
   expect(await leaseAll('banded')).toEqual([5, 5_000]);
@@ -128,7 +116,7 @@ it('warns that a higher priority of the same band puts a task further back', asy
   expect(await warningsOf('Change priority')).toContain('Only a higher band gives precedence in raised');
   expect(await page.getByRole('dialog').textContent()).toContain('goes to the end of the line');
   await page.getByLabel('New priority').fill('99');
-  await confirm('Change priority');
+  await confirm(page, 'Change priority');
   await page.getByText('Changed the priority').waitFor();
   expect(await leaseAll('raised')).toEqual([10, 99]);
 });
@@ -153,11 +141,11 @@ it('warns before a change of settings, and before its undo', async () => {
   await page.getByLabel('Most waiting tasks').fill('1');
   await page.getByLabel('Keep dead letters', { exact: true }).fill('90');
   expect(await warningsOf('Save')).toMatch(/ignore priorities.*A longer time.*changes a quota/);
-  await confirm('Save');
+  await confirm(page, 'Save');
   expect(await warningsOf('Undo')).toMatch(/breaks the order.*delete data sooner.*changes a limit.*changes a quota/);
   await page.getByRole('dialog').getByText('Tasks at a time: 5 → inherited').waitFor();
   expect((await queue.topic('undone/a')).settings.ordered).toBe(true);
-  await confirm('Undo');
+  await confirm(page, 'Undo');
   await page.getByText('Restored the settings').waitFor();
   expect((await queue.topic('undone/a')).settings.ordered).toBe(false);
   expect(await page.getByRole('button', { name: 'Undo' }).count()).toBe(0);
@@ -177,7 +165,7 @@ it('saves no mistyped or missing value, and points to its field', async () => {
     const field = page.getByLabel(label, { exact: true });
     await field.clear();
     await field.pressSequentially(wrong);
-    await page.getByRole('button', { name: 'Save' }).click();
+    await click(page, 'Save');
     expect(await page.locator('input:focus').getAttribute('aria-label')).toBe(label);
     await field.fill(right);
   }
@@ -201,7 +189,7 @@ it("says that a topic's lease time does not reach the clients' subscribers", asy
 it('names the bounds of a setting in its units', async () => {
   await visit(`${(await fill('bounded', {})).topic}?tab=settings`);
   await page.getByLabel('Keep ended tasks', { exact: true }).fill('0.01');
-  await page.getByRole('button', { name: 'Save' }).click();
+  await click(page, 'Save');
   expect(await page.evaluate('document.activeElement.validationMessage')).toMatch(/^Enter 5 min to /);
 });
 
@@ -222,13 +210,13 @@ it('keeps an edit that the user makes during a save, and drops it at a reset', a
   await weight.fill('4');
   const release = await hold('PUT');
   await warningsOf('Save');
-  await confirm('Save');
+  await confirm(page, 'Save');
   await weight.fill('5');
   release();
   await page.getByText('Changed 1 setting of edited/a.').waitFor();
   await warningsOf('Reset');
   expect(await page.getByText('1 unsaved change').count()).toBe(1);
-  await confirm('Reset');
+  await confirm(page, 'Reset');
   await page.getByText('Set here').waitFor({ state: 'detached' });
   expect([await weight.inputValue(), await page.locator('.dock').count()]).toEqual(['1', 0]);
 });
@@ -236,17 +224,17 @@ it('keeps an edit that the user makes during a save, and drops it at a reset', a
 it('offers no way to change the ticks from the click on their button until the end of their change', async () => {
   await visit((await fill('locked', {})).list('ready'));
   const answerCheck = await hold('GET');
-  await page.getByRole('button', { name: 'Cancel 1' }).click();
+  await click(page, 'Cancel 1');
   const controls = page.locator('.dock button:enabled:text("Clear"), table input:enabled');
   const enabled = await controls.count();
   answerCheck();
   expect(enabled).toBe(0);
-  await page.getByRole('button', { name: 'Keep as it is' }).click();
+  await click(page, 'Keep as it is');
   expect(await controls.count()).toBe(3);
 
   const release = await hold('DELETE');
   await warningsOf('Cancel 1');
-  await confirm('Cancel 1');
+  await confirm(page, 'Cancel 1');
   await page.getByText('Changing the tasks').waitFor();
   expect(await page.locator('.dock button, table input:enabled').count()).toBe(0);
   release();
@@ -270,7 +258,7 @@ it('offers to resume a paused prefix that has no topics', async () => {
   await queue.pause('vacant/*');
   await visit('#/topics/vacant/*');
   await page.getByText('No topic matches').waitFor();
-  await page.getByRole('button', { name: 'Resume vacant/*' }).click();
+  await click(page, 'Resume vacant/*');
   await page.getByText('Resumed vacant/*.').waitFor();
 });
 
@@ -305,7 +293,7 @@ it('moves no tick box when the diagnosis changes above a frozen list', async () 
 it('says so if the browser denies the clipboard', async () => {
   await visit('#/schedules');
   await page.context().grantPermissions([]);
-  await page.getByRole('button', { name: 'Copy the command' }).click();
+  await click(page, 'Copy the command');
   await page.getByText('Copy the command by hand.').waitFor();
 });
 
@@ -313,7 +301,7 @@ it('gives no warning or remedy that cannot apply', async () => {
   const loose = await fill('loose', { stopAtDead: true });
   expect(await warningsAt(`${loose.topic}?tab=settings`, 'Reset')).toBe('');
   await visit((await fill('single', { ordered: true, maxInFlight: 1 })).topic);
-  await page.getByRole('button', { name: 'Set a time-out' }).click();
+  await click(page, 'Set a time-out');
   await page.getByLabel('Time-out in minutes').fill('0');
   expect([await page.getByText('Allow 2').count(), await page.locator('input:invalid').count()]).toEqual([0, 1]);
   await visit('#/keys');
