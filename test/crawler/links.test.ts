@@ -319,26 +319,10 @@ describe('readLinks', () => {
     const many = parse(Array.from({ length: 50_001 }, (_, i) => `<a href="${i}"></a>`).join(''));
     expect([many.links.length, many.error]).toEqual([50_000, 'more than 50000 links']);
     // A regular expression that backtracks would never get through these.
-    for (const unit of [
-      '/*',
-      '<!--',
-      'image-set(',
-      'image-set(url( ',
-      'type(',
-      'url(',
-      'url( ',
-      '\\',
-      'url(\\2f ',
-      '@import ',
-      ' ',
-      ',',
-      'x,',
-      '1',
-      '"',
-      '<loc>',
-      '<loc><![CDATA[',
-      'document.write("',
-    ]) {
+    const ofCss = ['/*', 'image-set(', 'image-set(url( ', 'type(', 'url(', 'url( ', '\\', 'url(\\2f ', '@import '];
+    const ofAttributes = [' ', ',', 'x,', '1', '"'];
+    const ofMarkup = ['<!--', '<loc>', '<loc><![CDATA[', 'document.write("'];
+    for (const unit of [...ofCss, ...ofAttributes, ...ofMarkup]) {
       const text = unit.repeat(100_000);
       const html = `<img srcset='${text}' style='${text}'><meta http-equiv=refresh content='${text}'><script>${text}`;
       for (const body of [html, `<urlset>${text}</urlset>`]) expect(parse(body).error).toBeNull();

@@ -14,7 +14,7 @@ import { rejectOf } from '../../src/ingest/rejects.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { eventually } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
-import { counting, environment, hasCounted, named, never, range, startWorld } from './support/world.ts';
+import { counting, environment, named, never, range, startWorld, untilCounted } from './support/world.ts';
 
 const directory = tempDirForFile();
 const insert = (transaction: Database.Database, text: unknown): unknown =>
@@ -24,95 +24,68 @@ const rejectsIn = (database: Database.Database): unknown =>
 
 describe('one bad record among good ones', () => {
   type Write = (texts: readonly unknown[], transaction: Database.Database) => unknown;
-  const cases: Record<string, readonly [schema: string, write: Write]> = {
-    'throws in one callback of Promise.all': [
-      '',
-      (texts, transaction) =>
-        Promise.all(
-          texts.map(async (text) => {
-            if (text === 'a 5') throw new Error('no');
-            for (let turn = 0; turn < 20; turn++) await null;
-            insert(transaction, text);
-          }),
-        ),
-    ],
-    'breaks a deferred foreign key': [
-      `CREATE TABLE parents (id PRIMARY KEY); CREATE TABLE children (id REFERENCES parents DEFERRABLE INITIALLY DEFERRED);
-       CREATE TRIGGER orphan AFTER INSERT ON texts WHEN new.text = 'a 5' BEGIN INSERT INTO children VALUES (1); END`,
-      (texts, transaction) => texts.map((text) => insert(transaction, text)),
-    ],
-    'rolls the transaction back, and write ignores the error': [
-      `CREATE TRIGGER no BEFORE INSERT ON texts WHEN new.text = 'a 5' BEGIN SELECT RAISE(ROLLBACK, 'no'); END`,
-      (texts, transaction) => Promise.allSettled(texts.map(async (text) => insert(transaction, text))),
-    ],
-    'has half an emoji': [
-      '',
-      (texts, transaction) => texts.map((text) => insert(transaction, text === 'a 5' ? '\ud83d' : text)),
-    ],
-    'has half an emoji in a named parameter': [
-      '',
-      (texts, transaction) =>
-        texts.map((text) => {
-          const named = Object.assign(Object.create(null), { text: text === 'a 5' ? '\ud83d' : text });
-          return transaction.prepare('INSERT INTO texts VALUES (@text)').run(named);
+  /** Inserts each record, except that it runs `misbehave` for the bad one. */
+  const atBadRecord =
+    (misbehave: (transaction: Database.Database) => unknown): Write =>
+    (texts, transaction) =>
+      texts.map((text) => (text === 'a 5' ? misbehave(transaction) : insert(transaction, text)));
+  const insertAll: Write = (texts, transaction) => texts.map((text) => insert(transaction, text));
+
+  const writes: Record<string, Write> = {
+    'throws in one callback of Promise.all': (texts, transaction) =>
+      Promise.all(
+        texts.map(async (text) => {
+          if (text === 'a 5') throw new Error('no');
+          for (let turn = 0; turn < 20; turn++) await null;
+          insert(transaction, text);
         }),
-    ],
-    'makes write commit': [
-      '',
-      (texts, transaction) =>
-        texts.map((text) => (text === 'a 5' ? transaction.exec('COMMIT') : insert(transaction, text))),
-    ],
-    'makes write commit through the database of a statement': [
-      '',
-      (texts, transaction) =>
-        texts.map((text) =>
-          text === 'a 5' ? transaction.prepare('SELECT 1').database.exec('COMMIT') : insert(transaction, text),
-        ),
-    ],
-    'makes write commit after another statement': [
-      '',
-      (texts, transaction) =>
-        texts.map((text) => (text === 'a 5' ? transaction.exec('SELECT 1; COMMIT') : insert(transaction, text))),
-    ],
-    'makes write throw with an open iterator': [
-      '',
-      (texts, transaction) =>
-        texts.map((text) => {
-          if (text !== 'a 5') return insert(transaction, text);
-          transaction.prepare('VALUES (1), (2)').iterate().next();
-          throw new Error('no');
-        }),
-    ],
-    'makes write return an error': [
-      '',
-      (texts, transaction) =>
-        texts.includes('a 5') ? new Error('no') : texts.map((text) => insert(transaction, text)),
-    ],
-    'makes write return a generator': [
-      '',
-      (texts, transaction) => {
-        function* inserts() {
-          for (const text of texts) yield insert(transaction, text);
-        }
-        return texts.includes('a 5') ? inserts() : [...inserts()];
-      },
-    ],
-    'throws in one of the promises that write returns': [
-      '',
-      async (texts, transaction) =>
-        texts.map(async (text) => (text === 'a 5' ? Promise.reject(new Error('no')) : insert(transaction, text))),
-    ],
-    'makes write hang': [
-      '',
-      (texts, transaction) => (texts.includes('a 5') ? never() : texts.map((text) => insert(transaction, text))),
-    ],
+      ),
+    'has half an emoji': atBadRecord((transaction) => insert(transaction, '\ud83d')),
+    'has half an emoji in a named parameter': (texts, transaction) =>
+      texts.map((text) => {
+        const named = Object.assign(Object.create(null), { text: text === 'a 5' ? '\ud83d' : text });
+        return transaction.prepare('INSERT INTO texts VALUES (@text)').run(named);
+      }),
+    'makes write commit': atBadRecord((transaction) => transaction.exec('COMMIT')),
+    'makes write commit through the database of a statement': atBadRecord((transaction) =>
+      transaction.prepare('SELECT 1').database.exec('COMMIT'),
+    ),
+    'makes write commit after another statement': atBadRecord((transaction) => transaction.exec('SELECT 1; COMMIT')),
+    'makes write throw with an open iterator': atBadRecord((transaction) => {
+      transaction.prepare('VALUES (1), (2)').iterate().next();
+      throw new Error('no');
+    }),
+    'makes write return an error': (texts, transaction) =>
+      texts.includes('a 5') ? new Error('no') : insertAll(texts, transaction),
+    'makes write return a generator': (texts, transaction) => {
+      function* inserts() {
+        for (const text of texts) yield insert(transaction, text);
+      }
+      return texts.includes('a 5') ? inserts() : [...inserts()];
+    },
+    'throws in one of the promises that write returns': async (texts, transaction) =>
+      texts.map(async (text) => (text === 'a 5' ? Promise.reject(new Error('no')) : insert(transaction, text))),
+    'makes write hang': (texts, transaction) => (texts.includes('a 5') ? never() : insertAll(texts, transaction)),
   };
 
-  test.each(Object.entries(cases))('is rejected alone if it %s', async (_, [schema, write]) => {
-    const { database, texts, publish, pipeline: make } = await startWorld();
+  test.each<[name: string, write: Write, schema?: string]>([
+    ...Object.entries(writes),
+    [
+      'breaks a deferred foreign key',
+      insertAll,
+      `CREATE TABLE parents (id PRIMARY KEY); CREATE TABLE children (id REFERENCES parents DEFERRABLE INITIALLY DEFERRED);
+       CREATE TRIGGER orphan AFTER INSERT ON texts WHEN new.text = 'a 5' BEGIN INSERT INTO children VALUES (1); END`,
+    ],
+    [
+      'rolls the transaction back, and write ignores the error',
+      (texts, transaction) => Promise.allSettled(texts.map(async (text) => insert(transaction, text))),
+      `CREATE TRIGGER no BEFORE INSERT ON texts WHEN new.text = 'a 5' BEGIN SELECT RAISE(ROLLBACK, 'no'); END`,
+    ],
+  ])('is rejected alone if it %s', async (_, write, schema = '') => {
+    const { database, texts, publish, run } = await startWorld();
     database.exec(schema);
     await publish('a', 'b');
-    const pipeline = make({
+    const pipeline = run({
       messages: named,
       read: counting(8),
       write,
@@ -120,38 +93,34 @@ describe('one bad record among good ones', () => {
       retryMs: 0,
       commitTimeoutMs: 100,
     });
-    void pipeline.run();
-    await eventually(() => hasCounted(pipeline, { done: 2, rejected: 1 }));
+    await untilCounted(pipeline, { done: 2, rejected: 1 });
     expect(texts().sort()).toEqual([...range('a', 8), ...range('b', 8)].filter((text) => text !== 'a 5'));
     expect(rejectsIn(database)).toEqual(['"a 5"']);
   });
 });
 
 test('a value that the database refuses is rejected at once, without opening the input again', async () => {
-  const { database, texts, publish, pipeline: make } = await startWorld();
+  const { database, texts, publish, run } = await startWorld();
   database.exec(
     `CREATE TRIGGER no BEFORE INSERT ON texts WHEN new.text LIKE '%7' BEGIN SELECT RAISE(ABORT, 'no'); END`,
   );
   await publish('a');
   let reads = 0;
-  const pipeline = make({ messages: named, read: counting(100, () => void reads++), badRecords: 'reject' });
-  void pipeline.run();
-  await eventually(() => hasCounted(pipeline, { done: 1, rejected: 10 }));
+  const pipeline = run({ messages: named, read: counting(100, () => void reads++), badRecords: 'reject' });
+  await untilCounted(pipeline, { done: 1, rejected: 10 });
   expect(texts()).toEqual(range('a', 100).filter((text) => !text.endsWith('7')));
   expect(reads).toBe(100);
 });
 
 test('a value that the database refuses marks its input as dead at once', async () => {
-  const { database, publish, pipeline: make } = await startWorld();
+  const { database, publish, run } = await startWorld();
   database.exec(`CREATE TRIGGER no BEFORE INSERT ON texts BEGIN SELECT RAISE(ABORT, 'no'); END`);
   await publish('a');
-  const pipeline = make();
-  void pipeline.run();
-  await eventually(() => hasCounted(pipeline, { dead: 1 }));
+  await untilCounted(run(), { dead: 1 });
 });
 
 test('many failing inputs wait in the queue, hold up no other, and still get their verdict', async () => {
-  const { queue, database, texts, publish, pipeline: make } = await startWorld();
+  const { queue, database, texts, publish, run } = await startWorld();
   await publish(...range('bad', 30), 'good');
   let skippedMs = 0;
   const retryMs = 3_600_000;
@@ -159,7 +128,7 @@ test('many failing inputs wait in the queue, hold up no other, and still get the
   const release = port.release.bind(port);
   const released: string[] = [];
   port.release = async (receipts) => void released.push(...receipts);
-  const pipeline = make({
+  const pipeline = run({
     from: port,
     into: sqlite(database, { now: () => Date.now() + skippedMs }),
     prefetch: 1,
@@ -173,7 +142,6 @@ test('many failing inputs wait in the queue, hold up no other, and still get the
       }
     },
   });
-  void pipeline.run();
   await eventually(() => texts().length === 1 && released.length > 0);
   expect(pipeline.counts.dead).toBe(0);
   expect((await pipeline.inputs({ state: 'waiting' })).inputs).not.toEqual([]);
@@ -198,13 +166,13 @@ test.each([
 });
 
 test('the halving of many failing inputs lets timers run', async () => {
-  const { publish, pipeline: make } = await startWorld();
+  const { publish, run } = await startWorld();
   await publish(...range('bad', 200));
   let [now, turns] = [0, 0];
   const timer = setInterval(() => turns++, 1);
   onTestFinished(() => clearInterval(timer));
   const turnsOfWrites: number[] = [];
-  const pipeline = make({
+  const pipeline = run({
     environment: { ...environment, monotonic: () => now },
     write() {
       now += 100;
@@ -212,33 +180,31 @@ test('the halving of many failing inputs lets timers run', async () => {
       throw new UnrecoverableError('no');
     },
   });
-  void pipeline.run();
-  await eventually(() => hasCounted(pipeline, { dead: 200 }));
+  await untilCounted(pipeline, { dead: 200 });
   expect(new Set(turnsOfWrites).size).toBeGreaterThan(turnsOfWrites.length / 4);
 });
 
 test('only the first of many records in a row waits for its foreign key', async () => {
-  const { database, publish, pipeline: make, warnings } = await startWorld();
+  const { database, publish, run, warnings } = await startWorld();
   database.exec('CREATE TABLE parents (id PRIMARY KEY); CREATE TABLE children (id REFERENCES parents)');
   await publish('a');
-  const pipeline = make({
+  const pipeline = run({
     messages: named,
     read: counting(20),
     badRecords: 'reject',
     retryMs: 1,
     write: (all, transaction) => all.map((text) => transaction.prepare('INSERT INTO children VALUES (?)').run(text)),
   });
-  void pipeline.run();
-  await eventually(() => hasCounted(pipeline, { done: 1, rejected: 20 }));
+  await untilCounted(pipeline, { done: 1, rejected: 20 });
   expect(warnings.filter((line) => line.includes('an input; will retry'))).toHaveLength(1);
 });
 
 test('only the first of many records with the same fault is retried', async () => {
-  const { texts, publish, pipeline: make, warnings } = await startWorld();
+  const { texts, publish, run, warnings } = await startWorld();
   await publish('a');
   let readings = 0;
   const isBad = (text: unknown): boolean => /[78]$/.test(String(text)) && text !== 'a 8';
-  const pipeline = make({
+  const pipeline = run({
     messages: named,
     read: counting(100),
     badRecords: 'reject',
@@ -252,8 +218,7 @@ test('only the first of many records with the same fault is retried', async () =
       }
     },
   });
-  void pipeline.run();
-  await eventually(() => hasCounted(pipeline, { done: 1, rejected: 19 }));
+  await untilCounted(pipeline, { done: 1, rejected: 19 });
   expect(texts()).toEqual(range('a', 100).filter((text) => !isBad(text)));
   expect(warnings.filter((line) => line.includes('an input; will retry'))).toEqual([
     'failed to ingest an input; will retry: a 7 is bad',
@@ -263,18 +228,17 @@ test('only the first of many records with the same fault is retried', async () =
 test.each(['dead', 'skip'] as const)(
   'an input that was missing (%s) is not lost when it comes back',
   async (missing) => {
-    const { texts, publish, pipeline: make, warnings } = await startWorld();
+    const { texts, publish, run, warnings } = await startWorld();
     const uri = join(directory, `missing-${missing}`);
     // As in a bucket without versions, the same contents have the same identity.
     const messages = () => ({ inputs: [{ identity: ['etag'], name: uri, source: { uri } }] });
-    const pipeline = make({ messages, read: files({ format: ndjson(), missing }) });
-    void pipeline.run();
+    const pipeline = run({ messages, read: files({ format: ndjson(), missing }) });
     await publish('created');
-    await eventually(() => pipeline.counts.acknowledged === 1);
+    await untilCounted(pipeline, { acknowledged: 1 });
     expect(warnings).toEqual([expect.stringContaining('There is no file')]);
     await writeFile(uri, '"back"');
     await publish('created again');
-    await eventually(() => pipeline.counts.acknowledged === 2);
+    await untilCounted(pipeline, { acknowledged: 2 });
     if (missing === 'dead') {
       expect(warnings[1]).toContain('skipped an input that is marked as dead; redrive it');
       await pipeline.redrive();
@@ -286,16 +250,15 @@ test.each(['dead', 'skip'] as const)(
 test.each(['dead', 'skip'] as const)(
   'an address that was missing (%s) and is sent again is stored once, also after a redrive',
   async (missing) => {
-    const { texts, publish, pipeline: make, warnings } = await startWorld();
+    const { texts, publish, run, warnings } = await startWorld();
     const path = join(directory, `late-${missing}`);
-    const pipeline = make({ messages: 'raw-uri', read: files({ format: ndjson(), missing }), commitTimeoutMs: 100 });
-    void pipeline.run();
+    const pipeline = run({ messages: 'raw-uri', read: files({ format: ndjson(), missing }), commitTimeoutMs: 100 });
     await publish(path);
     await eventually(() => warnings.some((line) => line.includes('There is no file')));
     await writeFile(`${path}.part`, '"late"');
     await rename(`${path}.part`, path);
     await publish(path);
-    await eventually(() => pipeline.counts.acknowledged === 2);
+    await untilCounted(pipeline, { acknowledged: 2 });
     await pipeline.redrive();
     expect(texts()).toEqual(['late']);
   },
@@ -311,7 +274,7 @@ test('a message that is released with a delay does not depend on its worker, whi
 });
 
 test('large messages fill neither a batch nor the memory', async () => {
-  const { pipeline: make } = await startWorld();
+  const { run } = await startWorld();
   const payload = 'x'.repeat(2 ** 20);
   const [batches, held] = [[] as number[], [] as number[]];
   let sent = 0;
@@ -331,15 +294,14 @@ test('large messages fill neither a batch nor the memory', async () => {
     acknowledge: async () => [],
     release: async () => {},
   };
-  const pipeline = make({ from, write: (records) => batches.push(records.length) });
-  void pipeline.run();
-  await eventually(() => pipeline.counts.done === 200);
+  const pipeline = run({ from, write: (records) => batches.push(records.length) });
+  await untilCounted(pipeline, { done: 200 });
   expect(Math.max(...batches)).toBeLessThanOrEqual(5);
   expect(Math.max(...held)).toBeLessThan(64);
 });
 
 test('a failing input is marked as dead, although younger inputs are pruned during its retries', async () => {
-  const { pipeline: make, publish, database } = await startWorld();
+  const { make, publish, database } = await startWorld();
   const pipeline = make({
     environment,
     retryMs: 20_000,
@@ -353,59 +315,56 @@ test('a failing input is marked as dead, although younger inputs are pruned duri
   const forget = database.prepare('UPDATE ebbmark_pipelines SET forgotten_to = ?');
   await publish('a');
   void pipeline.run();
-  await eventually(() => pipeline.counts.dead === 1);
+  await untilCounted(pipeline, { dead: 1 });
 });
 
 test('a redrive holds only some large payloads at once', async () => {
-  const { pipeline: make, publish, database } = await startWorld();
+  const { run, publish, database } = await startWorld();
   for (let at = 0; at < 100; at++) await publish('x'.repeat(1_000_000));
   let mostOpen: number | null = null;
   const reading = () => database.prepare(`SELECT count(*) FROM ebbmark_inputs WHERE state = 'reading'`).pluck().get();
-  const pipeline = make({
+  const pipeline = run({
     write: () => {
       if (mostOpen === null) throw new UnrecoverableError('not yet');
       mostOpen = Math.max(mostOpen, Number(reading()));
     },
   });
-  void pipeline.run();
-  await eventually(() => pipeline.counts.dead === 100);
+  await untilCounted(pipeline, { dead: 100 });
   mostOpen = 0;
   expect(await pipeline.redrive()).toMatchObject({ done: 100 });
   expect(mostOpen).toBeLessThan(80);
 });
 
 test('an input that fails, and then is missing, is read when it comes back', async () => {
-  const { pipeline: make, publish, texts } = await startWorld();
+  const { run, publish, texts } = await startWorld();
   const errors = [new Error('busy'), new SkippedError('gone')];
   const read = counting(1, () => {
     if (errors.length > 0) throw errors.shift();
   });
-  const pipeline = make({ environment, messages: named, read });
-  void pipeline.run();
+  const pipeline = run({ environment, messages: named, read });
   await publish('a');
-  await eventually(() => pipeline.counts.acknowledged === 1);
+  await untilCounted(pipeline, { acknowledged: 1 });
   await publish('a');
-  await eventually(() => pipeline.counts.acknowledged === 2);
+  await untilCounted(pipeline, { acknowledged: 2 });
   expect(texts()).toEqual(['a 0']);
 });
 
 test('a missing table rejects no record while the pipeline retries', async () => {
-  const { database, texts, publish, pipeline: make, warnings } = await startWorld();
+  const { database, texts, publish, run, warnings } = await startWorld();
   await publish('a', 'b');
   database.exec('ALTER TABLE texts RENAME TO away');
-  const pipeline = make({
+  const pipeline = run({
     badRecords: 'reject',
     write: (all, transaction) => all.map((text) => insert(transaction, text)),
   });
-  void pipeline.run();
   await eventually(() => warnings.filter((line) => line.includes('failed to ingest an input; will retry')).length >= 2);
   database.exec('ALTER TABLE away RENAME TO texts');
-  await eventually(() => hasCounted(pipeline, { done: 2, rejected: 0 }));
+  await untilCounted(pipeline, { done: 2, rejected: 0 });
   expect(texts().sort()).toEqual(['a', 'b']);
 });
 
 test('a database that only reads is waited for, and no record is blamed', async () => {
-  const { database, texts, publish, pipeline: make } = await startWorld();
+  const { database, texts, publish, make } = await startWorld();
   const pipeline = make({ badRecords: 'reject', retryMs: 0, environment });
   await pipeline.inputs();
   database.pragma('query_only = ON');
@@ -418,11 +377,10 @@ test('a database that only reads is waited for, and no record is blamed', async 
 });
 
 test('a connection that returns integers as bigints stores, resumes and lists inputs', async () => {
-  const { database, texts, publish, pipeline: make } = await startWorld();
+  const { database, texts, publish, run } = await startWorld();
   database.defaultSafeIntegers();
   await publish('a');
-  const pipeline = make({ messages: named, read: counting(3), batch: { records: 1 } });
-  void pipeline.run();
+  const pipeline = run({ messages: named, read: counting(3), batch: { records: 1 } });
   await eventually(() => pipeline.counts.done + pipeline.counts.failedCommits > 0);
   expect(texts()).toEqual(range('a', 3));
   expect((await pipeline.inputs()).inputs).toMatchObject([{ records: 3, updatedAt: expect.any(Number) }]);
@@ -435,31 +393,31 @@ describe('an address that cannot be opened', () => {
   });
 
   test('delays no other message while its server is silent', async () => {
-    const { texts, publish, pipeline: make } = await startWorld();
+    const { texts, publish, run } = await startWorld();
     await publish('silent', 'a');
     const aborted = (signal: AbortSignal) => once(signal, 'abort').then(() => Promise.reject(signal.reason));
-    void make({ messages: named, read: failingAt('silent', aborted), commitTimeoutMs: 3_600_000 }).run();
+    run({ messages: named, read: failingAt('silent', aborted), commitTimeoutMs: 3_600_000 });
     await eventually(() => texts().length === 1);
     await publish('b');
     await eventually(() => texts().length === 2);
   });
 
   test('uses up the attempts of its message, and becomes a dead letter', async () => {
-    const { queue, publish, pipeline: make } = await startWorld();
+    const { queue, publish, run } = await startWorld();
     await queue.configure('texts/*', { maxAttempts: 1 });
     await publish('expired');
     const read = failingAt('expired', () => Promise.reject(new Error('403')));
-    void make({ messages: named, read, commitTimeoutMs: 100 }).run();
+    run({ messages: named, read, commitTimeoutMs: 100 });
     await eventually(() => queue.status().dead === 1);
   });
 });
 
 test('a write that changes its records gets them unchanged in each attempt', async () => {
-  const { database, texts, publish, pipeline } = await startWorld();
+  const { database, texts, publish, run } = await startWorld();
   const path = join(directory, 'prices');
   await writeFile(path, [1, 2, 0, 4].map((price) => `{"__proto__":{"a":1},"items":[{"price":${price}}]}\n`).join(''));
   await publish(path);
-  const running = pipeline({
+  const pipeline = run({
     messages: 'raw-uri',
     read: files({ format: ndjson() }),
     badRecords: 'reject',
@@ -471,8 +429,7 @@ test('a write that changes its records gets them unchanged in each attempt', asy
     },
     retryMs: 0,
   });
-  void running.run();
-  await eventually(() => running.counts.done === 1);
+  await untilCounted(pipeline, { done: 1 });
   expect(texts()).toEqual([100, 200, 400].map((price) => `__proto__,items ${price}`));
   expect(rejectsIn(database)).toEqual(['{"__proto__":{"a":1},"items":[{"price":0}]}\n']);
 });
@@ -488,21 +445,20 @@ test('the copy of a record keeps its types and cycles', () => {
 });
 
 test('a reject has the bytes of its record, and a record of any depth reaches write', async () => {
-  const { database, texts, publish, pipeline: make } = await startWorld();
+  const { database, texts, publish, run } = await startWorld();
   const deep = `${'['.repeat(50_000)}${']'.repeat(50_000)}`;
   const bad = [`{"deep":${deep}}\n`, '{"n": 1.0, "n": 1780921717355446273}\n'];
   const path = join(directory, 'deep');
   await writeFile(path, `${bad.join('')}{"text":"good","deep":${deep}}`);
   await publish(path);
-  const pipeline = make({
+  const pipeline = run({
     messages: 'raw-uri',
     read: files({ format: ndjson() }),
     badRecords: 'reject',
     retryMs: 0,
     write: (records, transaction) => records.map((record) => insert(transaction, Object(record).text.trim())),
   });
-  void pipeline.run();
-  await eventually(() => pipeline.counts.done === 1);
+  await untilCounted(pipeline, { done: 1 });
   expect([texts(), rejectsIn(database)]).toEqual([['good'], bad]);
 });
 
@@ -513,16 +469,15 @@ test('a reject of a record without bytes keeps the parts that JSON would lose', 
 });
 
 test.each([() => {}, async () => false])('a filter that gives no answer acknowledges nothing: %s', async (filter) => {
-  const { publish, pipeline: make, warnings } = await startWorld();
+  const { publish, run, warnings } = await startWorld();
   await publish('a');
-  const pipeline = make({ filter: filter as () => never });
-  void pipeline.run();
+  const pipeline = run({ filter: filter as () => never });
   await eventually(() => pipeline.counts.malformed + pipeline.counts.acknowledged === 1);
   expect(warnings).toEqual([expect.stringContaining('is not true or false')]);
 });
 
 test('a reader that passes on its arguments is cancelled', async () => {
-  const { publish, pipeline: make } = await startWorld();
+  const { publish, run } = await startWorld();
   await publish('a');
   const signals: AbortSignal[] = [];
   const read: Reader<string> = {
@@ -531,8 +486,7 @@ test('a reader that passes on its arguments is cancelled', async () => {
       return counting(1, never).read(...args);
     },
   };
-  const pipeline = make({ messages: named, read });
-  void pipeline.run();
+  const pipeline = run({ messages: named, read });
   await eventually(() => signals.length === 1);
   await pipeline.drain();
   expect(signals[0]!.aborted).toBe(true);
@@ -544,9 +498,9 @@ describe('a file with a bad line', () => {
     const path = join(directory, name);
     await writeFile(path, text);
     await world.publish(path);
-    const pipeline = world.pipeline({ messages: 'raw-uri', read: files({ format: ndjson() }) });
+    const pipeline = world.make({ messages: 'raw-uri', read: files({ format: ndjson() }) });
     void pipeline.run();
-    await eventually(() => hasCounted(pipeline, { dead: 1, acknowledged: 1 }));
+    await untilCounted(pipeline, { dead: 1, acknowledged: 1 });
     return { ...world, path, pipeline };
   }
 
@@ -563,7 +517,7 @@ describe('a file with a bad line', () => {
     const { path, publish, pipeline, warnings } = await deadFile('corrected');
     await writeFile(path, '"a"\n"b"\n"c"\n');
     await publish(path);
-    await eventually(() => pipeline.counts.done === 1);
+    await untilCounted(pipeline, { done: 1 });
     expect(warnings.at(-1)).toMatch(/the first 1 records of an earlier version are stored.*delete them once/);
   });
 
@@ -571,7 +525,7 @@ describe('a file with a bad line', () => {
     const { path, publish, pipeline, warnings } = await deadFile('first line', '"a\n"b"\n');
     await writeFile(path, '"a"\n"b"\n');
     await publish(path);
-    await eventually(() => pipeline.counts.done === 1);
+    await untilCounted(pipeline, { done: 1 });
     expect(warnings.at(-1)).toMatch(/an earlier version is dead, and a redrive would store its records too/);
   });
 
@@ -580,15 +534,14 @@ describe('a file with a bad line', () => {
     await pipeline.redrive(undefined, { badRecords: 'reject' });
     await writeFile(path, '"a"\n"b"\n"c"\n');
     await publish(path);
-    await eventually(() => pipeline.counts.done === 2);
+    await untilCounted(pipeline, { done: 2 });
     expect(warnings.at(-1)).toMatch(/2 records of an earlier version are stored, all but its rejects/);
   });
 });
 
 test('a write that returns the errors that it has caught commits nothing', async () => {
-  const { pipeline: make, publish } = await startWorld();
+  const { run, publish } = await startWorld();
   await publish('a');
-  const pipeline = make({ write: (all) => all.map(async () => new UnrecoverableError('no')) });
-  void pipeline.run();
-  await eventually(() => hasCounted(pipeline, { dead: 1, records: 0 }));
+  const pipeline = run({ write: (all) => all.map(async () => new UnrecoverableError('no')) });
+  await untilCounted(pipeline, { dead: 1, records: 0 });
 });

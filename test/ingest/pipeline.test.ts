@@ -3,25 +3,29 @@ import { join } from 'node:path';
 import Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { Client } from '../../src/client/index.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
 import { files, lines, topic, UnrecoverableError } from '../../src/ingest/index.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { KINDS } from '../client/support/queue.ts';
-import { eventually } from '../http/support/server.ts';
 import { tempDirForFile } from '../support/temp.ts';
-import { counting, hasCounted, named, range, startWorld } from './support/world.ts';
+import { counting, named, range, startWorld, untilCounted } from './support/world.ts';
 
 const directory = tempDirForFile();
 
+async function* list(names: readonly string[]) {
+  yield names.map((payload) => named({ payload }).inputs[0]!);
+}
+
 describe.each(KINDS)('%s', (kind) => {
   test('messages become rows, and are acknowledged', async () => {
-    const { queue, texts, publish, pipeline: make } = await startWorld(kind);
+    const { queue, texts, publish, make } = await startWorld(kind);
     await publish('a', 'b', 'c');
     const pipeline = make();
     const stop = new AbortController();
     const running = pipeline.run({ signal: stop.signal });
-    await eventually(() => pipeline.counts.acknowledged === 3);
+    await untilCounted(pipeline, { acknowledged: 3 });
     await publish('d');
-    await eventually(() => pipeline.counts.acknowledged === 4);
+    await untilCounted(pipeline, { acknowledged: 4 });
     stop.abort();
     await running;
     expect(texts().sort()).toEqual(['a', 'b', 'c', 'd']);
@@ -31,18 +35,18 @@ describe.each(KINDS)('%s', (kind) => {
 });
 
 test('an input without records is done, with a warning', async () => {
-  const { publish, pipeline: make, warnings } = await startWorld();
+  const { publish, make, warnings } = await startWorld();
   const pipeline = make({ messages: named, read: counting(0) });
   await publish('empty');
   const running = pipeline.run();
-  await eventually(() => hasCounted(pipeline, { done: 1, acknowledged: 1 }));
+  await untilCounted(pipeline, { done: 1, acknowledged: 1 });
   await pipeline.drain();
   await running;
   expect(warnings).toEqual([expect.stringContaining('an input has no records')]);
 });
 
 test('one bad record is found, and its input marked as dead before it; a redrive goes on there', async () => {
-  const { texts, publish, pipeline: make, warnings } = await startWorld();
+  const { texts, publish, make, warnings } = await startWorld();
   let isMended = false;
   const pipeline = make({
     messages: named,
@@ -57,7 +61,7 @@ test('one bad record is found, and its input marked as dead before it; a redrive
   });
   await publish('good', 'bad', 'fine');
   const running = pipeline.run();
-  await eventually(() => hasCounted(pipeline, { dead: 1, done: 2, acknowledged: 3 }));
+  await untilCounted(pipeline, { dead: 1, done: 2, acknowledged: 3 });
   expect(texts().sort()).toEqual([...range('good', 30), ...range('bad', 17), ...range('fine', 30)].sort());
   const { inputs } = await pipeline.inputs({ state: 'dead' });
   expect(inputs).toMatchObject([{ name: 'bad', position: '17', records: 17, error: '17 is an unlucky number' }]);
@@ -73,26 +77,22 @@ test('one bad record is found, and its input marked as dead before it; a redrive
 });
 
 test('an input that cannot be read for a while is tried again from its position', async () => {
-  const { texts, publish, pipeline: make } = await startWorld();
+  const { texts, publish, run } = await startWorld();
   let failures = 0;
-  const pipeline = make({
+  await publish('a');
+  const pipeline = run({
     messages: named,
     read: counting(9, (at) => {
       if (at === 5 && failures++ < 2) throw new Error('the disk is busy');
     }),
   });
-  await publish('a');
-  void pipeline.run();
-  await eventually(() => pipeline.counts.acknowledged === 1);
+  await untilCounted(pipeline, { acknowledged: 1 });
   expect(texts()).toEqual(range('a', 9));
 });
 
 test('a pipeline that is drained stores what it has read, and the next one goes on at once', async () => {
-  const { queue, texts, publish, pipeline: make } = await startWorld();
-  let reached: () => void = () => {};
-  const isThere = new Promise<void>((resolve) => {
-    reached = resolve;
-  });
+  const { queue, texts, publish, make, run } = await startWorld();
+  const { promise: isThere, resolve: reached } = deferred<void>();
   await publish('long');
   const first = make({
     messages: named,
@@ -109,28 +109,26 @@ test('a pipeline that is drained stores what it has read, and the next one goes 
   expect(texts()).toEqual(range('long', 100));
   expect((await first.inputs()).inputs).toMatchObject([{ state: 'waiting', position: '100' }]);
   expect(queue.status()).toMatchObject({ ready: 1, leased: 0 });
-  const second = make({ messages: named, read: counting(1_000) });
-  void second.run();
+  const second = run({ messages: named, read: counting(1_000) });
   // The second pipeline continues at once. It does not wait two minutes for the first to become stale.
-  await eventually(() => second.counts.acknowledged === 1);
+  await untilCounted(second, { acknowledged: 1 });
   expect(texts()).toEqual(range('long', 1_000));
 });
 
 test('messages about the same input are acknowledged, and it is read once', async () => {
-  const { texts, publish, pipeline: make } = await startWorld();
+  const { texts, publish, run } = await startWorld();
   await publish('a', 'a', 'a');
-  const pipeline = make({ messages: named, read: counting(3) });
-  void pipeline.run();
-  await eventually(() => pipeline.counts.acknowledged === 3);
+  const pipeline = run({ messages: named, read: counting(3) });
+  await untilCounted(pipeline, { acknowledged: 3 });
   await publish('a');
-  await eventually(() => pipeline.counts.acknowledged === 4);
+  await untilCounted(pipeline, { acknowledged: 4 });
   expect(texts()).toEqual(range('a', 3));
 });
 
 test('a malformed message stays in the queue, but its valid inputs are read', async () => {
-  const { queue, texts, publish, pipeline: make, warnings } = await startWorld();
+  const { queue, texts, publish, run, warnings } = await startWorld();
   await publish('good', 'half', 'nothing', 'thrown');
-  const pipeline = make({
+  const pipeline = run({
     messages: (message) => {
       if (message.payload === 'thrown') throw new Error('a bug');
       if (message.payload === 'nothing') return { inputs: [], discarded: 'a test event' };
@@ -138,8 +136,7 @@ test('a malformed message stays in the queue, but its valid inputs are read', as
     },
     read: counting(1),
   });
-  void pipeline.run();
-  await eventually(() => hasCounted(pipeline, { acknowledged: 2, malformed: 2, discarded: 1, done: 2 }));
+  await untilCounted(pipeline, { acknowledged: 2, malformed: 2, discarded: 1, done: 2 });
   expect(texts().sort()).toEqual(['good 0', 'half 0']);
   expect(queue.status()).toMatchObject({ leased: 2 });
   expect(warnings.sort()).toEqual([
@@ -149,11 +146,8 @@ test('a malformed message stays in the queue, but its valid inputs are read', as
 });
 
 test('backfill reads the listed inputs, and skips finished ones', async () => {
-  const { texts, pipeline: make } = await startWorld();
+  const { texts, make } = await startWorld();
   const { read } = counting(2);
-  const list = async function* (names: readonly string[]) {
-    yield names.map((payload) => named({ payload }).inputs[0]!);
-  };
   const pipeline = make({ messages: named, read: { read, list } });
   expect(await pipeline.backfill(['a', 'b'])).toEqual({ done: 2, dead: 0, open: 0 });
   expect(await pipeline.backfill(['a', 'b', 'c'])).toEqual({ done: 3, dead: 0, open: 0 });
@@ -162,9 +156,9 @@ test('backfill reads the listed inputs, and skips finished ones', async () => {
 });
 
 test('write into SQLite may be async, but must not wait for anything else', async () => {
-  const { texts, publish, pipeline: make } = await startWorld();
+  const { texts, publish, run } = await startWorld();
   await publish('a', 'b');
-  const pipeline = make({
+  const pipeline = run({
     write: async (records, database) => {
       await null;
       database.prepare('INSERT INTO texts VALUES (?)').run(String(records[0]));
@@ -172,8 +166,7 @@ test('write into SQLite may be async, but must not wait for anything else', asyn
       for (const record of records.slice(1)) database.prepare('INSERT INTO texts VALUES (?)').run(record);
     },
   });
-  void pipeline.run();
-  await eventually(() => hasCounted(pipeline, { done: 1, dead: 1 }));
+  await untilCounted(pipeline, { done: 1, dead: 1 });
   expect(texts()).toEqual(['a']);
   const [dead] = (await pipeline.inputs({ state: 'dead' })).inputs;
   expect(dead!.error).toContain('write waited for something else than the database');
@@ -206,51 +199,45 @@ test('an async write that fails rolls back no write of other code on its connect
 });
 
 test('a pipeline takes a client, and leaves it open', async () => {
-  const { url, texts, pipeline: make } = await startWorld();
+  const { url, texts, run } = await startWorld();
   const client = new Client(url);
   onTestFinished(() => client.close());
-  const pipeline = make({ from: topic(client, 'texts/*') });
-  void pipeline.run();
+  const pipeline = run({ from: topic(client, 'texts/*') });
   await client.publisher().publish('texts/a', 'a');
-  await eventually(() => pipeline.counts.acknowledged === 1);
+  await untilCounted(pipeline, { acknowledged: 1 });
   await pipeline.drain();
   await client.publisher().publish('texts/a', 'b');
   expect(texts()).toEqual(['a']);
 });
 
 test('a filter chooses the inputs of messages and of listings', async () => {
-  const { texts, publish, pipeline: make } = await startWorld();
-  const list = async function* (names: readonly string[]) {
-    yield names.map((payload) => named({ payload }).inputs[0]!);
-  };
-  const pipeline = make({
+  const { texts, publish, run } = await startWorld();
+  await publish('a.csv', '_SUCCESS');
+  const pipeline = run({
     messages: named,
     read: { ...counting(1), list },
     filter: ({ name }) => name.endsWith('.csv'),
   });
-  await publish('a.csv', '_SUCCESS');
-  void pipeline.run();
-  await eventually(() => hasCounted(pipeline, { acknowledged: 2, discarded: 1 }));
+  await untilCounted(pipeline, { acknowledged: 2, discarded: 1 });
   await pipeline.backfill(['b.csv', 'b.crc']);
   expect(texts()).toEqual(['a.csv 0', 'b.csv 0']);
 });
 
 test('an address is read again if its contents are new, and only then', async () => {
-  const { texts, publish, pipeline: make, warnings } = await startWorld();
+  const { texts, publish, run, warnings } = await startWorld();
   const path = join(directory, 'export');
-  const pipeline = make({ messages: 'raw-uri', read: files({ format: lines() }) });
-  void pipeline.run();
+  const pipeline = run({ messages: 'raw-uri', read: files({ format: lines() }) });
   for (const [index, day] of ['monday', null, 'tuesday'].entries()) {
     if (day !== null) await writeFile(path, day);
     await publish(path);
-    await eventually(() => pipeline.counts.acknowledged === index + 1);
+    await untilCounted(pipeline, { acknowledged: index + 1 });
   }
   expect(texts()).toEqual(['monday', 'tuesday']);
   expect(warnings).toEqual([]);
 });
 
 test('bad options are refused, with an example', async () => {
-  const { pipeline: make } = await startWorld();
+  const { make, run } = await startWorld();
   expect(() => make({ name: 'a b' })).toThrow('options/name: "a b" is not up to 128 letters');
   expect(() => make({ messages: 's3' as never })).toThrow(
     'options/messages: "s3" is not one of inline, raw-uri, s3-notification',
@@ -260,7 +247,6 @@ test('bad options are refused, with an example', async () => {
   expect(() => make({ concurency: 3 } as never)).toThrow('concurency');
   expect(() => make({ batch: { records: 0 } })).toThrow('options/batch/records: "0" is not an integer');
   expect(() => topic({} as never, 'a')).toThrow('an address or an open queue');
-  const pipeline = make();
-  void pipeline.run();
+  const pipeline = run();
   await expect(pipeline.run()).rejects.toThrow('a pipeline that has not run before');
 });

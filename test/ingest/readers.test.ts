@@ -1,11 +1,8 @@
-/** Tests the readers of files and web pages. formats.test.ts tests what they read. */
-import { once } from 'node:events';
 import { appendFile, writeFile } from 'node:fs/promises';
-import { createServer, type IncomingMessage, type Server } from 'node:http';
-import type { AddressInfo } from 'node:net';
+import { createServer, type IncomingMessage } from 'node:http';
 import { join } from 'node:path';
 import { brotliCompressSync } from 'node:zlib';
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { csv } from '../../src/ingest/formats/csv.ts';
 import { lines, ndjson } from '../../src/ingest/formats/lines.ts';
 import { rawUri } from '../../src/ingest/messages/raw-uri.ts';
@@ -14,6 +11,7 @@ import { files } from '../../src/ingest/readers/files.ts';
 import { http } from '../../src/ingest/readers/http.ts';
 import { s3Objects } from '../../src/ingest/readers/s3-objects.ts';
 import { s3Of } from '../support/aws.ts';
+import { listen } from '../support/listen.ts';
 import { tempDirForFile } from '../support/temp.ts';
 import { stepsOf } from './support/steps.ts';
 
@@ -79,79 +77,73 @@ describe('files', () => {
   });
 });
 
-describe('http', () => {
-  let server: Server;
-  let url: string;
-  let etag = '"one"';
-  let isRanged = true;
-  let rangeBytes = Infinity;
-  let exports = 0;
-  let latest = 0;
-  let body = Buffer.from('1\n2\n3\n');
-  beforeAll(async () => {
-    server = createServer((request, response) => {
-      if (request.url === '/moved') return void response.writeHead(302, { location: '/data' }).end();
-      if (request.url === '/down') return void response.writeHead(302, { location: '/page' }).end();
-      if (request.url === '/page')
-        return void response.writeHead(200, { 'content-type': 'text/html' }).end('<html>Soon');
-      if (request.url === '/latest') return void response.writeHead(302, { location: `/data-${++latest}` }).end();
-      if (request.url!.startsWith('/bucket/brotli')) {
-        return void response.writeHead(200, { 'content-encoding': 'br' }).end(brotliCompressSync('1\n'));
-      }
-      if (request.url === '/raw') return void request.socket.end('HTTP/1.1 302 Found\r\nlocation: /日\r\n\r\n');
-      if (request.url === '/%E6%97%A5') return void response.end('day');
-      if (request.url === '/cut') return void request.socket.end('HTTP/1.0 200 OK\r\n\r\n1\n2');
-      if (request.url!.startsWith('/bucket/damaged')) {
-        return void response.writeHead(200, { 'x-amz-checksum-crc32': 'AAAAAA==' }).end('1\n');
-      }
-      if (request.url === '/export') {
-        const headers = { 'last-modified': new Date(1_000 * exports++).toUTCString(), 'cache-control': 'no-store' };
-        return void response.writeHead(200, headers).end('1\n');
-      }
-      if (!/^(\/bucket)?\/data/.test(request.url!)) return void response.writeHead(404).end('no');
-      const start = isRanged ? Number(/bytes=(\d+)-/.exec(request.headers.range ?? '')?.[1] ?? 0) : 0;
-      if (start >= body.length) return void response.writeHead(416).end();
-      const end = start > 0 ? Math.min(body.length, start + rangeBytes) : body.length;
-      if (start > 0) response.setHeader('content-range', `bytes ${start}-${end - 1}/${body.length}`);
-      response
-        .writeHead(start > 0 && request.url !== '/data-200' ? 206 : 200, etag === '' ? {} : { etag })
-        .end(body.subarray(start, end));
-    }).listen(0, '127.0.0.1');
-    await new Promise((resolve) => server.once('listening', resolve));
-    url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+describe('http', async () => {
+  let etag: string;
+  let isRanged: boolean;
+  let rangeBytes: number;
+  let body: Buffer;
+  let [exports, latest] = [0, 0];
+  beforeEach(() => {
+    [etag, isRanged, rangeBytes, body] = ['"one"', true, Infinity, Buffer.from('1\n2\n3\n')];
   });
-  afterAll(() => new Promise((resolve) => server.close(resolve)));
+  const server = createServer((request, response) => {
+    if (request.url === '/moved') return void response.writeHead(302, { location: '/data' }).end();
+    if (request.url === '/down') return void response.writeHead(302, { location: '/page' }).end();
+    if (request.url === '/page') return void response.writeHead(200, { 'content-type': 'text/html' }).end('<html>Soon');
+    if (request.url === '/latest') return void response.writeHead(302, { location: `/data-${++latest}` }).end();
+    if (request.url!.startsWith('/bucket/brotli')) {
+      return void response.writeHead(200, { 'content-encoding': 'br' }).end(brotliCompressSync('1\n'));
+    }
+    if (request.url === '/raw') return void request.socket.end('HTTP/1.1 302 Found\r\nlocation: /日\r\n\r\n');
+    if (request.url === '/%E6%97%A5') return void response.end('day');
+    if (request.url === '/cut') return void request.socket.end('HTTP/1.0 200 OK\r\n\r\n1\n2');
+    if (request.url!.startsWith('/bucket/damaged')) {
+      return void response.writeHead(200, { 'x-amz-checksum-crc32': 'AAAAAA==' }).end('1\n');
+    }
+    if (request.url === '/export') {
+      const headers = { 'last-modified': new Date(1_000 * exports++).toUTCString(), 'cache-control': 'no-store' };
+      return void response.writeHead(200, headers).end('1\n');
+    }
+    if (!/^(\/bucket)?\/data/.test(request.url!)) return void response.writeHead(404).end('no');
+    const start = isRanged ? Number(/bytes=(\d+)-/.exec(request.headers.range ?? '')?.[1] ?? 0) : 0;
+    if (start >= body.length) return void response.writeHead(416).end();
+    const end = start > 0 ? Math.min(body.length, start + rangeBytes) : body.length;
+    if (start > 0) response.setHeader('content-range', `bytes ${start}-${end - 1}/${body.length}`);
+    response
+      .writeHead(start > 0 && request.url !== '/data-200' ? 206 : 200, etag === '' ? {} : { etag })
+      .end(body.subarray(start, end));
+  });
+  const { url } = await listen(server, afterAll);
+  const client = s3Of({ url, stop: async () => {} });
+  afterAll(() => client.destroy());
+  const readLines = (path: string, from?: string) => read(http({ format: lines() }), url + path, from);
 
   it('resumes no other target of a redirect, even with the same ETag', async () => {
-    const [first] = await read(http({ format: lines() }), `${url}/latest`);
-    await expect(read(http({ format: lines() }), `${url}/latest`, first!.next)).rejects.toThrow('has changed');
+    const [first] = await readLines('/latest');
+    await expect(readLines('/latest', first!.next)).rejects.toThrow('has changed');
   });
 
   it('takes no maintenance page for the file, but reads a page at its own address', async () => {
-    await expect(read(http({ format: lines() }), `${url}/down`)).rejects.toThrow('redirects to the HTML page /page');
+    await expect(readLines('/down')).rejects.toThrow('redirects to the HTML page /page');
     await expect(read(http({ format: csv() }), `${url}/page`)).rejects.toThrow('it begins an HTML page');
-    expect(await read(http({ format: lines() }), `${url}/page`)).toMatchObject([{ record: '<html>Soon' }]);
+    expect(await readLines('/page')).toMatchObject([{ record: '<html>Soon' }]);
   });
 
   it('follows a Location header in raw UTF-8', async () => {
-    expect(await read(http({ format: lines() }), `${url}/raw`)).toMatchObject([{ record: 'day' }]);
+    expect(await readLines('/raw')).toMatchObject([{ record: 'day' }]);
   });
 
   it('resumes at the right byte if a range comes with the status 200', async () => {
-    const [first, ...rest] = await read(http({ format: lines() }), `${url}/data-200`);
-    expect(await read(http({ format: lines() }), `${url}/data-200`, first!.next)).toEqual(rest);
+    const [first, ...rest] = await readLines('/data-200');
+    expect(await readLines('/data-200', first!.next)).toEqual(rest);
   });
 
   it('resumes under a weak ETag only if the stored part is unchanged', async () => {
-    const before = [etag, body] as const;
-    onTestFinished(() => {
-      [etag, body] = before;
-    });
     etag = 'W/"one"';
-    const [first, ...rest] = await read(http({ format: lines() }), `${url}/data`);
-    expect(await read(http({ format: lines() }), `${url}/data`, first!.next)).toEqual(rest);
+    const [first, ...rest] = await readLines('/data');
+    expect(await readLines('/data', first!.next)).toEqual(rest);
     body = Buffer.from('3\n2\n1\n');
-    await expect(read(http({ format: lines() }), `${url}/data`, first!.next)).rejects.toThrow('has changed');
+    await expect(readLines('/data', first!.next)).rejects.toThrow('has changed');
   });
 
   it('sends its headers to no other origin', async () => {
@@ -159,55 +151,45 @@ describe('http', () => {
     const note = (request: IncomingMessage) => void keys.push(request.headers['x-api-key']);
     const other = createServer((_, response) => response.writeHead(302, { location: `${url}/data` }).end());
     for (const one of [other, server]) one.on('request', note);
-    onTestFinished(() => void [other.close(), server.off('request', note)]);
-    await once(other.listen(0, '127.0.0.1'), 'listening');
+    onTestFinished(() => void server.off('request', note));
     const reader = http({ format: lines(), headers: { 'x-api-key': 'secret' } });
-    expect(await read(reader, `http://127.0.0.1:${(other.address() as AddressInfo).port}/`)).toHaveLength(3);
+    expect(await read(reader, (await listen(other)).url)).toHaveLength(3);
     expect(keys).toEqual(['secret', undefined]);
   });
 
   it.each([true, false])('resumes from any position, where the server sends parts: %s', async (sendsParts) => {
     isRanged = sendsParts;
-    const steps = await read(http({ format: lines() }), `${url}/moved`);
+    const steps = await readLines('/moved');
     expect(steps.map(({ record }) => record)).toEqual(['1', '2', '3']);
     for (const [i, { next }] of steps.entries()) {
-      expect(await read(http({ format: lines() }), `${url}/moved`, next)).toEqual(steps.slice(i + 1));
+      expect(await readLines('/moved', next)).toEqual(steps.slice(i + 1));
     }
   });
 
   it('reads to the end, where the server limits the size of a range', async () => {
-    [isRanged, rangeBytes] = [true, 2];
-    onTestFinished(() => {
-      rangeBytes = Infinity;
-    });
-    const [first, ...others] = await read(http({ format: lines() }), `${url}/data`);
-    expect(await read(http({ format: lines() }), `${url}/data`, first!.next)).toEqual(others);
+    rangeBytes = 2;
+    const [first, ...others] = await readLines('/data');
+    expect(await readLines('/data', first!.next)).toEqual(others);
   });
 
   it('reads no record of an object twice, where a server with the API of S3 ignores the range', async () => {
     isRanged = false;
-    const client = s3Of({ url, stop: async () => {} });
-    onTestFinished(() => client.destroy());
     const reader = s3Objects({ client, format: lines() });
     const [first, ...others] = await read(reader, 's3://bucket/data');
     expect(await read(reader, 's3://bucket/data', first!.next)).toEqual(others);
   });
 
   it('takes no page or object for text if only its header reveals a compression', async () => {
-    const client = s3Of({ url, stop: async () => {} });
-    onTestFinished(() => client.destroy());
     const format = lines({ encoding: 'latin1' });
     await expect(read(http({ format }), `${url}/bucket/brotli`)).rejects.toThrow('Content-Encoding br');
     await expect(read(s3Objects({ client, format }), 's3://bucket/brotli')).rejects.toThrow('Content-Encoding br');
   });
 
   it('refuses a page whose end looks like a lost connection', async () => {
-    await expect(read(http({ format: lines() }), `${url}/cut`)).rejects.toThrow('without Content-Length or chunks');
+    await expect(readLines('/cut')).rejects.toThrow('without Content-Length or chunks');
   });
 
   it('an object with a wrong checksum fails for good', async () => {
-    const client = s3Of({ url, stop: async () => {} });
-    onTestFinished(() => client.destroy());
     await expect(read(s3Objects({ client, format: lines() }), 's3://bucket/damaged')).rejects.toMatchObject({
       name: 'UnrecoverableError',
       message: expect.stringContaining('The checksum of s3://bucket/damaged is wrong'),
@@ -215,12 +197,10 @@ describe('http', () => {
   });
 
   it('reports the status of a failed request', async () => {
-    await expect(read(http({ format: lines() }), `${url}/none`)).rejects.toThrow(
-      '/none answers 404: it does not exist',
-    );
-    const [first] = await read(http({ format: lines() }), `${url}/data`);
+    await expect(readLines('/none')).rejects.toThrow('/none answers 404: it does not exist');
+    const [first] = await readLines('/data');
     etag = '"two"';
-    await expect(read(http({ format: lines() }), `${url}/data`, first!.next)).rejects.toThrow('has changed since');
+    await expect(readLines('/data', first!.next)).rejects.toThrow('has changed since');
   });
 
   it('a page is one input for each version, or for each message if it has no version', async () => {
@@ -252,11 +232,9 @@ describe('http', () => {
     'a page that has become shorter is not done, where the server sends parts: %s',
     async (sendsParts) => {
       [isRanged, etag, body] = [sendsParts, '', Buffer.from('1\n2\n3\n')];
-      const steps = await read(http({ format: lines() }), `${url}/data`);
+      const steps = await readLines('/data');
       body = Buffer.from('4\n');
-      await expect(read(http({ format: lines() }), `${url}/data`, steps[1]!.next)).rejects.toThrow(
-        /shorter|ends before/,
-      );
+      await expect(readLines('/data', steps[1]!.next)).rejects.toThrow(/shorter|ends before/);
     },
   );
 });

@@ -4,18 +4,17 @@ import { describe, expect, test } from 'vitest';
 import { type QueuePort, type Reader, topic } from '../../src/ingest/index.ts';
 import { sqlite } from '../../src/ingest/sqlite/index.ts';
 import { eventually } from '../http/support/server.ts';
-import { counting, environment, named, never, range, startWorld } from './support/world.ts';
+import { counting, environment, named, never, range, startWorld, untilCounted } from './support/world.ts';
 
 describe('a call that gets no answer', () => {
   test('a reader that stalls loses its input', async () => {
-    const { texts, publish, pipeline: make, warnings } = await startWorld();
+    const { texts, publish, make, run, warnings } = await startWorld();
     await publish('a');
-    const stalled = make({
+    const stalled = run({
       messages: named,
       read: counting(9, (at) => (at === 4 ? never() : undefined)),
       commitTimeoutMs: 100,
     });
-    void stalled.run();
     await eventually(() => warnings.some((line) => line.includes('leaving it to any worker: no data for 200 ms')));
     const healthy = make({ messages: named, read: counting(9) });
     expect(await healthy.redrive()).toMatchObject({ dead: 0 });
@@ -25,7 +24,7 @@ describe('a call that gets no answer', () => {
   });
 
   test('a heartbeat does not take back an input that a commit has released', async () => {
-    const { database, publish, pipeline: make } = await startWorld();
+    const { database, publish, run } = await startWorld();
     await publish('a');
     const into = sqlite(database);
     const [open, commit] = [into.open.bind(into), into.commit.bind(into)];
@@ -38,28 +37,26 @@ describe('a call that gets no answer', () => {
       return passed;
     };
     const read = counting(9, (at) => (at === 4 && calls.emit('stall') ? never() : undefined));
-    const pipeline = make({ into, messages: named, read, commitTimeoutMs: 20_000, batch: { records: 2 } });
-    void pipeline.run();
+    const pipeline = run({ into, messages: named, read, commitTimeoutMs: 20_000, batch: { records: 2 } });
     await once(calls, 'stall');
     await pipeline.drain();
     expect((await pipeline.inputs()).inputs).toMatchObject([{ state: 'waiting' }]);
   });
 
   test('an input on which every reader stalls becomes dead', async () => {
-    const { publish, pipeline: make } = await startWorld();
+    const { publish, run } = await startWorld();
     await publish('a');
-    const pipeline = make({ messages: named, read: counting(9, never), commitTimeoutMs: 100, retryMs: 500 });
-    void pipeline.run();
-    await eventually(() => pipeline.counts.dead === 1);
+    const pipeline = run({ messages: named, read: counting(9, never), commitTimeoutMs: 100, retryMs: 500 });
+    await untilCounted(pipeline, { dead: 1 });
     expect((await pipeline.inputs()).inputs).toMatchObject([{ error: expect.stringContaining('no data for 200 ms') }]);
   });
 
   test('a backlog gets through a link on which large leases time out', async () => {
-    const { queue, texts, publish, pipeline: make } = await startWorld();
+    const { queue, texts, publish, run } = await startWorld();
     await publish(...range('a', 300));
     const lease: typeof queue.lease = (request) =>
       request!.max! > 20 ? Promise.reject(new Error('no answer')) : queue.lease(request);
-    void make({ from: topic({ lease, settle: queue.settle.bind(queue) } as typeof queue, 'texts/*') }).run();
+    run({ from: topic({ lease, settle: queue.settle.bind(queue) } as typeof queue, 'texts/*') });
     await eventually(() => texts().length === 300);
   });
 
@@ -80,7 +77,7 @@ describe('a call that gets no answer', () => {
         },
       });
     await world.publish('a');
-    const pipeline = world.pipeline({
+    const pipeline = world.make({
       from: muted<QueuePort>(topic(world.queue, 'texts/*')),
       messages: named,
       read: muted<Reader<string>>({ ...counting(1), identify: async (input) => input }),
@@ -104,7 +101,7 @@ describe('a call that gets no answer', () => {
   });
 
   test('a listing fails the backfill', async () => {
-    const { pipeline: make } = await startWorld();
+    const { make } = await startWorld();
     const list = async function* () {
       yield await never();
     };

@@ -2,11 +2,14 @@
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { Client, type Task } from '../../src/client/index.ts';
-import { type LeasedTask, openQueue, type Queue } from '../../src/index.ts';
+import type { Client, Task } from '../../src/client/index.ts';
+import { deferred } from '../../src/engine/util/deferred.ts';
+import type { LeasedTask, Queue } from '../../src/index.ts';
 import type { OutboxDatabase } from '../../src/outbox/database.ts';
 import { Outbox } from '../../src/outbox/index.ts';
+import { clientFor } from '../client/support/queue.ts';
 import { serverForTest } from '../http/support/server.ts';
+import { memoryQueue } from '../support/memory-queue.ts';
 
 export interface World<T> {
   readonly database: OutboxDatabase<T>;
@@ -19,28 +22,27 @@ export interface World<T> {
 
 const WAIT = { timeout: 60_000, interval: 20 };
 
+/** Runs a relay until the test is over. */
+export const relay = <T>(outbox: Outbox<T>, queue: Queue | Client | string) => {
+  const stop = new AbortController();
+  const errors: unknown[] = [];
+  const ended = outbox.relay(queue, { signal: stop.signal, onError: (error) => errors.push(error) });
+  const end = async () => {
+    stop.abort();
+    await ended;
+  };
+  onTestFinished(end);
+  return { errors, end };
+};
+
 export function outboxTests<T>(open: () => Promise<World<T>>): void {
   const start = async () => {
     const world = await open();
     const outbox = new Outbox(world.database);
     await outbox.prepare();
     await outbox.prepare();
-    const queue = await openQueue({ store: 'sqlite::memory:' });
-    onTestFinished(() => queue.stop());
+    const queue = await memoryQueue();
     return { ...world, outbox, queue };
-  };
-
-  /** Runs a relay until the test is over. */
-  const relay = (outbox: Outbox<T>, queue: Queue | Client) => {
-    const stop = new AbortController();
-    const errors: unknown[] = [];
-    const ended = outbox.relay(queue, { signal: stop.signal, onError: (error) => errors.push(error) });
-    const end = async () => {
-      stop.abort();
-      await ended;
-    };
-    onTestFinished(end);
-    return { errors, end };
   };
 
   const take = async (queue: Queue, count: number): Promise<readonly LeasedTask[]> => {
@@ -169,8 +171,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
     const { outbox, queue, note, notes } = await start();
     await queue.configure('orders', { backoffMs: 1 });
     await queue.enqueue('orders', { payload: 1 });
-    const client = new Client(queue, { onError() {} });
-    onTestFinished(() => client.close());
+    const client = clientFor(queue, { onError() {} });
     let runs = 0;
     const handler = outbox.once(async (task: Task, open) => {
       await note(open, `run ${++runs}`);
@@ -191,8 +192,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
   test('payloads arrive unchanged, through a client', async () => {
     const { outbox, transaction } = await start();
     const { queue, url } = await serverForTest();
-    const client = new Client(url);
-    onTestFinished(() => client.close());
+    const client = clientFor(url);
     const payloads = ['a\0b', 'ab😀'.slice(0, 3), '\\u0000', '\\\udc00😀', 2 ** 60, 0.1 + 0.2, 'x'.repeat(900_000)];
     await transaction(async (open) => {
       for (const payload of payloads) await outbox.publish(open, 'odd', { payload });
@@ -206,8 +206,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
   test('a task that would arrive changed, twice or never stays in the outbox, and holds up no other', async () => {
     const { outbox, database, transaction } = await start();
     const { queue, url } = await serverForTest();
-    const client = new Client(url);
-    onTestFinished(() => client.close());
+    const client = clientFor(url);
     const refused = [
       '"payload":{"id":1780921717355446273}',
       '"payload":12345678901234.56789',
@@ -229,10 +228,7 @@ export function outboxTests<T>(open: () => Promise<World<T>>): void {
   test('the callbacks of a failed handler store nothing', async () => {
     const { outbox, note, notes } = await start();
     const late: Promise<unknown>[] = [];
-    let goOn = (): void => {};
-    const hasFailed = new Promise<void>((resolve) => {
-      goOn = resolve;
-    });
+    const { promise: hasFailed, resolve: goOn } = deferred<void>();
     const handler = outbox.once((_, open) => {
       late.push(hasFailed.then(() => note(open, 'late')));
       return Promise.all([note(open, 'early'), ...late, Promise.reject(new Error('no'))]);

@@ -2,17 +2,22 @@ import { join } from 'node:path';
 import { setTimeout as latency, setImmediate as nextTurn } from 'node:timers/promises';
 import Database from 'better-sqlite3';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { openQueue, type TaskInput } from '../../src/index.ts';
+import type { TaskInput } from '../../src/index.ts';
 import { Outbox, sqlite } from '../../src/outbox/index.ts';
 import { lend, transaction } from '../../src/transaction/sqlite.ts';
+import { memoryQueue } from '../support/memory-queue.ts';
 import { tempDir } from '../support/temp.ts';
-import { outboxTests } from './outbox.ts';
+import { outboxTests, relay } from './outbox.ts';
+
+function openNotes(): Database.Database {
+  const database = new Database(':memory:');
+  onTestFinished(() => void database.close());
+  return database.exec('CREATE TABLE notes (word TEXT)');
+}
 
 describe('SQLite', () => {
   outboxTests(async () => {
-    const database = new Database(':memory:');
-    onTestFinished(() => void database.close());
-    database.exec('CREATE TABLE notes (word TEXT)');
+    const database = openNotes();
     return {
       database: sqlite(database),
       async transaction(work) {
@@ -32,9 +37,7 @@ describe('SQLite', () => {
 });
 
 async function start() {
-  const database = new Database(':memory:');
-  onTestFinished(() => void database.close());
-  database.exec('CREATE TABLE notes (word TEXT)');
+  const database = openNotes();
   const outbox = new Outbox(sqlite(database));
   await outbox.prepare();
   return { database, outbox };
@@ -88,7 +91,7 @@ test.each([true, false])(
 
 test('full topics hold up no other, even if trying all of them takes longer than the pause before a retry', async () => {
   const { database, outbox } = await start();
-  const queue = await openQueue({ store: 'sqlite::memory:' });
+  const queue = await memoryQueue();
   await queue.configure('full/*', { maxWaiting: 1 });
   for (const topic of ['full/a', 'full/b', 'full/c']) {
     await queue.enqueue(topic, { payload: 0 });
@@ -100,36 +103,22 @@ test('full topics hold up no other, even if trying all of them takes longer than
     await latency(600);
     return queue.enqueue(...call);
   };
-  const stop = new AbortController();
-  const ended = outbox.relay({ enqueue } as typeof queue, { signal: stop.signal });
-  onTestFinished(async () => {
-    stop.abort();
-    await ended;
-    await queue.stop();
-  });
+  relay(outbox, { enqueue } as typeof queue);
   expect(await queue.lease({ topics: ['free'], waitMs: 20_000 })).toMatchObject([{ payload: 'last' }]);
 });
 
 test('a backlog gets through a link on which large calls time out', async () => {
   const { database, outbox } = await start();
-  const queue = await openQueue({ store: 'sqlite::memory:' });
+  const queue = await memoryQueue();
   for (let index = 0; index < 300; index++) outbox.publish(database, 'work', index);
   const enqueue = (topic: string, tasks: readonly TaskInput[]) =>
     tasks.length > 100 ? Promise.reject(new Error('no answer')) : queue.enqueue(topic, tasks);
-  const stop = new AbortController();
-  const ended = outbox.relay({ enqueue } as typeof queue, { signal: stop.signal, onError() {} });
-  onTestFinished(async () => {
-    stop.abort();
-    await ended;
-    await queue.stop();
-  });
+  relay(outbox, { enqueue } as typeof queue);
   await expect.poll(() => queue.status().ready, { timeout: 20_000 }).toBe(300);
 });
 
 test('a handler that fails rolls back no write that follows another handler', async () => {
-  const database = new Database(':memory:').exec('CREATE TABLE notes (id)');
-  const outbox = new Outbox(sqlite(database));
-  await outbox.prepare();
+  const { database, outbox } = await start();
   const charge = outbox.once(({ id }) => {
     if (Number(id) % 2 === 1) throw new Error('declined');
   });
@@ -144,8 +133,7 @@ test('a handler that fails rolls back no write that follows another handler', as
 });
 
 test('the database of a statement is the handle, which ends with its transaction', async () => {
-  const database = new Database(':memory:');
-  onTestFinished(() => void database.close());
+  const database = openNotes();
   const statement = await transaction(database, () =>
     lend(database, 1_000, (handle) => {
       const prepared = handle.prepare('SELECT 1');

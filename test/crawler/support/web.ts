@@ -1,7 +1,6 @@
 /** A real HTTP server on loopback that records its requests. */
 import { createServer, type IncomingMessage, type RequestListener, type ServerResponse } from 'node:http';
-import type { AddressInfo } from 'node:net';
-import { onTestFinished } from 'vitest';
+import { listen } from '../../support/listen.ts';
 
 export interface Web {
   /** The server's origin, without a trailing slash. */
@@ -21,15 +20,8 @@ export async function serve(listener: RequestListener): Promise<Web> {
     asked.push({ host: request.headers.host ?? '', path, at: performance.now() });
     listener(request, response);
   });
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  onTestFinished(() => server.close().closeAllConnections());
-  const { port } = server.address() as AddressInfo;
-  return {
-    origin: `http://127.0.0.1:${port}`,
-    port,
-    asked,
-    count: (path) => asked.filter((request) => request.path === path).length,
-  };
+  const { url: origin, port } = await listen(server);
+  return { origin, port, asked, count: (path) => asked.filter((request) => request.path === path).length };
 }
 
 export interface Answer {

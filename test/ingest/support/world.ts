@@ -13,7 +13,7 @@ import {
 } from '../../../src/ingest/index.ts';
 import { sqlite } from '../../../src/ingest/sqlite/index.ts';
 import type { Kind } from '../../client/support/queue.ts';
-import { serverForTest } from '../../http/support/server.ts';
+import { eventually, serverForTest } from '../../http/support/server.ts';
 
 type Options<Q> = Partial<PipelineOptions<unknown, Database.Database, Q>>;
 
@@ -39,6 +39,21 @@ export async function startWorld(kind: Kind = 'in process') {
     warnings.push(`${message}: ${err?.message ?? reason}`);
   };
   const log: QueueLogger = { info() {}, warn, error: warn };
+  const make = <Q = never>(changed: Options<Q> = {}) => {
+    const pipeline = new Pipeline<unknown, Database.Database, Q>({
+      name: 'texts',
+      from: topic(kind === 'in process' ? queue : server.url, 'texts/*'),
+      messages: 'inline',
+      into: sqlite(database),
+      write: (records) => {
+        for (const record of records) insert.run(record);
+      },
+      log,
+      ...changed,
+    });
+    onTestFinished(() => pipeline.drain());
+    return pipeline;
+  };
   return {
     queue,
     url: server.url,
@@ -50,19 +65,11 @@ export async function startWorld(kind: Kind = 'in process') {
         'texts/a',
         payloads.map((payload) => ({ payload })),
       ),
-    pipeline: <Q = never>(changed: Options<Q> = {}) => {
-      const pipeline = new Pipeline<unknown, Database.Database, Q>({
-        name: 'texts',
-        from: topic(kind === 'in process' ? queue : server.url, 'texts/*'),
-        messages: 'inline',
-        into: sqlite(database),
-        write: (records) => {
-          for (const record of records) insert.run(record);
-        },
-        log,
-        ...changed,
-      });
-      onTestFinished(() => pipeline.drain());
+    make,
+    /** Makes a pipeline, and starts it. */
+    run: <Q = never>(changed?: Options<Q>) => {
+      const pipeline = make(changed);
+      void pipeline.run();
       return pipeline;
     },
   };
@@ -82,5 +89,8 @@ export const named = ({ payload }: { payload: unknown }) => ({
 });
 export const range = (name: string, to: number): string[] => Array.from({ length: to }, (_, at) => `${name} ${at}`);
 
-export const hasCounted = ({ counts }: { readonly counts: IngestCounts }, wanted: Partial<IngestCounts>): boolean =>
-  Object.entries(wanted).every(([name, count]) => counts[name as keyof IngestCounts] === count);
+/** Waits until a pipeline has these counts. */
+export const untilCounted = (pipeline: { readonly counts: IngestCounts }, wanted: Partial<IngestCounts>) =>
+  eventually(() =>
+    Object.entries(wanted).every(([name, count]) => pipeline.counts[name as keyof IngestCounts] === count),
+  );
