@@ -22,7 +22,7 @@ import { untilAborted } from './abort.ts';
 import { AttemptEndedError } from './attempt-errors.ts';
 import type { ErrorContext } from './context.ts';
 import { handled, isLeaseLost, isRefusal, refusalOf } from './errors.ts';
-import { ActiveLease, type LeaseKeeper, type LeaseListener } from './lease-keeper.ts';
+import { ActiveLease, type LeaseExtender, type LeaseListener } from './lease-extender.ts';
 import { nackOf } from './nack.ts';
 import type { Settlements } from './settlements.ts';
 import type { Task, TaskChange } from './task.ts';
@@ -41,7 +41,7 @@ const LONGEST_TIMER_MS = 2 ** 31 - 1;
 /** The parts of a subscriber that a delivery uses. */
 export interface DeliveryHost {
   readonly settlements: Settlements;
-  readonly leases: LeaseKeeper;
+  readonly leases: LeaseExtender;
   /** The subscriber's time-out for an attempt. */
   readonly maxRunMs: number | null;
   report(error: unknown, during: ErrorContext['during'], delivery: Delivery): void;

@@ -14,13 +14,13 @@ import { QueueError } from '../core/errors.ts';
 import { aheadWithin } from '../core/quota.ts';
 import { callIn } from '../telemetry/spans.ts';
 import { AdaptiveLimit } from './adaptive-limit.ts';
+import { AutomaticPrefetch } from './automatic-prefetch.ts';
+import { ConfiguredPrefetch } from './configured-prefetch.ts';
 import type { ClientContext } from './context.ts';
 import type { Delivery } from './delivery.ts';
 import { ConnectionError, isRefusal } from './errors.ts';
 import { topicsAwaitedByDrains } from './handler-scope.ts';
 import { HttpQueue } from './http-queue.ts';
-import { PrefetchEstimator } from './prefetch-estimator.ts';
-import { PrefetchWindow } from './prefetch-window.ts';
 import type { SubscriberSettings } from './subscriber-options.ts';
 import { admitSuspect, runsSuspect } from './suspects.ts';
 
@@ -71,7 +71,7 @@ export interface FetcherHost {
 type Demand = Pick<LeaseRequest, 'max' | 'ahead' | 'waitMs' | 'topics'>;
 
 export class Fetcher {
-  readonly estimator = new PrefetchEstimator();
+  readonly automaticPrefetch = new AutomaticPrefetch();
   /**
    * Returns a promise for the next turn of the event loop, if one is overdue. Await it before a task starts. Otherwise
    * CPU-bound handlers would run back to back in microtasks, and starve acks and extensions.
@@ -95,8 +95,8 @@ export class Fetcher {
   #hasMore = false;
   /** When the last lease call returned, not counting prefetch-only calls. `REFILL_MS` counts from this time. */
   #servedTakersAt = 0;
-  /** Null: the user has not set `prefetch`, so the estimator decides. */
-  readonly #window: PrefetchWindow | null;
+  /** Null: the user has not set `prefetch`, so `automaticPrefetch` decides. */
+  readonly #configuredPrefetch: ConfiguredPrefetch | null;
   #staleTimer: NodeJS.Timeout | null = null;
   #soon: NodeJS.Immediate | null = null;
 
@@ -104,7 +104,7 @@ export class Fetcher {
     this.#context = context;
     this.#settings = settings;
     this.#host = host;
-    this.#window = settings.prefetch === null ? null : new PrefetchWindow(settings.prefetch);
+    this.#configuredPrefetch = settings.prefetch === null ? null : new ConfiguredPrefetch(settings.prefetch);
     setMaxListeners(0, this.#stopped.signal);
   }
 
@@ -218,7 +218,7 @@ export class Fetcher {
   /** Stops tracking a task that was settled or has lost its lease. */
   remove(delivery: Delivery): void {
     this.#buffer.delete(delivery);
-    if (this.#taken.delete(delivery)) this.#window?.finished(delivery.ranMs);
+    if (this.#taken.delete(delivery)) this.#configuredPrefetch?.finished(delivery.ranMs);
   }
 
   releaseBuffer(): void {
@@ -273,7 +273,8 @@ export class Fetcher {
   /** Computes how many tasks the next lease call asks for. Returns null if no call is needed. */
   #demand(): Demand | null {
     const takers = this.#takers.size;
-    const target = this.#window?.size(this.#taken.size) ?? Math.min(this.estimator.ahead, LEASE_TASKS);
+    const target =
+      this.#configuredPrefetch?.size(this.#taken.size) ?? Math.min(this.automaticPrefetch.ahead, LEASE_TASKS);
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
     // Ends the poll when the last taker stops waiting. A later task would use up its topic's limit, but get no handler.
@@ -395,12 +396,12 @@ export class Fetcher {
   /** When the oldest prefetched task has waited too long, and must be released. Infinity: the buffer is empty. */
   get #staleAt(): number {
     const [arrivedAt] = this.#buffer.values();
-    return (arrivedAt ?? Number.POSITIVE_INFINITY) + (this.#window?.staleMs ?? STALE_MS);
+    return (arrivedAt ?? Number.POSITIVE_INFINITY) + (this.#configuredPrefetch?.staleMs ?? STALE_MS);
   }
 
   #releaseIfStale(): void {
     if (this.#staleAt > performance.now()) return;
-    this.#window?.wentStale();
+    this.#configuredPrefetch?.wentStale();
     this.releaseBuffer();
   }
 

@@ -7,8 +7,8 @@ import type { EndCause } from '../core/attempt-history.ts';
 import { LEASE_TASKS } from '../core/bounds.ts';
 import { callIn } from '../telemetry/spans.ts';
 import type { Backend } from './backend.ts';
-import { halvesOf } from './batcher.ts';
 import { ConnectionError, isRefusal } from './errors.ts';
+import { halvesOf } from './settlement-batcher.ts';
 
 /** How often the watcher looks for new leases. It starts at most one watch in this time. */
 const TICK_MS = 500;

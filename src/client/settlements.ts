@@ -2,13 +2,13 @@ import type { TaskChange as EncodedChange, SettleItem, SettleRequest } from '../
 import { QueueError } from '../core/errors.ts';
 import { checkFields } from '../core/fields.ts';
 import type { Backend } from './backend.ts';
-import { Batcher } from './batcher.ts';
 import type { Connection } from './connection.ts';
 import { copyContent } from './content.ts';
 import type { ClientContext } from './context.ts';
 import { handled, isTransient } from './errors.ts';
-import type { KeeperOptions } from './lease-keeper.ts';
+import type { ExtenderOptions } from './lease-extender.ts';
 import type { Nack } from './nack.ts';
+import { SettlementBatcher } from './settlement-batcher.ts';
 import type { TaskChange } from './task.ts';
 
 type Items = { readonly [K in keyof SettleRequest]-?: NonNullable<SettleRequest[K]>[number] };
@@ -29,13 +29,13 @@ export class Settlements {
   readonly #closing: AbortSignal;
   readonly #retryMs: number;
   readonly #extendForMs: number;
-  readonly #settlements = new Batcher<Entry, SettleItem>((entries) => this.#send(entries));
-  readonly #extensions = new Batcher<Items['extend'], SettleItem>((extend) => this.#extend(extend));
+  readonly #settlements = new SettlementBatcher<Entry, SettleItem>((entries) => this.#send(entries));
+  readonly #extensions = new SettlementBatcher<Items['extend'], SettleItem>((extend) => this.#extend(extend));
 
   constructor(
     { backend, connection, retryMs }: ClientContext,
     closing: AbortSignal,
-    { leaseMs, leadMs }: Pick<KeeperOptions, 'leaseMs' | 'leadMs'>,
+    { leaseMs, leadMs }: Pick<ExtenderOptions, 'leaseMs' | 'leadMs'>,
   ) {
     this.#backend = backend;
     this.#connection = connection;

@@ -66,7 +66,7 @@ export class Slots {
         if (tasks.length === 0) continue;
         const begunAt = performance.now();
         await runner.run(tasks, this.#work);
-        fetcher.estimator.finished(begunAt, tasks.length);
+        fetcher.automaticPrefetch.finished(begunAt, tasks.length);
         if (runner.settling >= LEASE_TASKS) await runner.allSettled();
       }
     } finally {

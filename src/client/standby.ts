@@ -2,7 +2,7 @@
  * A standby keeps the leases of a client while handlers block the event loop. The client cannot run between such
  * handlers: if they await the same event, Node resumes all of them before it serves a timer or a socket.
  *
- * The lease keeper gives each lease a cover, and moves it ahead with each extension. So a standby is normally idle. For
+ * The lease extender gives each lease a cover, and moves it ahead with each extension. So a standby is normally idle. For
  * a server, a thread extends the leases whose cover has begun. For an embedded queue, see `core/local-leases.ts`.
  */
 import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
@@ -20,7 +20,7 @@ const CALL_ITEMS = 500;
 
 /**
  * The thread's program. It is text, because a bundler would leave a file behind. It ignores answers and errors: it
- * repeats its calls anyway, and the lease keeper asks the server itself after the block.
+ * repeats its calls anyway, and the lease extender asks the server itself after the block.
  */
 const PROGRAM = `
 const open = (options, signal) =>

@@ -7,7 +7,7 @@ import { Delivery, type DeliveryHost } from './delivery.ts';
 import { Drainable, type Parent } from './drainable.ts';
 import { handled, isRefusal, UnrecoverableError } from './errors.ts';
 import { Fetcher, type Taker } from './fetcher.ts';
-import { LeaseKeeper, leadMsOf } from './lease-keeper.ts';
+import { LeaseExtender, leadMsOf } from './lease-extender.ts';
 import { Presence } from './presence.ts';
 import { eachBatch, eachTask, Runner, type Work } from './runner.ts';
 import { Settlements } from './settlements.ts';
@@ -83,7 +83,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     const standby = context.standbyFor(leaseMs);
     const host: DeliveryHost = {
       settlements,
-      leases: new LeaseKeeper({ leaseMs, leadMs, maxRunMs, extend, standby }, context.backend, closing),
+      leases: new LeaseExtender({ leaseMs, leadMs, maxRunMs, extend, standby }, context.backend, closing),
       maxRunMs,
       report: this.#report,
       ended: (delivery, error) => {

@@ -99,7 +99,7 @@ export class HttpTransport implements PeerTransport {
     };
     // Long polls get an unbounded pool, because in a bounded one the long polls of one API key would block those of all
     // others. Their number is still limited: each ends with a client's request, and this server limits those requests.
-    // Only the watches of up to `KNOBS.idleSelections` idle selections outlive their requests (`peer-watch.ts`).
+    // Only the watches of up to `KNOBS.idleSelections` idle selections outlive their requests (`ready-task-watch.ts`).
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
     this.#pools.set(name, byMethod.set(key, pool));

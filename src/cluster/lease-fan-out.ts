@@ -1,7 +1,7 @@
 /**
  * The lease fan-out collects tasks from the owners of the requested topics. Each call begins at the next owner, so workers
  * drain all owners evenly. If no owner has a task, the call watches them all, and leases again when one reports a ready task.
- * A call that may wait skips the owners that report no task (`peer-watch.ts`).
+ * A call that may wait skips the owners that report no task (`ready-task-watch.ts`).
  *
  * If an owner fails or hangs, the call returns the tasks that it has already leased from others. Failing the call would
  * cost those tasks an attempt that no worker saw.
@@ -15,7 +15,7 @@ import { ALL_TIERS, ANSWER_BYTES, TIERS } from '../core/bounds.ts';
 import { type Payload, parsingBytes } from '../core/json.ts';
 import { KNOBS } from '../core/knobs.ts';
 import { PEER_TIMEOUT_MS } from './peer-client.ts';
-import { type Selection, Selections, type Watch, type WatchedPeer } from './peer-watch.ts';
+import { type Selection, Selections, type Watch, type WatchedPeer } from './ready-task-watch.ts';
 
 /** A server that may have tasks for a lease call. */
 export interface Source extends WatchedPeer {

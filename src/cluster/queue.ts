@@ -135,7 +135,7 @@ export class ClusterQueue extends RoutedQueue implements Queue {
 
   /** Does an HTTP server's part in the cluster, for a program without one: answers peers, and ends revoked keys' leases. */
   async listen(host: string, port: number): Promise<void> {
-    const { listenForPeers } = await import('./peer-listener.ts');
+    const { listenForPeers } = await import('./embedded-rpc-server.ts');
     const { url, close } = await listenForPeers(this.peers, host, port);
     this.#closeListener = close;
     const step = async () => this.leasedCount > 0 && this.endLeasesOfKeys(await this.keys.ended());

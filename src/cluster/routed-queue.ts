@@ -36,7 +36,7 @@ import { SLOW_PEER_MS } from './peer-client.ts';
 import { PEER_METHODS } from './peer-methods.ts';
 import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
 import type { Router } from './router.ts';
-import { watchOnOwners } from './watch-on-owners.ts';
+import { watchLeasesAtOwners } from './watch-leases-at-owners.ts';
 
 /** Stands for the owner of a shard that has none. */
 const NOBODY = 'nobody';
@@ -75,7 +75,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
   async #route(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
     const { route } = OPERATIONS[name];
     if (route === 'meta') return this.#router.of(null, name, args as never);
-    if (route === 'leases') return watchOnOwners(this.#router, this.#self.joined, args[0] as never);
+    if (route === 'leases') return watchLeasesAtOwners(this.#router, this.#self.joined, args[0] as never);
     if (route === 'all') {
       const answers = await (PEER_METHODS[name].bulk
         ? this.#router.eachShard(name, () => args as never)

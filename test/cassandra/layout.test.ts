@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { messageIdFromKey, messageIdKey } from '../../src/core/message-keys.ts';
-import { partitionName } from '../../src/storage/cassandra/layout.ts';
+import { partitionName } from '../../src/storage/cassandra/partition-layout.ts';
 
 function partitionsOf(idOf: (index: number) => string): number {
   const keys = Array.from({ length: 1_000 }, (_, index) => ({ topic: 't', key: messageIdKey(idOf(index)) }));

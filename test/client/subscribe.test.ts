@@ -1,7 +1,7 @@
 /** Subscribers: handlers, iterations, and the leases under which they work. */
 import { describe, expect, vi } from 'vitest';
 import { ConnectionError, QueueError, RetryAfterError, type Task, UnrecoverableError } from '../../src/client/index.ts';
-import { leadMsOf } from '../../src/client/lease-keeper.ts';
+import { leadMsOf } from '../../src/client/lease-extender.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import type { SettleRequest } from '../../src/index.ts';
 import { eventually } from '../http/support/server.ts';

@@ -2,11 +2,11 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { systemEnvironment } from '../../src/api/environment.ts';
 import { silentLogger } from '../../src/api/logger.ts';
+import { listenForPeers } from '../../src/cluster/embedded-rpc-server.ts';
 import { HttpTransport } from '../../src/cluster/http-transport.ts';
 import { LinkMonitor } from '../../src/cluster/link-monitor.ts';
 import { Peers } from '../../src/cluster/peer-client.ts';
 import { fromWire, toWire } from '../../src/cluster/peer-encoding.ts';
-import { listenForPeers } from '../../src/cluster/peer-listener.ts';
 
 const NAMES = ['a', 'b', 'c'];
 /** Nothing listens on port 9 of loopback. */

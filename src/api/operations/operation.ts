@@ -68,7 +68,7 @@ type Effect =
  * - `topic`: the owner of the topic in the first parameter.
  * - `topic-or-prefix`: the owner, for a topic. For a prefix, `cluster/prefix-calls.ts` combines the answers of all servers.
  * - `meta`: the owner of shard 0, which stores the schedules.
- * - `leases`: the owners of the leases in the call (`cluster/watch-on-owners.ts`).
+ * - `leases`: the owners of the leases in the call (`cluster/watch-leases-at-owners.ts`).
  * - `all`: every server. An entry of `MERGES` in `engine/bindings.ts` merges their answers.
  * - `custom`: every queue implements the method by hand.
  * - `server`: the HTTP server that gets the request, by an entry in `http/routes/handlers.ts`. Queues have no such method.

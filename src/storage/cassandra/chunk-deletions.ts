@@ -7,9 +7,9 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { Task } from '../tables.ts';
-import { CONTENTS, hasParts, type Row } from './layout.ts';
-import { chunksOf, type Entry } from './pending-writes.ts';
+import { CONTENTS, hasParts, type Row } from './partition-layout.ts';
 import { type Deletion, keyOf } from './record.ts';
+import { chunksOf, type Entry } from './row-buffer-entries.ts';
 
 /** The deletions that a change of a row requires. @param time the timestamp of the record that holds the change */
 export function chunkDeletions(entry: Entry, after: Row | null, time: number): readonly Deletion[] {

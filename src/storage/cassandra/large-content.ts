@@ -20,8 +20,8 @@ import {
   type Row,
   rowName,
   textLengthOf,
-} from './layout.ts';
-import type { Chunks, Entry, Partition, PendingCommit } from './pending-writes.ts';
+} from './partition-layout.ts';
+import type { Chunks, Entry, Partition, PendingCommit } from './row-buffer-entries.ts';
 import type { TableWriter } from './table-writer.ts';
 
 interface WrittenAhead {

@@ -1,8 +1,8 @@
 /** A range read fetches one partition page by page, and merges the pages with the unwritten rows of the row buffer. */
 import type { Table } from '../tables.ts';
-import { compareRows, hasParts, layoutOf, type Row, rowName, valueIn } from './layout.ts';
-import { isWithin } from './pending-writes.ts';
+import { compareRows, hasParts, layoutOf, type Row, rowName, valueIn } from './partition-layout.ts';
 import type { RowBuffer } from './row-buffer.ts';
+import { isWithin } from './row-buffer-entries.ts';
 import type { TableReader } from './table-reader.ts';
 
 /** One paged read of a partition. Use it only inside `RowBuffer.during`, which keeps changed rows buffered until it ends. */

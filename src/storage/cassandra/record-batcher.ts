@@ -16,9 +16,9 @@ import { nextTurn, pause, type Runtime, within } from '../../core/runtime.ts';
 import { FencedError, StoreUnavailableError } from '../store.ts';
 import type { Journal } from './journal.ts';
 import type { ChunkWrite, LargeContent } from './large-content.ts';
-import type { Draft, PendingCommit } from './pending-writes.ts';
 import { toRecord } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
+import type { Draft, PendingCommit } from './row-buffer-entries.ts';
 import type { WriteBehind } from './write-behind.ts';
 
 /** The maximum size of a journal record. Cassandra accepts at most 16 MiB in one write, including overhead. */

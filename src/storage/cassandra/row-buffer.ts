@@ -10,7 +10,8 @@
 import type { Change, TrimmedRange } from '../store.ts';
 import { type CheckpointRow, shardOfRow, type Table, type Task } from '../tables.ts';
 import { chunkDeletions } from './chunk-deletions.ts';
-import { partitionName, type Row, rowName } from './layout.ts';
+import { partitionName, type Row, rowName } from './partition-layout.ts';
+import { type Deletion, keyOf, type Write } from './record.ts';
 import {
   addWrites,
   bySegment,
@@ -24,8 +25,7 @@ import {
   type PendingCommit,
   type Trim,
   unwrittenOf,
-} from './pending-writes.ts';
-import { type Deletion, keyOf, type Write } from './record.ts';
+} from './row-buffer-entries.ts';
 
 export class RowBuffer {
   readonly #partitions = new Map<string, Partition>();

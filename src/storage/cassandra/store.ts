@@ -33,7 +33,7 @@ import { type KeyOf, type Rows, shardOfRow, type Table } from '../tables.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
 import { LargeContent } from './large-content.ts';
-import { partitionName, type Row, rowName } from './layout.ts';
+import { partitionName, type Row, rowName } from './partition-layout.ts';
 import { RangeRead } from './range-read.ts';
 import { RecordBatcher } from './record-batcher.ts';
 import { RowBuffer } from './row-buffer.ts';

@@ -29,7 +29,7 @@ import {
   rowOf,
   SETTINGS_TIER,
   valueIn,
-} from './layout.ts';
+} from './partition-layout.ts';
 import type { ReadBreaker } from './read-breaker.ts';
 import type { ReadScheduler } from './read-scheduler.ts';
 import type { Cells, Connection, RowsQuery, WideColumnDatabase, WideTable } from './wide-column.ts';

@@ -19,7 +19,7 @@ import { batched } from './combine-requests.ts';
 import type { IndexTables } from './index-tables.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
-import { hasParts, partitionName, placeOf, primaryKeyOf } from './layout.ts';
+import { hasParts, partitionName, placeOf, primaryKeyOf } from './partition-layout.ts';
 import { type IndexWrite, isIndexWrite, keyOf, shardOfWrite, type Write } from './record.ts';
 import type { Cells, Mutation, WideColumnDatabase } from './wide-column.ts';
 import { GRACE_S, wideTableOf } from './wide-tables.ts';

@@ -7,7 +7,7 @@ import { hasSameEntries } from '../indexes.ts';
 import { type Store, StoreUnavailableError } from '../store.ts';
 import { type CheckpointRow, type KeyOf, shardOfRow } from '../tables.ts';
 import type { Keyspace } from './keyspace.ts';
-import { placeOf, rowOf, SETTINGS_TIER } from './layout.ts';
+import { placeOf, rowOf, SETTINGS_TIER } from './partition-layout.ts';
 import type { RowBuffer } from './row-buffer.ts';
 import { wideTableOf } from './wide-tables.ts';
 

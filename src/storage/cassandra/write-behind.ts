@@ -13,9 +13,9 @@ import { FencedError, StoreUnavailableError } from '../store.ts';
 import { shardOfRow } from '../tables.ts';
 import type { Journal } from './journal.ts';
 import type { Keyspace } from './keyspace.ts';
-import type { Partition } from './pending-writes.ts';
 import type { Write } from './record.ts';
 import type { RowBuffer } from './row-buffer.ts';
+import type { Partition } from './row-buffer-entries.ts';
 import { type TableWriter, WRITE_BYTES } from './table-writer.ts';
 
 /** The number of checks for due partitions in each `KNOBS.writeBehindMs`. */

@@ -11,7 +11,7 @@ import {
   rowName,
   SETTINGS_TIER,
   STORED,
-} from '../../../src/storage/cassandra/layout.ts';
+} from '../../../src/storage/cassandra/partition-layout.ts';
 import { fromRecord, shardOfWrite, type Write } from '../../../src/storage/cassandra/record.ts';
 import type { Cells, ConditionalMutation } from '../../../src/storage/cassandra/wide-column.ts';
 import { ACTIVE, JOURNAL, SHARD, WAKE, wideTableOf } from '../../../src/storage/cassandra/wide-tables.ts';

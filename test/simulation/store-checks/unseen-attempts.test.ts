@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import type { TaskRow } from '../../../src/storage/tables.ts';
 import { EventLoop } from '../world/event-loop.ts';
+import { FaultPeriods } from '../world/fault-periods.ts';
 import { EPOCH, type ServerProcess } from '../world/server-process.ts';
-import { Troubles } from '../world/troubles.ts';
 import { UnseenAttempts } from './unseen-attempts.ts';
 
 const LEASED = {
@@ -16,7 +16,7 @@ test.each([
   { ending: 'is released late', status: 'ready', attempt: 0, violations: 0 },
   { ending: 'is released late, in the commit of the next lease', status: 'leased', attempt: 1, violations: 0 },
 ] as const)('an unseen lease that $ending: $violations violations', ({ status, attempt, violations }) => {
-  const owner = { id: 1, troubles: new Troubles(new EventLoop()) } as ServerProcess;
+  const owner = { id: 1, faultPeriods: new FaultPeriods(new EventLoop()) } as ServerProcess;
   const checker = new UnseenAttempts();
   const after = { ...LEASED, status, attempt, leaseId: 'next', changedAt: EPOCH + 400 };
   checker.committed(owner, [{ table: 'task', before: null, after: LEASED }], 0);

@@ -86,18 +86,18 @@ export class UnseenAttempts {
       Math.min(durableAt, row.leasedAt! - epoch) - AFTERMATH_MS,
       Math.max(durableAt, row.leaseUntil! - epoch) + AFTERMATH_MS,
     ];
-    if (owner.troubles.during(from, to, ['process', 'database', 'link'])) return true;
+    if (owner.faultPeriods.during(from, to, ['process', 'database', 'link'])) return true;
     // A call whose connection broke can still lease tasks until its wait is over. On a paused server, that wait ends only
     // when the server resumes. If the call arrives during the pause, its wait begins only then.
     return calls.some(({ args, began, answer, server }) => {
       if (args.worker !== row.worker || began.at > to) return false;
-      const troubles = this.#servers.get(server)?.troubles;
+      const faultPeriods = this.#servers.get(server)?.faultPeriods;
       const isLost = answer?.kind === 'lost';
       const { waitMs = 0 } = args;
       const isWaitOver = began.at + waitMs < from - AFTERMATH_MS;
-      const waitAfterPauseMs = troubles?.during(began.at, began.at, ['process']) ? waitMs : 0;
-      if (isWaitOver) return isLost && troubles?.during(from - waitAfterPauseMs, durableAt, ['resume']);
-      return isLost || troubles?.during(from, to, ['process']);
+      const waitAfterPauseMs = faultPeriods?.during(began.at, began.at, ['process']) ? waitMs : 0;
+      if (isWaitOver) return isLost && faultPeriods?.during(from - waitAfterPauseMs, durableAt, ['resume']);
+      return isLost || faultPeriods?.during(from, to, ['process']);
     });
   }
 }

@@ -3,7 +3,7 @@ import { type Environment, steadyClock } from '../../../src/api/environment.ts';
 import type { Runtime } from '../../../src/core/runtime.ts';
 import type { Random } from '../random.ts';
 import type { EventLoop } from './event-loop.ts';
-import { Troubles } from './troubles.ts';
+import { FaultPeriods } from './fault-periods.ts';
 
 /** The wall-clock time at which each simulation starts. */
 export const EPOCH = 1_700_000_000_000;
@@ -35,7 +35,7 @@ const MAX_CLOCK_READS = 300_000;
 export class ServerProcess {
   readonly id: number;
   readonly environment: Environment & Runtime;
-  readonly troubles: Troubles;
+  readonly faultPeriods: FaultPeriods;
   readonly #loop: EventLoop;
   readonly #clock: ClockFault;
   #jumped = 0;
@@ -58,7 +58,7 @@ export class ServerProcess {
     this.id = id;
     this.#loop = loop;
     this.#clock = clock;
-    this.troubles = new Troubles(loop);
+    this.faultPeriods = new FaultPeriods(loop);
     // A turn of the event loop takes time, so calls that arrive meanwhile join its commit.
     const turnMs = random.pick([0.01, 0.1, 0.5]);
     const uptime = (): number => loop.now * (1 + clock.drift);
@@ -181,7 +181,7 @@ export class ServerProcess {
   pause(): void {
     if (this.#pauses++ > 0) return;
     this.#pausedSteps = [];
-    this.#endPause = this.troubles.add('process');
+    this.#endPause = this.faultPeriods.add('process');
   }
 
   /** @param suspendedMs for how much of the pause the whole machine was suspended */
@@ -192,14 +192,14 @@ export class ServerProcess {
     const steps = this.#pausedSteps!;
     this.#pausedSteps = null;
     this.#endPause();
-    this.troubles.add('resume', 0);
+    this.faultPeriods.add('resume', 0);
     for (const run of steps) this.#loop.after(0, () => this.receive(run));
   }
 
   exit(how: Exit): void {
     if (!this.#alive) return;
     this.#alive = false;
-    this.troubles.add('process');
+    this.faultPeriods.add('process');
     this.cut();
     for (const listener of this.#onExit.splice(0)) listener(how);
   }

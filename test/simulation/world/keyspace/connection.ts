@@ -127,11 +127,11 @@ export class SimulatedConnection implements WideColumnDatabase {
       if (fault === 'crash-before') return faults.crash(process, 0);
       if (fault === 'crash-after') faults.crash(process, faults.random.between(0, 2 * thereMs));
       const fail = (ms: number, error: Error): void => {
-        process.troubles.add('database', ms);
+        process.faultPeriods.add('database', ms);
         process.after(ms, () => reject(error));
       };
       if (fault === 'none' || fault === 'crash-after') {
-        if (thereMs + backMs > SLOW_MS) process.troubles.add('database', thereMs + backMs);
+        if (thereMs + backMs > SLOW_MS) process.faultPeriods.add('database', thereMs + backMs);
         loop.after(thereMs, () => {
           try {
             const value = run(true);

@@ -98,7 +98,7 @@ export class Nemesis {
         }
         return;
       case 'lost answers':
-        // Not recorded in `Troubles`: the caller can retry at once, so a lost answer excuses no unseen attempt.
+        // Not recorded in `FaultPeriods`: the caller can retry at once, so a lost answer excuses no unseen attempt.
         this.#network.lostAnswers = random.pick([0.05, 0.3]);
         await loop.sleep(ms);
         this.#network.lostAnswers = 0;
@@ -194,7 +194,7 @@ export class Nemesis {
     const startedAt = loop.now;
     for (const [from, to] of links) {
       this.#network.setFault(from.process, to.process, fault);
-      for (const { process } of [from, to]) process.troubles.add('link', ms + links.length * gapMs);
+      for (const { process } of [from, to]) process.faultPeriods.add('link', ms + links.length * gapMs);
       await loop.sleep(gapMs);
     }
     await loop.sleep(ms);
@@ -202,7 +202,7 @@ export class Nemesis {
       const [from, to] = link;
       // Other faults can delay heartbeats. A server then stops pinging that peer, and needs `NOTICED_MS` anew.
       const isOnlyFault = link.every(
-        ({ process }) => !process.troubles.during(startedAt, loop.now, ['process', 'database']),
+        ({ process }) => !process.faultPeriods.during(startedAt, loop.now, ['process', 'database']),
       );
       const mustNotice = isCut && ms > NOTICED_MS && wereReady[index] && isOnlyFault;
       if (mustNotice && (await isReady(from)) && (await isReady(to))) {

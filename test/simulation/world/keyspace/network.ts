@@ -1,11 +1,12 @@
 /** The simulated network between servers. It carries their RPCs over links that can be slow, silent or refusing. */
+
+import { respond } from '../../../../src/cluster/embedded-rpc-server.ts';
 import {
   type PeerRequest,
   type PeerResponse,
   type PeerTransport,
   PeerUnreachableError,
 } from '../../../../src/cluster/peer-client.ts';
-import { respond } from '../../../../src/cluster/peer-listener.ts';
 import type { PeerAnswers } from '../../../../src/core/wire.ts';
 import type { UnansweredRpc } from '../../history.ts';
 import type { Random } from '../../random.ts';
@@ -153,7 +154,8 @@ export class Network {
     }
     const jitterMs = fault === 'slow' ? this.#random.exponential(SLOW_MS) : this.#latency();
     const ms = jitterMs + (fault === 'overloaded' ? OVERLOADED_MS : 0);
-    if (fault === 'slow' || fault === 'overloaded') for (const process of [from, to]) process.troubles.add('link', ms);
+    if (fault === 'slow' || fault === 'overloaded')
+      for (const process of [from, to]) process.faultPeriods.add('link', ms);
     this.#loop.after(ms, () => receiver.receive(deliver));
   }
 

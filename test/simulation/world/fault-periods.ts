@@ -1,19 +1,19 @@
 import type { EventLoop } from './event-loop.ts';
 
 /** The target of a fault: the server's process, its connection to the database, or a link to a peer. `resume` is the moment at which a pause ends. */
-export type Trouble = 'process' | 'database' | 'link' | 'resume';
+export type FaultTarget = 'process' | 'database' | 'link' | 'resume';
 
 /** The periods in which faults have hit one server. Checkers use them to decide whether a fault explains an anomaly. */
-export class Troubles {
+export class FaultPeriods {
   readonly #loop: EventLoop;
-  readonly #periods: { readonly kind: Trouble; readonly from: number; to: number }[] = [];
+  readonly #periods: { readonly kind: FaultTarget; readonly from: number; to: number }[] = [];
 
   constructor(loop: EventLoop) {
     this.#loop = loop;
   }
 
   /** Records a fault that begins now. @returns a function that ends it now, for a fault of unknown length */
-  add(kind: Trouble, ms = Number.POSITIVE_INFINITY): () => void {
+  add(kind: FaultTarget, ms = Number.POSITIVE_INFINITY): () => void {
     const period = { kind, from: this.#loop.now, to: this.#loop.now + ms };
     this.#periods.push(period);
     return () => {
@@ -22,7 +22,7 @@ export class Troubles {
   }
 
   /** Whether a fault of one of these kinds was active between two simulation times. */
-  during(from: number, to: number, kinds: readonly Trouble[]): boolean {
+  during(from: number, to: number, kinds: readonly FaultTarget[]): boolean {
     return this.#periods.some((period) => period.from <= to && period.to >= from && kinds.includes(period.kind));
   }
 }

@@ -3,7 +3,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import type { Change, TrimmedRange } from '../store.ts';
 import type { CheckpointRow, Content, PrefixCountRow, Table, Task } from '../tables.ts';
 import { entryWrites, passedWrites } from './index-tables.ts';
-import { CONTENTS, type ContentColumn, type Row } from './layout.ts';
+import { CONTENTS, type ContentColumn, type Row } from './partition-layout.ts';
 import { type Deletion, difference, keyOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
 

@@ -12,7 +12,7 @@ import { type Router, UNWANTED } from './router.ts';
  * Groups the leases by owner, and watches each group on its owner. The groups stay fixed during the call. If a shard
  * moves, its former owner answers early, and the worker's next call regroups them.
  */
-export async function watchOnOwners(
+export async function watchLeasesAtOwners(
   router: Router,
   { members, store }: Session,
   ...[{ signal, ...request }]: FullArgs<'watchLeases'>

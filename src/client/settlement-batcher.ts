@@ -27,7 +27,7 @@ const CALLS = 4;
  * If the server rejects a whole batch, the batcher resends each half. So one bad item does not fail the others, and a
  * proxy's size limit fails none. It skips that step if the error applies to every item, as `topic-full` does.
  */
-export class Batcher<I, O> {
+export class SettlementBatcher<I, O> {
   readonly #send: (items: readonly I[]) => Promise<readonly (O | Promise<O>)[]>;
   readonly #waiting: Waiting<I, O>[] = [];
   #bytes = 0;

@@ -1,5 +1,5 @@
 /**
- * The lease keeper extends the leases of one subscriber, and finds out when one of them ends.
+ * The lease extender extends the leases of one subscriber, and finds out when one of them ends.
  *
  * The clocks of the worker and the queue may differ, so the worker times each lease on its own monotonic clock. It
  * counts from the arrival of the response, so it sees the lease end slightly too late. That is safe: the queue rejects
@@ -13,7 +13,7 @@ import { isLeaseLost } from './errors.ts';
 import { LeaseWatcher } from './lease-watcher.ts';
 import type { Standby } from './standby.ts';
 
-export interface KeeperOptions {
+export interface ExtenderOptions {
   readonly leaseMs: number;
   /** How long before its end to extend a lease, in milliseconds. */
   readonly leadMs: number;
@@ -45,14 +45,14 @@ export const leadMsOf = (leaseMs: number, requestTimeoutMs: number): number =>
   Math.min(2 * requestTimeoutMs + SPARE_MS, leaseMs / 2);
 
 /** All leases share one timer, because most tasks are settled before their first extension. */
-export class LeaseKeeper {
-  readonly options: KeeperOptions;
+export class LeaseExtender {
+  readonly options: ExtenderOptions;
   readonly #kept = new Set<ActiveLease>();
   readonly #watcher: LeaseWatcher;
   #timer: NodeJS.Timeout | undefined;
   #firesAt = NEVER;
 
-  constructor(options: KeeperOptions, backend: Backend, closing: AbortSignal) {
+  constructor(options: ExtenderOptions, backend: Backend, closing: AbortSignal) {
     this.options = options;
     this.#watcher = new LeaseWatcher(backend, this.#kept, closing);
   }
@@ -96,7 +96,7 @@ export interface LeaseListener {
 export class ActiveLease {
   readonly leaseId: string;
   readonly arrivedAt = performance.now();
-  readonly #keeper: LeaseKeeper;
+  readonly #extender: LeaseExtender;
   readonly #listener: LeaseListener;
   /** When the client asked for the lease, or for its latest extension. */
   #askedAt: number;
@@ -112,12 +112,12 @@ export class ActiveLease {
 
   /** @param askedAt when the lease call began. If the event loop was blocked, the lease may be that old on arrival */
   constructor(
-    keeper: LeaseKeeper,
+    extender: LeaseExtender,
     listener: LeaseListener,
     { leaseId, maxRunMs = NEVER }: LeasedTask,
     askedAt: number,
   ) {
-    this.#keeper = keeper;
+    this.#extender = extender;
     this.#listener = listener;
     this.leaseId = leaseId;
     this.#maxRunMs = maxRunMs;
@@ -145,7 +145,7 @@ export class ActiveLease {
   /** Stops extending the lease, and ignores the answer to a running extension. Call this before settling the task. */
   drop(): void {
     this.#isKept = false;
-    this.#keeper.drop(this);
+    this.#extender.drop(this);
   }
 
   /**
@@ -153,13 +153,13 @@ export class ActiveLease {
    * settlement.
    */
   uncover(): void {
-    this.#keeper.options.standby.delete(this.leaseId);
+    this.#extender.options.standby.delete(this.leaseId);
   }
 
   /** Makes the attempt time out `ms` from now, unless the queue's time-out comes first. */
   limit(ms: number): void {
     this.#ownLimit = { ms, at: performance.now() + ms };
-    if (this.#isKept) this.#keeper.keep(this);
+    if (this.#isKept) this.#extender.keep(this);
   }
 
   onDue(now: number): void {
@@ -169,7 +169,7 @@ export class ActiveLease {
     else if (now >= this.#extendAt) {
       this.#extendAt = NEVER;
       void this.#extend();
-    } else if (this.#stepsLeft-- > 0) this.#stepEndsAt = now + this.#keeper.options.leadMs / WAIT_STEPS;
+    } else if (this.#stepsLeft-- > 0) this.#stepEndsAt = now + this.#extender.options.leadMs / WAIT_STEPS;
     else this.#giveUp();
   }
 
@@ -193,7 +193,7 @@ export class ActiveLease {
 
   /** Plans the next extension. The standby steps in if that extension is late by a quarter of `leadMs`. */
   #schedule(): void {
-    const { leaseMs, leadMs, maxRunMs, standby } = this.#keeper.options;
+    const { leaseMs, leadMs, maxRunMs, standby } = this.#extender.options;
     const extendAt = this.#askedAt + leaseMs - leadMs;
     const now = Date.now();
     standby.set(this.leaseId, {
@@ -207,11 +207,11 @@ export class ActiveLease {
 
   #arm(extendAt: number): void {
     this.#extendAt = extendAt;
-    this.#keeper.keep(this);
+    this.#extender.keep(this);
   }
 
   async #extend(): Promise<void> {
-    const { leadMs, extend } = this.#keeper.options;
+    const { leadMs, extend } = this.#extender.options;
     const askedAt = performance.now();
     let answer: SettleItem | null = null;
     try {

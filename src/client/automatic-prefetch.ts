@@ -5,7 +5,7 @@ const AHEAD_MS = 100;
  * Estimates how many tasks to prefetch: as many as the handlers finish in 100 ms. It ignores handler calls that take
  * longer, because a task should go to another worker instead of waiting behind them.
  */
-export class PrefetchEstimator {
+export class AutomaticPrefetch {
   #since = Number.NEGATIVE_INFINITY;
   #count = 0;
   #countBefore = 0;

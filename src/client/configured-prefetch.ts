@@ -9,7 +9,7 @@ const SMOOTHING = 0.1;
  * Limits the user's `prefetch` to the tasks that the handlers can start within a second. To the queue, a task that
  * waits longer looks like a hung handler, and idle workers cannot get it.
  */
-export class PrefetchWindow {
+export class ConfiguredPrefetch {
   /** When a prefetched task has waited this long, the fetcher releases the whole buffer. */
   readonly staleMs = 3 * WAIT_MS;
   readonly #limit: number;

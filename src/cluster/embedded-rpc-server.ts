@@ -1,5 +1,5 @@
 /**
- * The peer listener is a minimal HTTP server for calls from peers. An embedded queue needs it, because it has no HTTP
+ * A minimal HTTP server for calls from peers. An embedded queue needs it, because it has no HTTP
  * API.
  */
 import { once } from 'node:events';
