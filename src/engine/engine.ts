@@ -41,7 +41,7 @@ import { Retention } from './scheduling/retention.ts';
 import { RunningPurges } from './scheduling/running-purges.ts';
 import { type Listeners, Scheduler } from './scheduling/scheduler.ts';
 import { StepScheduler } from './scheduling/step-scheduler.ts';
-import { TimerQueue } from './scheduling/timer-queue.ts';
+import { type SystemTimer, TimerQueue } from './scheduling/timer-queue.ts';
 import { type Pacer, WriteWindow } from './scheduling/write-window.ts';
 import { CacheMiss } from './state/cache-miss.ts';
 import { ContentWriteAhead } from './state/content-write-ahead.ts';
@@ -431,6 +431,12 @@ export class Engine {
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);
+  }
+
+  /** The system timer of each timer queue, by the queue's name. */
+  get systemTimers(): Readonly<Record<string, SystemTimer>> {
+    const { scheduler, schedules, emptyPrefixes, timerReader } = this;
+    return { ...scheduler.systemTimers, schedules, emptyPrefixes, timerReader: timerReader.systemTimer };
   }
 
   /** Ends all waiting lease calls, and cancels all timers. */

@@ -13,7 +13,7 @@
  */
 import { KNOBS } from '../../core/knobs.ts';
 import type { TimerEntry } from '../../storage/indexes.ts';
-import { TimerQueue } from '../scheduling/timer-queue.ts';
+import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Topic } from '../state/topic.ts';
 import { TopicsLoadingError, type TopicsUnavailableError } from '../unavailable-topics.ts';
 import type { ParkingContext } from './context.ts';
@@ -106,6 +106,10 @@ export class TimerReader {
 
   stop(): void {
     this.#steps.stop();
+  }
+
+  get systemTimer(): SystemTimer {
+    return this.#steps;
   }
 
   /** How long the oldest due timer has waited to be read, in milliseconds. */

@@ -13,7 +13,7 @@ import type { Topic } from '../state/topic.ts';
 import { LeaseWaiters } from './lease-waiters.ts';
 import { ReadyTopics } from './ready-topics.ts';
 import type { Retention } from './retention.ts';
-import { TimerQueue } from './timer-queue.ts';
+import { type SystemTimer, TimerQueue } from './timer-queue.ts';
 
 /** The kinds of timers. A topic has at most one timer of each kind. Single tasks have no timers. */
 export interface Timers {
@@ -255,9 +255,8 @@ export class Scheduler {
     this.runs.delete(topic.name);
   }
 
-  /** Replaces the system timers. */
-  rearm(): void {
-    for (const timers of [...Object.values(this.timers), this.#backoffs]) timers.rearm();
+  get systemTimers(): Readonly<Record<string, SystemTimer>> {
+    return { ...this.timers, backoffs: this.#backoffs };
   }
 
   stop(): void {

@@ -14,6 +14,9 @@ interface Timer<K> {
 
 const byTime = <K>(a: Timer<K>, b: Timer<K>): number => a.at - b.at;
 
+/** The part of a timer queue that the completion scanner checks. */
+export type SystemTimer = Pick<TimerQueue<unknown>, 'dueSystemTimer' | 'rearm'>;
+
 export class TimerQueue<K> {
   readonly #env: Pick<Environment, 'now' | 'timer'>;
   readonly #onDue: (keys: readonly K[]) => void;
@@ -44,6 +47,11 @@ export class TimerQueue<K> {
   /** Returns the timer of a key. It stays the same object until it fires, is cleared, or is set to an earlier time. */
   get(key: K): { readonly at: number } | undefined {
     return this.#timers.get(key);
+  }
+
+  /** Identifies the system timer, if it should have fired by now. Null: it is not due. */
+  get dueSystemTimer(): object | null {
+    return this.#armedAt <= this.#env.now() ? this.#cancel : null;
   }
 
   /** Replaces the system timer, in case it was lost. */

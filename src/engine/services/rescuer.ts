@@ -62,7 +62,7 @@ export class Rescuer {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
       if ((await Promise.resolve(repair()).catch(this.#skipUnavailable)) === false) continue;
       // The cause may be a lost system timer, on which the timers of all topics depend.
-      engine.scheduler.rearm();
+      for (const timer of Object.values(engine.systemTimers)) timer.rearm();
       repairs[kind]++;
       engine.counters.repairs++;
       warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
@@ -77,6 +77,7 @@ export class Rescuer {
       for (const symptom of await this.#symptomsOf(some)) found.set(`${symptom.what}\n${symptom.topic}`, symptom);
     };
     await loadIsolated(suspects, ({ topic }) => topic, examine).catch(this.#skipUnavailable);
+    for (const symptom of this.#systemTimerSymptoms()) found.set(symptom.what, symptom);
     return found;
   }
 
@@ -111,6 +112,16 @@ export class Rescuer {
         symptoms.push(...(await this.#taskSymptoms(log, suspect.stalledIds).catch(noneIfDamaged)));
     }
     return symptoms;
+  }
+
+  /** Finds system timers that have not fired. Each repair replaces all of them, so only the first repair counts. */
+  #systemTimerSymptoms(): readonly Symptom[] {
+    return Object.entries(this.#context.engine.systemTimers).flatMap(([name, queue]): readonly Symptom[] => {
+      const timer = queue.dueSystemTimer;
+      if (timer === null) return [];
+      const repair = (): boolean => queue.dueSystemTimer === timer;
+      return [{ kind: 'timers', topic: '*', what: `the system timer «${name}»`, evidence: [timer], repair }];
+    });
   }
 
   /** Finds delayed tasks, expiries and deletions whose timer has not fired. */

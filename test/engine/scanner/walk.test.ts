@@ -365,3 +365,32 @@ test('the scanner finishes a purge that the purge finisher has missed', async ()
   const { scanner, priorities } = await server.queue.cursors('t/0');
   expect([scanner.repairs, priorities]).toMatchObject([{ wakeUps: 1 }, [{ completionCursor: 1 }]]);
 });
+
+test('the scanner replaces a lost system timer that would end the back-off of a topic', async () => {
+  const server = new Server();
+  const timer = vi.fn(server.clock.environment.timer);
+  const queue = await server.start({ scanner: SCANNER, timer });
+  const offer = vi.spyOn(Scheduler.prototype, 'offer');
+  await queue.enqueue('t/0', { payload: 1 });
+  const scheduler = offer.mock.contexts[0] as Scheduler;
+  offer.mockRestore();
+  timer.mockReturnValueOnce(() => {});
+  scheduler.backOff(['t/0']);
+  await server.pass(5_000);
+  expect(await queue.lease()).toEqual([]);
+  await server.pass(25_000);
+  expect(await queue.lease()).toHaveLength(1);
+  expect((await queue.cursors('t/0')).scanner.repairs).toEqual({ ...NO_REPAIRS, timers: 1 });
+});
+
+test('the scanner replaces the lost system timer of the schedules', async () => {
+  const server = new Server();
+  const timer = vi.fn(server.clock.environment.timer);
+  const queue = await server.start({ scanner: SCANNER, timer });
+  await queue.enqueue('t/0', { payload: 1 });
+  timer.mockReturnValueOnce(() => {});
+  await queue.setSchedule('tick', { topic: 'ticks', pattern: '*/5 * * * * *', payload: 1 });
+  await server.pass(30_000);
+  expect(await queue.lease({ topics: ['ticks'] })).toHaveLength(1);
+  expect(queue.status().repairs).toBe(1);
+});
