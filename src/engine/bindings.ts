@@ -37,8 +37,8 @@ import { watchLeases } from './queries/watch-leases.ts';
 import { why } from './queries/why.ts';
 import { endLeases, workers } from './queries/workers.ts';
 import type { EventWaits } from './scheduling/event-waits.ts';
-import { scannerStatus } from './services/completion-scanner.ts';
 import type { Services } from './services/create-services.ts';
+import { scannerStatus } from './services/scanner-progress.ts';
 
 export const bindOperations = (
   engine: Engine,

@@ -35,7 +35,7 @@ import { Shards } from './parking/shards.ts';
 import { TimerReader } from './parking/timer-reader.ts';
 import { QueryCache } from './queries/query-cache.ts';
 import { TopicScan } from './queries/topic-scan.ts';
-import type { Repairs, Suspect } from './scanner-messages.ts';
+import type { Suspect } from './scanner-messages.ts';
 import { LeaseIndex } from './scheduling/lease-index.ts';
 import { Retention } from './scheduling/retention.ts';
 import { RunningPurges } from './scheduling/running-purges.ts';
@@ -72,8 +72,8 @@ const DEFAULT_SPARE_TOPICS = 10_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
 export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' | 'recentEvents' | 'backlogs'> {
-  /** Sends the logs that the completion scanner suspects to their owners. @returns the repairs of each owner */
-  readonly rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
+  /** Sends the logs that the completion scanner suspects to their owners. */
+  readonly rescue: (suspects: readonly Suspect[]) => Promise<unknown>;
   /** Whether a live server owns a topic. If not, a call for it waits for up to `KNOBS.ownerWaitMs`. */
   hasOwner(topic: string): boolean;
 }

@@ -41,7 +41,7 @@ import { rethrowWithTopic } from './damaged-topics.ts';
 import { Engine, type EngineOptions } from './engine.ts';
 import { busiest } from './queries/topic-info.ts';
 import { endLeasesOfKeys } from './queries/workers.ts';
-import type { Repairs, Suspect } from './scanner-messages.ts';
+import type { Suspect } from './scanner-messages.ts';
 import { EventWaits } from './scheduling/event-waits.ts';
 import { createServices, type Services } from './services/create-services.ts';
 import { PREFIXES_VERSION } from './state/prefix-slots.ts';
@@ -188,7 +188,7 @@ export class EngineQueue extends QueueBase implements Queue {
   }
 
   /** Examines and repairs the logs that a peer's completion scanner suspects. */
-  rescue(suspects: readonly Suspect[]): Promise<Repairs> {
+  rescue(suspects: readonly Suspect[]): Promise<void> {
     return this.#run(() => this.#services.rescuer.rescue(suspects));
   }
 

@@ -1,6 +1,6 @@
 /**
  * The messages between the two halves of the completion scanner. The walk reads all checkpoints, and sends each log
- * that may need a repair (a suspect) to its owner. The owner answers with the repairs that it has made.
+ * that may need a repair (a suspect) to its owner. The owner looks for symptoms, and counts its repairs.
  */
 import type { ScannerStatus } from '../api/types.ts';
 import type { CheckpointRow, KeyOf } from '../storage/tables.ts';

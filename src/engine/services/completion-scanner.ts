@@ -11,25 +11,17 @@
  */
 
 import type { ScannerOptions } from '../../api/environment.ts';
-import type { ScannerStatus } from '../../api/types.ts';
 import { SCANNER } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { PartitionUnavailableError, StoreDamagedError, StoreUnavailableError } from '../../storage/store.ts';
 import { type CheckpointRow, DELAYED_TIER, isActive, type ScannerRow, type TaskRow } from '../../storage/tables.ts';
-import type { Engine } from '../engine.ts';
-import {
-  isBeforeWakeUp,
-  isOverdue,
-  NO_REPAIRS,
-  type Repairs,
-  type Suspect,
-  sumOfRepairs,
-} from '../scanner-messages.ts';
+import { isBeforeWakeUp, isOverdue, type Suspect } from '../scanner-messages.ts';
 import { openRangesOf } from '../state/open-tasks.ts';
 import { largeBytesAt, stepSize } from '../state/steps.ts';
 import { dueTime, isOpen } from '../state/task-row.ts';
 import { toQueueError } from '../store-errors.ts';
 import { PeriodicJob } from './periodic-job.ts';
+import { changeSlice, ownedSlices } from './scanner-progress.ts';
 import type { Service, ServiceContext } from './service.ts';
 
 /** The maximum delay before the first page after a start, and before the retry of a failed page. */
@@ -44,18 +36,18 @@ const NO_FINDINGS: Findings = { stalledIds: [], isCursorStuck: false };
 export class CompletionScanner implements Service {
   readonly #context: ServiceContext;
   readonly #options: Required<ScannerOptions>;
-  readonly #rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>;
+  readonly #rescue: (suspects: readonly Suspect[]) => Promise<unknown>;
   readonly #job: PeriodicJob;
   /** The rows read for the current page. The metric counts only finished pages, so it stalls if the scanner does. */
   #pageRows = 0;
   /** When the last page of a slice has failed, by the slice's number. */
   readonly #failedAt = new Map<number, number>();
 
-  /** @param rescue passes each suspect to the owner of its topic, and returns the repairs of each owner */
+  /** @param rescue passes each suspect to the owner of its topic */
   constructor(
     context: ServiceContext,
     options: ScannerOptions,
-    rescue: (suspects: readonly Suspect[]) => Promise<readonly Repairs[]>,
+    rescue: (suspects: readonly Suspect[]) => Promise<unknown>,
   ) {
     const { rowsPerSecond = SCANNER.rowsPerSecond.default, intervalMs = SCANNER.intervalMs.default } = options;
     this.#context = context;
@@ -97,28 +89,25 @@ export class CompletionScanner implements Service {
 
   async #scanPageOf(progress: ScannerRow): Promise<void> {
     const { engine, run } = this.#context;
-    const { state, store, env } = engine;
+    const { store, env } = engine;
     this.#pageRows = 0;
     const after = progress.afterTopic === '' ? null : progress.afterTopic;
     const startedAt = after === null ? env.now() : progress.startedAt;
     const { rows, next } = await store.checkpoints.page(progress.shard, after, KNOBS.scannerPageRows);
     await this.#spend(rows.length);
     const suspects = await this.#suspectsAmong(rows.filter(isActive));
-    const repairs = suspects.length === 0 ? NO_REPAIRS : sumOfRepairs(await this.#rescue(suspects));
+    if (suspects.length > 0) await this.#rescue(suspects);
 
-    const updated: ScannerRow = {
-      ...progress,
-      ...{ version: progress.version + 1, afterTopic: next ?? '', startedAt },
+    const position = {
+      ...{ afterTopic: next ?? '', startedAt },
       ...(next === null && { lastStartedAt: startedAt, lastFinishedAt: env.now() }),
-      ...(Object.values(repairs).some(Boolean) && { lastRepairAt: env.now() }),
-      repairs: JSON.stringify(sumOfRepairs([repairsOf(progress), repairs])),
     };
+    const advance = (stored: ScannerRow) =>
+      stored.afterTopic === progress.afterTopic && stored.startedAt === progress.startedAt ? position : null;
     await run(() =>
       engine.execute(() => {
         // If the shard has moved meanwhile, its new owner scans this page again.
-        if (!engine.owns('scanner', progress)) return;
-        const stored = state.get('scanner', progress);
-        if ((stored?.version ?? 0) === progress.version) state.put('scanner', stored, updated);
+        if (engine.owns('scanner', progress)) changeSlice(engine, progress.shard, advance);
       }),
     );
     engine.counters.scannedRows += this.#pageRows;
@@ -227,46 +216,4 @@ function rangesToRead(log: CheckpointRow, random: () => number): readonly { from
     const from = ranges[index]!.from + step * size;
     return { from, to: Math.min(from + size, ranges[index]!.to) };
   });
-}
-
-const slicesOf = ({ store }: Engine) => Array.from({ length: store.shards }, (_, shard) => ({ shard }));
-
-/** Parses a slice's repair counts. Unreadable counts restart at 0, so that they cannot stop the scanner. */
-function repairsOf({ repairs }: ScannerRow): Repairs {
-  try {
-    return { ...NO_REPAIRS, ...JSON.parse(repairs) };
-  } catch {
-    return NO_REPAIRS;
-  }
-}
-
-/** The progress of each slice that this server walks. A slice that was never walked has version 0. */
-function ownedSlices(engine: Engine): Promise<readonly ScannerRow[]> {
-  const unwalked = {
-    ...{ version: 0, afterTopic: '', startedAt: 0, lastStartedAt: null, lastFinishedAt: null },
-    ...{ repairs: JSON.stringify(NO_REPAIRS), lastRepairAt: null },
-  };
-  const read = (): readonly ScannerRow[] => {
-    const owned = slicesOf(engine).filter((key) => engine.owns('scanner', key));
-    engine.state.need('scanner', owned);
-    return owned.map((key) => engine.state.get('scanner', key) ?? { ...key, ...unwalked });
-  };
-  return engine.execute(read, () => false);
-}
-
-/** Sums up the stored progress of all slices, so every server gives the same answer. */
-export async function scannerStatus(engine: Engine): Promise<ScannerStatus> {
-  const slices = await engine.store.read('scanner', slicesOf(engine));
-  const walked = slices.filter((slice) => slice !== null);
-  const timesOf = (column: 'lastStartedAt' | 'lastFinishedAt' | 'lastRepairAt') =>
-    walked.flatMap((slice) => slice[column] ?? []);
-  const [starts, repairTimes] = [timesOf('lastStartedAt'), timesOf('lastRepairAt')];
-  const isComplete = starts.length === slices.length;
-  return {
-    lastPass: isComplete
-      ? { startedAt: Math.min(...starts), finishedAt: Math.max(...timesOf('lastFinishedAt')) }
-      : null,
-    repairs: sumOfRepairs(walked.map(repairsOf)),
-    lastRepairAt: repairTimes.length === 0 ? null : Math.max(...repairTimes),
-  };
 }

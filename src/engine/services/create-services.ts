@@ -116,7 +116,7 @@ export function createServices(context: ServiceContext) {
     scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);
-  const rescue = env.cluster?.rescue ?? (async (suspects) => [await run(() => rescuer.rescue(suspects))]);
+  const rescue = env.cluster?.rescue ?? ((suspects) => run(() => rescuer.rescue(suspects)));
   const recorder = new HistoryRecorder(context);
   const periodic = {
     historyRecorder: env.recordsHistory ? every(INTERVAL_MS, 'record the history', () => recorder.step()) : null,

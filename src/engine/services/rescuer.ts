@@ -10,14 +10,7 @@ import { PartitionUnavailableError } from '../../storage/store.ts';
 import { DELAYED_TIER, type KeyOf, shardOfRow, type TaskRow } from '../../storage/tables.ts';
 import { SCANNER_WORKING_SECONDS } from '../lease-grace.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
-import {
-  isBeforeWakeUp,
-  isOverdue,
-  NO_REPAIRS,
-  type Repairs,
-  type Suspect,
-  type Symptom,
-} from '../scanner-messages.ts';
+import { isBeforeWakeUp, isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
 import { inSteps } from '../state/steps.ts';
 import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
@@ -27,6 +20,7 @@ import { loadIsolated } from '../unavailable-topics.ts';
 import { indexSymptoms } from './index-symptoms.ts';
 import type { KeyedJob } from './keyed-job.ts';
 import { handleDeadline } from './lease-reaper.ts';
+import { countRepair } from './scanner-progress.ts';
 import type { ServiceContext } from './service.ts';
 
 /**
@@ -52,22 +46,19 @@ export class Rescuer {
   }
 
   /** Repairs the suspects that this server owns, and ignores the others. */
-  async rescue(suspects: readonly Suspect[]): Promise<Repairs> {
+  async rescue(suspects: readonly Suspect[]): Promise<void> {
     const { engine, warn, sleep } = this.#context;
-    const repairs = { ...NO_REPAIRS };
     const first = await this.#examine(suspects);
-    if (first.size === 0) return repairs;
+    if (first.size === 0) return;
     await sleep(CONFIRM_MS);
     for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects)) {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
       if ((await Promise.resolve(repair()).catch(this.#skipUnavailable)) === false) continue;
       // The cause may be a lost system timer, on which the timers of all topics depend.
       for (const timer of Object.values(engine.systemTimers)) timer.rearm();
-      repairs[kind]++;
-      engine.counters.repairs++;
       warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
+      await countRepair(engine, kind).catch(this.#skipUnavailable);
     }
-    return repairs;
   }
 
   /** Returns the symptoms by their names. It skips the topics whose partitions are unavailable. */

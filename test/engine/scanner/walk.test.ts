@@ -134,11 +134,12 @@ test('a slow warm-up after a takeover causes no repair', async () => {
   const entering = queue.loadShards([0]);
   await server.settle();
   const suspect = { topic: 't', tier: DELAYED_TIER, isUnindexed: false, stalledIds: [], isCursorStuck: false };
-  const repairs = queue.rescue([suspect]);
+  const rescuing = queue.rescue([suspect]);
   await server.pass(10_000);
   store.answerRange();
   await entering;
-  expect(await repairs).toEqual(NO_REPAIRS);
+  await rescuing;
+  expect(queue.status().repairs).toBe(0);
 });
 
 test('the scanner recovers a topic that the warm-up has left parked', async () => {
@@ -393,4 +394,15 @@ test('the scanner replaces the lost system timer of the schedules', async () => 
   await server.pass(30_000);
   expect(await queue.lease({ topics: ['ticks'] })).toHaveLength(1);
   expect(queue.status().repairs).toBe(1);
+});
+
+test('a repair is shown although the walk that caused it never finishes its page', async () => {
+  const server = await started();
+  const { queue } = server;
+  const offer = vi.spyOn(Scheduler.prototype, 'offer').mockReturnValue();
+  await queue.enqueue('t/0', { payload: 1 });
+  offer.mockRestore();
+  const suspect = { topic: 't/0', tier: 5, stalledIds: [], isCursorStuck: false, isUnindexed: false };
+  await Promise.all([queue.rescue([suspect]), server.settle().then(() => server.pass(5_000))]);
+  expect((await queue.cursors('t/0')).scanner).toMatchObject({ lastPass: null, repairs: { wakeUps: 1 } });
 });

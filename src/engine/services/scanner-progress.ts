@@ -1,0 +1,74 @@
+/** The table `scanner` has one row for each shard: the position of the walk in its slice, and the repairs of its owners. */
+import type { ScannerStatus } from '../../api/types.ts';
+import type { ScannerRow } from '../../storage/tables.ts';
+import type { Engine } from '../engine.ts';
+import { NO_REPAIRS, type Repairs, sumOfRepairs } from '../scanner-messages.ts';
+
+const UNWALKED = {
+  ...{ version: 0, afterTopic: '', startedAt: 0, lastStartedAt: null, lastFinishedAt: null },
+  ...{ repairs: JSON.stringify(NO_REPAIRS), lastRepairAt: null },
+};
+
+const slicesOf = ({ store }: Engine) => Array.from({ length: store.shards }, (_, shard) => ({ shard }));
+
+/** Parses a slice's repair counts. Unreadable counts restart at 0, so that they cannot stop the scanner. */
+function repairsOf({ repairs }: ScannerRow): Repairs {
+  try {
+    return { ...NO_REPAIRS, ...JSON.parse(repairs) };
+  } catch {
+    return NO_REPAIRS;
+  }
+}
+
+/** The progress of each slice that this server walks. A slice that was never walked has version 0. */
+export function ownedSlices(engine: Engine): Promise<readonly ScannerRow[]> {
+  const read = (): readonly ScannerRow[] => {
+    const owned = slicesOf(engine).filter((key) => engine.owns('scanner', key));
+    engine.state.need('scanner', owned);
+    return owned.map((key) => engine.state.get('scanner', key) ?? { ...key, ...UNWALKED });
+  };
+  return engine.execute(read, () => false);
+}
+
+/** Changes the row of a slice, in the running decision. @param change returns null to leave the row as it is */
+export function changeSlice(
+  { state }: Engine,
+  shard: number,
+  change: (row: ScannerRow) => Partial<ScannerRow> | null,
+): void {
+  const stored = state.get('scanner', { shard });
+  const row = stored ?? { shard, ...UNWALKED };
+  const changes = change(row);
+  if (changes !== null) state.put('scanner', stored, { ...row, ...changes, version: row.version + 1 });
+}
+
+/** Stores a repair in any row that this server owns. So the count survives a failure of the walk, or of its server. */
+export function countRepair(engine: Engine, kind: keyof Repairs): Promise<void> {
+  engine.counters.repairs++;
+  const count = (): void => {
+    const slice = slicesOf(engine).find((key) => engine.owns('scanner', key));
+    if (slice === undefined) return;
+    changeSlice(engine, slice.shard, (row) => ({
+      repairs: JSON.stringify(sumOfRepairs([repairsOf(row), { ...NO_REPAIRS, [kind]: 1 }])),
+      lastRepairAt: engine.env.now(),
+    }));
+  };
+  return engine.execute(count, () => false);
+}
+
+/** Sums up the stored progress of all slices, so every server gives the same answer. */
+export async function scannerStatus(engine: Engine): Promise<ScannerStatus> {
+  const slices = await engine.store.read('scanner', slicesOf(engine));
+  const walked = slices.filter((slice) => slice !== null);
+  const timesOf = (column: 'lastStartedAt' | 'lastFinishedAt' | 'lastRepairAt') =>
+    walked.flatMap((slice) => slice[column] ?? []);
+  const [starts, repairTimes] = [timesOf('lastStartedAt'), timesOf('lastRepairAt')];
+  const isComplete = starts.length === slices.length;
+  return {
+    lastPass: isComplete
+      ? { startedAt: Math.min(...starts), finishedAt: Math.max(...timesOf('lastFinishedAt')) }
+      : null,
+    repairs: sumOfRepairs(walked.map(repairsOf)),
+    lastRepairAt: repairTimes.length === 0 ? null : Math.max(...repairTimes),
+  };
+}
