@@ -7,6 +7,7 @@ import { documentedTypes } from '../../scripts/documented-types.ts';
 import { HTTP_OPERATIONS, OPERATIONS, QUEUE_OPERATIONS } from '../../src/api/operations/index.ts';
 import { traitsOf } from '../../src/api/schemas/schema.ts';
 import { isPeerMethod } from '../../src/cluster/peer-methods.ts';
+import { started } from '../engine/support/server.ts';
 
 const root = resolve(import.meta.dirname, '../..');
 
@@ -26,6 +27,12 @@ test.each(HTTP_OPERATIONS)(
     expect(Object.values(traitsOf(output).fields ?? {}).filter((field) => !traitsOf(field).isOptional)).not.toEqual([]);
   },
 );
+
+test('a call in the same process refuses a text or a signal of another type', async () => {
+  const { queue } = await started();
+  await expect(queue.overview({ prefix: [] as never })).rejects.toMatchObject({ issues: [{ path: '/prefix' }] });
+  await expect(queue.purge('*', { signal: {} as never })).rejects.toMatchObject({ issues: [{ path: '/signal' }] });
+});
 
 test('a peer accepts every operation of a queue, and no other method', () => {
   expect(QUEUE_OPERATIONS.filter((name) => !isPeerMethod(name))).toEqual([]);

@@ -4,12 +4,15 @@
  */
 import { invalid } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
+import { type Schema, traitsOf } from '../schemas/schema.ts';
 import { type Operation, optionFields, takesSignal } from './operation.ts';
 
+const isOptionalText = (field: Schema) => field.type === 'string' && !field.enum && traitsOf(field).isOptional;
+
 /**
- * Makes a validator: the options must be an object, all fields must be known, and all flags must be booleans. Ignoring
- * a misspelt option is dangerous: `redrive(topic, { id })` would redrive all dead letters. Commands check the other
- * values themselves.
+ * Makes a validator: the options must be an object, all fields must be known, and flags, optional texts and the signal
+ * must have their types. Ignoring a misspelt option is dangerous: `redrive(topic, { id })` would redrive all dead
+ * letters. Commands check the other values themselves.
  * @returns a function that throws QueueError `invalid-input`
  */
 export function optionsCheck(name: string, operation: Operation): (options: unknown) => void {
@@ -17,6 +20,7 @@ export function optionsCheck(name: string, operation: Operation): (options: unkn
   const names = Object.keys(fields);
   const known = new Set(takesSignal(operation) ? [...names, 'signal'] : names);
   const flags = names.filter((field) => fields[field]?.type === 'boolean');
+  const texts = names.filter((field) => isOptionalText(fields[field]!));
   const [subject, example] = [`the options of ${name}`, `{ ${names[0]}: … }`];
   return (options) => {
     if (typeof options !== 'object' || options === null || Array.isArray(options))
@@ -26,5 +30,13 @@ export function optionsCheck(name: string, operation: Operation): (options: unkn
       const value = (options as Record<string, unknown>)[flag];
       if (value !== undefined && typeof value !== 'boolean') throw invalid(`/${flag}`, value, 'true or false', 'true');
     }
+    for (const text of texts) {
+      const value = (options as Record<string, unknown>)[text];
+      if (value !== undefined && typeof value !== 'string')
+        throw invalid(`/${text}`, value, 'a string', 'leave the option out');
+    }
+    const { signal } = options as { readonly signal?: AbortSignal };
+    if (signal != null && typeof signal.addEventListener !== 'function')
+      throw invalid('/signal', signal, 'an AbortSignal', 'AbortSignal.timeout(5000)');
   };
 }
