@@ -84,9 +84,12 @@ export function isRepeatable(method: Method, args: readonly unknown[]): boolean 
 
 /** The arguments for the retry of a call. A long poll's wait is shortened by the time already spent. */
 export function afterWaiting<M extends Method>(method: M, args: ArgsOf<M>, waitedMs: number): ArgsOf<M> {
-  const { waits = '' } = PEER_METHODS[method];
-  const options = args.at(-1) as Readonly<Record<string, unknown>> | undefined;
+  const { waits = '', signalAt = 0 } = PEER_METHODS[method];
+  const options = args[signalAt] as Readonly<Record<string, unknown>> | undefined;
   const waitMs = options?.[waits];
   if (typeof waitMs !== 'number' || waitMs <= 0) return args;
-  return [...args.slice(0, -1), { ...options, [waits]: Math.max(0, Math.ceil(waitMs - waitedMs)) }] as never;
+  return (args as readonly unknown[]).with(signalAt, {
+    ...options,
+    [waits]: Math.max(0, Math.ceil(waitMs - waitedMs)),
+  }) as never;
 }

@@ -230,8 +230,9 @@ export class Router {
   /** Calls a method on a peer. @param only if given, the peer answers by `share` with these shards */
   async #callPeer(peer: Peer, method: Method, given: readonly unknown[], only?: Only): Promise<unknown> {
     const [args, signal] = swapSignal(method, given);
-    const { bulk, waits } = PEER_METHODS[method];
-    const waitMs = waits === undefined ? 0 : Number((args.at(-1) as Record<string, unknown> | undefined)?.[waits]) || 0;
+    const { bulk, waits, signalAt = 0 } = PEER_METHODS[method];
+    const options = args[signalAt] as Readonly<Record<string, unknown>>;
+    const waitMs = waits === undefined ? 0 : Number(options[waits]) || 0;
     const timeoutMs = bulk ? BULK_MS : ANSWER_MS + Math.max(0, Math.min(waitMs, WAIT_MS));
     const send = (args: readonly unknown[], signal?: AbortSignal) =>
       this.#send(
@@ -251,7 +252,7 @@ export class Router {
     }
     if (waits === undefined || !signal?.aborted) return send(args, signal);
     // If the signal is already aborted, asks for the current state without waiting. A local call behaves the same way.
-    return send(args.with(-1, { ...(args.at(-1) as object), [waits]: 0 }));
+    return send(args.with(signalAt, { ...options, [waits]: 0 }));
   }
 
   /** Sends one RPC and records its duration. Fails at once if the link is cut. @param label names the call in the metrics */

@@ -5,8 +5,9 @@ import { join, resolve } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { documentedTypes } from '../../scripts/documented-types.ts';
 import { HTTP_OPERATIONS, OPERATIONS, QUEUE_OPERATIONS } from '../../src/api/operations/index.ts';
+import { isLongPoll, type Operation, takesOptions } from '../../src/api/operations/operation.ts';
 import { traitsOf } from '../../src/api/schemas/schema.ts';
-import { isPeerMethod } from '../../src/cluster/peer-methods.ts';
+import { afterWaiting, isPeerMethod } from '../../src/cluster/peer-methods.ts';
 import { started } from '../engine/support/server.ts';
 
 const root = resolve(import.meta.dirname, '../..');
@@ -32,6 +33,16 @@ test('a call in the same process refuses a text or a signal of another type', as
   const { queue } = await started();
   await expect(queue.overview({ prefix: [] as never })).rejects.toMatchObject({ issues: [{ path: '/prefix' }] });
   await expect(queue.purge('*', { signal: {} as never })).rejects.toMatchObject({ issues: [{ path: '/signal' }] });
+});
+
+test('a bulk operation without fields still takes options, for its signal', () => {
+  expect(takesOptions({ ...OPERATIONS.deleteSchedule, bulk: true } as Operation)).toBe(true);
+});
+
+test("a long poll keeps its options although a key's prefixes follow them", () => {
+  const args = ['topic', 'id', { waitMs: 500 }, ['tenant/']];
+  expect(isLongPoll(OPERATIONS.task, args)).toBe(true);
+  expect(afterWaiting('task', args as never, 200)).toEqual(args.with(2, { waitMs: 300 }));
 });
 
 test('a peer accepts every operation of a queue, and no other method', () => {

@@ -21,7 +21,7 @@ export function optionsCheck(name: string, operation: Operation): (options: unkn
   const known = new Set(takesSignal(operation) ? [...names, 'signal'] : names);
   const flags = names.filter((field) => fields[field]?.type === 'boolean');
   const texts = names.filter((field) => isOptionalText(fields[field]!));
-  const [subject, example] = [`the options of ${name}`, `{ ${names[0]}: … }`];
+  const [subject, example] = [`the options of ${name}`, `{ ${[...known][0]}: … }`];
   return (options) => {
     if (typeof options !== 'object' || options === null || Array.isArray(options))
       throw invalid('options', options, `an object with ${subject}`, example);

@@ -90,19 +90,20 @@ type Placement =
 
 export type Operation = Signature & Exposure & Effect & Placement;
 
-/** The fields of the method's options. If there are none, the method takes no options. */
+/** The fields of the method's options. A `signal` is not among them. */
 export const optionFields = ({ query = {}, body = {} }: Operation): Fields => ({
   ...traitsOf(query).fields,
   ...traitsOf(body).fields,
 });
 
-export const takesOptions = (operation: Operation): boolean => Object.keys(optionFields(operation)).length > 0;
+export const takesOptions = (operation: Operation): boolean =>
+  Object.keys(optionFields(operation)).length > 0 || takesSignal(operation);
 
 export const isBulk = (operation: Operation): boolean => operation.writes && operation.bulk === true;
 
 /** Whether a call with these arguments asks to wait. */
-export const isLongPoll = ({ waits }: Operation, args: readonly unknown[]): boolean =>
-  waits !== undefined && Boolean((args.at(-1) as Record<string, unknown>)[waits]);
+export const isLongPoll = ({ waits, params = [] }: Operation, args: readonly unknown[]): boolean =>
+  waits !== undefined && Boolean((args[params.length] as Record<string, unknown>)[waits]);
 
 export const takesSignal = (operation: Operation): boolean => operation.waits !== undefined || isBulk(operation);
 

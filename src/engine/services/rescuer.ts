@@ -161,12 +161,10 @@ export class Rescuer {
       : !scheduler.readyTopics.has(topic);
     if (isMissed) return [symptom(null)];
     for (const waiter of scheduler.waiters.of(topic.name)) {
-      const { tiers, ahead, max, names } = waiter.request;
+      const { tiers, names } = waiter.request;
       // A call for a prefix gets a parked topic from the feeder, which may take a whole round.
       if (topic.isParked && !names?.includes(topic.name)) continue;
-      // Skips calls that only prefetch (`ahead >= max`). They can rightly wait, because some ready tasks cannot be
-      // prefetched.
-      if (ahead < max && topic.hasReady(tiers)) return [symptom(waiter)];
+      if (topic.hasReady(tiers)) return [symptom(waiter)];
     }
     return [];
   }
