@@ -4,7 +4,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { OPERATIONS, QUEUE_OPERATIONS, type QueueOperation } from '../src/api/operations/index.ts';
-import { needsOptions, optionFields, takesOptions } from '../src/api/operations/operation.ts';
+import { needsOptions, optionFields, takesOptions, takesSignal } from '../src/api/operations/operation.ts';
 import * as schemas from '../src/api/schemas/index.ts';
 import { type Fields, Optional, type Schema, TRAITS, traitsOf } from '../src/api/schemas/schema.ts';
 
@@ -16,10 +16,9 @@ const PUBLIC = [...source.matchAll(/^export type (\w+) = Infer</gm)].map(([, nam
 }));
 
 const SCALARS: Readonly<Record<string, string>> = { integer: 'number' };
-const SIGNAL = Optional({
-  [TRAITS]: { typeText: 'AbortSignal' },
-  description: 'Ends the wait. The call then answers with the current state.',
-});
+const signalThat = (description: string) => Optional({ [TRAITS]: { typeText: 'AbortSignal' }, description });
+const WAIT_SIGNAL = signalThat('Ends the wait. The call then answers with the current state.');
+const BULK_SIGNAL = signalThat('Stops the call at its next step. The changes of earlier steps stay.');
 
 /** The public name of an object schema. Copies of a schema, such as `Nullable` makes, share its `fields`. */
 function nameOf(schema: Schema): string | undefined {
@@ -65,8 +64,9 @@ function methodOf(name: QueueOperation): string {
   const { summary, description, params = [], query, body, output, errors = [], waits, scope } = operation;
   const args = params.map((param) => `${param.name}: string`);
   if (takesOptions(operation)) {
-    const named = waits === undefined && !(query && body) ? nameOf((query ?? body)!) : undefined;
-    const type = named ?? objectOf({ ...optionFields(operation), ...(waits && { signal: SIGNAL }) });
+    const signal = takesSignal(operation) && { signal: waits === undefined ? BULK_SIGNAL : WAIT_SIGNAL };
+    const named = !signal && !(query && body) ? nameOf((query ?? body)!) : undefined;
+    const type = named ?? objectOf({ ...optionFields(operation), ...signal });
     args.push(`options${needsOptions(operation) ? '' : '?'}: ${type}`);
   }
   if (scope === 'filter') args.push('only?: readonly string[]');

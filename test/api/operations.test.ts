@@ -50,6 +50,12 @@ test('a peer accepts every operation of a queue, and no other method', () => {
   expect(['stop', 'backup', 'constructor'].filter(isPeerMethod)).toEqual([]);
 });
 
+/** Makes all nested fields and parameters required. Otherwise a type that lacks an optional one is still assignable. */
+const FULL = `type Full<T> = TaskPayload extends T ? T
+  : T extends AbortSignal ? T
+  : T extends (...args: infer A) => Promise<infer R> ? [Full<A>, Full<R>]
+  : { [K in keyof T]-?: Full<T[K]> };`;
+
 test('the published declarations document methods and fields, and equal the inferred types', () => {
   const text = documentedTypes('../../../src/api/schemas/schema.ts');
   expect(text).toMatch(
@@ -60,11 +66,14 @@ test('the published declarations document methods and fields, and equal the infe
   mkdirSync(join(root, 'node_modules/.cache'), { recursive: true });
   const directory = mkdtempSync(join(root, 'node_modules/.cache/types-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));
-  const checks = [...text.matchAll(/^export (?:interface|type) (\w+)/gm)].map(
-    ([, name]) => `(a: Inferred.${name}, b: ${name}): [${name}, Inferred.${name}] => [a, b];`,
-  );
+  const names = [...text.matchAll(/^export (?:interface|type) (\w+)/gm)].map(([, name]) => name);
+  const equal = (a: string, b: string) => `(a: ${a}, b: ${b}): [${b}, ${a}] => [a, b];`;
+  const checks = names.flatMap((name) => [
+    equal(`Inferred.${name}`, `${name}`),
+    equal(`Full<Inferred.${name}>`, `Full<${name}>`),
+  ]);
   const header = "import type * as Inferred from '../../../src/api/types.ts';";
-  writeFileSync(join(directory, 'types.ts'), [header, text, ...checks].join('\n'));
+  writeFileSync(join(directory, 'types.ts'), [header, FULL, text, ...checks].join('\n'));
   const config = { extends: '../../../tsconfig.json', files: ['types.ts'], include: [] };
   writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify(config));
   const tsc = join(root, 'node_modules/@typescript/native/bin/tsc');

@@ -55,7 +55,7 @@ export const SettingsPatch = Strict(
     ifOwn: Optional({
       type: 'object',
       additionalProperties: {},
-      [TRAITS]: { typeText: "Omit<SettingsPatch, 'ifOwn'>" },
+      [TRAITS]: { typeText: "Omit<SettingsPatch, 'ifOwn' | 'purgedAt'>" },
       description:
         'A precondition, in the form of a change. Fails with `settings-conflict`, unless the topic itself sets these values, and none of the settings in `unset`.',
       examples: [{ unset: ['maxInFlight'] }],
