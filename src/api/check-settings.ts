@@ -63,6 +63,9 @@ export function checkChanges(patch: SettingsPatch, path: string): Partial<TopicS
     else if (isSettingName(name)) changes[name] = checkValue(TOPIC_SETTINGS[name], value, at);
     else throw invalid(at, name, `a setting (${SETTING_NAMES.join(', ')})`, PATCH_EXAMPLE);
   }
+  // Otherwise the order of the fields would decide.
+  const twice = patch.unset?.find((name) => patch[name] !== undefined);
+  if (twice !== undefined) throw invalid(`${path}/unset`, twice, 'allowed together with a value for it', '[]');
   return changes;
 }
 

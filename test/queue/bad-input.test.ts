@@ -80,3 +80,8 @@ test.each(['after', 'prefix'])('the list of topics refuses null as %s', async (f
   const { queue } = await started();
   await expect(queue.topics({ [field]: null })).rejects.toMatchObject(INVALID);
 });
+
+test('a change cannot both set and unset a setting', async () => {
+  const { queue } = await started();
+  await expect(queue.configure('t', { weight: 5, unset: ['weight'] })).rejects.toMatchObject({ code: 'invalid-input' });
+});
