@@ -154,7 +154,8 @@ export class Rescuer {
     if (!scheduler.isLeasable(topic, null)) return [];
     const symptom = (sleeper: object | null): Symptom => ({
       ...{ kind: 'wakeUps', topic: topic.name, what: 'a wake-up', evidence: [sleeper, ...fingerprintOf(topic)] },
-      repair: () => (topic.isParked ? scheduler.admit(topic) : scheduler.offer(topic)),
+      // The topic may be evicted before the repair. Lease calls could never load the tasks of that outdated object.
+      repair: () => topic.isServed && (topic.isParked ? scheduler.admit(topic) : scheduler.offer(topic)),
     });
     const isMissed = topic.isParked
       ? feeder.hasPassedOver(topic.name, log, topic.shard)
@@ -187,9 +188,11 @@ export class Rescuer {
   #retrySymptoms(log: Log): readonly Symptom[] {
     const { topic, tier, open } = log;
     if (open === null || log.readyRetries === 0 || open.firstRetry !== null) return [];
-    const repair = (): void => {
+    const repair = (): boolean => {
+      if (!topic.isServed) return false;
       open.restoreRetries();
       this.#context.engine.scheduler.offer(topic);
+      return true;
     };
     return [{ kind: 'stalledTasks', topic: topic.name, what: `the retries of tier ${tier}`, evidence: [open], repair }];
   }

@@ -406,3 +406,24 @@ test('a repair is shown although the walk that caused it never finishes its page
   await Promise.all([queue.rescue([suspect]), server.settle().then(() => server.pass(5_000))]);
   expect((await queue.cursors('t/0')).scanner).toMatchObject({ lastPass: null, repairs: { wakeUps: 1 } });
 });
+
+test('a repair does not offer a topic that was evicted during an earlier repair', async () => {
+  const server = await started();
+  const { queue } = server;
+  const offer = vi.spyOn(Scheduler.prototype, 'offer').mockReturnValue();
+  const update = vi.spyOn(Residents.prototype, 'update');
+  for (const topic of ['a', 'b']) await queue.enqueue(topic, { payload: 1 });
+  offer.mockReset();
+  const residents = update.mock.contexts[0] as Residents;
+  offer.mockImplementationOnce(() => {
+    Object.assign(residents.limits, NO_ROOM);
+    residents.evict(0, false, Number.POSITIVE_INFINITY);
+  });
+  const findings = { tier: 5, stalledIds: [], isCursorStuck: false, isUnindexed: false };
+  const rescuing = queue.rescue(['a', 'b'].map((topic) => ({ topic, ...findings })));
+  await server.settle();
+  await server.pass(5_000);
+  await rescuing;
+  expect(offer.mock.calls.map(([{ name }]) => name)).toEqual(['a']);
+  expect(await queue.lease({ max: 2 })).toHaveLength(2);
+});
