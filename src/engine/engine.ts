@@ -489,7 +489,8 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    // While commits fail, the topics that need a commit for their eviction pile up. So each retry takes only a step of them.
+    // While commits fail, topics pile up that cannot be evicted without a commit. So eviction then stops after
+    // `KNOBS.stepRows` such topics.
     residents.evict(this.commits.inFlight, true, this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY);
     // Eviction runs only after commits. If a pin has blocked eviction, the end of that pin starts another commit.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;

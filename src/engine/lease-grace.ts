@@ -12,8 +12,8 @@ import { dueTime } from './state/task-row.ts';
 
 const LEASE_GRACE_MS = 10_000;
 /**
- * An overdue lease loses the grace of outages once commits have succeeded in this many separate seconds. A slow or flaky
- * store would otherwise renew the grace for ever, and a dead worker would keep its task.
+ * Outages stop protecting a lease once commits have succeeded in this many separate seconds since it fell due. A slow
+ * or flaky store would otherwise renew the grace for ever, and a dead worker would keep its task.
  */
 const WORKING_SECONDS = 40;
 /** The completion scanner waits longer, because the reaper's timer may still stand at the end of the last grace period. */

@@ -441,7 +441,7 @@ export class Loader {
     const rest = log.scanCursor - log.completionCursor > KNOBS.fewOpenTasks ? this.#context.yieldToEventLoop : null;
     for (const page of openPagesOf(log)) {
       for (let id = page.from; id < page.to; ) {
-        // SQLite must read right after this. After an `await`, many loads would read in the same turn of the event loop.
+        // Add no `await` between this loop and the read. It would let many loads read SQLite in one event loop turn.
         for (let turn = rest?.(); turn; turn = rest?.()) await turn;
         const { rows, to } = await this.readTasks(log, id, page.to - id, this.budget.topics);
         rows.forEach(visit);

@@ -65,7 +65,8 @@ export async function setSchedule(
   const settings = await settingsOf(engine, topic);
   await engine.topicScan.checkedPause(topic);
   const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
-  // For a rare pattern this takes many milliseconds. So it runs in the charged step, and the answer finds it cached.
+  // Caches the next firings for the answer. A rare pattern takes many milliseconds, so the search runs in this step,
+  // whose time is charged to the caller.
   nextFirings(given, env.now());
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   const change = (): ScheduleRow => {

@@ -145,8 +145,8 @@ function load(
 }
 
 /**
- * Serializes the payload of an invalid task as if it were valid, for its checksum. The settings may change so that a
- * retry of the task is valid, and the retry must have the same checksum.
+ * Serializes the payload of an invalid task, for its checksum. A retry may be valid after a change of settings, and
+ * must get the same checksum. So this uses the same form as for a valid task.
  */
 function textOf({ payload }: TaskInput): Payload {
   try {

@@ -110,7 +110,8 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
-  // A load reads the settled tasks between retries too, unless each retry has a range of its own in `openRanges`.
+  // Whether the retries are too many and too far apart for `openRanges`. A load of the topic would then have to read
+  // the settled tasks between them too.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;

@@ -97,7 +97,8 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   }
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>
     settleInSteps(engine, items, results).catch((error: unknown) => {
-      // A full disk must not cost live workers their leases. For a remote store, each refused commit has this effect.
+      // Starts a lease grace, so that a full disk does not cost live workers their leases. On a remote store, the
+      // engine already starts one after each refused commit.
       const isStoreFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
       if (!engine.commits.isRemote && isStoreFault && !isUnreadable(error)) engine.leaseGrace.afterOutage();
       return settleApart(engine, items, results, error).finally(() => {

@@ -124,7 +124,8 @@ export class Feeder {
     const call = this.#calls.get(name) ?? (selection.names?.length ? fnv1a(name) : 0);
     state.undo.afterDecision(() => this.#calls.set(name, call + 1));
     if (ready.length + named.length < count) this.noteShortage(selection);
-    // Parked topics come first in every second call. The named ones and those in line take turns in these calls.
+    // Alternates two orders. Parked and ready topics swap places after each call. Among the parked topics, those that
+    // the call names and those from the feeds' lines swap places after every second call.
     const parked = interleave(call % 4 < 2 ? [named, inLine] : [inLine, named], count);
     return interleave(call % 2 === 0 ? [parked, ready] : [ready, parked], count);
   }

@@ -19,14 +19,17 @@ import { readPosition, storePosition } from './round-positions.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /**
- * If another round must follow, a round leaves to it the topics that entered the index more than this long after its
- * start. Otherwise new topics with ascending names could prolong a round for ever.
+ * A round skips topics that entered the index more than this long after its start, provided that another round follows.
+ * Otherwise new topics with ascending names could prolong a round for ever.
  */
 const LISTED_LATER_MS = 10_000;
 /** The number of newcomers that join the line in a step, as a share of the step's topics. */
 const NEWCOMER_SHARE = 0.1;
 
-/** The `servedAt` of a feed without a turn. A stored time is added to it, so turns before the start sort first. */
+/**
+ * The initial `servedAt`. `#resume` adds the time of the stored position to it. The sum stays negative, so turns under
+ * a former owner sort before all turns on this server.
+ */
 const LONG_AGO = Number.MIN_SAFE_INTEGER;
 
 interface Round {
@@ -179,7 +182,7 @@ export class Feed {
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
     const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
-    // Skipping millions of later topics takes minutes. Meanwhile, a few of them keep idle workers busy.
+    // Skipping the topics of the next round can take minutes. So the feed admits a few, to keep idle workers busy.
     const skipsAll = earlier.length === 0 && selected.length > 0;
     const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
     this.room -= admitted.length;
@@ -190,7 +193,8 @@ export class Feed {
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
-      // Newcomers may no longer be leasable. Alone in the line, they would end the search.
+      // Adds newcomers only together with a leasable topic. A non-empty line ends the search, and the newcomers may no
+      // longer be leasable.
       if (!skipsAll && leasable.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
         if (skipsAll) scheduler.admit(topic);

@@ -220,8 +220,8 @@ export class TimerReader {
   }
 
   /**
-   * Stores the position, but never beyond the oldest fired timer. Then it has the timers that fired long ago rewritten
-   * with a current time, so that they no longer hold the position back.
+   * Stores the position, but never beyond the oldest fired timer. Then renews the timers that fired at least
+   * `KNOBS.timerRenewalMs` ago, so that they no longer hold the position back.
    */
   async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
     const { state, env, commits, indexEntries } = this.#engine;

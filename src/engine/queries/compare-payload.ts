@@ -1,6 +1,6 @@
 /**
- * Tells the retry of an enqueue from another enqueue with the same idempotency key. It compares the sizes of the payloads
- * first, so a small call cannot make the server parse a large task (Q10).
+ * Compares payloads, to distinguish a retry from a different enqueue that reuses an idempotency key. It compares the
+ * sizes of the payloads first, so a small call cannot make the server parse a large task (Q10).
  */
 import { isDeepStrictEqual } from 'node:util';
 import { encodePayload } from '../../api/validate.ts';

@@ -74,7 +74,7 @@ export class QueryCache {
     return (last !== null && last.tookMs > SLOW_MS && age < STALE_MS ? last.found : entry.next) as Promise<T>;
   }
 
-  /** Drops the results of the callers that may see topics whose names start with `begin`. Other tenants keep theirs (Q10). */
+  /** Drops the cached results of callers whose prefixes overlap `begin`. Other tenants keep their results (Q10). */
   clearBelow(begin: string): void {
     for (const [key, { only }] of [...this.#entries]) {
       if (only === null || narrowPrefix(only, begin).length > 0) this.#entries.delete(key);

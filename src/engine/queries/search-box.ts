@@ -26,8 +26,8 @@ const MAX_LARGEST = { anyState: 5_000, oneState: 200 };
 /** With at most this many active topics, a scan is so short that its result is not cached. */
 const MAX_UNCACHED_TOPICS = 1_000;
 /**
- * A search for an id looks only in the topics with the most tasks. In that ranking, each dead letter adds this many
- * tasks, because people often look for a task that has failed.
+ * The extra weight of a dead letter when a search ranks topics by size. A search for an id reads only the top topics,
+ * and people often look for a failed task.
  */
 const DEAD_WEIGHT = 1_000;
 

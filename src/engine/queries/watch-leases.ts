@@ -63,7 +63,10 @@ export async function watchLeases(
   return { ended: ended ?? [] };
 }
 
-/** Finds ended leases, as many as one decision may load. @returns null if another server now owns one of the topics */
+/**
+ * Finds the watched leases that have ended. It returns only some of them if their rows or `detail` texts are large.
+ * @returns null if another server now owns one of the topics
+ */
 function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]): readonly EndedLease[] | null {
   if (!watched.every(({ place }) => owns('task', place))) return null;
   const isHeld = forAll(watched, ({ leaseId, place }) =>

@@ -73,7 +73,7 @@ export class ReadyTopics {
     if (topic.turnsTaken === 0) topic.rank = NO_RANK;
   }
 
-  /** Removes a topic that waits for its limits. It keeps its position, because the limit is no turn for its other tiers. */
+  /** Removes a topic that waits for its limits. It keeps its position, so that its unserved tiers lose no turn. */
   suspend(topic: Topic): void {
     this.#setTrees(topic, 0);
   }

@@ -39,8 +39,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Whether the queue is full of outdated entries, and has one for this task. Each delay of a ready retry leaves such an entry,
-   * which becomes valid again with the task. So the queue stays bounded without a lease call (Q10).
+   * Whether the retry queue is mostly outdated, and already has an entry for this task that can be reused. Delaying a
+   * ready retry leaves its entry behind. Reusing it bounds the queue, even if no lease call drains it (Q10).
    */
   #hasSurplusEntry(id: number): boolean {
     const entries = this.#retries?.data ?? [];

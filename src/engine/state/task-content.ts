@@ -89,7 +89,7 @@ export function decodeContent(task: Task) {
   }
 }
 
-/** Content that is not read yet counts at least this many times, so that few such reads run at once. */
+/** Unread content is budgeted at no less than this multiple of its size, so that few such reads run at once. */
 const UNREAD_FACTOR = 20;
 
 const decodedBytesOf = (content: Content | null): number =>

@@ -24,7 +24,7 @@ export interface TrimMark {
 export const NO_MARKS: readonly TrimMark[] = [];
 export const NO_SEGMENTS: readonly number[] = [];
 
-/** The stored numbers of one mark. */
+/** How many numbers `formatMarks` stores for each mark: `at`, `spanMs` and `to`. */
 const FIELDS = 3;
 
 /** Returns the value of `CheckpointRow.trimMarks`. It omits the last `to`, which equals the completion cursor. */
