@@ -55,7 +55,7 @@ export async function checkLog(audit: Audit, stored: StoredLog): Promise<void> {
   if (tally.unsettled !== null && tally.unsettled < completionCursor) {
     faults.push(['wrong-cursor', `task ${tally.unsettled} is open, but the completion cursor is ${completionCursor}`]);
   }
-  // The ranges depend on the cursors, so a wrong cursor would be reported twice.
+  // Checks `openRanges` only if no fault was found so far. A wrong cursor would otherwise be reported twice.
   if (faults.length === 0 && tally.uncovered !== null)
     faults.push(['wrong-ranges', `task ${tally.uncovered} is open, but outside the ranges ${log.openRanges}`]);
   faults.push(...markFaults(log), ...countFaults(log, tally.counts));

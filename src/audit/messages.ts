@@ -1,7 +1,8 @@
 /**
  * Checks that tasks and their pointers agree. A pointer is a row of the table `message` (`pointersOf` in the engine).
  *
- * A pointer may be stale too. So a repair gives up a live row only after it has read another row of the same task.
+ * A pointer may be stale too. So a repair retires a live task row as a duplicate only after it has read a second row of
+ * that task.
  */
 import { DEAD_TIER } from '../core/bounds.ts';
 import { messageIdKey, uidKey } from '../core/message-keys.ts';
@@ -156,8 +157,7 @@ async function taskAt({ store }: Audit, at: Pick<MessageRow, 'topic' | 'uid' | '
 }
 
 /**
- * Checks unsettled `message` rows. Each check reads a task, so the checkpoint's `largeBytes` limits how many run at
- * once.
+ * Checks unsettled `message` rows. Each check reads a task, so the checks for logs with large tasks run one at a time.
  */
 export async function checkMessages(audit: Audit, rows: readonly MessageRow[]): Promise<void> {
   const logOf = ({ topic, place }: MessageRow): KeyOf<'checkpoint'> => {

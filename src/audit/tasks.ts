@@ -45,7 +45,10 @@ async function checkEras(audit: Audit, page: readonly AnyTask[]): Promise<readon
   return rows;
 }
 
-/** Checks for large content with missing chunks. A repair clears the value, and expires a task without a payload. */
+/**
+ * Checks for large content with missing chunks. A repair clears the value. If that value is the payload, the repair
+ * also makes the task expire.
+ */
 async function checkChunks(audit: Audit, page: readonly AnyTask[]): Promise<readonly AnyTask[]> {
   const rows = [...page];
   for (const [index, before] of rows.entries()) {

@@ -15,7 +15,7 @@ const DENIALS = 2;
 const SILENCE_MS = 60_000;
 
 /**
- * Makes a bulk call, and aborts it if its request or its answer is lost, or if `signal` aborts.
+ * Makes a bulk call, and probes the peer while it runs. Aborts the call if it counts as lost, or if `signal` aborts.
  * @param isRunning asks the peer. Null: the peer did not answer
  */
 export async function probed<T>(

@@ -21,7 +21,10 @@ const REFUSED_MS = 2_500;
 const PROBE_MS = 50;
 /** The upper limit of `leaseTimeoutMs`. It allows for two commits and some reads on a very slow store. */
 const MAX_LEASE_TIMEOUT_MS = 8_000;
-/** How long the slowest lease call sets `leaseTimeoutMs`. Otherwise fast calls would make all slow ones time out (Q8). */
+/**
+ * How long `leaseTimeoutMs` remembers the slowest lease call. If each fast call lowered the time-out at once, all slow
+ * calls would fail (Q8).
+ */
 const SLOWEST_KEPT_MS = 60_000;
 
 interface PeerState {

@@ -20,8 +20,8 @@ const MISSED_MS = 30_000;
 /** The time in which the rest of a majority joins, and the unreachable members notice the cut. */
 const SETTLING_MS = 25_000;
 /**
- * The pause before a server is again the first of a majority to join. Some partial cuts make it withdraw after each such
- * join. The rest of the majority follows without a pause.
+ * The back-off between a server's joins by majority. After some partial cuts, the server would otherwise join and
+ * withdraw in a tight loop. The back-off applies only if the server can greet no member.
  */
 const MAJORITY_BACKOFF = { backoffMs: 60_000, maxBackoffMs: 900_000 };
 const NO_JOINS = { count: 0, at: Number.NEGATIVE_INFINITY, notBefore: Number.NEGATIVE_INFINITY };
@@ -33,7 +33,10 @@ export class Greeter {
   /** The names of the members that this server has failed to greet, in its last attempt to join. */
   #missed: readonly string[] = [];
   #missedAt = 0;
-  /** The joins by a majority since this server last greeted all members: the time of the last, and of the next. */
+  /**
+   * The joins by majority since this server last greeted all members. `at` is the time of the latest join, and
+   * `notBefore` is the end of its back-off.
+   */
   #majorityJoins = NO_JOINS;
 
   constructor(env: Pick<Environment, 'monotonic' | 'random'>, peers: Peers, links: LinkMonitor) {

@@ -196,7 +196,8 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // A report ends at the tier that fills the call. Those tasks have run out, so only fresh reports can lead further.
+      // A server stops counting ready tasks at the tier that would fill the call. If its counts stop at this tier, its
+      // lower tiers are unknown. So the call returns its tasks, or asks for new counts if it has none.
       if (!cutOffAt.includes(tier)) continue;
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
@@ -287,7 +288,7 @@ export class LeaseFanOut {
   }
 }
 
-/** A source's ready tasks by tier. A source with a known backlog is not asked, and that backlog fills the call. */
+/** Counts a source's ready tasks by tier. A known backlog saves the RPC, and counts as enough to fill the call. */
 const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly number[]> =>
   source.backlogTier == null
     ? source.readyNow(request)

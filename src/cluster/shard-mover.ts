@@ -11,7 +11,10 @@ import { FencedError } from '../storage/store.ts';
 import type { Plan } from './shard-plan.ts';
 import { retryMs } from './triggered-job.ts';
 
-/** How long a move waits for the replay of a shard. A longer replay must not hold up other shards, so a later move takes it. */
+/**
+ * How long a move waits for the replay of a shard. After that, it takes the other shards, and leaves the slow shard to
+ * a later move.
+ */
 const REPLAY_WAIT_MS = 2_000;
 
 export interface ShardMoverContext {

@@ -12,8 +12,9 @@ export interface Plan {
 }
 
 /**
- * Assigns each ownerless shard to the server with the fewest. So a server that has taken its part does not compete for
- * those of slower ones. When all shards have an owner, a server with more than an even share gives some away.
+ * Assigns each ownerless shard to the server with the fewest shards. So a server that has already taken its share
+ * leaves the rest to slower servers. When all shards have an owner, a server with more than an even share gives some
+ * away.
  * @param alive the live servers, including this one
  * @param mayGive whether this server can give a shard away now
  */

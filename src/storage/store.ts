@@ -174,7 +174,7 @@ export async function* pagesOf<T extends Paged>(
   }
 }
 
-/** The store cannot tell whether it has a commit. The engine assumes that the commit is lost, but a restart may find it. */
+/** The store cannot tell whether a commit was written. The engine assumes it was not, but a restart may find it. */
 export class OutcomeUnknownError extends Error {
   override readonly name = 'OutcomeUnknownError';
 }

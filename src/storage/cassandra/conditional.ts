@@ -16,8 +16,8 @@ const RETRY = { backoffMs: 50, maxBackoffMs: 500 };
 
 /**
  * Sends a conditional write, and repeats it until its outcome is certain. That can take as long as an outage.
- * @param wasApplied reads whether an earlier attempt was applied, after a refused retry. Omit it if the write does no
- * harm when applied late. The call then gives up after `GIVE_UP_MS`, even if the outcome is unknown
+ * @param wasApplied runs if the database refuses a retry, and reads whether an earlier attempt was applied. Omit it if
+ *   the write does no harm when applied late. The call then gives up after `GIVE_UP_MS`, even if the outcome is unknown
  * @returns whether the database applied the write
  * @throws StoreUnavailableError if it has given up, or if the connection was closed meanwhile
  */

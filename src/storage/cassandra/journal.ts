@@ -79,7 +79,8 @@ export class Journal {
   /**
    * The timestamp for the next commit, in microseconds since 1970. It exceeds all earlier timestamps, also those of
    * former owners. It also keeps up with the clock. Otherwise an operator's manual deletion or a restored table could
-   * have higher timestamps, and hide later writes. It is even (see `ShardTable`).
+   * have higher timestamps, and hide later writes. It is always even, because `ShardTable` marks a fenced shard with an
+   * odd number.
    */
   nextTime(): number {
     this.#lastTime = Math.max(Math.floor(this.#now() * 1_000), this.#lastTime + 2);

@@ -97,7 +97,8 @@ export class LargeContent {
     const checkFailures = (outcomes: readonly PromiseSettledResult<unknown>[]): void => {
       const failure = outcomes.find((outcome) => outcome.status === 'rejected');
       const failed = ahead.filter((_, index) => outcomes[index]!.status === 'rejected');
-      // A record that cannot carry the rest would wait for the tables, and hold up the commits of all topics.
+      // Fails the call if its unwritten content does not fit into a journal record. Otherwise the record would wait for
+      // the tables, and delay the commits of all topics.
       if (failure !== undefined && !fitIntoRecord([...inCommit, ...failed])) throw failure.reason;
     };
     return {

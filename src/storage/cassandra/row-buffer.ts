@@ -188,7 +188,8 @@ export class RowBuffer {
       }
       this.#markDirty(partition, record);
     }
-    // Rows that were added and deleted behind a failing write would otherwise stay until it succeeds (Q10).
+    // Tries to evict rows of the moved partitions too. While a partition's write keeps failing, rows that were added
+    // and then deleted would otherwise pile up (Q10).
     for (const partition of moved) this.#evictable.push({ since: this.#lastRead, partition });
     this.#evict();
   }

@@ -126,7 +126,7 @@ export class ShardTable {
    */
   async announce(address: string | null, secret: string, candidate: string | null = null): Promise<void> {
     const cells = { part: PART, server: this.name, address, candidate, secret };
-    // The journal's timestamp orders the announcements, also if one of them arrives late.
+    // Uses the journal's rising timestamp, so a delayed announcement cannot overwrite a newer one.
     await this.#keyspace.database.write([{ kind: 'put', table: SERVER, cells, time: this.#journal.nextTime() }]);
   }
 
@@ -208,8 +208,8 @@ export class ShardTable {
   }
 
   /**
-   * Reads and writes the records in parts. Most journals have a single part. The next part waits only for memory (Q10),
-   * so a shard with a silent partition holds up the others only if its own rows fill a part.
+   * Reads and writes the records in parts. Most journals have a single part. The next part waits for free memory (Q10),
+   * not for earlier writes. So a shard whose writes hang delays the others only if its rows use up that memory.
    * @returns the replay of each shard, as soon as the last part has begun
    */
   async #startReplays(shards: readonly Shard[], slots: readonly number[]): Promise<readonly Promise<void>[]> {

@@ -28,7 +28,7 @@ import { GRACE_S, wideTableOf } from './wide-tables.ts';
 const SHARED = { bytes: 5 * 1024, partitions: 10 };
 /** The seconds added to each TTL, because the nodes' clocks may differ. */
 const EXPIRY_SLACK_S = 60;
-/** The minimum TTL. With a shorter one, an expired row would count as a tombstone for the rest of the grace period. */
+/** The minimum TTL. A row that expired sooner would count as a tombstone until `gc_grace_seconds` had passed. */
 const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
 /** The latest expiry that Cassandra can store in its compatible format, in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;
@@ -163,7 +163,7 @@ export class TableWriter {
     await pMap(partitions.values(), (some) => this.#writeWhileProgressing(new Set(some), progress), { concurrency });
   }
 
-  /** @param progress when an attempt at any partition of the shard has last written something */
+  /** @param progress shared by all partitions of the shard. `at` is the last time that any of them made progress */
   async #writeWhileProgressing(unwritten: Set<Write>, progress: { at: number }): Promise<void> {
     for (let [fruitless, isRetry] = [0, false]; unwritten.size > 0; isRetry = true) {
       const { size } = unwritten;
