@@ -6,7 +6,7 @@ import { checkTimeout, REFUSES_TASKS, SKIPS_A_TASK } from './task-warnings.ts';
 
 const LIMITS: readonly SettingName[] = ['maxInFlight', 'rate', 'minIntervalMs', 'cooldownMs', 'blockedUntil'];
 const QUOTAS: readonly SettingName[] = ['maxWaiting', 'maxWaitingBytes'];
-/** These choose the log of a new task. A change moves no task that waits already. */
+/** The settings that select the log of a new task. Changing them does not move waiting tasks. */
 const PLACEMENTS: readonly SettingName[] = ['ordered', 'buckets', 'bands'];
 const RETENTIONS: readonly SettingName[] = ['retentionMs', 'deadRetentionMs', 'dedupWindowMs'];
 

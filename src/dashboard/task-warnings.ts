@@ -53,7 +53,7 @@ const RISKS = {
     kind: 'ordered topic',
     warning: (topics) => `This breaks the order of ${topics}: later tasks may have run already.`,
   },
-  // The queue does not record when a topic got its settings.
+  // A dead letter may predate `stopAtDead`. The page cannot tell, because it does not know when that was set.
   mayRunLate: {
     applies: ({ settings }) => settings.ordered && settings.stopAtDead,
     kind: null,
@@ -72,7 +72,7 @@ const RISKS = {
     warning: (topics) =>
       `This can break the order or a limit of ${topics}: the next attempt may start before the running handler has stopped.`,
   },
-  // A quota never refuses a redrive. The page does not know the size of the dead letters, so any quota of bytes counts.
+  // A redrive ignores quotas. The size of the dead letters is unknown here, so any `maxWaitingBytes` gets a warning.
   exceedsQuota: {
     applies: ({ settings: { maxWaiting, maxWaitingBytes }, counts: { ready, delayed, dead } }, tasks) =>
       maxWaitingBytes !== null || (maxWaiting !== null && ready + delayed + Math.min(dead, tasks) >= maxWaiting),

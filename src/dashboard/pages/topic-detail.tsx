@@ -76,7 +76,7 @@ export function TopicPage({ topic, query }: { readonly topic: string; readonly q
 
 interface Findings extends TopicSnapshot {
   readonly attempts: Attempts;
-  /** Whether the page reports another trouble. It then shows no good news. */
+  /** Whether the page reports a problem elsewhere. If so, the diagnosis does not call the topic healthy. */
   readonly isTroubled: boolean;
 }
 

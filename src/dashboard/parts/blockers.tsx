@@ -17,9 +17,9 @@ export const isSoon = ({ until }: Pick<Blocker, 'until'>): boolean => until !== 
 
 /** Only a few leases are listed, because each one costs an API call. */
 const LEASES_SHOWN = 3;
-/** An attempt that has run this long may hang. */
+/** After this running time, the dashboard suspects that an attempt is stuck. */
 const SLOW_MS = 60_000;
-/** Whether an attempt that began at this time may hang. */
+/** Whether an attempt that began at `leasedAt` has run for longer than `SLOW_MS`. */
 export const isLongAgo = (leasedAt: number | undefined): boolean =>
   leasedAt !== undefined && serverNow() - leasedAt > SLOW_MS;
 

@@ -20,7 +20,7 @@ interface Props {
 
 export function Facets({ prefix, state, find, everyMs }: Props) {
   const top = useLive<Overview>(withQuery(path('admin', 'overview'), { prefix, limit: SHOWN }), everyMs).data;
-  // The server counts neither the tasks with a text, nor those that are done, expired or cancelled.
+  // Shows no count during a text search, or for done, expired and cancelled tasks. The server does not count those.
   const figure = (number: number | undefined, isLowerBound = false) =>
     find === '' && number !== undefined && `${isLowerBound ? '≥ ' : ''}${count(number)}`;
   const counted = COUNTED.find((one) => one === state);

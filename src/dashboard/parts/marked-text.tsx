@@ -2,7 +2,8 @@
 
 /** One line of text with the first match marked. A narrow line cuts the text around the match, so the match stays in view. */
 export function Match({ text, find }: { readonly text: string; readonly find: string }) {
-  // A payload is JSON, which escapes `"` and `\`. A search in lower case would shift the match, because `İ` gets longer.
+  // Also searches for the JSON-escaped text, because payloads are JSON. Ignores case through the flag `i`, because
+  // `toLowerCase` lengthens `İ` and would shift the match.
   const forms = [JSON.stringify(find).slice(1, -1), find].map((form) => form.replace(/[$()*+.?[\\\]^{|}]/g, '\\$&'));
   const match = find === '' ? null : new RegExp(forms.join('|'), 'iu').exec(text);
   if (match === null) return <>{text}</>;
@@ -18,7 +19,7 @@ export function Match({ text, find }: { readonly text: string; readonly find: st
 
 /** Matches a string, with the colon if it is a key, or another scalar. */
 const TOKEN = /("(?:[^"\\]|\\.)*":?|-?\d[\d.e+-]*|true|false|null)/;
-/** A longer text has no colours, because each token is an element. */
+/** The longest text that gets syntax highlighting. It is limited, because each token needs a DOM element. */
 const COLOURED_CHARACTERS = 10_000;
 
 const kindOf = (token: string): string | undefined =>

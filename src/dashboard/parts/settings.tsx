@@ -15,11 +15,14 @@ const GROUPS = [
   { title: 'Other', names: SETTING_NAMES.filter((name) => !(name in LABELS) && name !== 'paused') },
 ].filter(({ names }) => names.length > 0);
 
-/** Validates all fields, and highlights the first invalid one. Saving it as empty would remove a limit. */
+/**
+ * Validates all fields, and highlights the first invalid one. An invalid field counts as empty, so saving it would
+ * remove a limit.
+ */
 const areFieldsValid = (): boolean =>
   [...document.querySelectorAll<HTMLInputElement>('.setting input')].every((input) => input.reportValidity());
 
-/** @param props.topics for a prefix: the active topics that a change concerns, in words */
+/** @param props.topics only for a prefix: a phrase that describes its active topics, for the confirmation dialog */
 export function Settings({ info, topics }: { readonly info: TopicInfo; readonly topics?: string }) {
   const { topic, settings, sources = {} } = info;
   const mayChange = useMay('admin');

@@ -45,7 +45,7 @@ export function Slower() {
   const [showsAll, setShowsAll] = useState(false);
   if (trends === undefined) return null;
   const slower = slowdownsOf(trends);
-  // A scope without a past may always have been this slow. So its row comes last, and names no change.
+  // A topic or prefix without its own history may always have been this slow, so its row comes last.
   const [own, borrowed] = [slower.filter(hasOwnPast), slower.filter((one) => !hasOwnPast(one))];
   const shown = showsAll ? [...own, ...borrowed] : [...own.slice(0, SHOWN.own), ...borrowed.slice(0, SHOWN.borrowed)];
   return (
