@@ -59,7 +59,7 @@ export async function clusterScale(stores: CassandraStores, options: BenchOption
   return withThreeServers(store, measure).finally(() => client.close());
 }
 
-/** Counts the writes that a node gets while no server gets a call. */
+/** Counts the writes to one Cassandra node while all servers are idle. It leaves out `IDLE_TABLES`. */
 async function idleRow(client: CqlClient, quick: boolean): Promise<Row> {
   const query = `SELECT table_name, count FROM system_views.local_write_latency WHERE keyspace_name = '${client.keyspace}'`;
   const writesAfter = async (seconds: number): Promise<number> => {

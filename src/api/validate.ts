@@ -40,7 +40,7 @@ export interface CheckedTask {
   readonly messageId: string | null;
   /** Null: the task is due at once. */
   readonly dueAt: number | null;
-  /** Whether the caller has set `delayMs` or `runAt`, even one that is due at once. */
+  /** Whether the caller has set `delayMs` or `runAt`. It is true even if the task is due at once. */
   readonly hasDelay: boolean;
   readonly expiresAt: number | null;
   readonly maxAttempts: number | null;

@@ -88,7 +88,7 @@ export class TunnelAgent extends https.Agent {
     const { protocol, hostname, port } = urlToHttpOptions(this.#proxy);
     return {
       ...{ protocol, hostname, port, method: 'CONNECT', path: this.#authority, agent: false },
-      // Otherwise Node would check the certificate of an https proxy against the name in the Host header.
+      // Makes Node check an https proxy's certificate against the proxy's name, instead of the Host header.
       servername: isIP(hostname!) === 0 ? hostname! : '',
       headers: { host: this.#authority, ...proxyAuthorization(this.#proxy) },
     };

@@ -302,8 +302,8 @@ const ROUTES = Object.fromEntries(HTTP_OPERATIONS.map((name) => [name, routeOf(n
 >;
 
 /**
- * Encodes a path argument. It refuses an empty one, which would select another route, and `undefined`, which would
- * become a topic of that name.
+ * Encodes a path argument, which must be a non-empty string. An empty string would select another route, and
+ * `undefined` would become the topic "undefined".
  */
 function pathSegment(value: unknown, name: string): string {
   if (typeof value === 'string' && value !== '' && isWellFormed(value)) return encodeURIComponent(value);

@@ -12,7 +12,7 @@
  *
  * A seal is a row that keeps servers from opening a store (`storage/seal.ts`). Each commit to the target also stores
  * the copy's progress in the target's seal. After a crash, the same call resumes from that progress. The source cannot
- * have changed meanwhile, because it is sealed. Without `keep`, servers can never open both stores.
+ * have changed meanwhile, because it is sealed. Without `keep`, at least one store is sealed from step 1 on.
  */
 import { ulid } from 'ulid';
 import { auditStore } from '../audit/audit.ts';

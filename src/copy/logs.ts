@@ -80,7 +80,7 @@ async function* itemsOfLog(
       const { task, contents } = await inFormOfTarget(route, stored);
       if (stepBytes(task) > KNOBS.largeRowBytes) {
         largeBytes = Math.max(largeBytes, stepBytes(task));
-        // Delayed tasks have no ids, so their size is tracked under the id 0.
+        // `largeUntil` is the id after the last large task. Delayed tasks have no ids, so they all count as id 0.
         largeUntil = Math.max(largeUntil, ('id' in task ? task.id : 0) + 1);
       }
       const row: TableRow = 'id' in task ? { table: 'task', row: task } : { table: 'delayed', row: task };

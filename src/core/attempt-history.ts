@@ -1,4 +1,4 @@
-/** The history of a task lists its ended attempts. The task's row stores it as JSON, so its size is bounded. */
+/** A task's history lists its ended attempts. It must stay small, because the task's row stores it as JSON. */
 
 import type { AttemptError } from './attempt-error.ts';
 import { HISTORY, REASON_BYTES } from './bounds.ts';

@@ -53,7 +53,7 @@ export const KNOBS = {
    * After a topic is loaded, this many commits update its index entries exactly. Later commits may leave stale ones.
    */
   exactCommits: 4,
-  /** How long after a stored timer has fired the engine replaces it, if its topic is still busy. */
+  /** If a topic is still busy this long after its stored timer has fired, the engine replaces that timer. */
   timerRenewalMs: 15_000,
   /** The page size for lists in a shared store. It is small, so calls during a failover wait less. */
   sharedPageRows: 100,

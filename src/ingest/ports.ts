@@ -183,7 +183,10 @@ export interface Owner {
 export type Readable =
   /** The database does not know the input. The first worker to commit owns it. */
   | { readonly is: 'new' }
-  /** The worker owns the input, and continues at the position. `failingMs` is `Move.failingMs` plus the time since. */
+  /**
+   * The worker owns the input, and continues at `position`. `failingMs` says how long the input has been failing there,
+   * including the time since its release (see `Move.failingMs`).
+   */
   | { readonly is: 'mine'; readonly position: string | null; readonly failingMs?: number };
 
 /** The state of an input, as one worker sees it. */

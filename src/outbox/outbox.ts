@@ -124,8 +124,8 @@ export class Outbox<T, W = unknown> {
         this.#completedBy.set(task, step);
       } catch (error) {
         if (!(error instanceof GivenBack)) throw error;
-        // Rethrows a refused `fail`, `release` or `snooze`. Without the throw, the subscriber would ack a task whose
-        // transaction was rolled back.
+        // Throws if the queue has refused the handler's `fail`, `release` or `snooze`. Otherwise the subscriber would
+        // ack a task whose transaction was rolled back.
         await error.settlement;
       }
       await this.#prune();

@@ -9,7 +9,10 @@ export type Metadata = Readonly<Record<string, string>>;
 
 const TRACEPARENT = 'traceparent';
 const TRACESTATE = 'tracestate';
-/** A longer `tracestate` header is dropped, because each task of the call gets a copy. The standard asks for this length. */
+/**
+ * The maximum length of a `tracestate` header, as the W3C standard recommends. A longer header is dropped, because each
+ * task of the call would store a copy.
+ */
 const MAX_STATE = 512;
 /** Version 00 has these four parts. Later versions may have more. */
 const FORM = /^(?!ff)([\da-f]{2})-([\da-f]{32})-([\da-f]{16})-([\da-f]{2})(-.*)?$/;

@@ -175,7 +175,7 @@ export class Drain {
     }
   }
 
-  /** Makes a signal that aborts when the lease ends before `over` does. */
+  /** Returns a signal that aborts when the lease ends. Aborting `over` stops the watch. */
   #watch(leaseId: string, over: AbortSignal): AbortSignal {
     const controller = new AbortController();
     const watch = async (): Promise<void> => {

@@ -20,7 +20,7 @@ interface Member {
   setBusy(isBusy: boolean): void;
 }
 
-/** With these options of Node, a child would run the parent's program, or refuse to load a file. */
+/** Node options that a child must not inherit. It would run the parent's inline script, or refuse to load a file. */
 const EVAL_OPTIONS = ['-e', '-p', '-pe', '--eval', '--print', '--input-type'];
 
 /** Whether an argument is one of those options, or its value. */

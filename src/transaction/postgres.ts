@@ -213,7 +213,7 @@ async function lend<C extends PostgresClient, A>(
     // statements, so only a part of the work would be stored.
     if (running > 0) throw new Error('the function returned before its statements had ended; await each of them');
     isLent = false;
-    // A COMMIT would run these checks without the statement time-out, and could wait for a lock for ever.
+    // Checks deferred constraints now. COMMIT has no statement time-out, so it could wait for a lock for ever.
     await client.query('SET CONSTRAINTS ALL IMMEDIATE').catch((error: unknown) => {
       throw Object(error).code === ABORTED ? ignoredError() : error;
     });

@@ -263,7 +263,10 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
 const dimensionsOf = (value: unknown): number[] =>
   Array.isArray(value) ? [value.length, ...dimensionsOf(value[0])] : [];
 
-/** Checks the shape itself, because PostgreSQL before 17 reads some uneven arrays as other arrays, without an error. */
+/**
+ * Formats an array for PostgreSQL, and refuses inner arrays of uneven length or depth. PostgreSQL before 17 would
+ * silently misread some of them.
+ */
 function arrayLiteral(value: unknown, [length, ...inner]: readonly number[], column: Column, isCsv: boolean): string {
   if (length === undefined && !Array.isArray(value)) return arrayElement(postgresValue(value, column, isCsv));
   if (!Array.isArray(value) || value.length !== length || inner.includes(0)) {

@@ -46,7 +46,7 @@ export function metricsOf(
   });
   let now: Snapshot;
   const registers = [registry];
-  // The queue does the counting. So these metrics have no state, only the method by which the registry reads them.
+  // Registers a stateless metric. The queue keeps the counts, and `get` reads them from the current snapshot.
   const register = <V>(type: string, [name, help, read, label]: Metric<V>, samplesOf: Sampler<V>): void => {
     const get = () => {
       const series = read(now) ?? [];

@@ -5,7 +5,7 @@ import { getHeapStatistics } from 'node:v8';
 export interface BudgetLimits {
   /** The maximum total size of requests and answers in progress. */
   readonly memoryBytes: number;
-  /** The maximum total of tasks being enqueued, leased tasks, and calls that wait for results. */
+  /** One limit for the sum of three counts: tasks being enqueued, leased tasks, and calls that wait for results. */
   readonly tasks: number;
   readonly connections: number;
 }

@@ -40,8 +40,8 @@ export function readerOf<R>(
         stream.on('error', () => {}).destroy();
         return tag === '' ? input : { ...input, identity: ['version', uri, tag], source: { uri, tag } };
       } catch (error) {
-        // Fails instead of returning the input without a version. A later message could find the version and store the
-        // records under that identity. A redrive of the unversioned input would then store them again.
+        // Returning the input without a version could store its records twice. A later message would store them under
+        // the version's identity, and a redrive would store them again without it. So this throws.
         throw error instanceof MissingError && missing === 'skip' ? new SkippedError(error.message) : error;
       }
     },

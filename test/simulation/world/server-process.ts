@@ -8,7 +8,7 @@ import { FaultPeriods } from './fault-periods.ts';
 /** The wall-clock time at which each simulation starts. */
 export const EPOCH = 1_700_000_000_000;
 
-/** After a suspension, a server's time jumps forward within this time. */
+/** How long after a suspension the server's clock may still jump forward to catch up. */
 const CATCH_UP_MS = 15_000;
 
 /** The error of a process's clock. */

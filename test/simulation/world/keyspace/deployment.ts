@@ -57,7 +57,7 @@ export class KeyspaceDeployment implements Deployment {
     const { loop, faults, scenario, trace } = context;
     this.#context = context;
     this.#ledger = new Ledger(this.#checker, scenario.shards);
-    // The limit shrinks with the pages, so that a small world can reach it.
+    // Scales the tombstone limit with the page size, so that a small simulation can reach it.
     const tombstones = (pageRows: number): number => TOMBSTONES_PER_ROW * pageRows;
     this.cassandra = new SimulatedCassandra(loop, faults, {
       limits: { ...CASSANDRA_LIMITS, tombstones },
