@@ -6,7 +6,7 @@ import { ATTACKS } from './support/attacks.ts';
 
 type StoreKind = 'sqlite' | 'cassandra';
 
-/** To add a scenario, add a line here. The compiler then asks for its function in main.ts. */
+/** The stores and the help text of each scenario. After you add one here, the compiler asks for it in main.ts. */
 const SCENARIOS = {
   cpu: { on: ['sqlite'], about: 'processor time of a task from enqueue to ack' },
   http: { on: ['sqlite', 'cassandra'], about: 'throughput and latency, beside a route that only validates' },

@@ -21,7 +21,7 @@ interface Load {
   readonly topics: number;
   /** The names of the figures, if the load has several. */
   readonly figures?: readonly string[];
-  /** @param scale multiplies the usual number of tasks */
+  /** Runs the load, and returns its figures. @param scale multiplies the usual number of tasks */
   measure(queue: Contender, topics: readonly string[], scale: number): Promise<number | readonly number[]>;
 }
 
@@ -31,10 +31,7 @@ const BATCH_CALLERS = 4;
 const ENQUEUE_MS = 1_000;
 const BACKLOG = 20_000;
 const PACE_MS = 10;
-/**
- * The number of tasks in the latency load, and in its warm-up. With only 200, V8 has not yet optimized any of the
- * queues.
- */
+/** The tasks in the latency load, and in its warm-up. 200 were too few for V8 to optimize the queues' code. */
 const PACED_TASKS = 1_000;
 
 const payloadsOf = (count: number): Payload[] => Array.from({ length: count }, () => ({ text: PAYLOAD }));
@@ -73,7 +70,7 @@ async function callsPerSecond(callers: number, call: () => Promise<unknown>): Pr
   return (calls * 1_000) / (performance.now() - start);
 }
 
-/** Measures from the first handler call to the last, which leaves out the time to connect and to stop. */
+/** Fills the queue, and returns the tasks handled a second. It times only from the first handler call to the last. */
 async function workOff(queue: Contender, topics: readonly string[], scale: number): Promise<number> {
   const backlog = BACKLOG * scale;
   const batch = Math.min(BATCH, backlog / topics.length);

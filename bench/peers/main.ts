@@ -93,7 +93,7 @@ function slowDownSyncs(folder: string): void {
   const library = join(folder, 'slow-sync.so');
   const source = join(import.meta.dirname, 'slow-sync.c');
   execFileSync('cc', ['-shared', '-fPIC', `-DDELAY_US=${Number(syncDelayMs) * 1_000}`, '-o', library, source, '-ldl']);
-  // PostgreSQL may run as another user.
+  // Makes the library readable for PostgreSQL, which may run as another user.
   chmodSync(folder, 0o755);
   process.env.LD_PRELOAD = library;
 }

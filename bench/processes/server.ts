@@ -1,4 +1,4 @@
-/** A child process that runs a server. It adds the empty route, the baseline of the scenario `http`. */
+/** A child process that runs a server. An extra route only validates requests, as a baseline for `http.ts`. */
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import type { Queue, QueueStatus } from '../../src/api/queue.ts';
 import { built } from '../support/build.ts';

@@ -1,4 +1,4 @@
-/** The scenario `scale` on Cassandra: what three servers with very many topics write while idle, a failover, and a crawl. */
+/** The scenario `scale` on Cassandra. With very many topics, it measures idle writes, a failover and a crawl. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { CqlClient } from '../../src/storage/cassandra/cql/client.ts';
 import type { ServerProcess } from '../../test/support/server-process.ts';
@@ -9,11 +9,11 @@ import { atMost, type Row, ratioAtMost, ratioRow, valueRow } from '../support/re
 import { fill, killFirst, replace, withThreeServers } from '../support/three-servers.ts';
 
 const FEW_TOPICS = 1_000;
-/** The time for the last rows of the fill to reach their tables. It includes the rows of the history. */
+/** The wait between `fill` and the count of idle writes. It lets all rows reach their tables, history rows too. */
 const SETTLE_S = 70;
 const IDLE_S = 60;
 const WARM_UP_ROUNDS = 30;
-/** The tables that an idle server may write: its heartbeats, and the place of the completion scanner. */
+/** The tables that an idle server may write: `journal` for heartbeats, and `scanner` for the scanner's position. */
 const IDLE_TABLES = ['journal', 'scanner'];
 
 export async function clusterScale(stores: CassandraStores, options: BenchOptions): Promise<readonly Row[]> {
@@ -73,7 +73,7 @@ async function idleRow(client: CqlClient, quick: boolean): Promise<Row> {
   return valueRow('scale', 'an idle minute, without heartbeats and the scanner', writes, 'writes', atMost(0));
 }
 
-/** Compares each read in the last tenth of the crawl with the first tenth. */
+/** Shows whether reads slow down: compares their times in the last tenth of the crawl with the first tenth. */
 function agingRows(rounds: readonly RoundTimes[]): readonly Row[] {
   const tenth = Math.ceil(rounds.length / 10);
   return Object.keys(rounds[0]!).map((read) =>

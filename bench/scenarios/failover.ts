@@ -10,7 +10,7 @@ import { atMost, type Row, valueRow } from '../support/report.ts';
 import type { Stores } from '../support/stores.ts';
 import { fill, killFirst, PROBES, replace, withThreeServers } from '../support/three-servers.ts';
 
-/** The load during the restarts: its number of topics, and its tasks per call. */
+/** The number of topics that get new tasks during the restarts. */
 const LIVE_TOPICS = 1_000;
 const TASKS_PER_LEASE = 20;
 const GIVE_UP_MS = 60_000;

@@ -8,9 +8,9 @@ import type { Stores } from '../support/stores.ts';
 
 const SERVERS = 8;
 const PACE_MS = 300;
-/** The time for all servers to learn of the last moves of shards, and to begin their watches. */
+/** The time for all servers to learn the owner of each shard, and to start long-polling each other for tasks. */
 const WARM_UP_MS = 4_000;
-/** The calls that a task can cause. Pings and the completion scanner run with or without tasks. */
+/** Matches the metrics of the peer calls that tasks cause. It omits pings and scanner calls, which run anyway. */
 const CALLS = /^ebbmark_peer_call_duration_seconds_count\{.*"(?:enqueue|ready|lease|settle)".*\} (\d+)$/gm;
 
 export async function fanOut(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
@@ -53,7 +53,7 @@ async function countCalls(servers: readonly ServerProcess[], tasks: number): Pro
     if (!(await queue.drained('mail/*', { timeoutMs: 10_000 }))) throw new Error('fan-out: tasks were left over');
     return (await peerCallsOf(servers)) - before;
   };
-  // The workers end only with an error, or after the abort.
+  // The race only passes on a worker's error. Workers run until the abort, so `NaN` is never the result.
   return Promise.race([produce(), workers.then(() => Number.NaN)]).finally(() => ending.abort());
 }
 

@@ -70,7 +70,7 @@ async function byClient(queue: Queue, tasks: number): Promise<number> {
   return median(waits);
 }
 
-/** Sends the current time at a fixed rate, without waiting for responses. */
+/** Calls `send` with the current time every `PACE_MS`, without waiting for earlier calls. */
 async function paced(tasks: number, send: (now: number) => Promise<unknown>): Promise<void> {
   const sent: Promise<unknown>[] = [];
   for (const start = performance.now(); sent.length < tasks; sent.push(send(performance.now()))) {

@@ -21,7 +21,10 @@ const EVERY_MS = 50;
 export const hostile = (stores: Stores, options: BenchOptions): Promise<readonly Row[]> =>
   measure('hostile', options.attacks, stores.fresh(), options);
 
-/** Runs each attack alone. Together, the crudest attack pauses the key, and so hides those that the server misses. */
+/**
+ * Runs each attack alone. In a combined run, the crudest attack makes the server pause the key. That pause also stops
+ * the attacks that the server would not detect.
+ */
 export async function eachAttack(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
   const rows: Row[] = [];
   for (const attack of options.attacks) rows.push(...(await measure(attack, [attack], stores.fresh(), options)));

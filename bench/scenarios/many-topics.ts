@@ -55,7 +55,7 @@ async function busyTopics(queue: Queue, baselines: CqlBaselines, options: BenchO
   ];
 }
 
-/** Each topic is new, so the figures include the reads and writes that create a topic. */
+/** Measures enqueue and drain with ten tasks per topic. The figures include the cost of creating each topic. */
 async function smallTopics(queue: Queue, baselines: CqlBaselines, options: BenchOptions): Promise<readonly Row[]> {
   const topics = namesOf('small', options.topics ?? 10_000);
   const tasks = topics.length * 10;

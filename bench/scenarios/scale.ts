@@ -28,8 +28,8 @@ const startMs = (store: string): Promise<number> =>
   timed(() => withServer(store, ({ queue }) => queue.lease({ max: 100 })));
 
 /**
- * The server's processor time for one turn of a topic, in microseconds. It leases 100 tasks a call, and warms up with
- * the same number of turns.
+ * Returns the server's processor time in microseconds for one turn: the lease and ack of one topic's task. A first run
+ * of `turns` turns is the warm-up.
  */
 async function turnUs(server: Server, turns: number): Promise<number> {
   const run = async (): Promise<number> => {
@@ -81,7 +81,7 @@ async function heldBackPercent(server: Server, seconds: number): Promise<number>
   return (after.cpuUs - before.cpuUs) / seconds / 10_000;
 }
 
-/** The bytes on disk for a task in a long log. A message id has 40 characters. */
+/** Enqueues all tasks into one topic, and returns the disk bytes per task. `hasIds` adds 40-character message ids. */
 async function bytesPerTask(store: string, tasks: number, hasIds: boolean): Promise<number> {
   const queue = await openBuiltQueue(store);
   const taskAt = (at: number) => ({ payload: PAYLOAD, ...(hasIds && { messageId: hash('sha1', String(at)) }) });

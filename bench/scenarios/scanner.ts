@@ -11,7 +11,7 @@ import { atMost, type Row, valueRow } from '../support/report.ts';
 import { median } from '../support/rounds.ts';
 import type { Stores } from '../support/stores.ts';
 
-/** The scanner begins ten seconds after a start. */
+/** The wait before the first round, because the scanner begins ten seconds after the queue opens. */
 const START_MS = 11_000;
 
 export async function scanner(stores: Stores, { quick, rounds, progress }: BenchOptions): Promise<readonly Row[]> {
@@ -22,7 +22,7 @@ export async function scanner(stores: Stores, { quick, rounds, progress }: Bench
   await fillTopics(producer, topics, (index) => `t/${index}`, 1);
   await producer.stop();
 
-  // After a restart, the topics are not in memory. The scanner then has the most to read.
+  // Reopens the queue, so that the topics are not in memory. The scanner then has the most to read.
   const queue = await openBuiltQueue(store);
   await sleep(quick ? 0 : START_MS);
   const shares: number[] = [];

@@ -76,7 +76,7 @@ async function soakOn(origin: string, restart: () => Promise<void>, options: Ben
     const answering = working.client
       .subscriber(TOPIC, { leaseMs: LEASE_MS })
       .run(({ payload }: Task) => payload, { concurrency: workers });
-    // If the workers stopped early, the publishers would wait for ever.
+    // Fails if the workers stop early, because the publishers would wait for their results for ever.
     await Promise.race([Promise.all([timetable(), load.run()]), answering.then(endedEarly)]);
     await publishing.client.drain();
     await working.client.drain();
@@ -103,7 +103,7 @@ async function showWindows(
 ): Promise<void> {
   for (let index = 0; index < windows.count; index++) {
     options.progress(`soak: window ${index + 1}/${windows.count}`);
-    // A timer can fire up to a millisecond early.
+    // Waits in a loop, because a timer can fire up to a millisecond early.
     for (let left = windows.leftMs(index); left > 0; left = windows.leftMs(index)) await pause(left);
     const line = windows.close(index);
     if (options.output === 'csv') console.log(line);

@@ -9,7 +9,7 @@ import { type Server, withServer } from '../support/small-server.ts';
 import type { Stores } from '../support/stores.ts';
 
 const LONGEST_STALL_MS = 250;
-/** The number of concurrent calls. Each has a full batch of the client. */
+/** The number of concurrent calls. Each call carries up to `BATCH_ENTRIES` tasks. */
 const CALLERS = 4;
 
 interface Load {

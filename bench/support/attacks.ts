@@ -6,7 +6,7 @@ const HOURS_12 = 12 * 3_600_000;
 const times = <T>(count: number, make: (index: number) => T): T[] =>
   Array.from({ length: count }, (_, index) => make(index));
 
-/** The connections of the attacking key. It ignores refusals. */
+/** An HTTP client that sends the attacker's API key. Except in `fill`, it ignores error responses. */
 export class Attacker {
   readonly #origin: string;
   readonly #headers: Record<string, string>;
@@ -23,7 +23,7 @@ export class Attacker {
     return (await fetch(this.#origin + path, { method, headers: this.#headers, body: text })).text();
   }
 
-  /** The bytes of a request. */
+  /** Formats a raw HTTP request for `hold`. `announcedBytes` becomes its Content-Length. */
   request(line: string, body = '', announcedBytes = body.length): string {
     const headers = Object.entries({ ...this.#headers, host: 'localhost', 'content-length': announcedBytes });
     return `${line} HTTP/1.1\r\n${headers.map((header) => `${header.join(': ')}\r\n`).join('')}\r\n${body}`;
@@ -50,7 +50,7 @@ export class Attacker {
 export interface Attack {
   /** The number of concurrent callers. */
   readonly callers: number;
-  /** Stores the data that makes the attack costly. The server serves no other tenant yet. */
+  /** Stores the data that makes the attack costly. It runs before the measurement begins. */
   readonly prepare?: (evil: Attacker) => Promise<unknown>;
   /** The call that each caller repeats. @param index counts the calls of this attack */
   readonly call: (evil: Attacker, index: number) => Promise<unknown>;
@@ -162,7 +162,7 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
     },
   },
 
-  // ── Holding a budget
+  // ── Calls that tie up leases, connections or memory
   'long-leases': {
     callers: 4,
     prepare: (evil) => evil.fill(60_000, () => ({ topic: 'evil/t' })),

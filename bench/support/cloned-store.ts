@@ -35,7 +35,7 @@ export async function cloneTopics(
   db.prepare('UPDATE prefix_count SET topics = @topics, ready = ready * @topics, delayed = delayed * @topics').run({
     topics: BigInt(topics),
   });
-  // Syncs the copies. Otherwise the server's first WAL checkpoint would wait for them.
+  // Syncs the copied rows to the disk now, so that the measured server's first WAL checkpoint need not.
   db.exec('PRAGMA synchronous = FULL; PRAGMA journal_mode = WAL');
   db.close();
   return statSync(path).size;

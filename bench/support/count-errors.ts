@@ -1,6 +1,6 @@
 /**
- * Counts the errors of a client for `soak`. The client hides failed calls by retrying them, so a wrapper counts each
- * call. A refused settlement fails no call, so the client's `onError` reports it.
+ * Counts the errors of a client for `soak`. `countFailures` counts failed calls, which the client hides by retrying.
+ * `countTrouble` counts what the client reports to `onError`, such as a refused ack inside a successful call.
  */
 import type { Backend } from '../../src/client/backend.ts';
 import type { ErrorContext } from '../../src/client/index.ts';

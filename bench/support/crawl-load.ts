@@ -22,7 +22,7 @@ export interface Crawl {
   readonly queues: readonly HttpQueue[];
   readonly topics: number;
   readonly seconds: number;
-  /** The number of unmeasured rounds before the crawl. Cold servers would hide that reads get slower. */
+  /** The number of unmeasured rounds. Without them, a slow start would mask a later slowdown of the reads. */
   readonly warmUpRounds: number;
   /** A read that the crawl cannot affect. It shows how fast the machine is. */
   readonly control: () => Promise<unknown>;
@@ -38,7 +38,7 @@ export async function runCrawl({
   progress,
 }: Crawl): Promise<readonly RoundTimes[]> {
   const rounds: RoundTimes[] = [];
-  // These tasks are due before and after all cancelled ones, so a list must cross those.
+  // Adds one task before and one after all that the rounds cancel. Listing both must then scan the deleted rows.
   await queues[0]!.enqueue(
     'recrawl',
     [DAY_MS, 3 * DAY_MS].map((delayMs) => ({ payload: PAYLOAD, delayMs })),

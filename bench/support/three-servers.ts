@@ -21,7 +21,7 @@ const GIVE_UP_S = 60;
 
 export const topicAt = (index: number): string => `tenant/${index}`;
 
-/** Runs `use` once the servers have even shares, and kills them afterwards. */
+/** Starts three servers, runs `use` once the shards are spread evenly, and then kills the servers. */
 export async function withThreeServers<T>(store: string, use: (servers: ServerProcess[]) => Promise<T>): Promise<T> {
   const servers = await Promise.all([0, 1, 2].map(() => startServer(store, SMALL_HEAP)));
   try {
@@ -33,7 +33,7 @@ export async function withThreeServers<T>(store: string, use: (servers: ServerPr
   }
 }
 
-/** Replaces a server that has ended, and waits until the new one has its share. */
+/** Replaces a server that has ended, and waits until the new one has its share of the shards. */
 export async function replace(servers: ServerProcess[], index: number, store: string): Promise<void> {
   servers[index] = await startAgain(servers[index]!, store, SMALL_HEAP);
   await untilReady(servers[index]);
@@ -62,9 +62,9 @@ export async function fill(
 export interface Recovery {
   readonly detected: number;
   readonly enqueuedP99: number;
-  /** Each probed topic has handed out a task. */
+  /** The seconds until a task was leased from each probed topic. */
   readonly leased: number;
-  /** The count of `tenant/*` is complete again. */
+  /** The seconds until the task count of `tenant/*` is complete again. */
   readonly counted: number;
   readonly failedCalls: number;
 }

@@ -32,7 +32,7 @@ export function checkSettings(
   patch: SettingsPatch,
 ): Partial<TopicSettings> {
   const changes = checkChanges(patch, '');
-  // A caller may send back the settings that it has read, which include `purgedAt`.
+  // Accepts an unchanged `purgedAt`, so that a caller can send back the settings that it has read.
   if (patch.purgedAt != null && patch.purgedAt !== settings.purgedAt)
     throw invalid('/purgedAt', patch.purgedAt, 'the current value, which only a purge changes', `${settings.purgedAt}`);
   const reverted = (patch.unset ?? []).filter(
@@ -63,7 +63,7 @@ export function checkChanges(patch: SettingsPatch, path: string): Partial<TopicS
     else if (isSettingName(name)) changes[name] = checkValue(TOPIC_SETTINGS[name], value, at);
     else throw invalid(at, name, `a setting (${SETTING_NAMES.join(', ')})`, PATCH_EXAMPLE);
   }
-  // Otherwise the order of the fields would decide.
+  // Refuses a setting that is both set and unset, because the result would depend on the order of the fields.
   const twice = patch.unset?.find((name) => patch[name] !== undefined);
   if (twice !== undefined) throw invalid(`${path}/unset`, twice, 'allowed together with a value for it', '[]');
   return changes;

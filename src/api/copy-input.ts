@@ -7,14 +7,14 @@ import { JsonText, jsonText } from '../core/json.ts';
 
 /** The fields of a task, a schedule or a report that hold a user's JSON or bytes. */
 const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'position']);
-/** How deep other fields are copied. It suffices for metadata, settings and lists of ids, and it ends cycles. */
+/** How deep to copy fields outside `CONTENT_FIELDS`. The limit covers metadata and settings, and stops at cycles. */
 const DEPTH = 2;
 
 /** Copies one input, or each input of a list. Invalid values stay as they are, so that validation can name them. */
 export const copyInput = <I>(input: I): I => (Array.isArray(input) ? (input.map(copyOne) as I) : copyOne(input));
 
 function copyOne<I>(input: I): I {
-  // An instance of a class is copied only for its content. Otherwise it may be a signal, or have private fields.
+  // Skips a class instance without `CONTENT_FIELDS`. Copying would break an `AbortSignal`, or lose private fields.
   const isInstance = !isPlain(input);
   if (isInstance && ![...CONTENT_FIELDS].some((field) => Object.hasOwn(input ?? {}, field))) return input;
   const copy = { ...input } as Record<string, unknown>;
@@ -23,7 +23,7 @@ function copyOne<I>(input: I): I {
   return isInstance ? Object.setPrototypeOf(copy, Object.getPrototypeOf(input)) : (copy as I);
 }
 
-/** Serializes JSON content now instead of later, so its copy costs nothing. */
+/** Copies bytes, or converts an object to JSON text. That adds no work, because the store needs the text anyway. */
 function copyContent(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value;
   if (value instanceof Uint8Array) return new Uint8Array(value);

@@ -33,13 +33,13 @@ export interface Environment {
   readonly yieldToEventLoop?: () => Promise<void> | null;
   /** Whether a client in this process holds the lease, and a blocked event loop delays its extension. */
   readonly isExtensionLate?: (leaseId: string) => boolean;
-  /** Whether workers run in other processes, and so can outlive a restart. Their leases then get a grace period after it. */
+  /** Whether workers run in other processes. If so, a restarted server gives their leases a grace period. */
   readonly hasRemoteWorkers?: boolean;
-  /** Whether an API key with prefixes has called lately. Long work then goes in smaller steps, and takes longer. */
+  /** Whether a tenant (an API key with prefixes) has called lately. If so, long work yields to calls more often. */
   readonly isTenantActive?: () => boolean;
   /**
-   * A query calls this before a costly step (Q10).
-   * @throws QueueError `busy` if the query's API key has used up its time
+   * Stops a query whose API key has used up its share of server time (Q10). Call it before each costly step.
+   * @throws QueueError `busy`
    */
   readonly checkQueryTime?: () => void;
 }

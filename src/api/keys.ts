@@ -85,7 +85,7 @@ export interface KeysChange {
 
 /** The store of the keys. Each call fails with `store-unavailable` if the store does not answer. */
 export interface KeyStore {
-  /** @param isLatest whether the answer must have all changes. Otherwise it may lack keys that were just created */
+  /** Reads all keys. Without `isLatest`, the answer may lack keys that were just created. */
   readKeys(isLatest?: boolean): Promise<StoredKeys>;
   readKeysVersion(): Promise<number>;
   /** Applies a change. Returns false if the stored version differs from `change.expect`. */
@@ -197,8 +197,8 @@ export class Keyring implements KeyCalls {
       await this.#change(({ version, keys }) => {
         const found = keys.find((row) => row.id === id);
         if (found === undefined) throw notFound(id);
-        // Rewrites the revocation, because an earlier attempt with an unknown outcome may not have reached other
-        // servers.
+        // Writes the key even if it is already revoked. An earlier revocation with an unknown outcome may not have
+        // reached the other servers.
         return { expect: version, drop: [], put: { ...found, revokedAt: found.revokedAt ?? this.#env.now() } };
       }),
     );
@@ -215,7 +215,7 @@ export class Keyring implements KeyCalls {
       const decision = decide(stored);
       const isDone = !('put' in decision);
       if (!isDone && !(await this.#store.changeKeys(decision))) continue;
-      // Does not read again. If that read failed, the caller would never learn the secret of a stored key.
+      // Updates the cache without rereading the store. If a reread failed, the caller would lose the new key's secret.
       this.#updateCache(snapshotOf(isDone ? stored : afterChange(stored, decision), asOf));
       return isDone ? decision : decision.put;
     }

@@ -34,7 +34,7 @@ export interface CallMeasures {
   failed: number;
 }
 
-/** Measurements since the start of the queue. The object stays up to date. */
+/** Measurements since the start of the queue. The queue updates this object in place. */
 export interface QueueMeasures {
   /** The duration of enqueue calls in seconds, until the tasks are on disk. */
   readonly enqueue: Distribution;

@@ -36,8 +36,8 @@ export interface EnqueueOptions {
    */
   readonly idempotencyKey?: string;
   /**
-   * When a server first tried this call. The server sets it on a retry, after a try that got no answer. The call then fails
-   * with `outcome-unknown` if a topic may have forgotten the tasks of that try.
+   * When a server first tried this call. Set only on a retry. If deduplication may no longer recognise the tasks of the
+   * first try, the retry fails with `outcome-unknown`.
    */
   readonly firstTriedAt?: number;
 }
@@ -63,8 +63,8 @@ export type EnqueueResult =
   | (Required<Pick<EnqueueItem, 'code' | 'detail'>> & { readonly id: null; readonly deduplicated: false });
 
 /**
- * An API key's id and its `share`. The key may use this fraction of the part of a server's budget that other keys are
- * not using (Q10).
+ * An API key's id, and its `share` of each server budget (Q10). With a share of 0.5, the key may use half of the
+ * capacity that other keys leave free.
  */
 export interface KeyShare {
   readonly id: string;
@@ -73,7 +73,10 @@ export interface KeyShare {
 
 /** An API key on whose behalf a server calls its peers. */
 export interface ForwardingKey extends KeyShare {
-  /** Waits for a time slice of the key, to parse a large answer. @throws QueueError `busy` for a read of a paused key */
+  /**
+   * Waits for the key's next time slice. The server calls it before it parses a large answer of a peer.
+   * @throws QueueError `busy` if `isRead` is set and the key scheduler has paused the key
+   */
   readonly turn?: (isRead: boolean) => Promise<void>;
 }
 
@@ -124,7 +127,7 @@ export interface TaskFlow {
   settle(request: SettleRequest): Promise<SettleResult>;
 }
 
-/** A queue in this process. Its answers are copies. It may read the arguments of a call until that call has ended. */
+/** A queue in this process. Callers may change its answers, but not the arguments of a call that still runs. */
 export interface Queue extends QueueMethods, TaskFlow {
   /** Enqueues tasks, and resolves once they are on disk. A refused task has the `id` null, and a `code` such as `topic-full`. */
   enqueue(topic: string, tasks: readonly TaskInput[], options?: EnqueueOptions): Promise<readonly EnqueueResult[]>;

@@ -8,7 +8,7 @@ const TOPICS = 256;
 const WORKERS_PER_TOPIC = 256;
 /** The maximum number of remembered selectors. A selector is a topic or a prefix that a lease call has named. */
 const SELECTORS = 10_000;
-/** Stands for the calls that take all tiers. */
+/** The pseudo-tier under which `#askedAt` records lease calls without a priority filter. */
 const ANY_TIER = TIERS;
 
 /** Whether to count workers that lease only from this tier. */
@@ -23,7 +23,7 @@ export class RecentWorkers {
   readonly #topics = new LRUCache<string, Map<string, number>>({ max: TOPICS });
   /** When a call last named each selector, by tier. The cache uses `maxSize`, because `max` would preallocate it. */
   readonly #askedAt = new LRUCache<string, number[]>({ maxSize: SELECTORS, sizeCalculation: () => 1 });
-  /** The lengths of all prefixes so far. `hasAsked` tries only these. */
+  /** The lengths of the prefixes that lease calls have named. `hasAsked` looks up only prefixes of these lengths. */
   readonly #lengths = new Set<number>();
 
   noteRequest({ names, prefixes, tiers }: Pick<CheckedLease, 'names' | 'prefixes' | 'tiers'>, now: number): void {
@@ -35,7 +35,7 @@ export class RecentWorkers {
     }
   }
 
-  /** Whether a worker has asked for the topic within a minute, for all tiers or for a useful one. */
+  /** Whether a lease call of the last minute asked for the topic: for all tiers, or a tier that passes `isUseful`. */
   hasAsked(topic: string, isUseful: TierFilter, now: number): boolean {
     const isRecent = (selector: string) =>
       this.#askedAt.peek(selector)?.some((at, tier) => now - at < SEEN_MS && (tier === ANY_TIER || isUseful(tier)));

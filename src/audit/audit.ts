@@ -23,7 +23,7 @@ import { faultOf } from './tasks.ts';
 
 export async function auditStore(store: AuditableStore, options: AuditOptions = {}): Promise<AuditReport> {
   const audit = new Audit(store, options);
-  // An unfinished `ebbmark copy` can resume only if both of its stores are unchanged.
+  // Refuses to repair a store of an unfinished `ebbmark copy`, which can resume only if both stores are unchanged.
   if (options.repair) assertNotCopying(store.description, await readSeal(store));
   store.tolerateLostContent?.();
   await audit.checkEach(store.logsOfTasks(), ({ topic, tier }) => checkCheckpointExists(audit, topic, tier));

@@ -48,8 +48,8 @@ export class Audit {
   }
 
   /**
-   * Runs checks concurrently on a remote store, to hide latency. Runs them serially with `repair`, because two repairs
-   * may change one row, and on SQLite, where the size of large content is unknown.
+   * Runs checks concurrently on a remote store, to hide latency. With `repair`, they run serially, because two repairs
+   * may change one row. They also run serially on SQLite, where the size of the content that they read is unknown.
    */
   async checkEach<T>(items: Iterable<T> | AsyncIterable<T>, check: (item: T) => Promise<void>): Promise<void> {
     const concurrency = this.options.repair || this.store.file ? 1 : CONCURRENCY;

@@ -60,7 +60,7 @@ export async function checkLog(audit: Audit, stored: StoredLog): Promise<void> {
     faults.push(['wrong-ranges', `task ${tally.uncovered} is open, but outside the ranges ${log.openRanges}`]);
   faults.push(...markFaults(log), ...countFaults(log, tally.counts));
   const cursors = cursorsOf(log, tally);
-  // An outdated checkpoint does not know what the trimmer has deleted since.
+  // Raises an outdated checkpoint's `trimmed` to the first row, so that rows trimmed since then do not count as lost.
   if (isOutdated) cursors.trimmed = Math.max(cursors.trimmed, tally.first ?? 0);
   const gap = isOutdated ? await findGap(audit, { ...stored, log: { ...log, ...cursors } }) : tally.gap;
   if (gap !== null) {
@@ -179,7 +179,7 @@ async function write(
   for (const [rule, detail] of faults) audit.report(rule, { topic, tier }, detail, null);
   if (ofEntries !== null) audit.report('unlisted-log', { topic, tier }, ofEntries, null);
   const row = { ...log, ...patch, openRanges: null, version: log.version + 1 };
-  // Drops invalid trim marks. That restarts the retention of the log's settled tasks.
+  // Drops invalid `trimMarks`, which record when tasks were settled. The retention of those tasks then starts anew.
   if (!areMarksValid(row.trimMarks, row.completionCursor)) row.trimMarks = null;
   // Sets the timer to now. So the next owner loads the topic at once, and corrects its index entries.
   const now = isActive(row) ? audit.store.now() : null;
@@ -203,7 +203,7 @@ const NO_CURSORS = { nextId: 0, scanCursor: 0, completionCursor: 0, trimmed: 0 }
 
 function orderFaults(log: CheckpointRow): readonly [Rule, string][] {
   const { tier, trimmed, completionCursor, scanCursor, nextId } = log;
-  // Delayed tasks have no ids.
+  // Delayed tasks have no ids, so `nextId` must be 0 in their tier.
   if (areCursorsInOrder(log) && (tier !== DELAYED_TIER || nextId === 0)) return [];
   return [['cursor-order', `they are ${trimmed}, ${completionCursor}, ${scanCursor}, ${nextId}`]];
 }

@@ -1,8 +1,8 @@
 /**
  * Checks that tasks and their pointers agree. A pointer is a row of the table `message` (`pointersOf` in the engine).
  *
- * A pointer may be stale too. So a repair retires a live task row as a duplicate only after it has read a second row of
- * that task.
+ * A pointer that leads elsewhere does not prove that a task's row is a duplicate, because the pointer may be stale. So
+ * a repair retires a row only after it has read a second row of the same task.
  */
 import { DEAD_TIER } from '../core/bounds.ts';
 import { messageIdKey, uidKey } from '../core/message-keys.ts';
@@ -19,7 +19,7 @@ import {
 } from '../storage/tables.ts';
 import type { Audit } from './context.ts';
 
-/** The rows under a task's uid and under its message id. The latter may belong to another task. */
+/** The `message` rows under a task's uid and under its message id. `byId` may belong to another task. */
 interface Pointers {
   readonly byUid: MessageRow | null;
   readonly byId: MessageRow | null;
@@ -36,7 +36,7 @@ export async function checkPointers(audit: Audit, tasks: readonly AnyTask[]): Pr
   const pointersOf = await readPointers(audit, tasks.filter(isLive));
   const checked: AnyTask[] = [];
   for (const task of tasks) {
-    // The pointers of a dead letter expire after its retention, even while no server runs.
+    // Also skips a dead letter past its retention, because its `message` rows expire even while no server runs.
     const isOver = isSettled(task) || (isDead(task) && isPastRetention(task, audit.store.now()));
     const row = isOver || (isFound(task, pointersOf(task)) && !isHeld(task)) ? task : await checkSuspect(audit, task);
     if (row !== null) checked.push(row);
@@ -56,7 +56,7 @@ async function readPointers({ store }: Audit, tasks: readonly AnyTask[]): Promis
   });
 }
 
-/** A task needs a pointer under its uid after a move that set its `taskId`, or after it has lost its message id. */
+/** Whether a task needs a `message` row under its uid: a move has set its `taskId`, or it has lost its message id. */
 const needsUid = (task: AnyTask, ownsId: boolean): boolean =>
   task.taskId !== null || (task.messageId !== null && !ownsId);
 
@@ -66,7 +66,10 @@ function isFound(task: AnyTask, { byUid, byId }: Pointers): boolean {
   return needsUid(task, ownsId) ? pointsTo(byUid, task) : byUid === null;
 }
 
-/** Checks a task that is held, or has a wrong pointer. @returns its row as the repair leaves it. Null: deleted */
+/**
+ * Checks a task that waits for another (`HELD`), or has a wrong `message` row.
+ * @returns the task's row as the repair leaves it. Null: deleted
+ */
 async function checkSuspect(audit: Audit, task: AnyTask): Promise<AnyTask | null> {
   // Reads the pointers again, because the repair of an earlier task may have changed them.
   const pointers = (await readPointers(audit, [task]))(task);
@@ -101,7 +104,7 @@ async function dropDuplicate(audit: Audit, task: AnyTask, other: AnyTask): Promi
   return after;
 }
 
-/** A held task waits for an earlier task to end. Checks that the earlier task is live; a repair ends the wait. */
+/** Checks that the earlier task for which a held task waits is still live. If it is not, a repair ends the wait. */
 async function checkHold(audit: Audit, task: DelayedRow, byId: MessageRow | null): Promise<DelayedRow> {
   const [{ store }, { topic }] = [audit, task];
   const own = byId?.uid === task.uid ? byId : null;
@@ -182,7 +185,7 @@ async function checkMessage(audit: Audit, row: MessageRow): Promise<void> {
   if (isLive(task)) return;
   const detail = `its task at ${row.place} ${task === null ? 'is gone' : 'has ended'}`;
   audit.report('taken-id', { topic, uid, key }, detail, null);
-  // The id of an ended task stays taken for its dedup window (Q6). The audit does not know that window, so the row stays.
+  // For an ended task, marks the row as settled instead of deleting it, because the dedup window may still run (Q6).
   const after = task === null || task.status === 'moved' ? null : changed(row, { settledAt: task.changedAt });
   await audit.repair({ table: 'message', before: row, after });
 }

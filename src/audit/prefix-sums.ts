@@ -73,7 +73,7 @@ function corrected(stored: PrefixCountRow, computed: PrefixCountRow): PrefixCoun
   };
 }
 
-/** @returns the rows by shard and prefix. Null: they do not fit into memory */
+/** Sums up the checkpoints for the selected prefixes, by shard and prefix. Null: the sums do not fit into memory. */
 async function sumsOf(store: AuditableStore, isSelected: (prefix: string) => boolean, onLog: () => void) {
   const rows = new Map<string, Draft>();
   let lastTopic = '';

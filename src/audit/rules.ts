@@ -2,7 +2,7 @@
 
 import type { Rules } from './report.ts';
 
-/** docs/audit.md explains these rules. */
+/** The group and the description of each rule. docs/audit.md explains them. */
 export const RULES = {
   'missing-checkpoint': ['lost', 'a log has tasks but no checkpoint, so no server loads it'],
   'unlisted-log': ['lost', 'an index lacks a log with tasks, so no server loads it in time'],

@@ -13,7 +13,7 @@ export async function auditAt(open: OpenOptions, options: AuditOptions): Promise
   const store = await openTables(open);
   try {
     const seal = await readSeal(store);
-    // `auditStore` must accept a sealed target, because `ebbmark copy` audits before unsealing. So the check is here.
+    // Refuses an incomplete copy. `auditStore` cannot do so, because `ebbmark copy` calls it on the sealed target.
     if (seal?.state === 'target') throw new StoreSealedError(store.description, seal);
     return await auditStore(store, options);
   } finally {

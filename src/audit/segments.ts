@@ -1,6 +1,6 @@
 /**
- * A segment is a run of ids of a log. Cassandra has a partition for each, so a read cannot find a log's next row by itself.
- * A server relies on the checkpoint for that. The audit cannot, so it first lists the segments that have rows.
+ * A segment is a run of ids of a log, and one partition on Cassandra. A read must name its segment. Servers get the
+ * segments from the checkpoint, but the audit cannot trust checkpoints. So it first lists the segments that have rows.
  */
 import { bucketOf } from '../core/message-keys.ts';
 import { rowsWithinBytes } from '../engine/state/steps.ts';

@@ -28,8 +28,8 @@ export async function checkTasks<T extends AnyTask>(audit: Audit, page: readonly
 }
 
 /**
- * Checks that no task's era (its count of purges) exceeds its topic's era. The next purge would count such a task, but
- * not cancel it.
+ * Checks that no task's era (the number of purges before its enqueue) exceeds its topic's era. The next purge would
+ * count such a task as purged, but never cancel it.
  */
 async function checkEras(audit: Audit, page: readonly AnyTask[]): Promise<readonly AnyTask[]> {
   const afterPurge = page.find(({ era }) => era > 0);
@@ -76,7 +76,8 @@ export async function purgedAmong(audit: Audit, tasks: readonly AnyTask[]): Prom
 }
 
 /**
- * An incomplete lease quarantines its topic. The repair fills it in, so that the lease runs out and the task returns.
+ * Checks that a leased or retried task has all its lease columns, without which a server quarantines the topic. A
+ * repair fills them in, so that the lease runs out and the task returns.
  * @returns the task as the repair leaves it
  */
 export async function checkLease(audit: Audit, log: CheckpointRow, task: TaskRow): Promise<TaskRow> {

@@ -17,7 +17,7 @@ export const durationMs = (text: string): number =>
 export function parseInstant(text: string): number | null {
   if (/^\d{1,16}$/.test(text)) return Number.isSafeInteger(Number(text)) ? Number(text) : null;
   const ms = /^\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : Number.NaN;
-  // Date.parse moves 30 February into March.
+  // Refuses a day that does not exist, such as 30 February, which Date.parse would move into March.
   const day = text.slice(0, 10);
   return Number.isNaN(ms) || !new Date(day).toISOString().startsWith(day) ? null : ms;
 }
@@ -46,10 +46,10 @@ export function topicSelector(text: string): string {
   return text;
 }
 
-/** Parses a prefix of topics, and removes a trailing `*`. Lists show prefixes with one, so users may type it. */
+/** Parses a topic prefix. It removes a trailing `*`, which users may copy from the output of other commands. */
 export const topicPrefix = (text: string): string => topicName(text.length > 1 ? text.replace(/\*$/, '') : text);
 
-/** Parses the prefix that filters a list. No name has a `*`, so a trailing one would match nothing. */
+/** Parses the prefix that filters a list. It removes a trailing `*`, which would be taken literally and never match. */
 export const prefixFilter = (text: string): string => text.replace(/\*$/, '');
 
 /** Parses JSON. Like the server, it refuses integers that would lose digits. @throws SyntaxError, RangeError */

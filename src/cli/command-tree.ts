@@ -21,7 +21,7 @@ import { addStoreCommands } from './store-commands.ts';
 import { addTaskCommands } from './task-commands.ts';
 import { addStatusCommand, addTopicCommands } from './topic-commands.ts';
 
-/** Builds the tree of commands. It throws errors, and main.ts prints them. */
+/** Builds the tree of commands. The commands throw their errors instead of exiting, and main.ts prints them. */
 export function createProgram(env: Environment): Command {
   const program = new Command('ebbmark')
     .description('A priority task queue for millions of topics.')

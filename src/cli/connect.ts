@@ -61,8 +61,8 @@ export interface KeyConnection {
 }
 
 /**
- * Connects to the running server, or with `--store` to the store itself. If that store is locked and an API key is set,
- * it falls back to the server. A server of a different store would refuse the key, so the fallback is safe.
+ * Connects to the running server, or with `--store` to the store itself. If a server has locked that store and an API
+ * key is set, it calls that server instead. A wrong server would refuse the key, so this fallback is safe.
  * @param purpose `create` also creates a missing store
  * @throws ConfigError, CommandError
  */

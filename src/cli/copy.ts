@@ -39,11 +39,12 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
     );
   }
   if (address.kind === 'cassandra') checkDurabilityNamed(from, to);
-  // An empty file becomes the new store, so it gets the permissions of one.
+  // Makes an existing empty file private to its owner, because that file becomes the new store.
   if (address.kind === 'sqlite' && isEmptyFile(address.path)) chmodSync(address.path, 0o600);
   await withTables({ ...flags, store: from }, env, noSource, async (source) => {
     const seal = await readSeal(source);
-    // Such a source cannot begin a copy, so the target is not created. A moved source can still finish its copy.
+    // A source that has moved, or is itself an unfinished copy, cannot begin a new copy. So a missing target is an
+    // error. An existing target is opened, because a moved source may still have to finish its copy.
     const isSpent = seal !== null && seal.state !== 'source';
     const ifMissing = isSpent ? () => new StoreSealedError(source.description, seal) : 'create';
     const { entries, messages, found, name } = await withTables({ ...flags, store: to }, env, ifMissing, (target) =>
@@ -54,7 +55,7 @@ export async function copy(from: string, to: string, flags: CopyFlags, env: Envi
     );
     const fate = keep ? 'Both stores now have the same tasks: serve only one.' : `${source.description} is sealed.`;
     const audit = `ebbmark audit --store ${word(to)}`;
-    // SQLite reports no error if the checkpoint at the close fails. The file is then unusable without its WAL.
+    // A leftover WAL shows that SQLite's closing checkpoint has failed silently. The file alone is then incomplete.
     if (address.kind === 'sqlite' && existsSync(`${realpathSync(address.path)}-wal`)) {
       throw new CommandError(
         `Failed to finish ${address.path}: a part of the copy is only in its log (-wal). The disk may be full. ${fate}\nFree some space, and run this before you move the file:  ${audit}`,
@@ -74,7 +75,7 @@ export async function unseal(flags: Flags, env: Environment): Promise<void> {
   });
 }
 
-/** Identifies a file also through a link. A missing file is identified by its absolute path. */
+/** Identifies a file by device and inode, so that links to it match. A missing file goes by its absolute path. */
 function fileId(path: string): string {
   if (!existsSync(path)) return resolve(path);
   const { dev, ino } = statSync(path, { bigint: true });
@@ -107,13 +108,16 @@ function readAddress(argument: string, flags: Flags, env: Environment): StoreAdd
   }
 }
 
-/** Unlike other commands, these do not advise `ebbmark migrate`: the copy of a new store would be an empty queue. */
+/** The error for a missing source. Unlike `noStore`, it does not advise `ebbmark migrate`, whose store is empty. */
 const noSource = (address: StoreAddress): CommandError =>
   new CommandError(
     `There is no store at ${address.kind === 'sqlite' ? address.path : address.text}. Name the store that has the queue.`,
   );
 
-/** A new keyspace inherits no options, so a forgotten one could leave the queue in a single datacenter. */
+/**
+ * Throws if the address `from` sets `replication` or `consistency`, and `to` does not. The new keyspace inherits
+ * neither, so a forgotten option could leave the queue in a single datacenter.
+ */
 function checkDurabilityNamed(from: string, to: string): void {
   const optionsOf = (store: string) => new URLSearchParams(store.split('?')[1]);
   const [old, wanted] = [optionsOf(from), optionsOf(to)];

@@ -36,7 +36,7 @@ interface EnqueueFlags extends QueueOptions {
   readonly idempotencyKey?: string;
 }
 
-/** The limits of one call, in lines and bytes. They are below the usual limit of a proxy. */
+/** The most lines and bytes that `--lines` sends in one enqueue call. They fit the usual body limit of a proxy. */
 const CALL_LINES = 200;
 const CALL_BYTES = 512 * 1024;
 const IDLE_MS = 5;
@@ -195,7 +195,7 @@ async function enqueueLines(
   if (totals.refused > 0) partlyRefused();
 }
 
-/** Passes lines on, and calls `flush` when none has arrived for a moment. Otherwise `tail -f` would wait for a full call. */
+/** Yields lines, and calls `flush` after `IDLE_MS` without one. So slow input (`tail -f`) need not fill a batch. */
 async function* flushingWhenIdle(lines: AsyncIterable<string>, flush: () => Promise<void>): AsyncIterable<string> {
   const iterator = lines[Symbol.asyncIterator]();
   try {
@@ -211,7 +211,7 @@ async function* flushingWhenIdle(lines: AsyncIterable<string>, flush: () => Prom
   }
 }
 
-/** Reads lines as Latin-1, which keeps each byte for `textOf`. */
+/** Reads lines as Latin-1, which preserves every byte. So `textOf` can later detect invalid UTF-8. */
 async function linesOf(path: string): Promise<AsyncIterable<string>> {
   if (path === '-')
     return createInterface({ input: process.stdin.setEncoding('latin1'), crlfDelay: Number.POSITIVE_INFINITY });

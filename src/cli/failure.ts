@@ -64,7 +64,7 @@ export function storeFailure(error: unknown, address: StoreAddress, purpose: Pur
   return step === null ? error : new CommandError(`${error.message}.\n${step}`);
 }
 
-/** The hint for a file that a backup or a restore reads or writes. It can be on another disk than the store. */
+/** The hint after an I/O error in a backup or a restore. `folder` holds the failing file, not necessarily the store. */
 function stepForFile(code: string, folder: string): string | null {
   if (code === 'ENOSPC') return `The disk is full. See how much is free:  df -h ${word(folder)}`;
   return /^(?:EACCES|EPERM|EROFS)/.test(code)

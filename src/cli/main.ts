@@ -25,7 +25,7 @@ function fail(error: unknown, args: readonly string[], env: Environment): number
   if (error instanceof CommanderError) {
     // Commander also throws after `--help` and `--version`.
     if (error.exitCode === 0) return EXIT.ok;
-    // Without a command, commander has printed the help.
+    // `commander.help` means that no command was given. Commander has then printed the help, so no message is needed.
     if (error.code !== 'commander.help') note(usageText(error, args, env));
     return EXIT.usage;
   }

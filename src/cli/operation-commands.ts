@@ -37,7 +37,7 @@ function addCommand(program: Command, env: Environment, name: ClientOperation): 
     if (params[1]?.name === 'id') args[1] = await wholeId(queue, args[0]!, args[1]!);
     const answer = await invoke(queue as never, name, takesOptions(operation) ? [...args, fields()] : args);
     if (answer !== undefined) print({ json: true }, answer, () => '');
-    // A wait that has timed out fails, so that `ebbmark drained 'crawl/*' --timeout 1h && next-step` works.
+    // `false` means that a wait has timed out. Exits with 1, so that `ebbmark drained … && next-step` stops there.
     if (answer === false) partlyRefused();
   });
   const values = params.map((param) =>

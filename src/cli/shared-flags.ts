@@ -26,7 +26,7 @@ export function withSettings(command: Command, names: readonly SettingName[], he
   for (const name of names) {
     const { flag, placeholder, fallback, about }: Setting<unknown> = SETTINGS[name];
     if (flag === null) continue;
-    // A switch takes no value, which a default of "off" would suggest.
+    // Shows no default for a switch, because "(default: off)" would suggest that the flag takes a value.
     const hasDefault = fallback !== '' && placeholder !== undefined;
     const text = help.about?.[name] ?? `${about.replaceAll('`', '')}${hasDefault ? ` (default: ${fallback})` : ''}`;
     // `readSettings` applies the environment and the defaults, so the option declares neither.

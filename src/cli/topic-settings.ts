@@ -29,7 +29,7 @@ export function settingsHelp(): string {
   return `Settings:\n${facts(lines)}`;
 }
 
-/** Lists the settings of a topic in the notation of `ebbmark set`. An inherited setting names its prefix. */
+/** Lists a topic's settings in the notation of `ebbmark set`. An inherited value shows the prefix that has set it. */
 export const settingsText = (settings: TopicSettings, topic: string, sources: TopicInfo['sources'] = {}): string =>
   facts(
     SETTINGS.map(([name, setting]) => {

@@ -1,6 +1,6 @@
 /**
- * Waits that an AbortSignal ends early. They avoid AbortSignal.any, because Node 20 can garbage-collect a combined
- * signal during a wait.
+ * Helpers for waiting that stop early when an AbortSignal aborts. They avoid AbortSignal.any, because Node 20 can
+ * garbage-collect a combined signal during a wait.
  */
 
 /** Waits for a promise. @throws the signal's reason, if it is aborted first */

@@ -1,4 +1,4 @@
-/** After a call faster than this, the limit doubles. A slower call is closer to its time-out, and adds only 5 %. */
+/** A call faster than this doubles the limit. A slower call is closer to its time-out, so it adds only 5 %. */
 const FAST_MS = 2_500;
 
 /**
@@ -19,12 +19,12 @@ export class AdaptiveLimit {
     return this.#limit;
   }
 
-  /** @param count the tasks that the call has carried */
+  /** Raises the limit if the call, which carried `count` tasks, has used all of it. */
   succeeded(count: number, tookMs: number): void {
     if (count >= this.#limit) this.#limit = Math.min(this.#max, Math.ceil(count * (tookMs < FAST_MS ? 2 : 1.05)));
   }
 
-  /** @param count the most tasks that the call may have carried */
+  /** Cuts the limit to an eighth of `count`, the most tasks that the failed call may have carried. */
   failed(count: number): void {
     this.#limit = Math.ceil(count / 8);
   }

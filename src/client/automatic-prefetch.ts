@@ -10,7 +10,7 @@ export class AutomaticPrefetch {
   #count = 0;
   #countBefore = 0;
 
-  /** @param begunAt when the handler began, by `performance.now()` */
+  /** Counts the tasks of a handler call, if it was fast. `begunAt` is its start, by `performance.now()`. */
   finished(begunAt: number, tasks: number): void {
     const now = performance.now();
     this.#advanceWindow(now);

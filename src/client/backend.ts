@@ -7,7 +7,7 @@ import type { HttpQueue, QueueCalls } from './http-queue.ts';
  */
 export type Backend = Pick<QueueCalls, 'enqueue' | 'enqueueMany' | 'lease' | 'settle' | 'watchLeases' | 'task'> &
   Partial<Pick<HttpQueue, 'presence'>> & {
-    /** Only a `TestQueue` has this method. */
+    /** Waits until a task is ready for the request. Only a `TestQueue` has this method. */
     readonly whenReady?: (request: LeaseRequest) => Promise<boolean>;
   };
 

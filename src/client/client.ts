@@ -231,7 +231,7 @@ function reporter(onError: ClientOptions['onError']): ClientContext['report'] {
   const warnings = new Warnings();
   if (onError === undefined) return (error, context) => warnings.report(error, context);
   return (error, context) => {
-    // An async onError that rejects must not end the process.
+    // Calls `onError` in an async function, so that both a throw and a rejection become a warning instead of a crash.
     const call = async (): Promise<void> => onError(error, context);
     call().catch((failure: unknown) => warnings.show('onError failed', failure));
   };

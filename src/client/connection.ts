@@ -4,8 +4,8 @@ import { sleep, untilAborted } from './abort.ts';
 import { ClientClosedError, ConnectionError, isTransient } from './errors.ts';
 
 /**
- * The first back-off takes 100–200 ms. It doubles with each failure, up to 1–2 s. That is less than the 3 s that a
- * drain has after its deadline, so the drain reaches a server that is back by then.
+ * The back-off between retries: 100–200 ms at first, doubling with each failure up to 1–2 s. A drain gives up 3 s after
+ * its deadline, so the maximum leaves room for at least one retry in that time.
  */
 const PAUSES = { backoffMs: 200, maxBackoffMs: 2_000 } as const;
 
@@ -52,7 +52,7 @@ export class Connection {
     send: () => Promise<T>,
     { forMs, signal, backoffSignal = signal, isRepeatable = () => true }: RetryOptions,
   ): Promise<T> {
-    // The call may first wait up to `forMs` for a back-off that is under way. Its own first failure restarts that time.
+    // At first, `until` limits the wait for a back-off that other calls began. This call's first failure resets it.
     let until = performance.now() + forMs;
     let hasFailed = false;
     let refusals = 0;

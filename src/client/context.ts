@@ -8,7 +8,7 @@ import type { SchemaRegistry } from './topic-schemas.ts';
 /** Describes where a background failure happened. */
 export interface ErrorContext {
   /**
-   * - `connection`: the client cannot reach the queue. It reports this once for each attempt.
+   * - `connection`: the client cannot reach the queue. It reports this once for each back-off.
    * - `lease`, `extend`, `settle`: a subscriber failed to lease tasks, to extend a lease, or to settle a task.
    * - `handler`: a handler threw an error, so its task has failed. Or it hangs: see `HandlerHungError`.
    * - `attempt`: an attempt has timed out, or has lost its lease.

@@ -49,7 +49,7 @@ export interface DeliveryHost {
   ended(delivery: Delivery, error?: unknown): void;
 }
 
-/** All members of `Task` are own properties, so that a handler can destructure or spread its task. */
+/** One attempt at a task. The members of `Task` are own properties, so that a handler can destructure or spread it. */
 export class Delivery implements Task, LeaseListener {
   readonly topic: string;
   readonly id: string;
@@ -64,16 +64,16 @@ export class Delivery implements Task, LeaseListener {
   readonly enqueuedAt: number;
   /** The time-out of the task or its topic. */
   readonly maxRunMs: number | null;
-  /** How many earlier attempts ended without a report (`suspects.ts`). */
+  /** How many earlier attempts ended without a settlement, as after a worker's crash. See `suspects.ts`. */
   readonly lapses: number;
   readonly #lease: ActiveLease;
   readonly #host: DeliveryHost;
   /**
-   * Called if the queue refuses a settlement after the handler that made it has returned. No other code would see that
-   * error.
+   * Called if the queue refuses a settlement after the handler has returned. The handler did not await the settlement,
+   * so no other code would see the error.
    */
   onRefused: ((error: QueueError) => void) | null = null;
-  /** Why the last `fail`, `release` or `snooze` was refused. The work is not done then, even if the handler returns. */
+  /** Why the last `fail`, `release` or `snooze` was refused. If set, the handler's return does not mean success. */
   giveBackError: QueueError | null = null;
   /** When user code got the task, by `performance.now()`. Null: not yet. */
   #begunAt: number | null = null;
@@ -82,13 +82,13 @@ export class Delivery implements Task, LeaseListener {
   #hasEnded = false;
   /** The reason of the aborted signal. Null: not aborted. */
   #abort: { readonly reason: unknown } | null = null;
-  /** Created on first use, because an AbortController costs more than the rest of this object. */
+  /** The controller of `signal`. It is created on first use, because it costs more than the rest of this object. */
   #controller: AbortController | null = null;
   /** Set while a handler has the task. Called when the signal aborts, and when the handler settles the task. */
   #onClosed: (() => void) | null = null;
-  /** Set if the handler keeps running after it has settled the task. It aborts the signal at the time-out. */
+  /** Aborts the signal at the time-out, if the handler keeps running after it has settled the task. */
   #overrunTimer: NodeJS.Timeout | undefined;
-  /** Set once a drain has interrupted the handler. */
+  /** Releases the task `ABORT_GRACE_MS` after a drain has interrupted the handler. Undefined: not interrupted. */
   #graceTimer: NodeJS.Timeout | undefined;
 
   constructor(leased: LeasedTask, host: DeliveryHost, askedAt: number) {
@@ -197,8 +197,8 @@ export class Delivery implements Task, LeaseListener {
   }
 
   /**
-   * Aborts the handler, because another worker may have the task by now. Also releases the task: if the queue was down
-   * and has kept the lease, the attempt then does not count.
+   * Aborts the handler, because another worker may have the task by now. Also tries to release the task. A queue that
+   * was down may still honour the lease, and a release keeps the attempt from counting.
    */
   leaseRanOut(reason: AttemptEndedError): void {
     this.#host.report(reason, 'attempt', this);
@@ -242,7 +242,7 @@ export class Delivery implements Task, LeaseListener {
   };
 
   readonly fail = (reason: unknown, change: TaskChange = {}): Promise<void> => {
-    // A drain has interrupted the handler, so its failure must not cost an attempt.
+    // Releases the task if a drain has interrupted the handler, so that the failure costs no attempt.
     if (this.#graceTimer !== undefined) return this.release(change);
     const nack = { ...nackOf(reason), ranMs: this.ranMs };
     return handled(this.#settle('nack', () => this.#host.settlements.nack(this.#lease.leaseId, nack, change)));

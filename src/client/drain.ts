@@ -36,7 +36,7 @@ export interface DrainPart {
   /** Refuses new work, and releases work that has not begun. It can be called again. */
   windDown(): void;
   isWindingDown(): boolean;
-  /** Interrupts the work that can be done again elsewhere. */
+  /** Called at the drain's deadline. Aborts running handlers, and ends waits for results. */
   interrupt(): void;
   /** The first error that left work unfinished during the drain. */
   failure(): { readonly error: unknown } | null;
@@ -124,7 +124,8 @@ export class Drain {
     this.#waiting.add(scope);
     const total = (pieces: Iterable<{ work(): number }>) => [...pieces].reduce((sum, piece) => sum + piece.work(), 0);
     return new Promise((resolve, reject) => {
-      // Waits `ABORT_GRACE_MS` before the first check. The handler may only have called `then`, and be about to return.
+      // Delays the first check too. A handler that called `then` without awaiting can return meanwhile, and its
+      // callback then waits for the whole drain.
       const timer = setInterval(() => {
         if (scope.work() > 0 && total(this.#host.parts()) <= total(this.#waiting)) resolve();
       }, ABORT_GRACE_MS);

@@ -6,7 +6,7 @@ import { runningHandler } from './handler-scope.ts';
 
 /** A client, publisher or subscriber. Each can finish its work before it closes, or close at once. */
 export interface TwoPhase {
-  /** Whether it refuses new work. Once true, this stays true. */
+  /** Whether this client, publisher or subscriber refuses new work. Once true, this stays true. */
   readonly draining: boolean;
   /**
    * Refuses new publishes and subscriptions from now on: they throw `ClientDrainingError`. Running work goes on. A client still
@@ -38,15 +38,15 @@ export interface Parent {
   isPastDeadline(): boolean;
   /** Whether a subscriber has handed out a task that is unsettled, or whose handler still runs. */
   hasRunningTasks(): boolean;
-  /** The parts that a drain or a close of the client must reach. Each part adds and removes itself. */
+  /** The publishers and subscribers that drain and close with the client. Each adds and removes itself. */
   readonly parts: Set<Drainable>;
 }
 
 /**
- * The common part of publishers and subscribers. It counts their work, for their own drain and for that of their client.
+ * The base class of publishers and subscribers. It counts their work, for their own drain and for that of their client.
  *
- * The client holds a reference to a part only while that part is in use. So a program can make one for each request
- * without a leak. An idle part adopts the client's phase at its next use.
+ * The client holds a reference to an instance only while it is in use. So a program can make one for each request
+ * without a leak. An idle instance adopts the client's phase at its next use.
  *
  *     open ──startDraining()──▶ draining ──drain()──▶ winding down ──(the drain ends)──▶ closed
  *       └──────────────────────────┴──────────────────────┴──────────close()───────────▶ closed
@@ -144,8 +144,9 @@ export abstract class Drainable implements TwoPhase {
   }
 
   /**
-   * Whether the call may come from code that works on a task. Refusing such a call would fail the task's attempt.
-   * Checking for a handler scope is not enough: `for await` loops and callbacks of shared pools or emitters have none.
+   * Whether the call may come from code that works on a task. A drain allows such calls, or the task would fail.
+   * `runningHandler` misses `for await` loops and callbacks of shared pools or emitters. So while the client drains,
+   * any running task counts too.
    */
   #mayComeFromTask(): boolean {
     return runningHandler() !== null || (this.#parent.phase() === 'draining' && this.#parent.hasRunningTasks());
@@ -164,12 +165,12 @@ export abstract class Drainable implements TwoPhase {
     this.#notifyIdle();
   }
 
-  /** Whether the client must reach this part even while it has no work. */
+  /** Whether this publisher or subscriber must stay in the client's `parts` even while it has no work in flight. */
   protected get isInUse(): boolean {
     return false;
   }
 
-  /** Adds this part to its client, or removes it. Call this when `isInUse` may have changed. */
+  /** Adds this object to the client's `parts`, or removes it. Call this when `isInUse` may have changed. */
   protected updateParent(): void {
     if (!this.isClosed && (this.#inFlight > 0 || this.isInUse)) this.#parent.parts.add(this);
     else this.#parent.parts.delete(this);

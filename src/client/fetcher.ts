@@ -24,15 +24,15 @@ import { HttpQueue } from './http-queue.ts';
 import type { SubscriberSettings } from './subscriber-options.ts';
 import { admitSuspect, runsSuspect } from './suspects.ts';
 
-/** If a long poll returns no tasks within this time, the fetcher pauses before the next one. That prevents a busy loop. */
+/** Prevents a busy loop of polls. Even with a tiny `waitMs`, a poll that returns empty this soon causes a pause. */
 const MIN_POLL_MS = 100;
-/** A timer can fire this much too early. */
+/** The tolerance when checking whether a poll has returned early. A timer can fire this much ahead of its time. */
 const TIMER_ERROR_MS = 2;
 /** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
 const STALE_MS = 500;
 /**
- * How long the fetcher refills its buffer before it lets the buffer run empty. Only a waiting taker gets a task that cannot be
- * prefetched, so a buffer that is always full would starve topics with limits (Q8).
+ * How long prefetch-only calls may refill the buffer after a regular lease call. They cannot lease from topics with
+ * limits. So the buffer must run empty now and then to cause a regular call, or those topics would starve (Q8).
  */
 const REFILL_MS = 250;
 
@@ -41,11 +41,11 @@ const REFILL_MS = 250;
  */
 const BATCH_WAIT_SHARE = 0.1;
 /**
- * How long a batch waits beyond its `waitMs` for the answer to its last poll. A task that misses its batch goes back, and
- * wastes a turn of its topic's limit.
+ * How long a batch waits beyond its `waitMs` for the answer to its last poll. A task that arrives later may have to be
+ * released, although its lease has already counted against its topic's limit.
  */
 const LAST_POLL_MS = 500;
-/** The fraction of its lease or time-out that a task may spend in the download. */
+/** If downloading an answer uses more than this share of a task's lease or time-out, lease calls get smaller. */
 const DOWNLOAD_SHARE = 0.5;
 
 export interface Taker {
@@ -91,11 +91,11 @@ export class Fetcher {
   #isLeasing = false;
   /** The latest poll that was shortened to a batch's deadline. The batch waits for its answer. */
   #batchPoll = Promise.resolve();
-  /** Whether the last lease call returned a full batch, so that more tasks may be ready. */
+  /** Whether the last lease call returned as many tasks as it asked for, which suggests that more are ready. */
   #hasMore = false;
   /** When the last lease call returned, not counting prefetch-only calls. `REFILL_MS` counts from this time. */
   #servedTakersAt = 0;
-  /** Null: the user has not set `prefetch`, so `automaticPrefetch` decides. */
+  /** Sizes the buffer by the user's `prefetch` option. Null: the option is unset, so `automaticPrefetch` decides. */
   readonly #configuredPrefetch: ConfiguredPrefetch | null;
   #staleTimer: NodeJS.Timeout | null = null;
   #soon: NodeJS.Immediate | null = null;
@@ -114,7 +114,7 @@ export class Fetcher {
 
   /** Takes the oldest prefetched task. @returns null if the buffer is empty */
   takeBuffered(): Delivery | null {
-    // CPU-bound handlers can starve the stale timer, so check here too.
+    // `#staleTimer` makes the same check, but CPU-bound handlers can keep it from firing.
     this.#releaseIfStale();
     const [delivery] = this.#buffer.keys();
     if (delivery === undefined) return null;
@@ -160,7 +160,7 @@ export class Fetcher {
       return delivery === null ? [] : [delivery];
     }
     const takers = new Set<Taker>();
-    // The other takers ignore errors. The same error also reaches the first taker of this batch, or of the next one.
+    // Ignores a lease error here, because it also rejects `first`, in this call of `takeMany` or the next.
     const others = Array.from(
       { length: size - 1 },
       () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
@@ -184,8 +184,8 @@ export class Fetcher {
   }
 
   /**
-   * Leases tasks during a drain, although the fetcher has stopped. A handler may be waiting for another task's result,
-   * so this leases from the topics of such tasks. Never rejects.
+   * Leases from the topics whose results handlers wait for during a drain. The drain has stopped normal leasing, so
+   * those handlers might otherwise never finish. Never rejects.
    */
   async takeAwaited(max: number): Promise<readonly Delivery[]> {
     const topics = [...topicsAwaitedByDrains()].filter((topic) => this.#subscribesTo(topic)).slice(0, LEASE_TOPICS);
@@ -246,7 +246,7 @@ export class Fetcher {
     return this.#settings.request.topics?.some(matches) ?? true;
   }
 
-  /** Turns leased tasks into deliveries. It omits the suspects that must wait (`suspects.ts`). */
+  /** Turns leased tasks into deliveries. Omits tasks that `admitSuspect` holds back as a possible cause of crashes. */
   #deliver(tasks: readonly LeasedTask[], askedAt: number): readonly Delivery[] {
     return tasks
       .map((task) => this.#host.deliver(task, askedAt))
@@ -265,7 +265,7 @@ export class Fetcher {
       const demand = this.#demand();
       if (demand === null) return;
       const call = this.#lease(demand);
-      // A batch must not wait for a `TestQueue`'s poll, which ends only when the virtual clock moves.
+      // Lets batches wait for this poll, except on a `TestQueue`, whose polls time out only in virtual time.
       if (demand.waitMs && this.#context.backend.whenReady === undefined) this.#batchPoll = call;
     });
   }
@@ -277,13 +277,14 @@ export class Fetcher {
       this.#configuredPrefetch?.size(this.#taken.size) ?? Math.min(this.automaticPrefetch.ahead, LEASE_TASKS);
     const room = Math.max(0, target - this.#buffer.size);
     const max = Math.min(takers + room, LEASE_TASKS);
-    // Ends the poll when the last taker stops waiting. A later task would use up its topic's limit, but get no handler.
+    // Ends the poll when the last taker stops waiting. A task leased after that would count against its topic's limit
+    // while no handler is ready for it.
     const leftMs = this.#longestWaitMs();
     const wait = leftMs < this.#settings.request.waitMs && { waitMs: leftMs };
     if (leftMs > 0) return { max, ...(max > takers && { ahead: max - takers }), ...wait };
     if (performance.now() - this.#servedTakersAt > REFILL_MS) return null;
-    // A prefetch-only call must not long-poll. It cannot lease from topics with limits, and would delay the next
-    // regular call, which can.
+    // No taker waits, so this call only prefetches. It does not long-poll: that would delay the next regular call, and
+    // only regular calls can lease from topics with limits.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 
@@ -324,7 +325,10 @@ export class Fetcher {
     }
   }
 
-  /** Asks for fewer tasks after a lost or slow answer. On a slow link, each repeat of a large call would cost its tasks an attempt. */
+  /**
+   * Sends a lease call for at most `#limit` tasks, and lowers that limit after a lost or slow answer. On a slow link, a
+   * large call would fail again and again, and cost its tasks an attempt each time.
+   */
   async #sendLimited(demand: Demand, signal: AbortSignal): Promise<readonly LeasedTask[]> {
     const { max: wanted = 1, ahead } = demand;
     const max = Math.min(wanted, this.#limit.value);
@@ -356,11 +360,12 @@ export class Fetcher {
     const { backend } = this.#context;
     const request = { ...this.#settings.request, ...demand, ...(runsSuspect() && { runsSuspect: true }), signal };
     let tasks = await (backend instanceof HttpQueue ? backend.lease(request, onDownloaded) : backend.lease(request));
-    // A virtual clock would run far ahead during a pause between two polls.
+    // On a `TestQueue`, keeps waiting instead of returning empty. The fetcher would then pause in real time, while the
+    // virtual clock runs far ahead.
     while (tasks.length === 0 && request.waitMs > 0 && (await backend.whenReady?.(request)))
       tasks = await backend.lease(request);
     if (!this.#host.closing.aborted || tasks.length === 0) return tasks;
-    // The subscriber closed during the call. If this release fails, the tasks return when their leases expire.
+    // Releases the tasks, because the subscriber closed during the call. If that fails, their leases simply expire.
     await backend.settle({ release: tasks.map(({ leaseId }) => ({ leaseId })) }).catch(() => {});
     return [];
   }
@@ -385,8 +390,8 @@ export class Fetcher {
   }
 
   /**
-   * Whether a task may wait in the buffer. The queue checks this for prefetched tasks. But a task that was leased for a
-   * taker also arrives here if that taker has left during the call, for example because its batch has started.
+   * Whether a task may wait in the buffer. The queue prefetches only suitable tasks. This check is for a task that was
+   * leased for a taker which has stopped waiting, for example because its batch has started.
    */
   #mayBuffer({ maxRunMs, isLastAttempt }: Delivery): boolean {
     const hasRoom = this.#buffer.size < (this.#settings.prefetch ?? Number.POSITIVE_INFINITY);

@@ -11,7 +11,7 @@ import { invalid } from '../core/errors.ts';
 
 /** How long a proxy may take to open a tunnel. */
 const TUNNEL_MS = 10_000;
-/** No proxy can reach these addresses of this machine. */
+/** Loopback addresses always bypass the proxy, which could not reach this machine through them. */
 const LOOPBACK = ['localhost', '127.0.0.0/8', '::1'];
 
 export const isLoopback = (target: URL): boolean => LOOPBACK.some((entry) => matches(entry, target));
@@ -31,7 +31,7 @@ export function proxyFor(target: URL, env: Readonly<Record<string, string | unde
       .split(/[\s,]+/),
   ];
   if (text === '' || exceptions.some((entry) => matches(entry, target))) return null;
-  // As in curl, a % of a password that begins no escape stands for itself.
+  // Escapes each % that begins no valid escape, so that a password may contain a literal %, as in curl.
   const address = (text.includes('://') ? text : `http://${text}`).replace(/%(?![\da-f]{2})/gi, '%25');
   if (/^https?:/i.test(address) && URL.canParse(address)) return new URL(address);
   throw invalid(

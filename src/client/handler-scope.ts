@@ -14,7 +14,7 @@ export interface HandlerScope {
 const scopes = new AsyncLocalStorage<HandlerScope>();
 const resultWaits = new Set<{ readonly scope: HandlerScope; readonly topic: string }>();
 
-/** Before Node 24, tracking scopes slows down every promise of the process. So it stops when no handler has run for this long. */
+/** `scopes` is disabled when no handler has run for this long, because before Node 24 it slows down every promise. */
 const IDLE_MS = 200;
 
 let running = 0;

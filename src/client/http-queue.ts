@@ -50,7 +50,7 @@ const DERIVED = HTTP_OPERATIONS.filter(
   (name) => OPERATIONS[name].route !== 'custom' && name !== 'presence',
 ) as Derived[];
 
-/** The time-out of a presence call. The worker then connects again. */
+/** The time-out of a presence call, which a worker keeps open to show that it is alive. The worker then reconnects. */
 const PRESENCE_MS = 86_400_000;
 
 /** The duration of one poll of `drained`. It is below the time-out of common proxies. */
@@ -69,8 +69,8 @@ const PROXY_REFUSALS: Readonly<Record<number, ErrorCode>> = {
 };
 
 /**
- * For a worker's calls, only a proxy's size limit counts as a refusal. Otherwise one 403 from a firewall would stop the
- * worker, or dead-letter finished tasks.
+ * Replaces `PROXY_REFUSALS` for a worker's calls: every status but 413 counts as an outage, and is retried. A permanent
+ * error for one 403 from a firewall would stop the worker, or dead-letter finished tasks.
  */
 const WORKER_REFUSALS: typeof PROXY_REFUSALS = { 413: 'body-too-large' };
 
@@ -127,7 +127,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
 
   /**
    * Leases tasks. If the signal aborts, the call still returns the tasks that the server has already leased.
-   * @param onDownloaded receives the duration of the answer's download, which has used up part of the leases
+   * @param onDownloaded receives how long the answer took to download. The leases already run during that time
    */
   async lease(
     { signal, ...request }: LeaseRequest = {},
@@ -144,13 +144,14 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     return this.#call('settle', [request]) as Promise<SettleResult>;
   }
 
-  /** @internal Describes `settle` for the standby thread. */
+  /** @internal Returns the HTTP options of `settle`, with which the thread in `standby.ts` extends leases. */
   settleRoute(): PlainRoute {
     return this.#transport.plainRoute(ROUTES.settle.encode([]));
   }
 
   /**
-   * Keeps a connection open to show that the worker is alive. After `returnAfterMs` without one, the server ends its leases.
+   * Keeps a connection open to show that the worker is alive. The server ends the worker's leases once it has been
+   * disconnected for `returnAfterMs`.
    * @throws the signal's reason
    */
   async presence(worker: string, returnAfterMs: number, signal: AbortSignal): Promise<void> {
@@ -158,7 +159,7 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
   }
 
   async taskByMessageId(topic: string, messageId: string): Promise<TaskInfo> {
-    // Without the filter, the server would list any task.
+    // Refuses a missing `messageId`, because `tasks` would then apply no filter, and return an unrelated task.
     if (typeof messageId !== 'string') throw invalid('/messageId', messageId, 'a string', '"order-17"');
     const [task] = (await this.#call('tasks', [topic, { messageId }])).tasks;
     if (task === undefined) throw new QueueError('task-not-found');
@@ -267,7 +268,7 @@ function routeOf(name: HttpOperation) {
       // Unknown options are sent too, so that the server refuses a misspelt one.
       for (const [field, value] of Object.entries(optionsOf(args))) {
         if (value === undefined || (field === 'signal' && takesSignal(operation))) continue;
-        // JSON would turn such a number into null, which removes a limit.
+        // Refuses NaN and Infinity. JSON would turn them into null, which tells the server to remove a limit.
         if (typeof value === 'number' && !Number.isFinite(value))
           throw invalid(`/${field}`, value, 'a finite number', '1');
         if (body === undefined || Object.hasOwn(inQuery, field)) search.set(field, queryValue(value, field));
@@ -310,7 +311,7 @@ function pathSegment(value: unknown, name: string): string {
   throw invalid(`/${name}`, value, 'well-formed text of at least one character', '"mail/welcome"');
 }
 
-/** Converts an option to text. Without the check, the server would take `null` for a topic of that name. */
+/** Converts an option to text for the URL's query. Refuses objects, and `null`, which would become the name "null". */
 function queryValue(value: unknown, name: string): string {
   if (typeof value !== 'object') return String(value);
   throw invalid(`/${name}`, value, 'a text, a number or a boolean', 'leave the option out');
@@ -332,7 +333,7 @@ function problemError(answer: unknown): QueueError | null {
     detail?: string;
     errors?: readonly InputIssue[];
   };
-  // Gateways use codes such as `unauthenticated` too.
+  // Checks `type` as well as `code`, because a gateway's own errors can have codes such as `unauthenticated`.
   const isOurs = typeof code === 'string' && Object.hasOwn(ERROR_CODES, code) && type === `/docs/errors#${code}`;
   return isOurs ? new QueueError(code as ErrorCode, detail, errors ?? []) : null;
 }

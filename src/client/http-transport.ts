@@ -24,7 +24,7 @@ export interface HttpCall {
    * arrives, so no leased task is lost. Without a response, the call returns null.
    */
   readonly onAbort?: 'destroy' | 'half-close';
-  /** Receives the time from the head of the answer to its end. */
+  /** Receives the download time of the answer, from the arrival of its headers to the end of its body. */
   readonly onDownloaded?: ((ms: number) => void) | undefined;
 }
 
@@ -45,9 +45,8 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
 /**
- * The client cancels a long poll by half-closing its socket. A proxy may treat that as an abort, and drop an
- * answer in transit. So behind a proxy, the client first waits until the poll is this old. By then, a queue with ready
- * tasks has normally answered.
+ * Behind a proxy, a long poll must be this old before the client cancels it by half-closing the socket. A proxy may
+ * then drop an answer in transit, with its leased tasks. By this age, a queue with ready tasks has normally answered.
  */
 const PROXIED_POLL_MS = 1_000;
 /** The longest delay that `setTimeout` supports. With a longer delay, Node fires the timer at once. */
@@ -71,7 +70,7 @@ export class HttpTransport {
   readonly #secure: () => SecureOptions;
   /** The certificates of the latest request. */
   #tls: TlsCredentials = {};
-  /** Whether an answer had a proxy's header, or the server is on another machine. Many load balancers add no header. */
+  /** True once an answer had a proxy's header. Always true for a remote host, because many proxies add no header. */
   #mayBeProxied: boolean;
 
   /**
@@ -89,7 +88,7 @@ export class HttpTransport {
     checkTls(this.#secure);
     const proxy = proxyFor(url);
     this.#mayBeProxied = !isLoopback(url);
-    // Without TLS there is no tunnel. The request goes to the proxy, with the whole address as its path.
+    // For plain HTTP, the proxy relays requests without a tunnel. Each request's path is then the whole URL.
     const relay = isTls ? null : proxy;
     const peer = relay ?? url;
     const isSecure = peer.protocol === 'https:';
@@ -101,7 +100,7 @@ export class HttpTransport {
       ...(relay !== null && { host: url.host, ...proxyAuthorization(relay) }),
     };
     this.#request = isSecure ? https.request : http.request;
-    // Node sends no byte of a request before this socket event.
+    // Node sends nothing before this socket event, so a request that fails earlier cannot have reached the server.
     this.#connected = isSecure ? 'secureConnect' : 'connect';
     const host = peer.hostname.replace(/^\[|\]$/g, '');
     this.#target = {
@@ -159,14 +158,14 @@ export class HttpTransport {
         else if (signal?.aborted) reject(signal.reason);
         else reject(this.#failure(error, mayHaveArrived(), request.reusedSocket));
       };
-      // A request that waits for a proxy's tunnel has no socket. Node would report its end only when that wait ends.
+      // Destroys the request. Without a socket it also calls `fail`, because Node would first wait for the tunnel.
       const destroy = (error: Error): void => {
         request.destroy(error);
         if (request.socket === null) fail(error);
       };
       const abort = (): void => {
         isHalfClosed = onAbort === 'half-close';
-        // A half-close is pointless if the request was not sent yet.
+        // Destroys an unsent request even in `half-close` mode, because no answer can be lost.
         if (!isHalfClosed || request.socket === null || !mayHaveArrived()) destroy(new Error('aborted'));
         else if (!isAnswering) {
           clearTimeout(timer);
@@ -183,7 +182,7 @@ export class HttpTransport {
         this.#closeIdle();
         destroy(new Error(`no answer within ${timeoutMs} ms`));
       };
-      // Reads the socket once more first, because the answer may have arrived while the event loop was blocked.
+      // `setImmediate` lets Node read the socket before `giveUp`. The answer may have come while the loop was blocked.
       let timer = setTimeout(() => (lastRead = setImmediate(giveUp)), Math.min(timeoutMs, LONGEST_TIMER_MS));
       signal?.addEventListener('abort', abort, { once: true });
       // Uses `on` instead of `once`, because a connection that breaks during a response can emit several errors.
@@ -191,7 +190,7 @@ export class HttpTransport {
       request.once('response', (response) => {
         this.#mayBeProxied ||= 'server' in response.headers || 'via' in response.headers;
         isAnswering = true;
-        // The answer may hold leased tasks, so an abort must not cut its download short.
+        // Replaces the half-close timer with the full time-out, so that an answer with leased tasks can download.
         if (isHalfClosed) {
           clearTimeout(timer);
           timer = setTimeout(giveUp, Math.min(timeoutMs, LONGEST_TIMER_MS));
@@ -209,7 +208,7 @@ export class HttpTransport {
           // The server has answered before the whole body was sent. Stops sending, because a failed write would now
           // cause an uncaught error.
           if (!request.writableFinished) request.destroy();
-          // HAProxy answers a half-close with the status 400.
+          // Treats a 400 after a half-close as no answer, because that is how HAProxy reacts to a half-close.
           resolve(isHalfClosed && response.statusCode === 400 ? null : { status: response.statusCode!, text });
         });
       });
@@ -232,7 +231,7 @@ export class HttpTransport {
     });
   }
 
-  /** Describes a call with a JSON body. */
+  /** Returns the options of a JSON request as plain data, which can be passed to another thread. */
   plainRoute({ method, path }: Pick<HttpCall, 'method' | 'path'>): PlainRoute {
     const { agent, ...target } = this.#target;
     const headers = { ...this.#headers, 'content-type': 'application/json' };
@@ -305,9 +304,8 @@ export class HttpTransport {
 }
 
 /**
- * Returns a function that gives the TLS options for new connections. Open connections survive a renewal of
- * certificates.
- * It caches a secure context, because Node would otherwise compare the PEM text for each request.
+ * Returns a function that gives the TLS options for new connections. It reuses one secure context until the
+ * certificates change. Given PEM text instead, Node would compare that text for each request.
  */
 function secureOptionsOf(source: TlsSource): () => SecureOptions {
   let known: TlsCredentials | null = null;

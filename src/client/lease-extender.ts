@@ -32,8 +32,8 @@ const SPARE_MS = 1_000;
  */
 const COVERED_LEASES = 10;
 /**
- * The wait for an extension's answer is split into this many timer steps. After the last step, the client gives up the
- * lease. A blocked event loop costs only one step, because the standby keeps the lease meanwhile.
+ * The client waits this many timer steps for an extension's answer, and then gives up the lease. It counts steps
+ * instead of time, so that a blocked event loop uses only one step. `standby.ts` keeps the lease during the block.
  */
 const WAIT_STEPS = 20;
 
@@ -44,7 +44,7 @@ const WAIT_STEPS = 20;
 export const leadMsOf = (leaseMs: number, requestTimeoutMs: number): number =>
   Math.min(2 * requestTimeoutMs + SPARE_MS, leaseMs / 2);
 
-/** All leases share one timer, because most tasks are settled before their first extension. */
+/** Schedules the extensions and time-outs of leases. They share one timer, because most end before anything is due. */
 export class LeaseExtender {
   readonly options: ExtenderOptions;
   readonly #kept = new Set<ActiveLease>();
@@ -101,7 +101,7 @@ export class ActiveLease {
   /** When the client asked for the lease, or for its latest extension. */
   #askedAt: number;
   #extendAt = 0;
-  /** When the current step of the wait for an extension ends. */
+  /** When the current step of the wait for an extension's answer ends; see `WAIT_STEPS`. */
   #stepEndsAt = 0;
   #stepsLeft = 0;
   /** The time-out of the task or its topic, counted from `arrivedAt`. */
@@ -110,7 +110,7 @@ export class ActiveLease {
   #ownLimit: { readonly ms: number; readonly at: number } | null = null;
   #isKept = false;
 
-  /** @param askedAt when the lease call began. If the event loop was blocked, the lease may be that old on arrival */
+  /** @param askedAt when the lease call began. The first extension is timed from then, as the answer may be old */
   constructor(
     extender: LeaseExtender,
     listener: LeaseListener,
@@ -125,7 +125,7 @@ export class ActiveLease {
     this.keep();
   }
 
-  /** The time of the next extension, of the next step or of the time-out, on the monotonic clock. */
+  /** When `onDue` must run next: to extend, to count one of the `WAIT_STEPS`, or to time out. Monotonic clock. */
   get dueAt(): number {
     return Math.min(this.#extendAt, this.#stepEndsAt, this.timesOutAt);
   }
@@ -149,8 +149,8 @@ export class ActiveLease {
   }
 
   /**
-   * Stops the standby from extending this lease. `drop` does not, because a blocked event loop can also delay the
-   * settlement.
+   * Stops the standby (`standby.ts`) from extending this lease. `drop` leaves the standby active, because the lease
+   * must survive until the settlement arrives, which a blocked event loop can delay.
    */
   uncover(): void {
     this.#extender.options.standby.delete(this.leaseId);

@@ -12,7 +12,7 @@ import { halvesOf } from './settlement-batcher.ts';
 
 /** How often the watcher looks for new leases. It starts at most one watch in this time. */
 const TICK_MS = 500;
-/** A lease of this age needs a watch. So the watch begins at most TICK_MS + MIN_AGE_MS after the lease. */
+/** A lease starts a watch only once it is this old, so that quick tasks cost no extra call. */
 const MIN_AGE_MS = 250;
 const WAIT_MS = 20_000;
 const PAUSE_AFTER_ERROR_MS = 2_000;
@@ -87,8 +87,8 @@ export class LeaseWatcher {
         for (const half of halvesOf(leaseIds)) void this.#poll(watch, half);
         return;
       }
-      // The error needs no report. The next extension also detects an ended lease, and reports an outage. The watcher
-      // does not pause after a connection error, because the server may cancel a task as soon as it is back.
+      // Pauses without reporting the error, because extensions also detect ended leases and report outages. Skips the
+      // pause after a connection error, so that the watch resumes as soon as the server is back.
       if (this.#watch === watch && !(error instanceof ConnectionError))
         this.#pausedUntil = performance.now() + PAUSE_AFTER_ERROR_MS;
     }

@@ -77,7 +77,7 @@ export async function pollUntil<T>(
       let ms = Math.min(longestMs, leftMs());
       const send = () =>
         ask(Math.min(ms, leftMs())).catch((error: unknown) => {
-          // The retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
+          // Retries with a poll that returns at once, so that a proxy that cuts long polls is not taken for an outage.
           if (error instanceof ConnectionError) ms = 0;
           throw error;
         });

@@ -12,7 +12,7 @@ export type Nack = Omit<NonNullable<SettleRequest['nack']>[number], 'leaseId'>;
  */
 export const NACK: unique symbol = Symbol.for('ebbmark.nack');
 
-/** Whether a handler's return value is an Error, which fails the task. Stored as JSON, it would become `{}`. */
+/** Whether a handler has returned an Error. That fails the task, instead of being stored as the result `{}`. */
 export const isError = (value: unknown): boolean => types.isNativeError(value) || isInstance(value, Error);
 
 /** Converts any thrown value into a nack. It never throws. */

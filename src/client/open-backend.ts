@@ -44,6 +44,6 @@ export function openBackend(
     const example = 'new Client(…), "http://127.0.0.1:8080", or await openQueue(…)';
     throw invalid('/queue', queue, 'a client, an address or an open queue', example);
   }
-  // The caller owns this queue, so `close` does nothing. It is null only for an embedded queue.
+  // The caller owns this queue, so nothing is closed. A remote queue gets a no-op, because null means embedded.
   return { backend, close: backend instanceof HttpQueue ? () => {} : null };
 }

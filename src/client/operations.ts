@@ -45,8 +45,8 @@ type Typed = 'task' | 'taskByMessageId' | 'setSchedule';
 type OfQueue = Pick<QueueMethods, Exclude<ClientOperation & keyof QueueMethods, Typed>>;
 
 /**
- * The client's methods. The type maps over `QueueMethods`, so that editors show the docstrings of those methods. For
- * operations with the scope `filter`, it omits the argument that only the server passes.
+ * The client's methods. The type maps over `QueueMethods`, so that editors show the docstrings of those methods.
+ * Operations with the scope `filter` lose their last argument, the API key's prefixes, which only the server passes.
  */
 type Methods = {
   readonly [N in keyof OfQueue]: (
@@ -76,7 +76,7 @@ export class Operations {
   /** The error of the latest call that got no answer. */
   #outage: ConnectionError | null = null;
 
-  /** A drain waits for the changes that are under way. */
+  /** Lets the client's drain wait for the calls in `#writes`. */
   readonly part: DrainPart = {
     runsHandlers: false,
     work: () => this.#writes.size,
@@ -124,8 +124,8 @@ export class Operations {
   }
 
   /**
-   * Makes one attempt when a connection is free. If another call gets no answer meanwhile, this attempt fails without
-   * being sent.
+   * Calls `send` when a connection is free. Fails without sending if another call has got no answer meanwhile, so that
+   * queued calls do not time out one after another.
    */
   #inTurn(send: () => Promise<unknown>): Promise<unknown> {
     const before = this.#outage;
@@ -146,7 +146,7 @@ export class Operations {
     const [index, waits] = name === 'task' ? ([2, 'waitMs'] as const) : ([1, 'timeoutMs'] as const);
     const options = (args[index] ?? {}) as { [N in typeof waits]?: number } & { signal?: AbortSignal };
     const forMs = options[waits] ?? (name === 'drained' ? Number.POSITIVE_INFINITY : 0);
-    // An invalid time is passed on, so that the queue refuses it.
+    // For a wait of 0 or an invalid one, the caller makes a plain call. The queue then refuses an invalid value.
     if (!(forMs > 0)) return null;
     const { controller, unlink } = abortedBy(this.#closing, options.signal);
     const { signal } = controller;

@@ -18,11 +18,11 @@ import { Fifo } from './fifo.ts';
 
 /** The maximum number of concurrent calls, and so of connections. More would add load to a server that is already slow. */
 const CALLS = 4;
-/** The maximum number of tasks in one call. A topic gets one call for each commit, so this bounds its speed on a slow disk. */
+/** The most tasks in one call. A topic's calls run one after another, so this caps its tasks per commit too. */
 const CALL_TASKS = 500;
 /** The maximum size of the tasks in one call. With its envelope, the call stays below the 1 MiB that nginx allows by default. */
 const CALL_BYTES = 1_000_000;
-/** How long calls stay smaller after a refusal for their size. The limit of a proxy may be temporary. */
+/** How long `#maxBytes` stays lowered after `body-too-large`. It resets, because a proxy's limit may be temporary. */
 const SHRINK_MS = 60_000;
 
 interface Waiting {
@@ -53,7 +53,9 @@ export class PublishBatcher {
   readonly #closing: AbortSignal;
   readonly #backlogs = new Map<string, Backlog>();
   readonly #turns = new Fifo<Backlog>();
-  /** The producers without a call in flight, each with its next sequence number. */
+  /**
+   * The producers that no call is using. A producer is an id and a sequence number, which let the queue spot retries.
+   */
   readonly #idle: Producer[] = [];
   /** The tasks of each call in flight. */
   readonly #calls = new Set<readonly Waiting[]>();
@@ -135,7 +137,7 @@ export class PublishBatcher {
       else this.#turns.push(backlog);
     }
     this.#startCalls();
-    // Node writes a request in the next tick.
+    // Resolves the callers in the next tick, after Node has written the requests that `#startCalls` has just begun.
     process.nextTick(resolveAll, results);
   }
 
@@ -186,8 +188,8 @@ export class PublishBatcher {
   #enqueue(batch: readonly Waiting[], producer: Producer): Promise<readonly EnqueueResult[]> {
     const { connection, enqueueJson, retryMs } = this.#context;
     const texts = batch.map(({ text }) => text);
-    // The queue keeps a call's receipt for a day, so a retry is safe only well within that. This uses the wall clock,
-    // which also runs while the machine sleeps.
+    // Stops retrying halfway through `RECEIPT_MS`, the time in which the queue recognizes a repeated call. Uses the
+    // wall clock, which also runs while the machine sleeps.
     const safeUntil = Date.now() + RECEIPT_MS / 2;
     const retry = { forMs: retryMs, signal: this.#closing, isRepeatable: () => Date.now() < safeUntil };
     // A call with several tasks has no single parent span.
@@ -195,7 +197,9 @@ export class PublishBatcher {
     return callIn(parent, () => connection.call(() => enqueueJson(texts, producer), retry));
   }
 
-  /** Fails the tasks that have waited for `retryMs` behind a failing call. Otherwise each batch would wait that long again. */
+  /**
+   * Fails unsent tasks that are older than `retryMs`. In an outage, each batch would otherwise add its own `retryMs`.
+   */
   #rejectOverdue(error: unknown): void {
     const addedBefore = performance.now() - this.#context.retryMs;
     for (const { tasks } of this.#backlogs.values()) {

@@ -23,7 +23,7 @@ const OPTIONS: ReadonlySet<string> = new Set<keyof PublishManyOptions<never>>(['
 /** The limits on publishes in flight. They are high enough to keep all calls of the batcher full. */
 const AHEAD = { tasks: 2_000, bytes: 16 * 1024 * 1024 } as const;
 
-/** @param batcher tells the size of the tasks under way */
+/** Calls `publish` for each task, within the limits of `AHEAD`. `batcher.bytes` is the size of the tasks in flight. */
 export async function publishAll<Task>(
   tasks: Iterable<Task> | AsyncIterable<Task>,
   options: PublishManyOptions<Task>,
@@ -50,12 +50,12 @@ export async function publishAll<Task>(
       await options.onRefused(error, task);
     }
   };
-  // An idle stream may never yield again, so a failure or a close must end the wait for it.
+  // `controller` ends the wait for `tasks` after a failure or a close, because an idle stream may never yield again.
   const { controller, unlink } = abortedBy(closing);
   const ended = (): void => {
     underWay--;
     wake();
-    // Defers the abort by one turn, so that a source that still yields can close first.
+    // Defers the abort by one turn. If `tasks` yields meanwhile, `read` leaves its loop and closes the iterator.
     if (underWay === 0 && failures.length > 0) setImmediate(() => isSourceClosing || controller.abort(failures[0]));
   };
   const failed = (error: unknown): void => {
@@ -69,7 +69,7 @@ export async function publishAll<Task>(
         if (isSourceClosing) break;
         underWay++;
         publishOne(task).then(ended, failed);
-        // Otherwise a source that computes would starve the extensions of leases.
+        // Yields to the event loop now and then, so that a CPU-bound iterable cannot hold up lease extensions.
         const turn = nextTurn();
         if (turn !== null) await turn;
         while (underWay >= AHEAD.tasks || (underWay > 0 && batcher.bytes >= AHEAD.bytes)) await nextResult();

@@ -62,7 +62,7 @@ export interface TaskHandle<R = ResultOf<AnyTopics, string>> {
 const RESULT_OPTIONS: ReadonlySet<string> = new Set<keyof ResultOptions>(['timeoutMs', 'signal']);
 const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => field !== 'payload'));
 const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
-/** The minimum time for the queue to answer, even with `timeoutMs: 0`. Otherwise a finished task would time out. */
+/** `result()` gives the queue at least this long to answer, so that even `timeoutMs: 0` finds a finished task. */
 const ANSWER_MS = 1_000;
 
 /** Adds tasks to topics, and waits for their results. */
@@ -142,7 +142,9 @@ export class Publisher<T = AnyTopics> extends Drainable {
   protected override stopAccepting(): void {}
   protected override releaseUnstarted(): void {}
 
-  /** @param isNew false: the task belongs to a `publishMany` under way, which a drain lets finish */
+  /**
+   * Publishes, in a span if tracing is on. `isNew` is false inside `publishMany`, which may continue during a drain.
+   */
   #traced(topic: string, payload: unknown, options: PublishOptions, isNew: boolean): Promise<TaskHandle> {
     const by = tracer();
     if (by === null) return this.#publish(topic, payload, options, isNew);

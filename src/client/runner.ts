@@ -12,7 +12,7 @@ import { isError } from './nack.ts';
 type Outcome = { readonly result: unknown } | { readonly error: unknown };
 
 /**
- * Calls a handler of either kind.
+ * Calls the handler of `run` or `runBatch`.
  * @param settle settles one task before the others have their outcomes
  * @returns one outcome for each task
  */
@@ -28,7 +28,7 @@ export const eachTask =
 export const eachBatch =
   (handler: (tasks: readonly Delivery[]) => unknown): Work =>
   async (tasks, settle) => {
-    // The array is frozen, because the outcomes belong to the tasks by position.
+    // Freezes `tasks` so that the handler cannot reorder them, because outcomes are matched to tasks by position.
     const values = (await handler(Object.freeze(tasks))) ?? tasks.map(() => undefined);
     if (!Array.isArray(values) || values.length !== tasks.length) {
       const rule = `nothing, or an array with a result or an Error for each of the ${tasks.length} tasks`;
@@ -36,7 +36,7 @@ export const eachBatch =
     }
     if (!values.some((value) => value && typeof read(value, 'then') === 'function'))
       return Array.from(values, entryOutcomeOf);
-    // `tasks.map(async …)` returns promises. A finished task must not wait for a slow one, and time out with it.
+    // Settles each task as soon as its own promise ends, so that it cannot time out while waiting for a slower task.
     return Promise.all(
       Array.from(values, async (value, index) => {
         const outcome = await Promise.resolve(value).then(entryOutcomeOf, (error: unknown) => ({ error }));
@@ -119,7 +119,7 @@ export class Runner {
         settle(index, outcome);
         tasks[index]!.finish();
       });
-    // A batch has no single parent span.
+    // Runs the handler in its task's span only if there is one task, because a batch has no single parent span.
     const outcomes = await this.#untilHung(tasks, tasks.length === 1 ? () => spans[0]!.run(call) : call);
     this.#running.delete(tasks);
     handlerEnded();
@@ -188,7 +188,7 @@ export class Runner {
   };
 
   async #settle(task: Delivery, outcome: Outcome): Promise<void> {
-    // An aborted handler may have returned before its work was done, so its outcome says nothing.
+    // Ignores the outcome and releases the task, because an aborted handler may have returned with its work unfinished.
     if (task.isAborted) return task.giveBack();
     const onRefused = (error: unknown): Promise<void> => {
       task.onRefused = null;

@@ -25,7 +25,7 @@ const CALLS = 4;
  * it returns, 3 ms have passed, or a batch is full.
  *
  * If the server rejects a whole batch, the batcher resends each half. So one bad item does not fail the others, and a
- * proxy's size limit fails none. It skips that step if the error applies to every item, as `topic-full` does.
+ * proxy's size limit fails none. It does not split the batch if the error applies to every item, as `topic-full` does.
  */
 export class SettlementBatcher<I, O> {
   readonly #send: (items: readonly I[]) => Promise<readonly (O | Promise<O>)[]>;

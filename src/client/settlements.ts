@@ -16,10 +16,10 @@ type Kind = keyof Items;
 /** One item of a settle request, tagged with its kind. */
 type Entry = { readonly [K in Kind]: { readonly kind: K; readonly item: Items[K] } }[Kind];
 
-/** An upper bound for the size of an item in a call, without its content and its failure. */
+/** An upper bound for the encoded size of a settlement, not counting its result, payload, progress or error. */
 const bytesOf = (leaseId: string): number => Buffer.byteLength(leaseId) + 125;
 
-/** How long a settlement is retried after its caller got an error. A task's default attempts also outlast an hour. */
+/** How long a settlement is still retried in the background, after its caller has got a transient error. */
 const BACKGROUND_RETRY_MS = 3_600_000;
 
 /** Sends the settlements of a subscriber in batches. Retries are safe, because settlements are idempotent. */
@@ -82,7 +82,7 @@ export class Settlements {
 
   /**
    * Sends an ack, a nack or a release. If an outage outlasts the retries, the caller gets the error, and the retries go
-   * on in the background. The queue may have kept the lease, which would otherwise lapse and cost an attempt.
+   * on in the background. Leases can survive an outage, so a late settlement may still save the task an attempt.
    */
   #add(entry: Entry, bytes: number): Promise<SettleItem> {
     const send = () => this.#settlements.add(entry, bytes);
@@ -103,8 +103,8 @@ export class Settlements {
   }
 
   /**
-   * Sends a batch. If the store fails, it may do so only for some topics. So those entries are retried outside the
-   * batcher, whose few calls stay free for the other topics.
+   * Sends a batch. Entries that fail because of the store are retried outside the batcher. The store may be down for
+   * only some topics, and their retries must not occupy the batcher's few concurrent calls.
    */
   async #send(entries: readonly Entry[]): Promise<readonly (SettleItem | Promise<SettleItem>)[]> {
     const isRepeatable = (error: unknown): boolean => !isOfStore(error);
@@ -134,7 +134,7 @@ export class Settlements {
 
 const isUnavailable = (item: SettleItem): boolean => !item.ok && item.code === 'store-unavailable';
 
-/** Returns the answers to reports. @throws QueueError `store-unavailable` if one of the reports must be sent again */
+/** Returns `answers` unchanged. @throws QueueError `store-unavailable` if any answer has that code, to cause a retry */
 export function allAvailable(answers: readonly SettleItem[]): readonly SettleItem[] {
   if (answers.some(isUnavailable)) throw new QueueError('store-unavailable');
   return answers;

@@ -1,9 +1,9 @@
 /**
- * A standby keeps the leases of a client while handlers block the event loop. The client cannot run between such
- * handlers: if they await the same event, Node resumes all of them before it serves a timer or a socket.
+ * A standby keeps the leases of a client while handlers block the event loop. Even short handlers can block it for
+ * long: if they await the same event, Node resumes all of them before it serves a timer or a socket.
  *
- * The lease extender gives each lease a cover, and moves it ahead with each extension. So a standby is normally idle. For
- * a server, a thread extends the leases whose cover has begun. For an embedded queue, see `core/local-leases.ts`.
+ * Each lease has a *cover*: the period in which the standby extends it. Each regular extension postpones the cover, so
+ * a standby is normally idle. For a server, the standby is a thread. For an embedded queue, see `core/local-leases.ts`.
  */
 import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
 import { type Cover, localLeases } from '../core/local-leases.ts';
@@ -15,12 +15,12 @@ export interface Standby {
   delete(leaseId: string): void;
 }
 
-/** The most extensions in one call of the thread. With the longest topic names, they still pass a default nginx. */
+/** The most extensions in one call of the thread. Even with the longest topic names, the body fits nginx's 1 MiB. */
 const CALL_ITEMS = 500;
 
 /**
- * The thread's program. It is text, because a bundler would leave a file behind. It ignores answers and errors: it
- * repeats its calls anyway, and the lease extender asks the server itself after the block.
+ * The source of the standby thread. It is a string, because a bundler would miss a separate file. The thread ignores
+ * answers and errors. It repeats its calls anyway, and `LeaseExtender` checks each lease once the event loop is free.
  */
 const PROGRAM = `
 const open = (options, signal) =>
@@ -76,7 +76,7 @@ class ThreadStandby implements Standby {
   }
 
   set(leaseId: string, cover: Cover | null): void {
-    // The microtask runs before the handlers of these leases start.
+    // Flushes in a microtask, so that the thread learns of new leases before their handlers can block the event loop.
     if (this.#changes.length === 0) queueMicrotask(() => this.#flush());
     this.#changes.push(leaseId, cover?.from ?? null, cover?.until ?? null);
   }
@@ -99,7 +99,7 @@ class ThreadStandby implements Standby {
   }
 
   #connect(): MessagePort {
-    // The empty options keep the program's preloaded modules out of the thread.
+    // Clears `execArgv` and NODE_OPTIONS, so that the thread does not load the program's preloaded modules.
     thread ??= new Worker(PROGRAM, { eval: true, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } }).on(
       'error',
       this.#onError,
@@ -119,7 +119,10 @@ class ThreadStandby implements Standby {
   }
 }
 
-/** Returns a function that gives the standby for a lease time. Subscribers share it, so an abandoned one leaves no port open. */
+/**
+ * Returns a function that gives the standby for a lease time. Subscribers with the same lease time share a standby, so
+ * a subscriber that is never closed leaks no message port.
+ */
 export function standbysOf(
   backend: Backend,
   closing: AbortSignal,

@@ -23,16 +23,16 @@ export interface PlainSubscriberOptions extends Pick<LeaseRequest, 'maxPerTopic'
    */
   readonly maxRunMs?: number;
   /**
-   * The most tasks to lease ahead of free slots. The worker leases fewer if they would wait for more than a second. They
-   * go back after three seconds, behind the topic's other tasks. The queue holds back tasks with a time-out, last
-   * attempts, and tasks of topics with limits, because waiting would use those up. Default: as many as the handlers of
-   * `run` finish in 100 milliseconds.
+   * The most tasks to lease ahead of free slots. Default: as many as the handlers of `run` finish in 100 milliseconds.
+   * The worker leases fewer if they would wait for more than a second. After three seconds of waiting, they go back
+   * behind the topic's other tasks. The queue never prefetches tasks with a time-out, last attempts, or tasks of topics
+   * with limits. Waiting could waste the time-out, the attempt or the limit.
    */
   readonly prefetch?: number;
   /**
-   * The server ends this worker's leases once it has been disconnected for this many milliseconds. Each counts as an attempt.
-   * Combine it with a long `leaseMs` if handlers block the event loop. It has no effect on an embedded queue.
-   * Default: the tasks return when their leases expire.
+   * The server ends this worker's leases once it has been disconnected for this many milliseconds. Each ended lease
+   * counts as an attempt. Combine it with a long `leaseMs` if handlers block the event loop. It has no effect on an
+   * embedded queue. Default: the tasks return when their leases expire.
    */
   readonly returnAfterMs?: number;
   /** The duration of each long poll for tasks, in milliseconds. Default: 20,000. */

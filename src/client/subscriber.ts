@@ -39,7 +39,7 @@ export interface Health {
   readonly hung: number;
 }
 
-/** How often a draining subscriber looks for tasks that handlers wait for. Another worker can take them meanwhile. */
+/** How often a draining subscriber tries to lease from topics whose results its handlers are waiting for. */
 const AWAITED_POLL_MS = 250;
 
 /**
@@ -53,7 +53,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   readonly #runner: Runner;
   readonly #presence: Presence | null;
   /**
-   * The slots of each run. A drain keeps them, because a handler may await the result of a task that has yet to run.
+   * The slots of each `run` and `runBatch`. They stay here during a drain, to run tasks whose results handlers await.
    */
   readonly #runs = new Set<Slots>();
   /** The number of active runs and iterators. The subscriber leases tasks only while there is one. */
@@ -184,7 +184,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
       }
       const askedAt = Date.now();
       last = await this.#takeOne(takers).catch((error: unknown) => {
-        // `for await` does not call `return` after an error. A further `next` registers the iterator again.
+        // Unregisters the iterator here, because `for await` does not call `return` after an error.
         leave?.();
         leave = null;
         throw error;
@@ -231,7 +231,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
     this.#hasFailed = false;
     try {
       await untilAborted(slots.run(), this.closing);
-      // The caller may end the process next, so the queue must first confirm the drain's releases.
+      // Waits until the queue has confirmed the drain's releases, because the caller may exit once `run` resolves.
       if (this.isDrainPending && this.part.work() > 0) await this.part.idle();
     } catch (error) {
       this.#runs.delete(slots);

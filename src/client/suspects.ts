@@ -1,8 +1,8 @@
 /**
  * A suspect is a task whose worker has died while it had the task (`LeasedTask.lapses`). It may have caused the crash,
- * or only have run beside the task that did. Each suspect gets a head start on the next one of its process, so that a
- * further crash does not use up an attempt of the others. The head start is bounded (Q5), because a suspect may run for
- * ever, or wait for the result of another one.
+ * or only have run beside the task that did. A suspect gets a *head start*: a time in which its process starts no other
+ * suspect. So a further crash costs the other suspects no attempt. The head start is bounded (Q5), because a suspect
+ * may run for ever, or wait for another suspect's result.
  *
  * The state belongs to the module, because a crash ends all subscribers of the process.
  */
@@ -10,9 +10,9 @@ import type { Delivery } from './delivery.ts';
 
 /** A suspect that must wait is snoozed for one to two times this many milliseconds. */
 const SNOOZE_MS = 1_000;
-/** A head start lasts one lease time, but at most this long. */
+/** The longest head start, during which a running suspect keeps others from starting. A shorter `leaseMs` caps it. */
 const HEAD_START_MS = 30_000;
-/** The head start if either suspect is on its last attempt, where a shared crash would make it a dead letter. */
+/** The head start if the running or the new suspect is on its last attempt, which one more crash would dead-letter. */
 const LAST_HEAD_START_MS = 3_600_000;
 
 /** The suspects that this process has admitted, each with the time of its admission. */
@@ -29,15 +29,15 @@ export function runsSuspect(): boolean {
 }
 
 /**
- * Admits a suspect, or snoozes it during the head start of another. It must not wait here, because a crash caused by the
- * other suspect would cost it an attempt too.
+ * Lets a suspect run, or snoozes it if another suspect still has its head start. It goes back to the queue instead of
+ * waiting here, where a crash caused by the other suspect would cost it an attempt.
  * @returns whether the suspect was admitted
  */
 export function admitSuspect(delivery: Delivery, leaseMs: number): boolean {
   const now = performance.now();
   const headStartMs = (other: Delivery): number => {
     if (other.isLastAttempt || delivery.isLastAttempt) return LAST_HEAD_START_MS;
-    // One lapse proves little, because a worker that dies loses all of its leases.
+    // Separates two suspects only if both have lapsed repeatedly. Any task can lapse once through another's crash.
     return other.lapses > 1 && delivery.lapses > 1 ? Math.min(leaseMs, HEAD_START_MS) : 0;
   };
   if (!runsSuspect() || [...admitted].every(([other, at]) => now - at >= headStartMs(other))) {

@@ -54,7 +54,7 @@ type Input<D> = D extends StandardSchemaV1
     ? D['payload']
     : never;
 type Output<D> = D extends StandardSchemaV1 ? StandardSchemaV1.InferOutput<D> : Input<D>;
-/** An optional result can be null, because the queue stores null for a handler that returns nothing. */
+/** The result type of the topic definition `D`. An optional result includes null, which the queue stores for none. */
 type Result<D> = D extends { readonly result: infer R }
   ? R
   : 'result' extends keyof D

@@ -26,7 +26,7 @@ export class Warnings {
   #since = Number.NEGATIVE_INFINITY;
 
   report(error: unknown, { during, topic, id }: ErrorContext): void {
-    // A RetryAfterError postpones the task on purpose.
+    // Emits no warning for a RetryAfterError, with which the handler postpones the task on purpose.
     if (during === 'handler' && nackOf(error).delayMs !== undefined) return;
     // Omits the message id, which follows the ~ in a task id, because it may be a URL with a secret token.
     const task = id === undefined ? '' : ` (task ${id.split('~', 1)[0]} of ${topic})`;

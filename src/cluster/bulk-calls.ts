@@ -11,7 +11,10 @@ import { LOST } from './peer-client.ts';
  * transit.
  */
 const DENIALS = 2;
-/** A call also counts as lost if no probe was answered for this long. The link monitor does not watch a peer that has withdrawn. */
+/**
+ * A call counts as lost if the peer answers no probe for this long. This covers peers that have withdrawn from the
+ * cluster, whose links the link monitor no longer checks.
+ */
 const SILENCE_MS = 60_000;
 
 /**

@@ -46,7 +46,7 @@ async function answer(queue: PeerAnswers, request: IncomingMessage, response: Se
 }
 
 interface IncomingCall {
-  /** Null: the path is not that of a peer's call. */
+  /** The RPC's name, from the request path. Null: the path is not under `PEER_PATH`. */
   readonly method: string | null;
   readonly secret: string;
   readBody(): Promise<Uint8Array>;

@@ -105,8 +105,8 @@ export class FailureDetector {
    */
   async observe(servers: readonly Server[]): Promise<boolean> {
     const now = this.#env.monotonic();
-    // Counts at most two poll intervals between two reads. Otherwise all peers would seem dead after a database
-    // outage.
+    // Caps the time that one poll adds to a peer's `unchangedMs`. A database outage stops all heartbeats, so counting
+    // its full length would make every peer seem dead.
     const elapsedMs = Math.min(now - this.#observedAt, 2 * KNOBS.shardPollMs);
     this.#observedAt = now;
     for (const name of this.#states.keys()) {

@@ -15,13 +15,19 @@ import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './pee
 /** The names of the members that the greeted peer cannot work with. Null: it failed to call back. */
 type Reply = readonly string[] | null;
 
-/** How long a failed greeting counts against a member whose link is not cut. It spans two attempts to join. */
+/**
+ * How long this server tells joining peers about a member that it failed to greet: about two attempts to join. If the
+ * link to that member is cut, there is no time limit.
+ */
 const MISSED_MS = 30_000;
-/** The time in which the rest of a majority joins, and the unreachable members notice the cut. */
+/**
+ * How long a server does not withdraw after a majority has let it join. Meanwhile the rest of that majority joins, and
+ * the unreachable members notice that they are cut off.
+ */
 const SETTLING_MS = 25_000;
 /**
- * The back-off between a server's joins by majority. After some partial cuts, the server would otherwise join and
- * withdraw in a tight loop. The back-off applies only if the server can greet no member.
+ * The back-off between joins for a server that can greet no member, and joins only because a majority agrees. Without
+ * it, a partial network failure could make the server join and withdraw in a tight loop.
  */
 const MAJORITY_BACKOFF = { backoffMs: 60_000, maxBackoffMs: 900_000 };
 const NO_JOINS = { count: 0, at: Number.NEGATIVE_INFINITY, notBefore: Number.NEGATIVE_INFINITY };
@@ -75,7 +81,7 @@ export class Greeter {
     this.#majorityJoins = { count, at, notBefore: at + backoffMs(count, MAJORITY_BACKOFF, this.#env.random()) };
   }
 
-  /** Whether this server has just joined by a majority. It must not withdraw yet. */
+  /** Whether this server must not withdraw yet, because a majority let it join less than `SETTLING_MS` ago. */
   get isSettling(): boolean {
     return this.#env.monotonic() < this.#majorityJoins.at + SETTLING_MS;
   }

@@ -69,7 +69,7 @@ export class HttpTransport implements PeerTransport {
     } catch (error) {
       const { code = '', syscall } = error as NodeJS.ErrnoException;
       this.#logTlsFault(address, String(code));
-      // An open connection also fails with EHOSTUNREACH if its route vanishes. The request may have arrived by then.
+      // A failed read or write counts as sent, whatever its code: an open connection can also fail with EHOSTUNREACH.
       const wasSent = syscall === 'read' || syscall === 'write' || !NEVER_SENT.test(code);
       throw new PeerUnreachableError(`${address} gave no answer`, wasSent, error);
     }
@@ -107,7 +107,8 @@ export class HttpTransport implements PeerTransport {
   }
 
   #logTlsFault(address: string, code: string): void {
-    // With TLS 1.3, a peer that rejects this server's certificate only closes the connection.
+    // Takes a socket error from an https peer that has never answered for a rejection of this server's certificate.
+    // With TLS 1.3, the only sign of a rejection is a closed connection.
     const isRefused = code === 'UND_ERR_SOCKET' && address.startsWith('https:') && !this.#admittedBy.has(address);
     if ((!isRefused && !TLS_FAULT.test(code)) || this.#loggedFaults.has(`${address} ${code}`)) return;
     this.#loggedFaults.add(`${address} ${code}`);

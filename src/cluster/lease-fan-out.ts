@@ -22,7 +22,7 @@ export interface Source extends WatchedPeer {
   lease(request: LeaseRequest): Promise<readonly LeasedTask[]>;
   /** The number of ready tasks in each tier. An empty list: the server did not answer in time. */
   readyNow(request: LeaseRequest): Promise<readonly number[]>;
-  /** See `Watch.backlogTier`. */
+  /** The peer's highest ready tier, if it is known to have enough tasks to fill a call (`Watch.backlogTier`). */
   readonly backlogTier?: number | null;
 }
 
@@ -41,8 +41,8 @@ export interface LeaseHere {
 }
 
 /**
- * A watch can report a peer's new task some hundred milliseconds late. So a call with a shorter wait than this asks all
- * peers before it returns empty.
+ * A call that waits at least this long relies on the watches (long polls at peers) to report tasks. A shorter call asks
+ * all peers before it returns empty, because a report can be some hundred milliseconds late.
  */
 const TRUSTED_WAIT_MS = 1_000;
 /** A call that already has tasks asks further servers for at most this fraction of the tasks' lease time. */
@@ -52,14 +52,17 @@ const HERE = '';
 
 type Env = Pick<Environment, 'now' | 'monotonic' | 'timer' | 'random'>;
 
-/** Sources in a fixed order, with null for each one without tasks. If the length varied, a rotation could always miss one (Q8). */
+/**
+ * The servers that lease calls ask in turn. A server without tasks leaves a null, so that the others keep their
+ * positions. If positions shifted, the rotating start index could skip one server for ever (Q8).
+ */
 type Ring = readonly (Source | null)[];
 
 /** One pass of a call over its sources. */
 interface Round {
-  /** Calls with the same selection share a rotation. */
+  /** Identifies the call's topics and priorities. Calls with the same value share an entry in `#rotations`. */
   readonly selection: string;
-  /** The tier that a lease by priority has reached. Each tier has its own rotation (Q8). */
+  /** The tier that a call with `order: 'priority'` is leasing from. Servers take turns separately per tier (Q8). */
   tier?: number;
   readonly tasks: LeasedTask[];
   /** The errors of sources, by their names. */
@@ -68,7 +71,7 @@ interface Round {
   answerBy: number | null;
   /** The total size of `tasks`, in bytes. */
   bytes: number;
-  /** The memory of `tasks`, whose content is parsed. */
+  /** The estimated heap size of `tasks`, including their parsed payloads. */
   heapBytes: number;
 }
 
@@ -91,7 +94,7 @@ export class LeaseFanOut {
   #newRotations = 0;
   /** Counts the calls of `changed`, so that a lease call can detect a change of owners during its round. */
   #changes = 0;
-  /** The `heapBytes` of all rounds that wait for a server. No other budget counts them (Q10). */
+  /** The heap size of the tasks that calls hold while they ask a further server. `#takeFrom` limits it (Q10). */
   #heldBytes = 0;
 
   /** @param sourcesOf returns the owners of a request's topics */
@@ -112,8 +115,8 @@ export class LeaseFanOut {
     try {
       return await this.#lease(request, selection, isStopped);
     } finally {
-      // Keeps the long polls to peers (watches) open only if there are several owners. With one owner, an idle watch
-      // saves little, and can take the wake-up of a waiting worker.
+      // Keeps the watches (long polls at peers) open after this call only if there are several owners. With one owner,
+      // an unused watch saves little, and the owner might wake it instead of a waiting worker.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -123,13 +126,13 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
-    // A call that only prefetches cannot take all tasks, so it must not use up an owner's turn for the other calls.
+    // Prefetch-only calls rotate through the owners under a separate key. They may not lease every kind of task, so
+    // they must not use up an owner's turn for normal calls.
     const key = request.ahead === (request.max ?? 1) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
-      // A call that trusts the watches may return empty without asking every peer. `precedesWait` counts only with
-      // several owners. With a single owner, the watch would close when this call ends, and the next call would open
-      // another.
+      // If `trustsReports`, the call never asks a peer whose watch (long poll) shows no ready task. `precedesWait`
+      // enables this only with several owners, because only then do the watches stay open for the worker's next call.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
@@ -171,7 +174,7 @@ export class LeaseFanOut {
     for (const source of this.#rotate(round, sources)) if (await this.#takeFrom(round, source, request)) return;
   }
 
-  /** Lists the sources from the one whose turn it is, and passes the turn on. */
+  /** Orders the sources for one round, beginning with the source whose turn it is. Then advances the rotation. */
   #rotate(round: Round, sources: Ring): readonly Source[] {
     if (!sources.some(Boolean)) return [];
     const first = this.#rotations.get(rotationOf(round)) ?? this.#newRotations++;
@@ -190,7 +193,7 @@ export class LeaseFanOut {
       const withTasks = sources.map((source, index) => (ready[index]![tier] ? source : null));
       for (const source of this.#rotate(round, withTasks)) {
         if (round.errors.has(source.name)) continue;
-        // A server applies `maxPerTopic` to each call separately, so a second call could exceed it.
+        // Never leases from one server twice: it applies `maxPerTopic` per call, so the total could exceed the limit.
         if (request.maxPerTopic !== undefined && leasedFrom.has(source)) return;
         const before = round.tasks.length;
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
@@ -256,8 +259,8 @@ export class LeaseFanOut {
   }
 
   /**
-   * Releases tasks that a call cannot pass on, and restarts the rotation at a random source. These leases may have used up
-   * their topics' limits just before their owner's turn. A fixed rotation could repeat that for ever (Q8).
+   * Releases tasks that a call cannot deliver, and restarts the rotation at a random source. The wasted leases count
+   * against their topics' limits, so in a fixed order their owner could be at its limit on each of its turns (Q8).
    */
   #release(round: Round, tasks: readonly LeasedTask[]): void {
     if (tasks.length === 0) return;

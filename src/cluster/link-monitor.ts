@@ -19,7 +19,7 @@ import { PEER_TIMEOUT_MS, type Peer, type Peers, PeerUnreachableError, SLOW_PEER
 const CUT_MS = 8_000;
 /** The minimum number of failed pings for a cut. A pause of this server alone can make one or two fail. */
 const CUT_PINGS = 3;
-/** A cut that lasts this long is a stalemate: any server in a minority would already have withdrawn. */
+/** After a link has been cut this long, the server with the higher name withdraws, even if it is in a majority. */
 const STALEMATE_MS = 20_000;
 
 interface Link {
@@ -61,7 +61,7 @@ export class LinkMonitor {
     for (const [name, { isUnreachable }] of this.#links) {
       if (peers.some((peer) => peer.name === name)) continue;
       this.#links.delete(name);
-      // The peer may have withdrawn before this server has noticed the cut.
+      // Aborts the RPCs that still wait for this peer. `#ping` will no longer detect the cut and abort them.
       if (isUnreachable) this.#peers.disconnect(name);
     }
     for (const peer of peers.filter(({ name }) => !this.#links.has(name))) {
@@ -100,8 +100,8 @@ export class LinkMonitor {
   }
 
   /**
-   * Whether this server must give its shards away, so that the others can reach all owners. A partial cut can leave each
-   * server in a majority. The server with the higher name then yields.
+   * Whether this server must give its shards away, so that the others can reach all owners. That is so in a minority.
+   * If a cut leaves both of its servers in a majority, the higher-named server withdraws after `STALEMATE_MS`.
    */
   get mustWithdraw(): boolean {
     const yields = ({ peer, isCut, workedAt }: Link): boolean =>
@@ -117,7 +117,7 @@ export class LinkMonitor {
         link.isOneWay = answer === true;
         return null;
       },
-      // Any other error is an answer from the peer.
+      // Only PeerUnreachableError counts as a failure. Any other error came from the peer, so the link works.
       (error: unknown) => (error instanceof PeerUnreachableError ? error : null),
     );
     const failure = await within<Error | 'late' | null>(this.#env, PEER_TIMEOUT_MS, pinging, 'late');

@@ -170,7 +170,8 @@ export class Membership {
 
   /** Replaces the session after a peer has fenced this server. */
   async #rejoin(members: ShardManager): Promise<void> {
-    // If the session has not begun yet, its next heartbeat reports the fence again.
+    // Ignores a manager that is not the current session's. If it is still starting, its next heartbeat calls this
+    // again.
     if (members !== this.session?.members || this.isStopped) return;
     const { keyspace, queue } = this.session;
     this.#isRejoining = true;
@@ -179,7 +180,7 @@ export class Membership {
     queue.stop().catch(() => {});
     for (let failures = 1; !this.isStopped; failures++) {
       try {
-        // If a virtual machine was paused, none of its clocks may show that time has passed.
+        // Reads the database's time again. If this virtual machine was paused, its local clocks may have stood still.
         await keyspace.clock.sync();
         await this.#join(keyspace);
         return;
@@ -224,8 +225,8 @@ export class Membership {
   async #leave(): Promise<void> {
     const { keyspace, queue, members, store } = this.joined;
     members.stop();
-    // The engine waits for its calls to peers, such as a schedule's enqueue. Nothing detects a peer's death any more, so
-    // such a call could last until its time-out. If it is cut short, the peers find the free shards by their next poll.
+    // Aborts all RPCs if the engine is slow to stop. It may be waiting for a dead peer, and failure detection has
+    // already stopped. The abort also disables `notifyPeers`, but the peers find the free shards at their next poll.
     const cancel = this.env.timer(PEER_TIMEOUT_MS, () => {
       if (queue.isBusy) this.peers.close().catch(() => {});
     });

@@ -21,7 +21,7 @@ const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   Number,
   BigInt,
   Symbol,
-  // A subclass of Date may have its own JSON, such as a local time with its offset.
+  // Restores the date's original JSON too, because a subclass of Date may override `toJSON`.
   Date: (text) => {
     const [ms, json] = JSON.parse(text) as readonly [number | null, unknown];
     return Object.defineProperty(new Date(ms ?? Number.NaN), 'toJSON', { value: () => json });
@@ -79,7 +79,7 @@ export function fromWire(bytes: Uint8Array): unknown {
   return root[0];
 }
 
-/** Stands for a Map, a Blob, or any other object that the owner refuses by its tag. */
+/** Builds an empty placeholder for a Map, a Blob or the like. The owner refuses it by its `Symbol.toStringTag`. */
 const emptyWithTag = (tag: string): object => Object.create({ [Symbol.toStringTag]: tag });
 
 function kindOf(value: unknown): string {

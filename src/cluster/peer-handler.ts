@@ -71,7 +71,7 @@ export class PeerHandler implements PeerAnswers {
     const [called, only, ...rest] = (isShare ? args : [method, null, ...args]) as readonly [string, Only, ...unknown[]];
     if (!isPeerMethod(called)) throw new QueueError('not-found');
     const run = (args: readonly unknown[]) => {
-      // A call that waits, and a bulk call, must end when the calling peer disconnects.
+      // Passes the connection's signal, so that a long poll or a bulk call ends when the calling peer disconnects.
       const call = () => this.#router[isShare ? 'share' : 'here'](called, swapSignal(called, args, signal)[0], only);
       return isWrite(called) ? this.#self.peers.fence.run(stamp, [called, args[0]], call) : call();
     };

@@ -30,7 +30,7 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
    */
   async function broadcast(prefix: string): Promise<void> {
     const rows = await router.of(null, 'prefix', [prefix]);
-    // The prefix cleaner has freed the row's slot meanwhile. The owners will see the free slot in the tables.
+    // The prefix cleaner has removed the row meanwhile, so there is nothing to send. Owners learn that from the tables.
     if (rows[0] === null) throw new QueueError('outcome-unknown');
     const written = Promise.all(rows.map((row) => row && untilWritten(self, 'prefix', row, row.version)));
     await written.finally(() => rows[0] && router.each('applyPrefix', [rows[0]]));
@@ -77,9 +77,8 @@ export function prefixCalls(self: Membership, router: Router): PrefixCalls {
 
     async drained(prefix, options) {
       if (!(await router.each('drained', [prefix, options])).every(Boolean)) return false;
-      // The servers answer at different times. A task's handler may enqueue a new task on a server that has already
-      // answered, and then end. So this reads the counts twice. A task that ends between the reads raises
-      // `done` or `dead`.
+      // Confirms the result, because a handler may have enqueued a task on a server that had already answered. Reads
+      // the counts twice: if any task ends between the reads, `done` or `dead` differs.
       const [first, second] = [await topic(prefix), await topic(prefix)];
       return (
         isEmpty(first) && isEmpty(second) && first.done === second.done && first.counts.dead === second.counts.dead

@@ -41,9 +41,9 @@ export class Watch {
    * The number of tasks that the peer has reported, minus those that this server has leased since. Infinity: unknown.
    */
   #reported = Number.POSITIVE_INFINITY;
-  /** The peer's highest ready tier, if it had enough tasks to fill the last call by priority. */
+  /** The peer's highest ready tier, if it had enough tasks to fill the last call with `order: 'priority'`. */
   #backlogTier: number | null = null;
-  /** The watch for the tiers above `#backlogTier`. It begins when two reports in a row have shown that backlog. */
+  /** A second watch, for the tiers above `#backlogTier`. It starts when `noteBacklog` gets the same tier twice. */
   #above: Watch | null = null;
   #failures = 0;
   #cancelRepoll = (): void => {};
@@ -62,7 +62,7 @@ export class Watch {
     return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < overdueMs();
   }
 
-  /** The tier in which the peer had a backlog, while it is known to have no higher task. Null: ask the peer. */
+  /** The peer's highest ready tier, if it had enough tasks to fill a call. Null: unknown, so ask the peer. */
   get backlogTier(): number | null {
     const tier = this.#backlogTier;
     return tier !== null && (this.#above?.isQuiet || this.#tiersAbove(tier).length === 0) ? tier : null;
@@ -77,7 +77,7 @@ export class Watch {
     }
     const priorities = tier === null ? [] : this.#tiersAbove(tier);
     if (priorities.length === 0 || this.#closing.signal.aborted) return;
-    // The watch does not renew itself. When it ends, the next call asks the peer, and comes here again.
+    // `isInUse: false` keeps this long poll from repeating. After it ends, the next lease call restarts it here.
     this.#above ??= new Watch(
       this.#env,
       { filter: { ...this.#selection.filter, priorities }, isInUse: false },
@@ -177,7 +177,7 @@ export class Selection {
   watchAt(peer: WatchedPeer): Watch {
     const watch = this.#watches.get(peer.name) ?? new Watch(this.#env, this, peer);
     this.#watches.set(peer.name, watch);
-    // The peer may have announced its address since the last call.
+    // Replaces the stored peer, because it may have announced its address since the last call.
     watch.peer = peer;
     return watch;
   }

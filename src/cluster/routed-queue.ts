@@ -38,11 +38,11 @@ import { type PrefixCalls, prefixCalls } from './prefix-calls.ts';
 import type { Router } from './router.ts';
 import { watchLeasesAtOwners } from './watch-leases-at-owners.ts';
 
-/** Stands for the owner of a shard that has none. */
+/** The placeholder owner name for a shard without a live owner. */
 const NOBODY = 'nobody';
 /**
- * If shards have had no owner for this long, reports for them are refused at once. A worker sends the reports of all its
- * topics together, so waiting would cost it the leases of healthy topics too.
+ * After shards have had no owner for this long, settlements for them fail at once instead of waiting. A worker batches
+ * the settlements of all its topics, so a long wait would let its leases in healthy topics run out.
  */
 const SETTLE_WAIT_MS = 5_000;
 
@@ -64,7 +64,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
     if (name === 'drained') return this.#waitForDrain(args[0] as string, args[1] as object);
     if (name === 'endLeases') {
       const [worker, prefixes = null] = args as readonly [string, PresentWorker['prefixes']?];
-      // The call may wait for a failover. Meanwhile the worker may return, and lease new tasks.
+      // Ends only leases granted up to now. While this call waits for a failover, the worker may return and lease more.
       const leasedUntil = this.#self.env.now();
       if (await this.#isConnectedElsewhere({ worker, prefixes })) return;
       return this.#route(name, [worker, prefixes, leasedUntil]);
@@ -105,12 +105,12 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   #isConnectedElsewhere(present: PresentWorker): Promise<boolean> {
     return this.#router.untilOwned('endLeases', [present.worker], async ({ members }) => {
-      // A server without an address can never answer. It is not ready, so no worker reconnects to it.
+      // Skips servers without an address. They cannot be called, and are not ready, so no worker reconnects to them.
       const others = members.servers.filter(({ name, address }) => name !== members.name && address !== null);
       const answers = await Promise.all(
         others.map((server) => this.#router.tryCall<boolean>(server, 'isPresent', [present], SLOW_PEER_MS)),
       );
-      // The worker may be connected to a server that gave no answer.
+      // Throws `not-owner` to make `untilOwned` retry: the worker may be connected to a server that gave no answer.
       if (answers.includes(null)) throw new QueueError('not-owner');
       return answers.includes(true);
     });
@@ -127,7 +127,8 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const tasks = await traceLease(() => this.#leasing.lease(copyInput(request), () => this.#self.isStopped));
-    // A stopping server aborts the long polls of workers that are still there, and could no longer release their tasks.
+    // Releases the tasks if the caller has aborted. A stopping server returns them instead: it has aborted the call
+    // itself, so the worker is still connected, and a release is no longer possible.
     if (tasks.length > 0 && request.signal?.aborted && !this.#self.isStopped) {
       await this.releaseUndelivered(tasks.map(({ leaseId }) => leaseId));
       return [];
@@ -212,7 +213,7 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
   }
 }
 
-/** Whether an owner has refused a report, because a topic moved between two steps of the call. */
+/** Whether a settlement was refused because its topic moved to another server during the call. */
 const hasMoved = (item: SettleItem): boolean => !item.ok && item.code === 'not-owner';
 
 const byKind = <T>(make: (kind: keyof SettleResult) => T) =>

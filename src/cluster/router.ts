@@ -37,7 +37,7 @@ const ANSWER_MS = 30_000;
 /** The maximum number of attempts to tell a peer that a lease call was abandoned. */
 const ABANDON_ATTEMPTS = 8;
 
-/** The abort reason for a call whose answer nobody awaits. It gets no retry, because no budget would count that (Q10). */
+/** The abort reason for a call whose answer nobody awaits. `untilOwned` does not retry such a call (Q10). */
 export const UNWANTED = new Error('the answer is no longer needed');
 
 /** One server's answer to a call that goes to all owners. */
@@ -90,8 +90,8 @@ export class Router {
       const [left, signal] = swapSignal(method, afterWaiting(method, args, env.monotonic() - startedAt), ending.signal);
       const removeListener = whenOver(env, null, signal, () => ending.abort());
       const calls = members.owners.map((owner) => this.#shareOf(owner, method, left as ArgsOf<M>, null));
-      // If one owner fails, no call to another may outlive this one. A long poll would count for no budget (Q10), and a
-      // write could apply after its retry.
+      // If one call fails, aborts the others and waits for them. A leftover long poll would escape the request limits
+      // (Q10), and a leftover write could apply after its retry.
       const all = await Promise.all(calls).finally(() => {
         removeListener();
         ending.abort();
@@ -201,8 +201,8 @@ export class Router {
       }
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
-      // The deadline counts from the first failure, because a long poll may have waited before it failed.
-      // It begins anew if a new owner has served such a call for a while.
+      // Measures `ownerWaitMs` from the first failure, so that a long poll's normal wait does not count. Restarts the
+      // measurement if the owners have changed, and a long poll or bulk call then ran for a while before it failed.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };
@@ -227,7 +227,10 @@ export class Router {
     return invoke((method in KEY_STORE_METHODS ? queue.keyStore : queue) as never, method, args);
   }
 
-  /** Calls a method on a peer. @param only if given, the peer answers by `share` with these shards */
+  /**
+   * Calls a method on a peer.
+   * @param only if given, the peer runs the method through `Router.share` for these shards
+   */
   async #callPeer(peer: Peer, method: Method, given: readonly unknown[], only?: Only): Promise<unknown> {
     const [args, signal] = swapSignal(method, given);
     const { bulk, waits, signalAt = 0 } = PEER_METHODS[method];
@@ -309,7 +312,7 @@ export class Router {
     const [startedAt, timeoutMs] = [env.monotonic(), detector.leaseTimeoutMs(owner.name)];
     try {
       const answer = (await this.#send(owner, method, args, timeoutMs)) as readonly A[];
-      // An empty answer needs no commit, so it says nothing about the speed of the peer's store.
+      // Records the latency only if tasks were leased. An empty answer needs no commit, so it would hide a slow store.
       if (method === 'lease' && answer.length > 0) detector.noteLease(owner.name, env.monotonic() - startedAt);
       return answer;
     } catch (error) {

@@ -47,7 +47,8 @@ export interface ShardManagerContext extends ShardMoverContext {
 
 /**
  * A server cycles through `joining`, `joined`, `withdrawing` and `withdrawn`. It stores its address while `joining`,
- * and clears it while `withdrawing`. A failed write may still apply, so the server retries even if the links change.
+ * and clears it while `withdrawing`. It stays in either state until the write succeeds, because a failed write may
+ * still apply.
  */
 type JoinState = 'new' | 'joining' | 'joined' | 'withdrawing' | 'withdrawn';
 
@@ -64,7 +65,7 @@ export class ShardManager {
   readonly #services: Readonly<Record<string, Service>>;
   readonly #jobs: Readonly<Record<'join' | 'withdraw' | 'accept' | 'rebalance', TriggeredJob>>;
   #view: View = { servers: [], unreadable: new Set(), shards: [] };
-  /** The term of each owner in `#view`, by its name. */
+  /** Each owner's term (the highest row version of its shards in `#view`), by the owner's name. */
   readonly #terms = new Map<string | null, number>();
   #address: string | null = null;
   #state: JoinState = 'new';
@@ -72,7 +73,10 @@ export class ShardManager {
   #wasComplete = false;
   /** When all shards last had a live owner, and this server had loaded its own. */
   #allOwnedAt: number;
-  /** Null: all shards have a live owner. Unlike `#allOwnedAt`, it includes the shards of unreadable journals. */
+  /**
+   * Since when some shard has had no live owner, or null. Unlike `#allOwnedAt`, it also counts the shards whose owner's
+   * journal is unreadable.
+   */
   #ownerlessSince: number | null = null;
   #cancelPoll = (): void => {};
   /** The poll that `refresh` has scheduled, until it begins. */
@@ -310,7 +314,7 @@ export class ShardManager {
   async #join(): Promise<void> {
     const { store, prepare } = this.#context;
     if (this.#address === null || (this.#state === 'withdrawn' && this.#awaitsFirstJoin)) return;
-    // A server that cannot read the settings of prefixes could not accept the shards that it gets.
+    // Rejoins only if `prepare` can read the prefix settings. Without them, this server could not accept any shard.
     if (this.#state === 'withdrawn' && this.#announcedPeers.length > 0) await prepare();
     if (this.#state !== 'joining') await this.#greet(this.#address);
     if (this.#isStopped) return;
@@ -323,14 +327,14 @@ export class ShardManager {
     void this.refresh();
   }
 
-  /** If all servers have withdrawn, one owner of shards joins first. Otherwise they would all join at once. */
+  /** Whether this server must let another join first. If all servers have withdrawn, the first shard owner begins. */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;
-    // A command with `--store` can own shards too. It is no candidate, and never joins.
+    // Does not wait for an owner without a `candidate` address, such as a CLI command with `--store`: it never joins.
     return this.#announcedPeers.length === 0 && first?.name !== this.name && first?.candidate !== null;
   }
 
-  /** @throws if this server may not join. It is a candidate from then on */
+  /** Greets the peers. If this server may not join, stores its address as a `candidate` and throws. */
   async #greet(address: string): Promise<void> {
     const { name, secret } = this;
     try {

@@ -12,8 +12,8 @@ import type { Plan } from './shard-plan.ts';
 import { retryMs } from './triggered-job.ts';
 
 /**
- * How long a move waits for the replay of a shard. After that, it takes the other shards, and leaves the slow shard to
- * a later move.
+ * How long a failover waits for a shard's journal records to be written to the tables. After that, it takes the other
+ * shards, and leaves the slow shard to a later attempt.
  */
 const REPLAY_WAIT_MS = 2_000;
 
@@ -68,7 +68,7 @@ export class ShardMover {
     this.isMoving = true;
     try {
       if (take.length > 0) await this.#assertUnsealed();
-      // One former owner's failure must not keep the shards of the others without an owner.
+      // Tries the shards of every former owner before it throws, so that one failed takeover does not block the others.
       const errors: unknown[] = [];
       for (const shards of take) await this.#take(shards).catch((error: unknown) => errors.push(error));
       if (errors.length > 0) throw errors.at(-1);

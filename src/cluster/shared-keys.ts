@@ -43,7 +43,8 @@ export function sharedKeys(self: Membership, router: Router): KeyStore {
     changeKeys: async (change) => {
       const isChanged = await router.of(null, 'changeKeys', [change]);
       if (!isChanged) return false;
-      // The caller may use a new key at once, at any server. A peer that misses this call finds it at its next refresh.
+      // Makes all peers reload the keys, so that a new key works everywhere at once. A peer that misses this call finds
+      // the key at its next refresh.
       const { servers, name } = self.joined.members;
       await Promise.all(servers.map((peer) => peer.name === name || router.tryCall(peer, 'reloadKeys', [])));
       if (change.put.revokedAt === null) return true;

@@ -18,11 +18,11 @@ import { LRUCache } from 'lru-cache';
 import { QueueError } from '../core/errors.ts';
 import { KNOBS } from '../core/knobs.ts';
 
-/** The maximum number of floors cached for all peers together. The LRU cache evicts those of dead peers in time. */
+/** How many floors (lowest accepted epochs) this server caches for all peers together, in an LRU cache. */
 const RECEIVED_FLOORS = 10_000;
 const ALL_KEYS = '*';
 
-/** `key` is the id of the call's API key, and empty for a call without one. */
+/** The fencing data that each RPC carries. `key` is the id of the call's API key, or empty if it has none. */
 export type Stamp = readonly [caller: string, key: string, epoch: number, floors: readonly Floor[]];
 type Floor = readonly [key: string, epoch: number];
 
@@ -39,7 +39,7 @@ export class WriteFence {
    */
   readonly #id: string;
   #epoch = 0;
-  /** The highest evicted floor. It applies to all keys. */
+  /** The highest floor (lowest accepted epoch) evicted from `#floors`. It applies to all API keys. */
   #commonFloor = 0;
   readonly #floors = new LRUCache<string, number>({
     max: KNOBS.fencedKeys,
@@ -56,7 +56,7 @@ export class WriteFence {
     this.#id = id;
   }
 
-  /** Stamps a call. A ping carries the floors of all keys. Other calls carry their own key's and the common floor. */
+  /** Builds an RPC's fencing data. A ping carries all `#floors`, any other call only that of its API key. */
   stamp(key: string, isPing: boolean): Stamp {
     const floors: Floor[] = isPing ? [...this.#floors] : [[key, this.#floors.peek(key) ?? 0]];
     return [this.#id, key, this.#epoch, [...floors, [ALL_KEYS, this.#commonFloor]]];
@@ -67,7 +67,10 @@ export class WriteFence {
     if (epoch >= (this.#floors.peek(key) ?? 0)) this.#floors.set(key, ++this.#epoch);
   }
 
-  /** Records the floors of an incoming call. @returns false if the call lies below the floor of its key */
+  /**
+   * Records the lowest valid epochs (floors) that a peer has sent.
+   * @returns false if the call's own epoch is too old
+   */
   receive([caller, key, epoch, floors]: Stamp): boolean {
     for (const [key, floor] of floors)
       if (floor > this.#floorOf(caller, key)) this.#received.set(`${caller}/${key}`, floor);

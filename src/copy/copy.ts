@@ -48,6 +48,7 @@ interface Progress {
 const SUMS_PER_COMMIT = 1_000;
 
 /**
+ * Copies `source` to `target`, or resumes an interrupted copy.
  * @returns the audit of the target. The audit's findings do not stop the copy, because the source has the same faults
  * @throws StoreSealedError if a store belongs to another copy, or the source has already moved
  * @throws QueueError `invalid-input` if the target is not empty
@@ -107,8 +108,8 @@ const unusable = ({ description }: AuditableStore, why: string): QueueError =>
   new QueueError('invalid-input', `${description} ${why}. Copy to a new file or keyspace; the command creates it.`);
 
 /**
- * The error for a target that has rows but no seal. Either the copy crashed after step 6, or a server used the target
- * after a crash in step 1.
+ * The error for a target that has rows but no seal. Either the copy crashed after unsealing the finished target, or it
+ * crashed before sealing the target, which a server has used since.
  */
 const mayBeComplete = ({ store }: Seal): QueueError =>
   new QueueError(
@@ -134,8 +135,7 @@ async function fill(source: AuditableStore, seal: Seal, { progress }: StoreCopyO
     const { step } = at;
     for await (const { rows, position } of batchesOf(itemsOf(route, at.position))) {
       if (step === 'compared') {
-        // An empty commit checks the fence. It fails if another process has taken the source since these rows were
-        // read.
+        // This empty commit fails if another process has opened the source since these rows were read.
         await source.commit([], []);
         await compare(target, rows);
       }

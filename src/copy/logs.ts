@@ -66,7 +66,7 @@ const startOf = ({ topic, tier, trimmed, largeBytes, largeUntil }: CheckpointRow
   largeUntil,
 });
 
-/** @param after the key of the previous checkpoint */
+/** Yields a log's tasks, and then its checkpoint. @param after the key of the previous checkpoint */
 async function* itemsOfLog(
   route: Route,
   log: CheckpointRow,

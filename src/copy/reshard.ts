@@ -20,8 +20,8 @@ export interface Converter<Row> {
 }
 
 /**
- * A receipt records a producer's latest enqueues, so that the server recognises a retry (Q6). It does not name its
- * topics, so the copy cannot tell which shard will get the retry. Each shard gets the merged receipt.
+ * Gives each shard of the target a producer's merged receipt: the record of its latest enqueues, which detects retries
+ * (Q6). A receipt does not name its topics, so the copy cannot tell which shard will get the retry.
  */
 const receipts: Converter<ProducerRow> = {
   isUnchanged: ({ source, target }) => source.shards === target.shards,

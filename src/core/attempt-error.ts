@@ -1,4 +1,4 @@
-/** An attempt error is what the queue keeps of the error that failed an attempt. Its message is the attempt's `reason`. */
+/** An attempt error holds the stored details of a handler's error. The message is stored apart, in `reason`. */
 
 import { ATTEMPT_ERROR, ERROR_STATUS, REASON_BYTES } from './bounds.ts';
 import { invalid, textOfError } from './errors.ts';
@@ -22,7 +22,7 @@ export interface AttemptError extends ErrorKind {
 
 const ERROR_FIELDS: ReadonlySet<string> = new Set<keyof AttemptError>(['name', 'code', 'status', 'stack', 'causes']);
 const CAUSE_FIELDS: ReadonlySet<string> = new Set(['name', 'code', 'status', 'message']);
-/** Where errors keep a status: in most libraries, in nodemailer, and in the AWS SDK. */
+/** The property paths of an error's HTTP or SMTP status: in most libraries, in nodemailer, and in the AWS SDK. */
 const STATUS_PATHS = [
   ...[['status'], ['statusCode'], ['response', 'status'], ['response', 'statusCode']],
   ['responseCode'],
@@ -83,14 +83,14 @@ export function describeFailure(thrown: unknown): { readonly reason: string; rea
   if (typeof message !== 'string' || typeof stack !== 'string')
     return { reason: cut(textOfError(thrown), REASON_BYTES) };
   const causes = causesOf(thrown).map((cause) => ({ ...kindOf(cause), message: messageOf(cause) }));
-  // V8 repeats the message above the frames. A long message would leave no room for them.
+  // Drops the message that V8 puts above the frames. A long message would use up the stack's size limit.
   const frames = stack.slice(Math.max(0, stack.search(/^ {4}at /m)));
   const error = checkAttemptError({ ...kindOf(thrown), stack: frames, causes }, '/error');
   const reason = message || causes.find((cause) => cause.message !== '')?.message || error.name;
   return { reason: cut(reason, REASON_BYTES), error };
 }
 
-/** Collects `cause` and the `errors` of an AggregateError, breadth first. The bound also ends a cycle. */
+/** Collects an error's nested `cause` and `errors`, breadth first. Stops once it has `ATTEMPT_ERROR.causes` of them. */
 function causesOf(error: unknown): readonly unknown[] {
   const found = [error];
   for (let index = 0; index < found.length && found.length <= ATTEMPT_ERROR.causes; index++) {
@@ -104,7 +104,7 @@ function causesOf(error: unknown): readonly unknown[] {
 function kindOf(error: unknown): ErrorKind {
   const [name, code] = [read(error, 'name'), read(error, 'code')];
   const status = STATUS_PATHS.map((path) => path.reduce(read, error)).find(isErrorStatus);
-  // A subclass that sets no name inherits "Error".
+  // Falls back to the constructor's name, because a subclass that sets no `name` inherits "Error".
   const className = typeof name === 'string' && name !== 'Error' ? name : read(read(error, 'constructor'), 'name');
   return {
     name: typeof className === 'string' && className !== '' ? className : 'Error',

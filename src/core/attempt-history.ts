@@ -15,7 +15,7 @@ export const ATTEMPT_OUTCOMES = [
 ] as const;
 export type AttemptOutcome = (typeof ATTEMPT_OUTCOMES)[number];
 
-/** Why a lease has ended without its worker. `lease-lost` covers all other cases, such as a lease that ran out. */
+/** The reasons why a worker can lose its lease. `lease-lost` is the catch-all, and includes a lease that ran out. */
 export const END_CAUSES = ['cancelled', 'purged', 'timed-out', 'aborted', 'lease-lost'] as const;
 export type EndCause = (typeof END_CAUSES)[number];
 

@@ -7,7 +7,7 @@ export const SEGMENT_SIZE = 10_000;
  * shards mean smaller batches of index writes. A store with a single shard belongs to one process.
  */
 export const KEYSPACE_SHARDS = { min: 2, default: 32, max: 1_024 } as const;
-/** The maximum number of settlements in one call of the client, or of topics that it publishes to in one call. */
+/** The client's batch limit: the most settlements in one settle call, and the most topics in one enqueue call. */
 export const BATCH_ENTRIES = 200;
 /** The maximum bytes that the client sends in one call. It sends a larger task in a call of its own. */
 export const BATCH_BYTES = 1024 * 1024;
@@ -26,7 +26,7 @@ export const TOPIC_BYTES = 255;
 export const PREFIX_DEPTH = 8;
 export const WORKER_BYTES = 128;
 export const REASON_BYTES = 1024;
-/** The maximum size of a task's history. Each change of the task writes the history again. */
+/** The maximum size of a task's attempt history. It is small, because each change of the task rewrites the history. */
 export const HISTORY = { attempts: 20, characters: 24_000 } as const;
 /** How much of an attempt's error the queue keeps: the number of causes, and the characters of each text. */
 export const ATTEMPT_ERROR = { causes: 4, name: 128, message: 256, stack: 2048 } as const;
@@ -35,12 +35,12 @@ export const ERROR_STATUS = { min: 300, max: 599 } as const;
 
 export const ENQUEUE_TASKS = 1_000;
 export const PRODUCER_ID_CHARACTERS = 64;
-/** How long the store keeps the receipt of a producer's last call. A producer may retry that call for half of this time. */
+/** How long the store keeps the results of a producer's last call. The producer may retry for half of this time. */
 export const RECEIPT_MS = 86_400_000;
 export const LEASE_TASKS = 1_000;
 /**
- * The maximum number of tasks of one ordered topic in a lease call. If the first fails, one decision rewrites them all,
- * each with up to `PROGRESS_BYTES` (Q10).
+ * The maximum number of tasks of one ordered topic in a lease call. It bounds the size of a decision (Q10): if the
+ * first task fails, one decision rewrites them all, each with up to `PROGRESS_BYTES`.
  */
 export const ORDERED_LEASE_TASKS = 100;
 export const SETTLE_ITEMS = 1_000;
@@ -71,7 +71,7 @@ export const FIRINGS_AT_ONCE = 20;
 export const MISSED_COUNTED = 100;
 /** The number of runs whose task ids a schedule remembers. */
 export const RUNS_KEPT = 6;
-/** The pause between two passes that record the outcomes of those runs. It is below the shortest retention. */
+/** How often the outcomes of schedules' tasks are recorded. It is below the shortest retention of an ended task. */
 export const RECORD_RUNS_MS = 240_000;
 /** The minimum deduplication window for the task of a schedule's run. It prevents a duplicate if a server repeats the run. */
 export const FIRING_WINDOW_MS = 86_400_000;
@@ -101,18 +101,21 @@ export const KEY_TIME = {
   /** The scheduler pauses a key only above this penalty. The margin tolerates a few large calls. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
-  /** A paused key still makes urgent calls. After each call, it waits for this multiple of the call's duration. */
+  /** While a key is paused, each of its calls delays the next by this multiple of the call's duration. */
   restFactor: 50,
   longestRestMs: 5_000,
   /** The server delays a refusal by this time. Otherwise the caller could repeat the call in a busy loop. */
   refusalDelayMs: 1_000,
   /** The assumed processing speed of bodies and answers. It converts their size into time that is charged to the key. */
   bytesPerMs: 100_000,
-  /** Each array, object and field of an answer counts as this many bytes. */
+  /** When a key is charged for an answer, each array, object and field in it counts as this many extra bytes. */
   partBytes: 25,
-  /** The maximum number of tasks in one lease while another tenant is active. It takes about `freeMs`. */
+  /** The maximum number of tasks in a lease call while another tenant is active. Leasing them takes about `freeMs`. */
   leaseTasks: 200,
-  /** A lane of a key starts no call while it has this many bytes uncommitted. Each task adds `taskBytes` for its rows. */
+  /**
+   * While another tenant is active, a key's calls wait once it has this many uncommitted bytes. Urgent and normal calls
+   * are counted separately. Each task counts as `taskBytes` extra.
+   */
   windowBytes: 256 * 1024,
   taskBytes: 256,
 } as const;
@@ -158,7 +161,7 @@ function assertBounds(): void {
 }
 assertBounds();
 
-/** The completion scanner. At 500 rows a second, one server checks a million active topics in 100 minutes. */
+/** The completion scanner's options. At 500 rows a second, one server checks a million active topics in 100 minutes. */
 export const SCANNER = {
   rowsPerSecond: { min: 1, default: 500, max: 1_000_000 },
   intervalMs: { min: 100, default: 60_000, max: 7 * 86_400_000 },

@@ -64,7 +64,7 @@ export class QueueError extends Error {
   readonly detail: string;
   readonly issues: readonly InputIssue[];
 
-  /** Also recognises the errors of another copy of this package, such as those of an embedded queue. */
+  /** Makes `instanceof` also accept a `QueueError` from another loaded copy of this package. */
   static override [Symbol.hasInstance](value: unknown): boolean {
     return value instanceof Error && value.name === 'QueueError' && 'code' in value && 'issues' in value;
   }

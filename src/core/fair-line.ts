@@ -42,7 +42,7 @@ class Node<T> {
   }
 }
 
-/** The branch for the topics that lie directly below a prefix. No part of a name can be a slash. */
+/** The key of the branch for topics directly below a prefix. It cannot collide, because names are split at slashes. */
 const OWN_TOPICS = '/';
 /** The branch of the root for the items without a name. */
 const NO_TENANT = '//';
@@ -72,7 +72,7 @@ export class FairLine<T> {
   }
 }
 
-/** Returns the first `count` items in the order of a fair line. So only the tenants with the most items lose some. */
+/** Picks up to `count` items, round-robin among tenants. So it leaves out only items of the tenants with the most. */
 export function inFairOrder<T>(items: readonly T[], nameOf: (item: T) => string, count: number): T[] {
   const line = new FairLine<T>();
   for (const item of items) line.add(nameOf(item), item);

@@ -20,7 +20,7 @@ export function observe(histogram: number[], ms: number, by: number): void {
 export const addHistograms = (a: Histogram, b: Histogram): Histogram =>
   a.length < b.length ? addHistograms(b, a) : a.map((count, bucket) => count + (b[bucket] ?? 0));
 
-/** The duration that stands for each bucket, in milliseconds. */
+/** The geometric middle of each bucket, in milliseconds. Sums and percentiles use it for all values in the bucket. */
 const MIDDLE_MS = Array.from({ length: LAST_BUCKET + 1 }, (_, bucket) =>
   bucket === 0 ? 0 : 2 ** ((bucket - 0.5) / BUCKETS_PER_DOUBLING),
 );

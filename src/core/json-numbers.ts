@@ -15,7 +15,7 @@ export function* numbersIn(json: string): Generator<{ readonly number: string; r
   }
 }
 
-/** Returns the first number in valid JSON text that fails a test. It skips a text in which parsing can round no number. */
+/** Returns the first number in valid JSON that fails `isExact`. Returns null at once if nothing matches `MAY_ROUND`. */
 export function findInexactNumber(json: string, isExact: (number: string) => boolean): string | null {
   if (MAY_ROUND.test(json)) for (const { number } of numbersIn(json)) if (!isExact(number)) return number;
   return null;

@@ -120,7 +120,7 @@ export type Payload = string | Uint8Array;
 
 /** The memory that JSON.parse takes for an array or object, and for each further item, beside the characters of the text. */
 const PARSED_BYTES = { container: 64, item: 24, integerKey: 320 };
-/** V8 stores a field such as `"34"` in an array with that many empty slots. Digits may be escaped. */
+/** Matches an integer key such as `"34"`, also if escaped. It is costly, because V8 allocates that many array slots. */
 const INTEGER_KEY = /"(?:\d|\\u003\d){1,10}"\s*:/g;
 
 /**

@@ -43,19 +43,17 @@ export const KNOBS = {
   indexPageTopics: 200,
   /** The number of prefixes whose reads from a remote store begin in one step. A lease call can name 8,000. */
   prefixesPerStep: 64,
-  /** When a lease call finds too few ready topics, the feeder may add this many parked topics for each of its feeds. */
+  /** How many parked topics each feed (`prefix-feed.ts`) may make ready after a lease call has found too few. */
   admittedTopics: 20,
   /** The size of a feed's sample of newcomers: ready topics that have not had a turn yet. */
   newcomers: 50,
-  /** The maximum number of selections for which the feeder keeps its place in memory. */
+  /** The size of the feeder's cache of feeds. A feed searches one prefix for parked topics. */
   selections: 2_000,
-  /**
-   * After a topic is loaded, this many commits update its index entries exactly. Later commits may leave stale ones.
-   */
+  /** A topic's index entries are exact for this many commits after its load. Then they may be stale, to save writes. */
   exactCommits: 4,
   /** If a topic is still busy this long after its stored timer has fired, the engine replaces that timer. */
   timerRenewalMs: 15_000,
-  /** The page size for lists in a shared store. It is small, so calls during a failover wait less. */
+  /** The page size of `pagesOf` in a store with several shards. It is small, so calls during a failover wait less. */
   sharedPageRows: 100,
   /** The maximum size of the large rows in one step. A single row may exceed it. */
   stepBytes: 4 * MIB,
@@ -72,7 +70,7 @@ export const KNOBS = {
   pinnedBytes: 64 * MIB,
   /** How long a batch of topics waits for the load of a topic with many open tasks, before it skips that topic. */
   slowLoadMs: 1_000,
-  /** The size of each pool for decoding, in bytes of parsed content. */
+  /** The size of each `ReadBudget` pool for decoding payloads and results, in bytes after parsing. */
   decodingBytes: 16 * MIB,
   /** The smallest read that reserves memory from the read budget. So smaller reads never wait behind large ones. */
   leastReservedBytes: 256 * KIB,
@@ -101,20 +99,20 @@ export const KNOBS = {
    * an open task holds up the completion cursor.
    */
   backoffInPlaceMs: 3_600_000,
-  /** Roughly how many handed-over topics one search removes from the ready topics, before it returns early. */
+  /** A search of `ReadyTopics` drops topics whose shard has moved away. It returns early after about this many. */
   handedOverTopics: 4_000,
   /** The size of the feeder's cache that records, for each selection, whether parked or ready topics go next. */
   selectionBytes: 4 * MIB,
   /** A lease by priority moves to lower tiers after this many consecutive index reads have found no topic. */
   prioritySteps: 4,
-  /** A lease call stops waiting for parked topics after this many consecutive steps of a feed have found none. */
+  /** A lease call stops waiting for parked topics after this many consecutive index reads have found none. */
   searchSteps: 8,
-  /** The size of the table `round` for each shard: its number of sets, and the rows in a set. */
+  /** The table `round` caches the feeder's positions. Each shard has `roundSets` hash sets of `roundsPerSet` rows. */
   roundSets: 1_000,
   roundsPerSet: 8,
-  /** While a feed finds no topics, it stores its position once in this many steps. */
+  /** While a search for parked topics finds none, it stores its index position once in this many reads. */
   stepsPerPosition: 8,
-  /** A new owner waits for the warm-up of at most this many topics. With more, the warm-up runs in the background. */
+  /** A new owner preloads its active topics (the warm-up). With more topics than this, it does so in the background. */
   awaitedTopics: 1_000,
   /**
    * The number of topics that a background warm-up reads at once from a remote store. It is small, because the reads
@@ -139,7 +137,7 @@ export const KNOBS = {
    * up the pass.
    */
   scannerReadsPerLog: 5,
-  /** How long a prefix keeps its slot after it has lost its last setting. */
+  /** How long the prefix cleaner waits before it frees the row of a prefix that has no settings left. */
   emptyPrefixMs: 60_000,
 
   // ── Queries
@@ -147,13 +145,13 @@ export const KNOBS = {
   listRows: 5_000,
   /** The number of rows that one search for tasks across topics reads. */
   searchRows: 20_000,
-  /** The number of bytes that one such page or search reads. */
+  /** The number of bytes to read for one page of a topic's tasks, or for one search across topics. */
   queryBytes: 4 * ANSWER_BYTES,
   /** The number of rows that a query reads by their keys, and parses, in one turn of the event loop. */
   queryReadRows: 25,
-  /** The query of workers pauses after this many leases. */
+  /** A walk over all leases (`eachLease`) yields to other calls after this many leases. */
   leasesPerStep: 5_000,
-  /** Up to this many active topics, the longest wait of all topics is computed anew at each call. */
+  /** With more active topics than this, `readySince` returns the last scan's result instead of checking each topic. */
   exactTopics: 1_000,
   /** The maximum number of results in the query cache. */
   cachedResults: 64,
@@ -168,7 +166,10 @@ export const KNOBS = {
   segmentSize: SEGMENT_SIZE,
   /** The time that one partition of the timer index covers. */
   timerPeriodMs: 3_600_000,
-  /** One in this many deletions from the active index leaves a marker. A prime, so that all shards get some. */
+  /**
+   * One in this many deletions from the active index writes a marker row instead of a tombstone. The number is prime,
+   * so that all shards get markers.
+   */
   deletionsPerMarker: 127,
   /** The number of record slots in a journal. Kept low, so that a failover can read them all quickly. */
   journalRecords: 64,
@@ -176,7 +177,7 @@ export const KNOBS = {
   journalPageRecords: 8,
   /** The maximum size of the commits that share a journal record. A larger commit gets a record of its own. */
   recordBytes: MIB,
-  /** The most bytes of older, unwritten rows that a journal record carries. With more, it waits for the tables. */
+  /** The most bytes of unwritten rows to copy into a new journal record. With more, commits wait for table writes. */
   carriedBytes: 10 * MIB,
   /** Content of this size is written straight to the tables. The journal record then holds only a reference. */
   largeBytes: 16 * KIB,
@@ -207,7 +208,7 @@ export const KNOBS = {
   pageRows: 100,
   /** The page size for scans of a whole table. */
   scanRows: 250,
-  /** The number of deleted rows that a list passes in one read. Cassandra warns above 1,000 tombstones. */
+  /** The number of deleted rows that `skipPlaceholders` skips in one read. Cassandra warns above 1,000 tombstones. */
   skippedRows: 1_000,
   /** The maximum number of keys in one read. */
   readKeys: 100,
@@ -232,20 +233,20 @@ export const KNOBS = {
   pingMs: 1_000,
   /** The period at which a server asks a peer whether a bulk call is still running. */
   bulkProbeMs: 10_000,
-  /** The pause before the next long poll at a peer, if calls still wait after an early answer. */
+  /** How long a server waits to poll a peer again, if the peer answered early and lease calls still wait. */
   repollMs: 250,
-  /** The maximum number of idle selections whose watches stay open. Each keeps a connection to each peer. */
+  /** How many topic selections a server still watches after their last lease call. Each uses a connection per peer. */
   idleSelections: 16,
   /** The size of the cache that records which peer to ask next for each selection. */
   rotationBytes: 4 * MIB,
   /**
-   * The maximum number of lease ids that a server remembers for its peers. If a peer abandons an evicted call, its
-   * leases simply expire.
+   * The maximum number of lease ids that a server caches, to release them if a peer abandons its forwarded lease call.
+   * Leases that were evicted from this cache run out instead.
    */
   handoutLeases: 50_000,
   /** The period at which a server deletes the journals of former servers. */
   journalCleanerMs: 60_000,
-  /** The number of API keys whose forwarded writes are fenced separately. */
+  /** The number of API keys that the write fence tracks separately. Evicted keys share one minimum epoch. */
   fencedKeys: 100,
   /** The duration of one long poll at a peer. */
   peerPollMs: 20_000,

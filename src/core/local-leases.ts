@@ -1,9 +1,9 @@
 /**
- * Local leases are held by the clients of an embedded queue. Both share one event loop, so a handler that blocks it also
- * delays the extensions. The lease reaper waits for them, because it could otherwise run first after the block.
+ * A local lease is held by a client of an embedded queue. A handler that blocks their shared event loop also delays the
+ * lease's extension. The lease reaper could run first afterwards, so it spares leases whose extension is late.
  */
 
-/** The time in which a lease is kept for a client that fails to extend it, in milliseconds since 1970. */
+/** The period during which a lease stays alive although its extension is late. In milliseconds since 1970. */
 export interface Cover {
   readonly from: number;
   readonly until: number;

@@ -5,7 +5,7 @@ import { QueueError, show } from './errors.ts';
 const CONTROL = /[\u0000-\u001f\u007f-\u009f]/;
 
 const BEYOND_ASCII = /[\u0080-\uffff]/;
-/** With the flag `u`, a pair of surrogates is one code point, and does not match. */
+/** Matches an unpaired surrogate. The flag `u` reads a valid pair as one code point, which does not match. */
 const LONE_SURROGATE = /[\ud800-\udfff]/u;
 
 /** Whether the text has no lone surrogates. UTF-8 cannot hold them. */
@@ -94,10 +94,10 @@ export function compareNames(a: string, b: string): number {
 /** A text that sorts after a name, and before all later names. Names have no control characters. */
 export const afterName = (name: string): string => `${name}\u0001`;
 
-/** The first text after all names below a prefix other than `*`. `0` follows `/`, so that is `crawl0` for `crawl/*`. */
+/** Returns the exclusive upper bound of the names below a prefix other than `*`: `crawl0` for `crawl/*`. */
 export const afterPrefix = (prefix: string): string => `${prefix.slice(0, -2)}0`;
 
-/** The longest prefix, such as `crawl/*` or `*`, that has two topics below it. */
+/** The longest prefix, such as `crawl/*` or `*`, that covers both topics `a` and `b`. */
 export function commonPrefixOf(a: string, b: string): string {
   let length = 0;
   for (let at = 0; at < a.length && a[at] === b[at]; at++) if (a[at] === '/') length = at + 1;

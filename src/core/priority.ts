@@ -37,7 +37,7 @@ export function tierOf(
   return tier;
 }
 
-/** Names the priorities of the new tasks that a tier takes, for people. The inverse of `tierOf`. */
+/** Describes which priorities `tierOf` maps to a tier, as text such as `1 to 100`. */
 export function prioritiesOf(tier: number, { ordered, buckets, bands }: TopicSettings): string {
   const unused = 'from earlier settings';
   if (ordered) return tier === DEFAULT_PRIORITY ? 'any' : unused;

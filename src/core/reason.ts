@@ -51,7 +51,7 @@ const JSON_FIELD = /"(\w{1,64})": ?(?:"((?:[^"\\]|\\.)*)"?|(-?[\d.]+))/g;
 const CODE_FIELD = /^(?:code|errno|status|status_?code)$/i;
 const MESSAGE_FIELD = /error|message|reason|^(?:detail|msg|name|title|type)$/i;
 
-/** Masks a reason. Of JSON, such as a thrown plain object, it keeps the codes and the masked messages. */
+/** Replaces the varying parts of a reason with `…`. In a JSON reason, only codes and masked messages remain. */
 function masked(reason: string): string {
   if (!reason.startsWith('{"')) return maskedText(reason);
   return reason.replace(JSON_FIELD, (field, name: string, text: string | undefined) =>
@@ -62,14 +62,14 @@ function masked(reason: string): string {
 }
 
 /**
- * Returns the kind of a dead letter's last failure. With a stack, that is the class, the code, the status and the place:
- * `HttpError 503 at /app/hooks.js:12`. Otherwise the masked reason stands for the place.
+ * Returns the text by which a dead letter is grouped: the class, code, status and source line of its last error, as in
+ * `HttpError 503 at /app/hooks.js:12`. Without a stack, the masked reason replaces the source line.
  */
 export function failureKind(task: { readonly reason: string | null; readonly history: string | null }): string {
   const error = parseHistory(task.history).at(-1)?.error;
   const reason = masked(task.reason ?? '');
   const place = placeIn(error?.stack ?? '');
-  // A wrapper, such as `fetch failed`, has its code in a cause.
+  // Searches the causes too, because a wrapping error such as `fetch failed` has no code of its own.
   const chain = error ? [error, ...(error.causes ?? [])] : [];
   const code = chain.find((one) => one.code !== undefined)?.code;
   // A library may use one code, such as `EENVELOPE`, for transient and permanent failures. The status tells them apart.
@@ -83,7 +83,7 @@ export function failureKind(task: { readonly reason: string | null; readonly his
   return `${wordsOf([error.name, code, status])} at ${place}`;
 }
 
-/** The first status code that the masking of a text has kept. */
+/** Finds the first HTTP or SMTP status code in a result of `masked`. */
 const statusIn = (text: string): string | undefined => /\b[45]\d\d\b/.exec(text)?.[0];
 
 const wordsOf = (parts: readonly (string | undefined)[]): string =>
@@ -98,7 +98,7 @@ const LIBRARY = /^node:|^<(?:frozen |string>)|node_modules|(?:site|dist)-package
 /** Matches the lines of some well-known libraries in stacks of other languages. */
 const OTHER_LIBRARY =
   /\/(?:gems|vendor|lib\/ruby|pkg\/mod|src\/runtime|rustc|\.cargo)\/|at (?:javax?|jdk|sun|System)\./;
-/** A hash or a time in a path, such as that of a release. It would split a group at each deployment. */
+/** Matches a release's hash or timestamp in a path. It is masked, so that dead-letter groups survive a deployment. */
 const RELEASE = /\b[0-9a-f]{8,}\b/g;
 /** A stack frame at this column or beyond comes from minified code, where the line alone does not identify a place. */
 const MINIFIED_COLUMN = 200;
@@ -114,10 +114,10 @@ function placeIn(stack: string): string | null {
     stack.split('\n').flatMap((line) => [pattern.exec(line)].filter((one) => one !== null));
   // Python lists the innermost frame last.
   const frames = [...framesOf(JAVASCRIPT_FRAME), ...framesOf(PYTHON_FRAME).reverse()];
-  // Rust writes its frames as JavaScript does.
+  // Rust frames match `JAVASCRIPT_FRAME` too, but are handled below with the other languages.
   if (frames.length > 0 && !frames[0]![1]!.endsWith('.rs'))
     return placeOf(frames.find(([, file]) => !LIBRARY.test(file!)) ?? frames[0]!);
-  // Outside JavaScript, library frames cannot be recognized reliably. So the result includes a hash of all frames.
+  // In other languages, the chosen frame may lie in an unknown library. A hash of all frames tells its callers apart.
   const others = framesOf(OTHER_FRAME);
   const frame = others.find(({ input }) => !OTHER_LIBRARY.test(input)) ?? others[0];
   return frame ? `${placeOf(frame)} #${fnv1a(others.map(placeOf).join()).toString(36)}` : null;

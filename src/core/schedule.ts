@@ -81,7 +81,7 @@ export const RUN_OUTCOMES = ['done', 'dead', 'expired', 'cancelled'] as const;
 export interface Run {
   /** The id of the task. */
   readonly task: string;
-  /** Null: the run recorder has not seen the task end. */
+  /** How the task has ended. Null: no end is recorded yet. */
   readonly outcome: (typeof RUN_OUTCOMES)[number] | null;
 }
 

@@ -143,7 +143,7 @@ export function parseSettings(text: string): Partial<TopicSettings> | null {
   try {
     const own: unknown = JSON.parse(text);
     if (typeof own !== 'object' || own === null || Array.isArray(own)) return null;
-    // An unknown name may come from a newer server.
+    // Checks only known settings, because a newer server may have stored others.
     const known = Object.entries(own).filter(([name]) => isSettingName(name));
     return known.every(([name, value]) => isUsable(TOPIC_SETTINGS[name as SettingName], value)) ? own : null;
   } catch {
@@ -151,7 +151,7 @@ export function parseSettings(text: string): Partial<TopicSettings> | null {
   }
 }
 
-/** Whether the engine can compute with a stored value. */
+/** Checks the basic shape of a stored setting. It is less strict than the validation of a caller's input. */
 function isUsable(setting: Setting, value: unknown): boolean {
   if (value === null) return isNullable(setting);
   if (setting.type === 'boolean') return typeof value === 'boolean';

@@ -6,7 +6,7 @@ const UID_LENGTH = 26;
 /** The source of a regular expression for a uid, with which each task id begins. */
 export const UID_PATTERN = `[${DIGITS}]{${UID_LENGTH}}`;
 
-/** @param id a task id or a uid */
+/** Returns the short id for a task id or a uid. */
 export const shortIdOf = (id: string): string => `${fourDigits(id, 0x811c9dc5)}-${fourDigits(id, 0x9e3779b9)}`;
 
 /**

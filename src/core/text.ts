@@ -82,5 +82,5 @@ export function columns(heads: readonly string[], rows: readonly (readonly (stri
 /** Counts characters, not UTF-16 units. Characters that take two columns count as one. */
 const width = (text: string): number => Array.from(text).length;
 
-/** Copies a text. In V8, a part of a longer text keeps that whole text in memory, which no budget counts (Q10). */
+/** Copies a substring, so that V8 can free the longer text that it was sliced from (Q10). */
 export const detached = (text: string): string => JSON.parse(JSON.stringify(text));

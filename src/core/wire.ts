@@ -40,7 +40,7 @@ export const PEER_PATH = '/internal/peers';
 export const PEER_CONTENT_TYPE = 'application/vnd.ebbmark.peer';
 /** The header with the id of the API key whose call a peer forwards. */
 export const PEER_KEY_HEADER = 'ebbmark-key-id';
-/** The header that names a forwarded call's operation. The path cannot: it is `share` for any call to all owners. */
+/** The header that names a forwarded call's operation. Calls to all owners need it, because they have the same path. */
 export const PEER_OPERATION_HEADER = 'ebbmark-operation';
 
 /** Answers calls of peers. */

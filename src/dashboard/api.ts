@@ -3,7 +3,7 @@
 import type { TaskInfo } from '../api/queue.ts';
 import { BULK_MS } from '../core/bounds.ts';
 
-/** In JSON, bytes are base64. */
+/** A task as the HTTP API returns it, with bytes in base64 fields. */
 export type WireTask = TaskInfo & Partial<Readonly<Record<`${'payload' | 'result' | 'progress'}Base64`, string>>>;
 
 /** A refused call, or a server that does not answer. */
@@ -16,7 +16,7 @@ export class CallError extends Error {
   }
 }
 
-/** The API key is stored until the tab is closed. */
+/** The name of the API key's entry in `sessionStorage`, which lasts until the tab is closed. */
 const KEY = 'ebbmark-key';
 export const storedKey = (): string | null => sessionStorage.getItem(KEY);
 /** Whether the last key was refused. */
@@ -45,13 +45,13 @@ export const withQuery = (path: string, query: Query): string => [path, queryTex
 
 const SERVER_URL = new URL('..', location.href).href.replace(/\/$/, '');
 
-/** A shell command that calls this server. Without `--url`, it would call the server at the default address. */
+/** Builds a CLI command for this server. It adds `--url`, unless the server is at the CLI's default address. */
 export const commandOf = (words: string): string =>
   `npx ebbmark ${words}${SERVER_URL === 'http://127.0.0.1:8080' ? '' : ` --url '${SERVER_URL}'`}`;
 
 /** How long a call waits for its answer. A read may wait for a failover, and a change may concern millions of tasks. */
 const TIMEOUT_MS = { read: 20_000, change: BULK_MS };
-/** Smaller clock differences are ignored, because the `Date` header has only whole seconds and arrives with a delay. */
+/** `serverNow` ignores a clock skew up to this size, because the `Date` header is delayed and has only seconds. */
 const SKEW_MS = 5_000;
 
 let skewMs = 0;
@@ -59,12 +59,12 @@ let skewMs = 0;
 export const serverNow = (): number => Date.now() + skewMs;
 
 /**
- * A browser repeats a call by itself, even a POST, if a reused connection breaks before the answer. So each POST has an
- * idempotency key. `randomUUID` would not do, because pages over plain HTTP lack it.
+ * Makes the idempotency key for a POST, which a browser may resend by itself if a reused connection breaks. It avoids
+ * `randomUUID`, because pages over plain HTTP lack that function.
  */
 const newIdempotencyKey = (): string => crypto.getRandomValues(new Uint32Array(4)).join('-');
 
-/** @returns the answer, and its length in characters */
+/** Calls the API. Returns the parsed answer, and the length of its text in characters. */
 export async function request<T>(method: string, path: string, body?: object, signal?: AbortSignal) {
   const key = storedKey();
   const late = new AbortController();
@@ -92,17 +92,17 @@ export async function request<T>(method: string, path: string, body?: object, si
     clearTimeout(timer);
   }
   const answer = response.status === 204 ? null : parsed(text);
-  // /readyz answers with an error status, but its body has the reasons.
+  // Also accepts the error status of /readyz, because its body says why the server is not ready.
   if ((response.ok && answer !== undefined) || answer?.ready === false)
     return { answer: answer as T, length: text.length };
   if (response.status === 401 && key !== null) storeKey(null, true);
   const fallback = `A proxy has answered in place of the server, with the status ${response.status}.`;
-  // A gateway's own error may be JSON with a `code` too, and says nothing about what the server has done.
+  // Checks the content type to recognise the server's own errors, because a proxy's JSON may have a `code` too.
   const isOwn = response.headers.get('content-type')?.includes('problem+json') && typeof answer?.code === 'string';
   throw isOwn ? new CallError(answer.code!, answer.detail ?? fallback) : new CallError('unreachable', fallback);
 }
 
-/** Undefined: the text is not JSON. */
+/** Parses the body of an answer. Returns undefined if it is not JSON. */
 function parsed(
   text: string,
 ): { readonly ready?: boolean; readonly code?: string; readonly detail?: string } | undefined {

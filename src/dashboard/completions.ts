@@ -5,7 +5,7 @@ import { call, path, withQuery } from './api.ts';
 
 export interface Completion {
   readonly name: string;
-  /** Null: the name is a prefix. */
+  /** The topic's task counts. Null if `name` is a prefix. */
   readonly counts: TopicCounts | null;
 }
 
@@ -20,8 +20,8 @@ const SHOWN = 8;
 const LAST_CHARACTER = '\u{10FFFF}';
 
 /**
- * Reads the index of active topics, and skips the rest of each prefix that it has found. So it needs at most
- * `SHOWN + 1` small calls, however many topics a prefix has.
+ * Lists the active topics and the prefixes that complete `text`. After finding a prefix, it skips the topics below it.
+ * So it needs at most `SHOWN + 1` small calls.
  * @throws CallError
  */
 export async function complete(text: string, signal: AbortSignal): Promise<Completions> {

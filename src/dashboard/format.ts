@@ -10,7 +10,7 @@ export { count, counted, size } from '../core/text.ts';
 /** The text to put before a count that is only a lower bound. */
 export const atLeast = (isLowerBound: boolean): string => (isLowerBound ? 'at least ' : '');
 
-/** `202 of 500,603 topics`. Null: the answer covers all topics. @param total the number of active topics */
+/** Describes a sample of the `total` active topics, as in `202 of 500,603 topics`. Null: the answer covers them all. */
 export const sampleOf = (
   answer: Pick<TopTopics, 'isSampled' | 'isLowerBound' | 'sampledTopics'>,
   total: number,
@@ -27,10 +27,10 @@ export const brief = (ms: number): string => duration(ms < 1000 ? ms : Math.floo
 /** Formats a duration for a table column. From one minute upwards, it omits the seconds. */
 export const roughly = (ms: number): string => brief(ms < 60_000 ? ms : ms - (ms % 60_000));
 
-/** `17:03:12`. */
+/** Formats a local time, as in `17:03:12`. */
 export const timeOfDay = (at: number): string => new Date(at).toLocaleTimeString('en-GB');
 
-/** `0.04`, `0.4`, `17`, `1,204`. */
+/** Formats a rate, with fractions only below 10: `0.04`, `0.4`, `17`, `1,204`. */
 export const rate = (value: number): string =>
   value.toLocaleString('en-US', value < 10 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 0 });
 

@@ -157,7 +157,7 @@ function Health() {
   ) : null;
 }
 
-/** Replaces a page that fails to render. Otherwise its numbers and buttons would stay on top of all later pages. */
+/** Shows an error if a page throws while rendering. Without this boundary, the broken page would never be removed. */
 function GuardedPage({ route }: { readonly route: Route }) {
   const [error, reset] = useErrorBoundary((error) => reportError(error));
   useLayoutEffect(() => void (error && reset()), [route]);
@@ -198,8 +198,7 @@ function Login() {
         class="card"
         onSubmit={(event) => {
           event.preventDefault();
-          // Refuses a key that is not printable ASCII. The browser may fail to send it, so the server could not reject
-          // it.
+          // Refuses a key that is not printable ASCII here, because the browser may be unable to send it in a header.
           const isSendable = /^[ -~]+$/.test(key.trim());
           storeKey(isSendable ? key.trim() : null, !isSendable);
           if (!isSendable) setKey('');
@@ -245,7 +244,7 @@ document.addEventListener(
   { capture: true },
 );
 
-// Ignores the repeats of a held Enter key on a button, for the same reason.
+// Ignores the repeats of a held Enter key on a button, so that its action runs only once.
 document.addEventListener('keydown', (event) => {
   if (event.repeat && event.key === 'Enter' && (event.target as Element).matches('button')) event.preventDefault();
 });

@@ -15,9 +15,9 @@ const PATIENCE_MS = 1_000;
 export type Show = () => void;
 
 interface Poll {
-  /** Polls with the same interval take part in the same rounds. 0: each round. */
+  /** The interval of the poll, rounded to whole rounds. With 0, the poll runs in every round. */
   readonly everyMs: number;
-  /** Never rejects. @param isUrgent whether the data are known to be outdated */
+  /** Fetches the data, and never rejects. @param isUrgent whether the shown data are known to be outdated */
   load(isUrgent: boolean): Promise<Show>;
 }
 
@@ -25,7 +25,7 @@ const polls = new Set<Poll>();
 let timer: ReturnType<typeof setTimeout> | undefined;
 let rounds = 0;
 
-/** @returns the function that removes the poll */
+/** Registers a poll for the coming rounds. Returns a function that removes it. */
 export function joinRounds(poll: Poll): () => void {
   polls.add(poll);
   if (timer === undefined) scheduleRound();

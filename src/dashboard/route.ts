@@ -23,7 +23,7 @@ const TASK_ID = new RegExp(`^${UID_PATTERN}[.~]`);
 function currentRoute(): Route {
   const [path = '', query = ''] = location.hash.slice(2).split('?');
   const params = new URLSearchParams(query);
-  // Users write a prefix as `mail/*`, but filters take `mail/`, and would find nothing.
+  // Strips the star from a prefix such as `mail/*`, because the API's filters expect `mail/`.
   if (params.has('prefix')) params.set('prefix', withoutStar(params.get('prefix')!));
   const parts = path.split('/').map(decoded);
   if (parts[0] === 'topics' && parts.at(-1)!.endsWith('*')) {
@@ -31,7 +31,7 @@ function currentRoute(): Route {
     return { path: ['topics'], query: params };
   }
   if (parts[0] !== 'topics' || parts.length < 3) return { path: parts, query: params };
-  // A user who types an address does not encode the slashes of a topic.
+  // Splits off a final task id, and joins the rest as the topic. A hand-typed URL may have unencoded slashes.
   const task = TASK_ID.test(parts.at(-1)!) ? parts.splice(-1) : [];
   return { path: ['topics', parts.slice(1).join('/'), ...task], query: params };
 }
@@ -54,7 +54,7 @@ export function withParams(changes: Query): string {
 
 export function useRoute(): Route {
   const [route, setRoute] = useState(currentRoute);
-  // A plain effect runs after the first paint, and would miss an earlier change.
+  // Subscribes in a layout effect, because `useEffect` would miss a `hashchange` before the first paint.
   useLayoutEffect(() => {
     const follow = (): void => setRoute(currentRoute());
     window.addEventListener('hashchange', follow);

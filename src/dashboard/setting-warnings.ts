@@ -16,7 +16,7 @@ export const namesOf = ({ unset = [], ...values }: SettingsPatch): readonly Sett
   ...unset,
 ];
 
-/** @param info the topic or prefix before the change */
+/** Returns the warnings for a change of settings. @param info the topic or prefix before the change */
 export function checkSettings(info: TopicInfo, patch: SettingsPatch): readonly string[] {
   const { topic, settings } = info;
   const changed = (among: readonly SettingName[]) => namesOf(patch).filter((name) => among.includes(name));

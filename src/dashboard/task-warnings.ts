@@ -5,7 +5,7 @@ import { call, path } from './api.ts';
 import { count, counted, taskName } from './format.ts';
 import type { ShownTask } from './task-changes.ts';
 
-/** Each topic costs a call, so a check reads only this many. */
+/** The maximum number of topics that `checkAction` reads. Each costs one API call. */
 const CHECKED = 20;
 
 export const SKIPS_A_TASK = 'later tasks will run, although an earlier one has not.';
@@ -23,7 +23,7 @@ export interface Bound {
 interface Risk {
   /** @param tasks the number of the topic's tasks that the action changes */
   readonly applies: (info: TopicInfo, tasks: number) => boolean;
-  /** The kind of topic at risk, for the warning about unchecked topics. Null: another risk's warning covers them. */
+  /** Completes "any …" in the warning if some topics were not checked. Null: the risk names only checked topics. */
   readonly kind: string | null;
   /** @param topics the topics at risk, in words */
   readonly warning: (topics: string) => string;
@@ -53,7 +53,7 @@ const RISKS = {
     kind: 'ordered topic',
     warning: (topics) => `This breaks the order of ${topics}: later tasks may have run already.`,
   },
-  // A dead letter may predate `stopAtDead`. The page cannot tell, because it does not know when that was set.
+  // Warns despite `stopAtDead`, because a task may have become a dead letter before that setting was turned on.
   mayRunLate: {
     applies: ({ settings }) => settings.ordered && settings.stopAtDead,
     kind: null,
@@ -65,7 +65,7 @@ const RISKS = {
     kind: null,
     warning: (topics) => `This can break the order of ${topics}: the other dead letters will run later.`,
   },
-  // The server stops counting the task as in flight at once, although its handler may still run.
+  // When an attempt is cut short, the server can lease the next task at once, although the old handler may still run.
   overlaps: {
     applies: ({ settings }) => settings.ordered || settings.maxInFlight !== null || settings.cooldownMs !== null,
     kind: 'topic with an order or a limit',
@@ -103,9 +103,9 @@ const ACTIONS = {
 } as const satisfies Record<string, readonly (keyof typeof RISKS)[]>;
 
 /**
- * @param bounds the bounds of the action's requests. A topic may occur several times. A prefix can gain topics at any
+ * Returns the warnings to show before an action, or an empty list if the action breaks nothing.
+ * @param bounds the topics that the action changes; a topic may occur several times. A prefix can gain topics at any
  *   time, so it gets the warnings for all kinds of topic
- * @returns the warnings, which also mention any unchecked topics. Empty: the action breaks nothing
  */
 export async function checkAction(action: keyof typeof ACTIONS, bounds: readonly Bound[]): Promise<readonly string[]> {
   const tasks = new Map<string, number>();
@@ -133,7 +133,7 @@ export function checkTimeout(info: TopicInfo): string | false {
   return isPrefix(info.topic) ? warning(`any ${kind}`) : applies(info) && warning(info.topic);
 }
 
-/** Returns the warnings for a cancel. Its precondition checks only the state, so it misses a replaced payload. */
+/** Returns the warnings for a cancel. They include that a producer may have replaced a waiting task's payload. */
 export async function checkCancel(tasks: readonly ShownTask[]): Promise<readonly string[]> {
   const warnings = await checkAction(tasks.some(({ state }) => state === 'leased') ? 'cancelRunning' : 'cancel', tasks);
   const isReplaceable = tasks.some(
@@ -142,7 +142,7 @@ export async function checkCancel(tasks: readonly ShownTask[]): Promise<readonly
   return isReplaceable ? [...warnings, NEWER_PAYLOAD] : warnings;
 }
 
-/** Checks a retry of dead and delayed tasks. */
+/** Returns the warnings for a retry of dead and delayed tasks. */
 export async function checkRetry(tasks: readonly TaskInfo[]): Promise<readonly string[]> {
   const dead = tasks.filter(({ state }) => state === 'dead').map(({ topic }) => ({ topic, count: 1 }));
   const unstarted = tasks.filter(({ state, attempts }) => state === 'delayed' && attempts.length === 0);

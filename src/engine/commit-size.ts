@@ -33,8 +33,9 @@ export function decisionBytes({ changedRows, editedNames }: State): number {
 }
 
 /**
- * The room in a commit that the latest decision reserves for its content: a third of its length. If the tables refuse the
- * content, the commit carries it. So the calls of one commit may have about 3 million characters, which take up to 9 MB.
+ * The bytes that the latest decision reserves in its commit for new content: a third of the content's length. The
+ * commit must carry any content that could not be written ahead. The reserve caps that at about 3 million characters,
+ * or 9 MB.
  */
 export function contentReserve({ changedRows }: State): number {
   let length = 0;
@@ -45,7 +46,7 @@ export function contentReserve({ changedRows }: State): number {
   return Math.floor(length / 3);
 }
 
-/** A cheaper estimate for a local store. It only needs to bound the time that one commit takes. */
+/** A cheaper `decisionBytes` for a local store, where the estimate only has to bound the duration of a commit. */
 export const roughDecisionBytes = ({ changedRows }: State): number => changedRows.length * ROW_BYTES;
 
 function inlineBytesOf(changes: readonly Change[]): number {
@@ -61,7 +62,7 @@ function inlineBytesOf(changes: readonly Change[]): number {
       const text = after[column];
       if (typeof text === 'string' && text !== before?.[column]) bytes += jsonBytes(text);
     }
-    // The payload of a schedule is never written ahead.
+    // Counts a schedule's payload in full, because it is always part of the commit, however large it is.
     const cap = change.table === 'schedule' ? Number.POSITIVE_INFINITY : KNOBS.largeInLargeRecordBytes;
     for (const column of CONTENTS) {
       const content = after[column];

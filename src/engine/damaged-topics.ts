@@ -49,7 +49,7 @@ export function quarantineDamaged(state: State, error: unknown): boolean {
   return topics.some(({ damage }) => damage !== null);
 }
 
-/** Rethrows an error. Located damage becomes `topic-damaged`, which tells the caller the topic and the remedy. */
+/** Rethrows an error. If it names a damaged topic, throws `topic-damaged` instead, with the topic and the remedy. */
 export function rethrowWithTopic(error: unknown): never {
   const [fault] = faultsOf(error);
   throw fault === undefined ? error : damageError({ name: fault[0], damage: fault[1] });

@@ -95,7 +95,7 @@ export class DerivedState implements StateObserver {
 
   onQuarantined(topic: Topic): void {
     this.#engine.scheduler.remove(topic);
-    // Nothing can end these leases any more, so they must not use up their key's share.
+    // Stops counting the topic's leases against their API keys, because a quarantined topic's leases can never end.
     this.#engine.leases.deleteTopic(topic);
     this.#engine.timerReader.track(topic);
     this.#on.damaged(topic);
@@ -123,8 +123,8 @@ export class DerivedState implements StateObserver {
     } catch (error) {
       state.quarantine(topic, (error as Error).message);
     }
-    // A loaded topic starts parked. Otherwise any load would let it overtake the topics that wait for the feeder.
-    // The feeder skips loaded shards. A topic with ready tasks gets here in such a shard only if the index has lost it.
+    // Parks a topic with ready tasks, so that being loaded does not let it overtake topics that wait for the feeder.
+    // The exception is a shard in `shards.loaded`: the feeder does not search it, so the topic would stay parked.
     topic.isParked = topic.hasReady(null) && !this.#engine.shards.loaded.has(topic.shard);
     state.residents.update(topic);
     leases.recharge(topic);
@@ -192,7 +192,7 @@ export class DerivedState implements StateObserver {
   }
 
   readonly #restoreTotals = ({ topic, before, after }: TaskChange): void => {
-    // The lease index has already dropped all leases of a topic that was handed over or quarantined.
+    // Skips the lease index for a topic that was handed over or quarantined, because its leases are already dropped.
     if (!topic.isHandedOver && topic.damage === null) this.#replaceLease(topic.log(after.tier), after, before);
     countTransition(this.#engine, before, after, -1);
     this.#engine.activity.count(topic, before, after, -1);

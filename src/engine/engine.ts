@@ -62,7 +62,7 @@ import { KeyedMutex } from './util/keyed-mutex.ts';
  * largest row. If a bug reaches this limit, one call fails instead of the whole process.
  */
 const MAX_DECISION_BYTES = 128 * 1024 * 1024;
-/** How often a call may reload its topics after a broken cache pin. It ends the loop if they never fit in memory. */
+/** How often a call may reload topics that lost their protection from eviction (`Pin.isBroken`) before it fails. */
 const MAX_BROKEN_PINS = 2;
 const DOES_NOT_FIT =
   'The topics of this call do not stay in memory while they load; name fewer topics in one call, or try again in a moment';
@@ -72,7 +72,7 @@ const DEFAULT_SPARE_TOPICS = 10_000;
 
 /** The calls that the engine routes through the cluster, because another server may own the topic. */
 export interface ClusterCalls extends Pick<Queue, 'enqueue' | 'task' | 'topic' | 'recentEvents' | 'backlogs'> {
-  /** Sends the logs that the completion scanner suspects to their owners. */
+  /** Sends each log that may need a repair, as found by the completion scanner, to the server that owns it. */
   readonly rescue: (suspects: readonly Suspect[]) => Promise<unknown>;
   /** Whether a live server owns a topic. If not, a call for it waits for up to `KNOBS.ownerWaitMs`. */
   hasOwner(topic: string): boolean;
@@ -148,7 +148,9 @@ export class Engine {
   readonly maxPayloadBytes: number;
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;
-  /** Keeps a schedule from changing while it fires. A new topic would not recognise the repeated firing. */
+  /**
+   * Keeps a schedule from changing while it fires. If its topic changed, a repeated firing would not be deduplicated.
+   */
   readonly scheduleLocks = new KeyedMutex();
   /** The prefix cleaner's timer for each prefix that has no settings left. */
   readonly emptyPrefixes: TimerQueue<string>;
@@ -174,7 +176,7 @@ export class Engine {
     this.walkPrefixes = on.walksDue;
     this.logFailedRead = on.readFailed;
     this.backOff = (error) => {
-      // A slow load needs no back-off. It ends with `onLoaded` or `onSlowLoadFailed`.
+      // Ignores topics that are only slow to load. `onLoaded` or `onSlowLoadFailed` handles them when the load ends.
       if (error instanceof TopicsLoadingError) return;
       on.readFailed(error);
       this.scheduler.backOff(error.topics);
@@ -233,8 +235,9 @@ export class Engine {
    * @param needsCommit says whether an answer must wait for a commit. It may return false if no client will see the
    * answer. It has an effect only on a remote store
    * @param maxBytes the maximum bytes of large rows to load
-   * @param pacer paces the runs of a step
-   * @throws DecisionTooLargeError, QueueError `busy`, the errors of `decide`, and those of `Store.read` and `Store.commit`
+   * @param pacer learns the size of each run of `decide`, and may delay the next run (see `WriteWindow`)
+   * @throws DecisionTooLargeError, QueueError `busy`, the errors of `decide`, and those of `Store.read` and
+   * `Store.commit`
    */
   async execute<A>(
     decide: () => A,
@@ -277,8 +280,8 @@ export class Engine {
         const hasLostTopics = pin?.isBroken && answer.requests.filter((request) => 'topic' in request).length > 1;
         if (hasLostTopics && ++brokenPins > MAX_BROKEN_PINS) throw new QueueError('busy', DOES_NOT_FIT);
         const requests = loader.nextRequests(answer.requests);
-        // Releases the reserved memory before waiting for a write of large content. That write may belong to another
-        // call, which could need this memory to finish. A slow load would keep the memory from other calls for too long.
+        // Releases the reserved memory before a long wait: for a write of large content, or for a slow load. Other
+        // calls may need the memory meanwhile, including the call whose write this call waits for.
         if (requests.some((request) => 'written' in request || loader.awaitsSlowLoad(request))) {
           releaseMemory?.();
           releaseMemory = null;
@@ -303,7 +306,7 @@ export class Engine {
           if (pin === null || pin.isBroken) pin = state.residents.cache.pin();
           loadedBytes += await loader.load(requests, maxBytes - loadedBytes);
         }
-        // SQLite answers synchronously, so a long chain of reads would block the event loop.
+        // Yields after many loads. SQLite answers synchronously, so a long chain of reads would block the event loop.
         if (loads > KNOBS.usualLoads) await this.env.yieldToEventLoop?.();
         if (pacer !== undefined) await pacer.beforeRerun(releaseMemory !== null);
         checkClock?.();
@@ -368,7 +371,7 @@ export class Engine {
   }
 
   /**
-   * Like `step`, for work that the next owner or the caller resumes. So a stopping queue need not wait for the end of that work.
+   * Like `step`, but fails if the queue is stopping. Use it for work that the next owner or the caller can resume.
    * @throws QueueError `shutting-down`
    */
   async resumableStep<A>(topic: string, decide: () => A, maxBytes?: number): Promise<A> {
@@ -386,7 +389,7 @@ export class Engine {
     );
   }
 
-  /** Decides on all items, with as many `shrinkingStep`s as that takes. */
+  /** Runs `decide` on all items, one batch per `shrinkingStep`. */
   async inShrinkingSteps<I>(
     topic: string,
     items: readonly I[],
@@ -449,8 +452,8 @@ export class Engine {
   }
 
   /**
-   * Refuses to load more topics into a full memory. The eviction of a topic with a due timer needs a commit, so such topics
-   * would fill the heap while commits fail (Q10). Topics with leases cannot be evicted at all.
+   * Refuses to load more topics if the memory is full and eviction cannot make room (Q10). That happens if topics with
+   * leases fill it, or while commits fail: evicting a topic with a due timer needs a commit.
    * @throws StoreUnavailableError
    */
   #checkRoomForTopics({ requests }: CacheMiss): void {
@@ -459,12 +462,12 @@ export class Engine {
     if (load === undefined) return;
     if (this.memory.isOverfullOfLeases(load.maySkip)) {
       const error = new StoreUnavailableError(FULL_OF_LEASES);
-      // A call learns which topics are affected, so that it can still settle the leases of resident ones.
+      // Names the refused topics in the error, so that a settle call can go on with its other, resident topics.
       const topics = loads.map(({ topic }) => topic);
       throw load.maySkip ? error : new TopicsUnavailableError(topics, error);
     }
     if (!this.commits.isFailing || !this.memory.isOverfull(load.maySkip)) return;
-    // Retries the eviction, which runs only after commits.
+    // Starts a commit to retry the eviction, because eviction runs only after commits.
     if (this.commits.inFlight === 0) void this.commits.join();
     throw new StoreUnavailableError(
       'failed to load a topic: the memory stays full until the store accepts writes again',
@@ -476,8 +479,8 @@ export class Engine {
     const until = this.env.monotonic() + this.steps.sliceMs;
     waiters.serve(() => this.commits.isFull || this.env.monotonic() > until);
     this.indexEntries.update();
-    // Waiting calls are served only before a commit, so another commit follows if woken calls are left. Either `serve`
-    // ran out of budget, or the index update woke them. That commit is sent at once, before other calls can fill it.
+    // Sends another commit soon if woken lease calls are left, because they are served only before a commit. `sendNow`
+    // keeps other calls from filling that commit first.
     if (waiters.hasWoken) this.env.soon(() => this.commits.sendNow());
   }
 
@@ -489,8 +492,8 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    // While commits fail, topics pile up that cannot be evicted without a commit. So eviction then stops after
-    // `KNOBS.stepRows` such topics.
+    // While commits fail, eviction gives up after `KNOBS.stepRows` topics that it cannot evict at once. Those topics
+    // pile up during an outage, because evicting them needs a commit.
     residents.evict(this.commits.inFlight, true, this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY);
     // Eviction runs only after commits. If a pin has blocked eviction, the end of that pin starts another commit.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
@@ -499,7 +502,7 @@ export class Engine {
 
   #onRolledBack(error: unknown, wasLate: boolean): void {
     if (error instanceof FencedError) this.stop();
-    // While the store refuses all commits, the topics that failing calls load would otherwise fill the heap (Q10).
+    // Evicts after a refused commit too. Otherwise the topics that failing calls load would fill the heap (Q10).
     else if (this.commits.inFlight === 0) this.state.residents.evict(0, false, KNOBS.stepRows);
     if (this.commits.isRemote) this.leaseGrace.afterOutage();
     if (wasLate) this.scheduler.waiters.wakeAll();

@@ -14,7 +14,7 @@ import { type Deferred, deferred } from './util/deferred.ts';
 
 /** How long callers wait for a commit before they get `outcome-unknown`. The store may still apply the commit later. */
 const CALLER_TIMEOUT_MS = 20_000;
-/** A commit is stalled this long after its callers have timed out. Until then, they can still release their leases. */
+/** How long after `CALLER_TIMEOUT_MS` new decisions are still accepted, so that timed-out calls can release leases. */
 const STALLED_MS = 5_000;
 /** How long a commit may be in flight before a remote store counts as down. */
 const STORE_LATE_MS = 2_000;
@@ -28,7 +28,10 @@ interface SentCommit {
   readonly durable: Deferred<void>;
   /** Whether the store has refused the commit. This is set at once; the store's promise rejects a little later. */
   isRefused: boolean;
-  /** A timer sets this, so a server that wakes from a freeze first gets time to read the store's answer. */
+  /**
+   * Whether the commit has gone unanswered for too long. It is set by a timer instead of read from the clock, so that a
+   * server that wakes from a freeze can first read the store's answer.
+   */
   isStalled: boolean;
 }
 
@@ -79,7 +82,7 @@ export class GroupCommit {
     return this.#sent.length;
   }
 
-  /** Whether the store counts as down. */
+  /** Whether a remote store counts as down: its oldest commit has been in flight for more than `STORE_LATE_MS`. */
   get isLate(): boolean {
     const [oldest] = this.#sent;
     return this.isRemote && oldest !== undefined && this.#env.monotonic() - oldest.sentAt > STORE_LATE_MS;
@@ -96,8 +99,8 @@ export class GroupCommit {
   }
 
   /**
-   * Refuses new decisions behind a stalled commit. Each commit stays in memory until its outcome is known, and no budget
-   * covers it after its callers have timed out (Q10).
+   * Refuses new decisions if the oldest commit has gone unanswered for too long. Each commit stays in memory until its
+   * outcome is known, so further commits would pile up without a bound (Q10).
    * @throws StoreUnavailableError
    */
   assertNotStalled(): void {
@@ -137,7 +140,7 @@ export class GroupCommit {
     this.#send();
   }
 
-  /** Like `flush`, in a callback of its own. So the caller's API key does not pay for the changes of other calls. */
+  /** Runs `flush` in a later callback, so that the caller's API key is not charged for sending others' changes. */
   flushSoon(): Promise<void> {
     return new Promise((resolve) => this.#env.soon(() => resolve(this.flush())));
   }
@@ -150,7 +153,7 @@ export class GroupCommit {
 
   #send(): void {
     const durable = this.#next;
-    // No commit may build on a refused one. The rollback is about to run, and rejects the callers of both.
+    // Sends nothing after a refused commit. Its rollback is about to run, and also rejects the callers of `#next`.
     if (durable === null || this.#sent.some(({ isRefused }) => isRefused)) return;
     this.#isSending = true;
     this.#on.beforeSend();

@@ -16,21 +16,24 @@ const LEASE_GRACE_MS = 10_000;
  * or flaky store would otherwise renew the grace for ever, and a dead worker would keep its task.
  */
 const WORKING_SECONDS = 40;
-/** The completion scanner waits longer, because the reaper's timer may still stand at the end of the last grace period. */
+/**
+ * `WORKING_SECONDS` for the completion scanner. It is higher, so that the lease reaper gets to an overdue lease first.
+ * The reaper's timer may not fire until the last grace period ends.
+ */
 export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
-/** The memory for the leases whose reports have failed. Their topics get as much again. */
+/** The size limit of each of the caches `#refusedAt` and `#evictedAt`. */
 const REFUSALS = { maxSize: 4 * 1024 * 1024, sizeCalculation: (_: unknown, key: string) => 100 + 2 * key.length };
 const NEVER = Number.NEGATIVE_INFINITY;
 
 export class LeaseGrace {
   readonly #env: Pick<Environment, 'now'>;
   readonly #commits: Pick<GroupCommit, 'isLate'>;
-  /** When this server started. `NEVER`: the workers of its earlier run have ended with that process. */
+  /** When this server started. `NEVER`: its workers run in this process, so a restart needs no grace period. */
   readonly #restartedAt: number;
   #outageAt = NEVER;
   /** When this server last took each shard over. */
   readonly #takenAt = new Map<number, number>();
-  /** When a report last failed, by lease id and topic. */
+  /** When a worker's report on a lease last failed at the store. The key is `LEASE-ID.TOPIC`. */
   readonly #refusedAt = new LRUCache<string, number>({
     ...REFUSALS,
     dispose: (at, key, reason) => {
@@ -38,8 +41,8 @@ export class LeaseGrace {
     },
   });
   /**
-   * The latest time that `#refusedAt` has evicted, by topic. It counts for all leases of the topic. Otherwise forged lease
-   * ids, which the server cannot check without their rows, would end the grace of real leases (Q10).
+   * For each topic, the time in the last entry that `#refusedAt` has evicted. It applies to the topic's leases that
+   * have no entry. So a flood of forged lease ids cannot end the grace of real leases by evicting their entries (Q10).
    */
   readonly #evictedAt = new LRUCache<string, number>(REFUSALS);
   /** The times of the last durable commits that were at least a second apart, the oldest first. */
@@ -76,7 +79,7 @@ export class LeaseGrace {
     for (const shard of shards) this.#takenAt.set(shard, this.#env.now());
   }
 
-  /** Counts a commit that the store has written. */
+  /** Records the time of a durable commit in `#workedAt`, at most once a second. */
   onDurable(): void {
     const now = this.#env.now();
     if (Math.abs(now - this.#workedAt.at(-1)!) < 1_000) return;

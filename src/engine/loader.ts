@@ -41,7 +41,7 @@ const MAX_CHECKPOINTS = 100;
 /** The estimated memory of a loading topic, with its reads and eight prefixes. One call can load 1,000 topics. */
 const LOADING_TOPIC_BYTES = 8 * 1024;
 
-/** A topic gets a slow load if the open tasks of one of its logs take more pages than this. */
+/** If a log's open tasks fill more pages than this, its topic loads apart from its batch (`slow-loads.ts`). */
 const QUICK_PAGES = 2;
 const PARALLEL_PAGES = 8;
 const PAGE_RETRY_MS = 500;
@@ -269,7 +269,8 @@ export class Loader {
 
   /**
    * Runs `read` with the cache pinned, and passes the result to `adopt`. If this server has handed over shards
-   * meanwhile, it discards the result, because the new owner may have changed the rows. A broken pin discards it too.
+   * meanwhile, it discards the result, because the new owner may have changed the rows. It also discards the result if
+   * the cache has ended the pin early (`Pin.isBroken`).
    */
   async #read<T>(read: () => Promise<T>, adopt: (result: T) => void): Promise<T> {
     const { residents } = this.#context.state;
@@ -410,8 +411,8 @@ export class Loader {
     const size = store.shards > 1 ? KNOBS.prefixesPerStep : keys.length;
     const rows: (PrefixCountRow | null)[] = [];
     while (rows.length < keys.length) {
-      // The leading `/` queues loads apart from the tenant's other steps. A load pins the cache, so it must not wait
-      // behind them.
+      // Waits for a turn under the name `/TENANT`, which has its own queue. A load blocks eviction, so it must not wait
+      // behind the tenant's other steps.
       if (rows.length > 0) await steps.turn(`/${keys[rows.length]!.prefix.split('/', 1)[0]}`);
       rows.push(...(await store.read('prefixCount', keys.slice(rows.length, rows.length + size))));
     }
@@ -436,7 +437,7 @@ export class Loader {
     return { open, leased, hasSkippedTask };
   }
 
-  /** Visits the open ranges of a log. It yields between pages, because a thousand logs may be loading at once (Q10). */
+  /** Visits each row that may be an open task. It yields between pages, as many logs may be loading at once (Q10). */
   async #visitRows(log: CheckpointRow, visit: (row: TaskRow) => void): Promise<void> {
     const rest = log.scanCursor - log.completionCursor > KNOBS.fewOpenTasks ? this.#context.yieldToEventLoop : null;
     for (const page of openPagesOf(log)) {
@@ -462,7 +463,7 @@ export class Loader {
     };
     const readOrRetry = (page: { from: number; to: number }, index: number) =>
       read(page).catch((error: unknown) => {
-        // An early failure loses little work, and lets callers skip the topic at once.
+        // Retries only time-outs of later pages. Failing early loses little, and lets callers skip the topic at once.
         if (index < PARALLEL_PAGES || !(error instanceof PartitionTimeoutError)) throw error;
         return pause(this.#context, PAGE_RETRY_MS).then(() => read(page));
       });
@@ -471,7 +472,7 @@ export class Loader {
   }
 }
 
-/** Splits the open ranges of a log into pages. */
+/** Splits the id ranges that contain a log's open tasks into pages. */
 function* openPagesOf(log: CheckpointRow): Generator<{ from: number; to: number }> {
   for (const range of openRangesOf(log)) {
     for (let { from } = range; from < range.to; from += KNOBS.readAheadTasks)
@@ -479,7 +480,7 @@ function* openPagesOf(log: CheckpointRow): Generator<{ from: number; to: number 
   }
 }
 
-/** False if the cursors are out of order, because the read could be endless. `onLoaded` quarantines such a topic. */
+/** Whether a load must read open tasks of a log. False for cursors out of order, where the read could be endless. */
 const hasOpenTasks = (log: CheckpointRow): boolean => log.completionCursor < log.scanCursor && areCursorsInOrder(log);
 
 const pagesOfOpenTasks = (log: CheckpointRow): number =>

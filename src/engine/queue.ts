@@ -155,7 +155,7 @@ export class EngineQueue extends QueueBase implements Queue {
   applyPrefix(row: PrefixRow): Promise<void> {
     return this.#run(async () => {
       await applyPrefix(this.#engine, row);
-      // Only a commit proves that no other server has taken the shards without these settings.
+      // Waits for a commit, which fails if another server has taken these shards, possibly with the old settings.
       await this.#engine.execute(() => null);
     });
   }
@@ -182,7 +182,7 @@ export class EngineQueue extends QueueBase implements Queue {
     return left;
   }
 
-  /** Waits for ready tasks on behalf of a peer. @returns their number by tier, or an empty list after a time-out */
+  /** Waits for ready tasks for another server. @returns their number by tier, or an empty list after a time-out */
   ready(request: LeaseRequest): Promise<readonly number[]> {
     return this.#run(async () => untilReady(this.#engine, checkLease(request), request.signal));
   }
@@ -320,7 +320,7 @@ export class EngineQueue extends QueueBase implements Queue {
     await this.#engine.store.close();
   }
 
-  /** Runs an operation. On a full disk it repeats a read, which fails only if it shares its commit with a write. */
+  /** Runs an operation. Retries read-only ones on a local store, as a full disk fails all calls that share a commit. */
   async #invoke(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
     for (let attempt = 1; ; attempt++) {
       try {
@@ -343,7 +343,7 @@ export class EngineQueue extends QueueBase implements Queue {
     try {
       return await call();
     } catch (error) {
-      // Lists and services read outside of `execute`, so nothing has confirmed yet that the damage is real.
+      // Before reporting damage, checks whether another server has taken over. Its writes can look like damage here.
       const fence = error instanceof StoreDamagedError ? await this.#fenceError() : null;
       throw toQueueError(fence ?? error);
     } finally {
@@ -367,7 +367,7 @@ export class EngineQueue extends QueueBase implements Queue {
     return error instanceof FencedError ? error : null;
   }
 
-  /** Logs a quarantine, unless this server turns out to be fenced. It retries a commit until it knows. */
+  /** Logs a quarantine once a commit succeeds. A fenced server logs nothing, because it can see false damage. */
   async #reportDamage({ name, damage }: Topic, log: QueueLogger): Promise<void> {
     const { commits } = this.#engine;
     while (commits.isRemote) {

@@ -5,7 +5,7 @@
 import type { ScannerStatus } from '../api/types.ts';
 import type { CheckpointRow, KeyOf } from '../storage/tables.ts';
 
-/** An active log that may need a repair, and what the walk has found in it. */
+/** An active log that may need a repair, and what the completion scanner has found in it. */
 export interface Suspect extends KeyOf<'checkpoint'> {
   /** Open tasks whose lease, back-off or time to live is over. */
   readonly stalledIds: readonly number[];

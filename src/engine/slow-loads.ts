@@ -17,7 +17,7 @@ interface SlowLoad {
 }
 
 export interface SlowLoadContext extends Pick<Environment, 'timer'> {
-  /** Runs when an overdue load has failed or was discarded. The services that have skipped the topic must retry it. */
+  /** Runs if a load fails or is discarded after `KNOBS.slowLoadMs`. Services that skipped the topic must retry it. */
   onSlowLoadFailed(error: TopicsUnavailableError): void;
 }
 
@@ -33,12 +33,12 @@ export class SlowLoads {
     return this.#loads.has(topic);
   }
 
-  /** Unlike `has`, it is false for a load that has found damage. */
+  /** Whether a topic's slow load is still running. `has` also counts a load that has ended by finding damage. */
   isRunning(topic: string): boolean {
     return this.#loads.get(topic)?.hasEnded === false;
   }
 
-  /** @param load resolves to false if it has discarded its rows */
+  /** Registers the running load of a topic. @param load resolves to false if it has discarded its rows */
   start(topic: string, load: Promise<boolean>): void {
     const overdue = deferred<void>();
     const slowLoad = { done: load, overdue: overdue.promise, hasEnded: false };

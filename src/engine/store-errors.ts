@@ -17,8 +17,8 @@ export function toQueueError(error: unknown): unknown {
 }
 
 /**
- * The error of a call that has failed after an earlier one of its commits became durable. It wraps the cause, because
- * `store-unavailable` and `not-owner` mean that nothing was written. Clients and peers would repeat the call.
+ * Wraps the error of a call as `outcome-unknown`, for a call that has already committed some changes. The original
+ * error, such as `store-unavailable`, could tell clients that nothing was written, and they would repeat the call.
  */
 export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
 

@@ -24,7 +24,7 @@ const ANY_QUEUE_CALL: readonly ErrorCode[] = ['store-unavailable', 'busy'];
 const ANY_KEYED_CALL: readonly ErrorCode[] = ['unauthenticated', 'forbidden', 'rate-limited'];
 const ANY_BODY: readonly ErrorCode[] = ['body-too-large', 'unsupported-media-type', 'unsupported-encoding'];
 
-/** The only inline style of Swagger UI. It belongs to the logo that the page shows until ours replaces it. */
+/** Swagger UI's only inline style, which `DOCS_CSP` allows by its hash. It belongs to Swagger's default logo. */
 const LOGO_STYLE = '.logo_small_svg__cls-2{fill:#fff}.logo_small_svg__cls-3{fill:#85ea2d}';
 
 /**
@@ -101,18 +101,18 @@ export async function describeApi(app: App, needsKeys: boolean, basePath: string
     routePrefix: '/docs',
     indexPrefix: basePath,
     staticCSP: DOCS_CSP,
-    // Deep links would be links inside buttons, which screen readers cannot reach.
+    // Disables deep links, because Swagger UI puts them inside buttons, where screen readers cannot reach them.
     uiConfig: { deepLinking: false },
     uiHooks: {
       onRequest: ({ url, routeOptions }, reply, next) => {
         // Drops the query string. The page appends `/json` to its own URL, and a query would break the result.
         if (/^\/docs\/?\?/.test(url)) return reply.redirect(`${basePath}/docs`);
-        // Serializes the document only once, because callers need no key for it (Q10).
+        // Caches the serialized document. Anyone can request it without a key, so a request must be cheap (Q10).
         if (routeOptions.url === '/docs/json') {
           serialized ??= Buffer.from(JSON.stringify(app.swagger()));
           return reply.type('application/json; charset=utf-8').send(serialized);
         }
-        // JSON is valid YAML, and converting the document would block the server for a second.
+        // Redirects YAML requests to the JSON, which is valid YAML. Converting would block the server for a second.
         return routeOptions.url === '/docs/yaml' ? reply.redirect(`${basePath}/docs/json`) : next();
       },
     },

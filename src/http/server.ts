@@ -87,7 +87,7 @@ export interface HttpServer {
   readonly app: App;
   /** The usage of the server's budgets, and its refusals. */
   readonly budgets: Budgets;
-  /** Pass these two to the queue's `Environment`, which explains them. */
+  /** Pass `isTenantActive` and `checkQueryTime` to the queue's `Environment`, where they are documented. */
   readonly isTenantActive: () => boolean;
   readonly checkQueryTime: () => void;
   /** Starts listening, and returns the server's URL. If `port` is 0, the system chooses a free port. */
@@ -167,7 +167,7 @@ export async function createServer(queue: Queue, options: ServerOptions = {}): P
   addSchemas(app);
   handleErrors(app, log);
   readsJson(app);
-  // Without this, Node would answer `100 Continue` before the request is admitted.
+  // Handles `Expect: 100-continue` as a normal request, so that Node does not ask for the body before admission.
   app.server.on('checkContinue', (request, response) => app.server.emit('request', request, response));
   guardRequests(app, context, options);
   controlAccess(app, context, queue, keys, options.peers);

@@ -14,7 +14,7 @@ export type InputOutcome =
 export interface Requester {
   /** True if the queue may have redelivered the message to another worker. */
   readonly isGone: boolean;
-  /** Null: the request comes from a call, so no queue can deliver it again. */
+  /** The message that names the input. Null for `redrive` and `backfill`, whose inputs no queue can redeliver. */
   readonly message: Message | null;
   /** The size of the payload. */
   readonly bytes: number;
@@ -52,8 +52,8 @@ export interface ActiveInput<R = unknown> {
    */
   isRevived: boolean;
   /**
-   * The fault (kind of error) behind the latest reject. It moves to `recordFaults` once a later record is stored. See
-   * verdicts.ts.
+   * The kind of error (see verdicts.ts) of the latest rejected record. Once a later record is stored, an outage is
+   * ruled out, and the value moves to `recordFaults`.
    */
   suspectedFault: string | null;
   /**

@@ -34,7 +34,7 @@ export class BatchReader<R> {
   #iterator: AsyncIterator<Chunk<R>> | Iterator<Chunk<R>> | null = null;
   #chunk: readonly (Step<R> | BadStep)[] = [];
   #at = 0;
-  /** The pending read of the next chunk. It is kept if a batch times out first. */
+  /** The pending read of the next chunk. If `fill` stops waiting for it, the next `fill` awaits the same read. */
   #asked: Promise<Result<R>> | null = null;
   /** The positions before and after the latest batch. */
   #before: string | null = null;

@@ -8,7 +8,7 @@ import { versionAdvice } from './versions.ts';
 /** The changes of one input in the next commit. */
 export interface Batch<R> {
   readonly work: ActiveInput;
-  /** The steps to commit. Only the transaction reads `step.record`, because each access may parse a large record. */
+  /** The steps to commit. Read `step.record` only in the transaction: a `LazyStep` parses it at each access. */
   readonly records: readonly Step<R>[];
   readonly rejects: readonly BadStep[];
   readonly bytes: number;
@@ -17,8 +17,8 @@ export interface Batch<R> {
   readonly error: string | null;
   readonly failingMs?: number;
   /**
-   * True if the batch marks the input as dead or rejects a record, because of an earlier failure. The committer does
-   * not retry such a batch. If its commit fails too, the database may have caused both failures.
+   * True if the batch marks the input as dead or rejects a record, because of an earlier failure. If this commit fails
+   * too, the database may have caused both failures. So the committer answers `postponed` instead of retrying.
    */
   readonly isVerdict: boolean;
 }
@@ -30,7 +30,7 @@ export type Committed =
   | { readonly is: 'overtaken'; readonly standing: Standing }
   /** The batch fails even in a commit of its own, during or after the user's `write`. */
   | { readonly is: 'refused'; readonly error: WriteError }
-  /** The batch was not committed, and its records are not to blame. */
+  /** The batch was not committed, probably through a fault of the database. The worker rereads it after a pause. */
   | { readonly is: 'postponed' }
   /** The worker had to stop before it could reach the database. */
   | { readonly is: 'given up' };
@@ -63,7 +63,7 @@ export class Committer<R, T> {
   at = 0;
   #isRunning = false;
   #bytes = 0;
-  /** The last known turn of the event loop, on the monotonic clock. */
+  /** When the committer last let the event loop run, on the monotonic clock. See `#yield`. */
   #yieldedAt = 0;
   #onRoom: (() => void)[] = [];
 
@@ -101,8 +101,7 @@ export class Committer<R, T> {
   async #run(): Promise<void> {
     this.#yieldedAt = this.#context.environment.monotonic();
     for (let group = this.#take(); group.length > 0; group = this.#take()) {
-      // A reduced `maxRecords` shows that the input has failed before. Its group gets only one attempt before it is
-      // bisected.
+      // Tries a group only once before bisecting it, if one of its inputs has failed before (reduced `maxRecords`).
       const isSuspect = group.some(({ work }) => work.maxRecords < this.#context.batch.records);
       await this.#commit(group, isSuspect ? 1 : ATTEMPTS);
       for (const { bytes } of group) this.#bytes -= bytes;
@@ -162,7 +161,7 @@ export class Committer<R, T> {
     }
   }
 
-  /** @param attempt records whether the transaction got as far as the user's `write` */
+  /** Commits a group in one transaction. Sets `attempt.hasWritten` if the user's `write` was called. */
   async #transact(group: readonly Waiting<R>[], attempt: { hasWritten: boolean }): Promise<ReadonlySet<string>> {
     const { sink, write, metrics, environment, name, warnThrottled } = this.#context;
     const startedAt = environment.monotonic();
@@ -199,8 +198,7 @@ export class Committer<R, T> {
   }
 
   /**
-   * Looks up the inputs of batches that failed the guard or whose commit failed. Answers each batch that needs no
-   * retry.
+   * Looks up the inputs of batches whose commit was refused or has failed, and answers the batches that need no retry.
    * @param isRefused true if the sink rejected the batches as outdated; false if the commit's outcome is unknown
    * @returns the batches to commit again
    */
@@ -216,8 +214,8 @@ export class Committer<R, T> {
       if (standing === undefined) answer({ is: 'given up' });
       else if (standing.is === 'new' && work.standing.is === 'new') {
         if (!isRefused) return retry();
-        // The guard refused an input without a row: another worker may have finished it, and its row may be pruned.
-        // Releases the message, because the queue redelivers it only if nobody has acknowledged it.
+        // The sink refused a new input, because another worker may have finished it, and its row may be pruned.
+        // `taken` makes the worker release the message. The queue redelivers it only if it is still unacknowledged.
         answer({ is: 'overtaken', standing: { is: 'taken', staleInMs: 0 } });
       } else if (standing.is === 'dead' && state === 'dead') answer({ is: 'committed' });
       else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });
@@ -274,7 +272,7 @@ export class Committer<R, T> {
   }
 }
 
-/** The failed commits after which a group is bisected. An outage of the database counts as one. */
+/** A group of batches is split in half after this many failed commits. A database outage counts as one failure. */
 const ATTEMPTS = 3;
 const YIELD_MS = 50;
 /** Readers pause when the waiting batches reach this multiple of the batch size. */

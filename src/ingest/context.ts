@@ -42,7 +42,7 @@ export interface Settings {
   readonly hasVersions: boolean;
   readonly badRecords: BadRecords;
   readonly commitTimeoutMs: number;
-  /** The time-out of a call to a port: twice the commit time-out. */
+  /** The time-out of a call to the queue, the reader or the database: twice the commit time-out. */
   readonly callTimeoutMs: number;
   readonly batch: Limits;
   readonly concurrency: number;
@@ -55,7 +55,7 @@ export interface Settings {
   readonly retryMs: number;
   readonly keep: Keep;
   readonly log: QueueLogger;
-  /** Logs a warning that may recur for each record or commit. */
+  /** Logs a warning at a limited rate. Use it for warnings that may recur for each record or commit. */
   readonly warnThrottled: Warn;
   readonly environment: IngestEnvironment;
   readonly metrics: PipelineMetrics;
@@ -74,7 +74,7 @@ export const ownerOf = ({ name, commitTimeoutMs, environment }: Settings): Owner
   commitTimeoutMs,
 });
 
-/** The first pause takes 125–250 ms. Each further one is twice as long, up to 15–30 s. */
+/** The back-off between retries. The first pause takes 125–250 ms, and pauses then double up to 15–30 s. */
 const PAUSES = { backoffMs: 250, maxBackoffMs: 30_000 } as const;
 
 export const pauseMs = (failures: number, { random }: IngestEnvironment): number =>

@@ -17,7 +17,7 @@ export class LazyStep<R> implements Step<R> {
     this.data = data;
     this.next = next;
     this.bytes = data.length;
-    // An own property survives `{ ...step }` in a reader that wraps a format.
+    // Defines the getter on the instance, so that a user's reader keeps `record` when it copies `{ ...step }`.
     Object.defineProperty(this, 'record', { enumerable: true, get: () => parse(data) });
   }
 }
@@ -47,7 +47,7 @@ export function copyOf<V>(root: V): V {
     return copy;
   };
   const result = shallowCopyOf(root);
-  // The iterator also visits the copies that the loop adds.
+  // A Map's iterator also visits entries that `shallowCopyOf` adds meanwhile, so this loop reaches every depth.
   for (const copy of copies.values()) {
     for (const name of Array.isArray(copy) ? copy.keys() : Object.keys(copy)) {
       if (typeof copy[name] === 'object') copy[name] = shallowCopyOf(copy[name]);

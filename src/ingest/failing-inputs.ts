@@ -8,7 +8,8 @@ import type { Settings } from './context.ts';
 /** The maximum number of held messages with failing inputs. */
 const MAX_MESSAGES = 100;
 /**
- * The redelivery delay grows fast, because SQS moves a message to its dead letters after a fixed number of deliveries.
+ * The bounds and the growth of a failing input's redelivery delay. It grows fast to save deliveries, because SQS moves
+ * a message to its dead letters after a fixed number of them.
  */
 const AWAY_MS = { min: 30_000, max: 600_000, factor: 4 };
 
@@ -31,7 +32,7 @@ export class FailingInputs {
     return true;
   }
 
-  /** Call this when an input has ended, or has made progress. */
+  /** Stops counting an input as failing. Call this when the input has ended, or has made progress. */
   remove(work: ActiveInput): void {
     this.#held.delete(work);
   }
@@ -40,7 +41,7 @@ export class FailingInputs {
   awayMs(work: ActiveInput): number {
     const { environment, retryMs } = this.#settings;
     const failingMs = environment.monotonic() - work.failingSince!;
-    // The delivery count only lengthens the delay. It never marks an input as dead, because crashes raise it too.
+    // Backs off by the delivery count. That count never marks an input as dead, because worker crashes raise it too.
     const attempt = Math.max(...[...work.requesters].map(({ message }) => message!.attempt));
     const awayMs = Math.max(AWAY_MS.min * AWAY_MS.factor ** (attempt - 1), AWAY_MS.factor * failingMs);
     return Math.max(0, Math.min(awayMs, AWAY_MS.max, retryMs - failingMs));

@@ -71,7 +71,7 @@ export class Intake {
         some.flatMap((delivery) => found.get(delivery)!),
         since,
       );
-      // Removes the initial count that kept each delivery open until its inputs were known.
+      // Each delivery starts with one placeholder input, so that it cannot end early. This ends the placeholder.
       for (const delivery of some) delivery.ended({ is: 'done' });
     };
     for (const [index, delivery] of deliveries.entries()) {
@@ -95,8 +95,8 @@ export class Intake {
   }
 
   /**
-   * Finds the version of an input. On a failure, the input has no row that could be marked as dead. So the message
-   * stays unacknowledged, and the queue counts a failed attempt.
+   * Finds the version of an input. If that fails, the message stays unacknowledged, and the queue counts a failed
+   * attempt. The input cannot be marked as dead instead, because it has no database row yet.
    */
   async #identify(input: Input, requester: Delivery, stopping: AbortSignal): Promise<readonly InputRequest[]> {
     const { identify, log, name } = this.#context;

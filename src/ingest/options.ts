@@ -27,7 +27,7 @@ export interface PipelineOptions<R, T, Q> {
   readonly from: QueuePort;
   /** How to find the inputs in a message: the name of a format, or your own function. */
   readonly messages: keyof typeof PREPROCESSORS | Preprocessor;
-  /** Chooses the inputs to read, such as `({ name }) => name.endsWith('.json.gz')`. The others are acknowledged. Default: all. */
+  /** Selects the inputs to read, such as `({ name }) => name.endsWith('.gz')`. Others count as done. Default: all. */
   readonly filter?: (input: Input) => boolean;
   /** Reads the records of an input. Not needed for `inline` messages, whose payloads are the records. */
   readonly read?: Reader<R, Q>;
@@ -45,8 +45,9 @@ export interface PipelineOptions<R, T, Q> {
    */
   readonly badRecords?: BadRecords;
   /**
-   * The time limit of a commit, in milliseconds. Default: 60,000. After twice this time without a heartbeat from a
-   * worker, other workers take over its inputs. Each other wait also ends after twice this time. Use the same value in all processes of a pipeline.
+   * The time limit of a commit, in milliseconds. Default: 60,000. Use the same value in all processes of a pipeline.
+   * After twice this time without a heartbeat from a worker, other workers take over its inputs. Calls to the queue,
+   * the reader and the database also time out after twice this time.
    */
   readonly commitTimeoutMs?: number;
   /** The limits of one call of `write`. Default: 1,000 records, 5 MiB, and 250 ms of waiting for more records. */
@@ -197,8 +198,8 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
 const KEPT_TIMEOUTS = 10;
 
 /**
- * Checks the result of the user's `filter`. A missing `return` would silently skip every input, and an async filter
- * would accept every input.
+ * Refuses `undefined` or a promise as the result of the user's `filter`. A missing `return` would silently skip every
+ * input, and an async filter would accept every input.
  */
 function checkChoice(choice: unknown): boolean {
   if (choice !== undefined && !(choice instanceof Promise)) return Boolean(choice);
@@ -206,8 +207,8 @@ function checkChoice(choice: unknown): boolean {
 }
 
 /**
- * Handles the results of `write` that would commit without their records: it throws an Error, refuses a generator, and
- * waits for the promises of `records.map(async …)`. A synchronous `write` stays synchronous.
+ * Checks the return value of `write`, so that no position is committed without its records. It throws a returned Error,
+ * refuses a generator, and awaits an array of promises. A synchronous `write` stays synchronous.
  */
 function outcomeOf(result: unknown): unknown {
   if (result instanceof Promise) return result.then(outcomeOf);

@@ -161,7 +161,7 @@ export class Pipeline<R = any, T = unknown, Q = never> {
     if (reader?.list === undefined) {
       throw invalid('read', 'this reader', 'one that can list inputs', 's3Objects({ client, format: ndjson() })');
     }
-    // A listing and a raw URI give the same object different identities, so its records would be stored twice.
+    // Refuses `raw-uri`: its messages and a listing identify an object differently, so both would store its records.
     if (this.#messages === 'raw-uri') {
       throw invalid('messages', 'raw-uri', 'a form whose inputs can be listed', '"s3-notification"');
     }

@@ -23,7 +23,7 @@ export interface Message {
   readonly attempt: number;
   /** Strings that came with the payload, including the trace context. */
   readonly metadata: Readonly<Record<string, string>>;
-  /** A flaw that does not stop the message. The pipeline logs it. */
+  /** Describes a flaw, such as a missing id attribute. The pipeline logs it, and still processes the message. */
   readonly warning?: string;
 }
 
@@ -107,8 +107,8 @@ export class SkippedError extends Error {}
 export interface Step<R> {
   readonly record: R;
   /**
-   * The position from which the reader can continue, for example an offset. The pipeline does not interpret it. Each
-   * step needs a new one. If an input is read again, the records and positions must be the same.
+   * The position from which the reader can continue after this record, such as an offset. It is opaque to the pipeline,
+   * and must differ for each step. Rereading an input must give the same records and positions.
    */
   readonly next: string;
   /** The approximate size of the record in memory, if known. It limits the size of batches. */
@@ -129,11 +129,11 @@ export interface BadStep {
 /** What a reader yields. An empty array only shows that the reader has not stalled. */
 export type Chunk<R> = Step<R> | BadStep | readonly (Step<R> | BadStep)[];
 
-/** An input from a reader's list. */
+/** An input that `Reader.list` has found, or that a redrive has found in the database. */
 export interface Listed extends Input {
   /**
-   * When the input was created, in milliseconds since 1970. The pipeline skips an input that is older than the last pruned row.
-   * Such an input may have been ingested already, and its row pruned.
+   * When the input was created, in milliseconds since 1970. The pipeline skips an input that is older than the newest
+   * pruned row of `ebbmark_inputs`: that input may have been ingested, and its own row pruned too.
    */
   readonly createdAt?: number;
 }
@@ -151,12 +151,12 @@ export interface Reader<R, Q = never> {
    */
   read(input: Input, from: string | null, signal: AbortSignal): AsyncIterable<Chunk<R>>;
   /**
-   * Adds the current version to the identity of an input whose message names none. It runs for each delivery.
-   * If it rejects, the message comes again later, until the queue moves it to the dead letters. A SkippedError
-   * acknowledges it.
+   * Adds the current version, such as an ETag, to an input's identity if its message has no version. It runs for each
+   * delivery. After a SkippedError, the pipeline acknowledges the message. After any other error, the queue redelivers
+   * the message until it becomes a dead letter.
    */
   identify?(input: Input, signal: AbortSignal): Promise<Input>;
-  /** Lists inputs without a message, for `backfill`. For example the objects of `{ bucket, prefix }`. */
+  /** Lists the inputs for `backfill`, which uses no messages. For example, the objects of `{ bucket, prefix }`. */
   list?(request: Q, signal: AbortSignal): AsyncIterable<Listed | readonly Listed[]>;
 }
 
@@ -175,7 +175,7 @@ export interface Owner {
   readonly pipeline: string;
   /** A random id that is new at each start. So a restarted pipeline does not own its former inputs. */
   readonly token: string;
-  /** The time limit of a commit. An owner is stale after twice this time without a heartbeat. */
+  /** The time limit of a commit. After twice this time without a heartbeat, other workers may take over the inputs. */
   readonly commitTimeoutMs: number;
 }
 
@@ -197,7 +197,7 @@ export type Standing =
   | { readonly is: 'done' }
   | { readonly is: 'dead' };
 
-/** The answer of `open`. */
+/** The result of `SinkPort.open`. */
 export interface Opened {
   /** The time of the database, in milliseconds since an arbitrary moment. */
   readonly at: number;
@@ -218,7 +218,7 @@ export interface Move {
   /** The position after the last record of the commit. */
   readonly to: string | null;
   readonly state: InputState;
-  /** Why the input is dead. Null: it is not. */
+  /** Why the input is dead. Null unless `state` is `dead`. */
   readonly error: string | null;
   /**
    * How long the input has been failing at this position. A worker sets this when it releases the input, so that all
@@ -227,7 +227,7 @@ export interface Move {
   readonly failingMs?: number | undefined;
   /** The number of records in the commit, without rejects. */
   readonly records: number;
-  /** The bad records that the commit sets aside. */
+  /** The bad records that the commit stores in `ebbmark_rejects`. */
   readonly rejects: readonly BadStep[];
 }
 
@@ -243,7 +243,7 @@ export interface InputInfo {
   /** Milliseconds since 1970, by the clock of the database. */
   readonly openedAt: number;
   readonly updatedAt: number;
-  /** Null if the input is done. */
+  /** The input itself, kept for a redrive. Null once the input is done. */
   readonly input: Input | null;
 }
 
@@ -263,8 +263,9 @@ export interface SinkPort<T> {
    * Returns the state of inputs. If the owner of an unfinished input is stale or has given it up, the caller becomes
    * its owner. For inputs that the caller already owns, the call is a heartbeat.
    *
-   * If an input finished more than two commit time-outs ago, the call resets its finish time to now. Its source may
-   * have been rewritten, and the newer `Listed.createdAt` would pass the guard once the row is pruned.
+   * If an input finished more than two commit time-outs ago, the call resets its finish time to now. An identical
+   * upload may have given it a newer `Listed.createdAt`. With the old finish time, a backfill would ingest it again
+   * once its row is pruned.
    *
    * @param revive also takes over dead inputs
    */

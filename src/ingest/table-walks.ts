@@ -6,7 +6,7 @@ import { bounded } from './time-outs.ts';
 
 export const PAGE = 1_000;
 
-/** An inline input holds its payload. So pages of inputs start small, and grow while they stay below `PAGE_BYTES`. */
+/** The first page size of `unfinished`. Rows may hold whole payloads, so pages start small and grow to `PAGE_BYTES`. */
 const FIRST_PAGE = 4;
 const PAGE_BYTES = 8 * 1024 * 1024;
 const PRUNE_MS = 60_000;
@@ -28,7 +28,7 @@ export async function* pages(
   } catch (error) {
     if (!stopping.aborted) throw error;
   } finally {
-    // Does not wait, because a listing that hangs would also hang here.
+    // Closes the iterator without `await`, because `return` would hang if the listing hangs.
     iterator.return?.().catch(() => {});
   }
 }
@@ -44,7 +44,7 @@ export async function* unfinished<R, T>(
       const page = await sink.list(name, { state, after, limit });
       after = page.at(-1)?.id;
       isMore = page.length === limit;
-      // The ids are hashes, so one page is a random sample of the sizes.
+      // Sizes the next page by this page's bytes. Rows are sorted by a hash, so each page is a fair sample.
       const bytes = page.reduce((sum, { input }) => sum + sizeOf(input?.source ?? null), 0);
       limit = Math.min(PAGE, 2 * limit, Math.ceil((limit * PAGE_BYTES) / bytes));
       yield page.flatMap(({ id, input }) => (input !== null && (wanted?.has(id) ?? true) ? [input] : []));

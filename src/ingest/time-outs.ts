@@ -38,7 +38,7 @@ export function bounded<A>(
   });
 }
 
-/** The ports of one job, with a time-out for each call, and a deadline for the job's end. */
+/** Wraps the queue and the database of one job. Each call gets a time-out, and also fails if a drain takes too long. */
 export class TimedPorts<R, T> {
   readonly context: Context<R, T>;
   readonly #database = new AbortController();
@@ -75,7 +75,7 @@ export class TimedPorts<R, T> {
     return this.#database.signal;
   }
 
-  /** Starts the deadlines of a stop. */
+  /** Starts the timers after which a stopping job gives up on the database and on the queue (`DRAIN_MS`). */
   startDraining(): void {
     if (this.#timers.length > 0) return;
     const { timer } = this.context.environment;

@@ -6,7 +6,7 @@ import type { ActiveInput } from './active-input.ts';
 /** The OpenTelemetry SDK's default limit of links on one span. */
 const LINKS = 128;
 
-/** Makes a span for a commit. It links to the spans that created the messages. `write` runs inside it. */
+/** Runs `commit` in a tracing span, which links to the spans that created the batches' messages. */
 export async function committing<A>(
   pipeline: string,
   group: readonly { readonly work: ActiveInput; readonly records: readonly unknown[] }[],

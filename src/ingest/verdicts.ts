@@ -12,8 +12,8 @@ import { codeOf, storedError } from './rejects.ts';
 /** The maximum length of `ActiveInput.recordFaults`. */
 const MAX_FAULTS = 16;
 /**
- * Foreign key violations always concern a single record. The worker retries them only because the parent row may still
- * arrive.
+ * The error codes of foreign key violations. They never mean an outage, so `noteProgress` adds them to `recordFaults`
+ * without waiting for a later record to be stored.
  */
 const FOREIGN_KEY_FAULTS = ['23503', 'SQLITE_CONSTRAINT_FOREIGNKEY'];
 

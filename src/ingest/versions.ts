@@ -42,8 +42,8 @@ function adviceFor({ id, state, records }: InputInfo): string {
 }
 
 /**
- * The advice that is logged when an input becomes dead or has a reject. `warnOfEarlierVersions` is not enough, because
- * a corrected version may have arrived before the failure.
+ * Returns a log field for a dead input or a rejected record. It warns that a corrected file stores the good records
+ * again. `warnOfEarlierVersions` misses that case if the corrected file has arrived before the failure.
  */
 export const versionAdvice = ({ hasVersions }: Settings): { readonly advice?: string } =>
   hasVersions

@@ -62,9 +62,7 @@ export class Worker<R, T> {
     return this.#inputs.size - this.#pausing;
   }
 
-  /**
-   * The database's clock at its last answer. It is a lower bound for the receive time of all later messages.
-   */
+  /** The latest time that the database has reported. It serves as `Move.since` for messages received afterwards. */
   get at(): number {
     return this.#committer.at;
   }
@@ -140,7 +138,7 @@ export class Worker<R, T> {
     for (const wake of this.#onChange.splice(0)) wake();
   }
 
-  /** Queues or ends an input by its stored state. The state is null if the lookup was abandoned. */
+  /** Queues an input for reading if this worker may read it, or else ends it. A null `standing`: the lookup failed. */
   #dispatch(work: ActiveInput<R>, standing: Standing | null): void {
     closeReader(work);
     if (standing === null) this.#end(work, { is: 'open', afterMs: 0 });
@@ -177,7 +175,7 @@ export class Worker<R, T> {
       const work = this.#ready.shift();
       if (work === undefined) break;
       if (this.#stopping.signal.aborted) this.#finish(work, NOTHING, 'waiting');
-      // Gives the input up. The queue has extended none of its messages, so another worker may have them.
+      // Releases the input if the queue may have redelivered all its messages to other workers.
       else if ([...work.requesters].every(({ isGone }) => isGone)) this.#finish(work, NOTHING, 'waiting');
       else await this.#readInput(work);
     }
@@ -222,7 +220,7 @@ export class Worker<R, T> {
     return this.#stopping.signal.aborted ? 'waiting' : 'reading';
   }
 
-  /** Commits a batch without keeping a reader busy. */
+  /** Commits a batch in the background, so that the calling read loop can go on with another input. */
   #finish(work: ActiveInput<R>, filled: ReadBatch<R>, state: InputState, isVerdict = false): void {
     void this.#commit(work, filled, state, isVerdict).then((committed) => this.#after(work, filled, state, committed));
   }
@@ -256,7 +254,7 @@ export class Worker<R, T> {
     else if (committed.is === 'refused') this.#bisect(work, filled, committed.error);
     else if (state === 'done') {
       metrics.count('done');
-      // An error page of one line is a valid CSV header.
+      // Warns of an input without records. It may be a one-line error page that was parsed as a CSV header.
       if (filled.steps.length === 0 && positionOf(work) === null) warnThrottled(fields, 'an input has no records');
       this.#end(work, { is: 'done' });
     } else if (state === 'dead') {
@@ -272,7 +270,10 @@ export class Worker<R, T> {
     }
   }
 
-  /** Halves the batches of an input after a refused commit, until the bad record is alone. */
+  /**
+   * Handles a batch that `write` has refused. It halves the batch until one record is left. Then it retries or rejects
+   * that record, or marks the input as dead.
+   */
   #bisect(work: ActiveInput<R>, filled: ReadBatch<R>, error: WriteError): void {
     const [step, ...others] = filled.steps;
     if (others.length > 0) {
@@ -318,8 +319,8 @@ export class Worker<R, T> {
   }
 
   /**
-   * Returns a failing input to the queue. The stored row lets a redrive find the input even if the queue drops its
-   * message.
+   * Returns a failing input to the queue. It first stores the input's row as `waiting`, so that a redrive can find the
+   * input even if the queue drops its message.
    */
   #giveBack(work: ActiveInput<R>, afterMs: number): void {
     const failingMs = this.#context.environment.monotonic() - work.failingSince!;
@@ -352,8 +353,8 @@ export class Worker<R, T> {
 const NOTHING: ReadBatch<never> = { steps: [], bytes: 0, after: 'more' };
 
 /**
- * Stores the row of a new input that has failed. The guard refuses a new input once younger inputs have been pruned. That
- * can happen during the retries, and the input would then start over without end.
+ * An empty batch, which only stores the row of a failing input. `SinkPort.commit` refuses an input without a row once
+ * newer inputs have been pruned. So without the row, an input with long retries could start over without end.
  */
 const ROW_ONLY = {
   records: [],

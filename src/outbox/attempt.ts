@@ -16,9 +16,9 @@ const REFUSED: ReadonlyMap<unknown, string> = new Map<keyof Task, string>([
   ['saveProgress', 'publish a task for the next part'],
 ]);
 
-/** Rolls back the transaction of a handler that has given its task back. */
+/** Thrown to roll back the transaction of a handler that has called `fail`, `release` or `snooze`. */
 export class GivenBack extends Error {
-  /** The queue's answer to the handler's call. */
+  /** The result of the handler's call of `fail`, `release` or `snooze`. */
   readonly settlement: unknown;
 
   constructor(settlement: unknown) {

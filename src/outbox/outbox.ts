@@ -106,7 +106,7 @@ export class Outbox<T, W = unknown> {
     const timeoutMs = integer(options.timeoutMs ?? 60_000, '/timeoutMs', 1, 86_400_000);
     const step = Symbol();
     return async (task): Promise<Awaited<R>> => {
-      // Without an id, all calls would share one result, and only the first would run.
+      // Requires a topic and an id, which key the stored result. Without them, all tasks would get the first result.
       if (typeof task.topic !== 'string' || typeof task.id !== 'string') {
         const given = Array.isArray(task) ? 'a batch' : task;
         throw invalid('task', given, 'one task with its topic and id', 'subscriber.run(outbox.once(…)), not runBatch');

@@ -71,7 +71,7 @@ export function postgres<C extends PostgresClient>(pool: PostgresPool<C>): Outbo
 
 class PostgresOutbox<C extends PostgresClient> implements OutboxDatabase<C, Promise<void>> {
   readonly #postgres: Postgres<C>;
-  /** Qualifies names in the user's transactions, which may change the `search_path`. Empty before `prepare`. */
+  /** The schema prefix, such as `public.`, for SQL in user transactions, which may change the `search_path`. */
   #schema = '';
 
   constructor(pool: PostgresPool<C>) {

@@ -33,8 +33,8 @@ const RETRY_MS = 1_000;
 /** The limit on the set of blocked topics. Above it, the relay clears the set and tries all topics again. */
 const MAX_BLOCKED = 100_000;
 /**
- * Each read must scan past rejected rows, and those of blocked topics. To limit that load, an idle relay pauses this many
- * times as long as its last read took.
+ * An idle relay pauses this many times as long as its last read took. This limits the database's load when reads are
+ * slow, because they scan past many rows that are rejected or belong to blocked topics.
  */
 const REST_FACTOR = 4;
 
@@ -135,7 +135,7 @@ export class Relay {
     const relayTopics = async (): Promise<void> => {
       for (let next = queue.pop(); next !== undefined; next = queue.pop()) await this.#relayTopic(next);
     };
-    // All calls must end before the connection is closed, even if one fails.
+    // `allSettled` waits for all calls even if one fails, so that none is running when the connection closes.
     const ended = await Promise.allSettled(Array.from({ length: CALLS_AT_ONCE }, relayTopics));
     const failure = ended.find((one) => one.status === 'rejected');
     if (failure === undefined) return this.#passTasks.succeeded(rows.length, performance.now() - startedAt);
@@ -187,13 +187,13 @@ export class Relay {
   /** Makes one enqueue call. Returns null if the queue refused the whole call, and smaller calls may succeed. */
   async #enqueue(topic: string, items: readonly Item[]): Promise<readonly EnqueueResult[] | null> {
     const tasks = items.map(({ task }) => task);
-    // A stop does not abort a call in flight: its tasks may be stored, and their rows must then be deleted. Retries end
-    // after LEAD_MS, when another relay may have taken over.
+    // Stopping the relay aborts only the back-off. A running call may store its tasks, whose rows must then be deleted.
+    // Retries end after LEAD_MS, when another relay may have taken over.
     const retry = { forMs: LEAD_MS, signal: NEVER, backoffSignal: this.#signal };
     try {
       return await this.#connection.call(() => this.#backend.enqueue(topic, tasks), retry);
     } catch (thrown) {
-      // JSON.stringify overflows the stack for a row that is nested thousands of levels deep.
+      // Treats a RangeError as an invalid task: JSON.stringify overflows the stack on very deeply nested payloads.
       const error = thrown instanceof RangeError ? new QueueError('invalid-input', textOfError(thrown)) : thrown;
       if (!(error instanceof QueueError)) throw error;
       if (items.length > 1 && SPLITTABLE_CODES.has(error.code)) return null;

@@ -48,10 +48,10 @@ const SQL = {
 };
 
 /**
- * The outbox in a SQLite database. Outside of a transaction, a task is published at once.
+ * The outbox in a SQLite database. A `publish` outside a transaction is committed at once.
  *
- * A handler of `once` may be async, but should not wait for anything slow. A SQLite connection has only one transaction, so
- * other code that writes meanwhile gets the error SQLITE_READONLY. On another connection, it would block the event loop.
+ * A handler of `once` may be async, but should not wait for anything slow. While it waits, other writes on the same
+ * connection fail with SQLITE_READONLY, and writes on another connection block the event loop.
  */
 export function sqlite<D extends SqliteDatabase>(database: D): OutboxDatabase<D, void> {
   return new SqliteOutbox(database);
@@ -85,7 +85,7 @@ class SqliteOutbox<D extends SqliteDatabase> implements OutboxDatabase<D, void> 
 
   waiting(limit: number, except: readonly string[]): Promise<readonly Waiting[]> {
     return serialized(this.#database, () => {
-      // Reading inside the user's open transaction could return tasks that are rolled back later.
+      // Returns no tasks while the user has a transaction open, because its tasks could still be rolled back.
       if (this.#database.inTransaction) return [];
       return this.#sql(SQL.waiting).all(JSON.stringify(except), limit) as Waiting[];
     });

@@ -24,7 +24,7 @@ interface Stored extends PlainOptions {
   readonly bytes?: string;
 }
 
-/** PostgreSQL's `encode` breaks lines. */
+/** Whether a text is base64. It allows white space, because PostgreSQL's `encode` inserts line breaks. */
 const isBase64 = (text: string): boolean =>
   /^[\w+/\s-]*={0,2}$/.test(text) && String(text).replace(/[\s=]+/g, '').length % 4 !== 1;
 const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => field !== 'payload'));
@@ -44,7 +44,7 @@ export function taskText(topic: string, payload: TaskPayload, options: OutboxOpt
   checkRepeatable(options);
   const isBytes = payload instanceof Uint8Array;
   const size = isBytes ? payload.byteLength : Buffer.byteLength(jsonText(payload, '/payload'));
-  // The server's own limit is not known here. If it is lower, the relay marks the row as rejected.
+  // Checks the highest limit that a server can have. If the real limit is lower, the relay marks the row as rejected.
   const { max } = MAX_PAYLOAD_BYTES;
   if (size > max)
     throw new QueueError('payload-too-large', `the payload has ${size} bytes; at most ${max} are allowed`);

@@ -17,7 +17,10 @@ export interface AuditableStore extends Store {
   logsOfTasks(): AsyncIterable<LogOfTasks>;
   /** Reads tasks of one segment. Absent: `readRange` finds all tasks of a log without its checkpoint. */
   readSegment?(from: KeyOf<'task'>, limit: number): Promise<readonly Rows['task'][]>;
-  /** Makes later reads of tasks return `LOST_CONTENT` instead of failing. Absent: lost content does not fail such reads. */
+  /**
+   * Makes later reads return `LOST_CONTENT` for a missing payload or result. Absent: the store's reads never fail on
+   * one.
+   */
   tolerateLostContent?(): void;
 }
 

@@ -31,7 +31,7 @@ export interface TimerEntry {
   readonly topic: string;
 }
 
-/** A page may be short or empty although more pages follow. */
+/** One page of an index read. It may be short or empty although more pages follow. */
 export interface IndexPage<Entry, Position> {
   readonly entries: readonly Entry[];
   /** Where the next page begins. Null: this page is the last one. */

@@ -21,7 +21,7 @@ export class StoreSealedError extends Error {
   }
 }
 
-/** The tables of a store, or the reader of a keyspace. */
+/** Anything that can read the table `seal`: a store, or the `TableReader` of a keyspace. */
 export interface SealReader {
   scan(table: 'seal', after: null, limit: number): Promise<readonly object[]>;
 }
@@ -32,7 +32,7 @@ export async function readSeal(tables: SealReader): Promise<SealRow | null> {
   return seal as SealRow | null;
 }
 
-/** @param store the store's description @throws StoreSealedError */
+/** Throws StoreSealedError if `ebbmark copy` has sealed the store. @param store the store's description */
 export async function assertUnsealed(store: string, tables: SealReader): Promise<void> {
   const seal = await readSeal(tables);
   if (seal !== null) throw new StoreSealedError(store, seal);

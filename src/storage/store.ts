@@ -72,8 +72,8 @@ export interface Store extends Indexes {
   /** Whether the store has reached its size limit. The engine then refuses new tasks, but serves all other calls. */
   isFull(): boolean;
   /**
-   * Whether the driver's memory is full, and the database refuses the rows around this changed task. The engine then
-   * refuses the change, because even the results of cached tasks could fill the heap (Q10). False for other tables.
+   * Whether the engine must refuse this change of a task, to bound memory (Q10). True if the driver's buffer is full
+   * and writes to the task's partition are failing. Always false for rows that are not tasks.
    */
   readonly hasNoRoomFor?: (change: Change) => boolean;
   /** Resolves if the database answers. */
@@ -137,9 +137,9 @@ export interface Store extends Indexes {
 
 /** The write of one decision's large content. */
 export interface WriteAhead {
-  /** A remote store rejects it only if the commit could not carry the unwritten content. */
+  /** Settles when the write ends. A remote store rejects only if the unwritten content is too large for a commit. */
   readonly written: Promise<unknown>;
-  /** Drops the content that no commit has used. Until then, the store keeps it in memory. Call it after the write has ended. */
+  /** Frees the content that no commit has used. Call it after `written` has settled. */
   release(): void;
 }
 

@@ -394,7 +394,7 @@ export const isContentRef = (content: Content | null): boolean =>
 /** Whether a task's row has only the columns of an update, because Cassandra has lost its first write. */
 export const isFragment = (row: Task): boolean => row.enqueuedAt === null;
 
-/** Stands for a large value that has lost a chunk. No JSON text equals it. */
+/** The placeholder for a large value that cannot be read because a chunk is missing. It is not valid JSON. */
 export const LOST_CONTENT = '@lost';
 
 /** The size in bytes of a value, or of the value behind a reference. Text counts as UTF-8. */

@@ -116,7 +116,7 @@ export function received(by: Tracer, tasks: readonly Carried[], askedAt: number)
 export interface Processing {
   /** Runs code inside the span. */
   run<T>(work: () => T): T;
-  /** @param error why the work failed. Absent: it succeeded */
+  /** Ends the span. Passing an `error` marks it as failed. */
   end(error?: unknown): void;
 }
 

@@ -14,7 +14,7 @@ const TRACESTATE = 'tracestate';
  * task of the call would store a copy.
  */
 const MAX_STATE = 512;
-/** Version 00 has these four parts. Later versions may have more. */
+/** Matches a `traceparent`: version, trace id, span id and flags. Versions after 00 may add further parts. */
 const FORM = /^(?!ff)([\da-f]{2})-([\da-f]{32})-([\da-f]{16})-([\da-f]{2})(-.*)?$/;
 
 /** The trace context in which a task was created. Null: its metadata have none, or an invalid one. */
@@ -45,7 +45,7 @@ export function metadataOf({ traceId, spanId, traceFlags, traceState }: SpanCont
 export function contextOfHeaders(headers: Readonly<Record<string, string | string[] | undefined>>): Metadata | null {
   const { traceparent, tracestate } = headers;
   if (typeof traceparent !== 'string') return null;
-  // A request may have this header several times (RFC 9110, section 5.3).
+  // Joins repeated `tracestate` headers into one list (RFC 9110, section 5.3).
   const state = Array.isArray(tracestate) ? tracestate.join(',') : tracestate;
   const carried = { traceparent, ...(state && state.length <= MAX_STATE ? { tracestate: state } : {}) };
   return creationContextOf(carried) === null ? null : carried;

@@ -158,7 +158,7 @@ export class Drain {
           if (!answer!.ok) throw refusalOf(answer!);
         },
       });
-      // The queue checks whether the result is valid JSON.
+      // The cast is safe, because the ack below checks that the result is valid JSON.
       result = (await returned) as JsonValue | undefined;
     } catch (error) {
       stopWatching();

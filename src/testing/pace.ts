@@ -15,7 +15,7 @@ const POLL_MS = 5;
 export class Pace {
   readonly clock: VirtualClock;
   readonly #isLeased: () => boolean;
-  /** The workers that poll again as soon as a task is ready: the function that wakes each, and its check. */
+  /** The idle workers in `sleep`. Maps each worker's wake-up function to its check for a ready task. */
   readonly #sleepers = new Map<() => void, () => Promise<boolean>>();
   #changes = 0;
   readonly #waiting = new Set<() => void>();
@@ -43,7 +43,7 @@ export class Pace {
     for (const wake of this.#sleepers.keys()) wake();
   }
 
-  /** Resolves when `hasTask` holds after a move of the clock, after the next write, or when the signal aborts. */
+  /** Waits until `hasTask` is true, the queue is written to, or the signal aborts. `settle` rechecks `hasTask`. */
   async sleep(hasTask: () => Promise<boolean>, signal: AbortSignal | undefined): Promise<void> {
     const { promise, resolve: wake } = deferred<void>();
     this.#sleepers.set(wake, hasTask);

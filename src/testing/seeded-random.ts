@@ -31,7 +31,7 @@ export class SeededRandom {
     return (sum >>> 0) / 4_294_967_296;
   }
 
-  /** 22 characters of base64url. */
+  /** Returns a random token of 22 base64url characters. */
   token(): string {
     let token = '';
     for (let index = 0; index < 22; index++) token += BASE64URL[Math.floor(this.next() * 64)];

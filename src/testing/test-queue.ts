@@ -167,7 +167,7 @@ export class TestQueue extends QueueBase implements Queue {
 
   /** For `Client`: waits until another long poll may find a task. @returns false if the signal has aborted */
   whenReady = async ({ signal, ...request }: LeaseRequest): Promise<boolean> => {
-    // After an error, the next long poll reports it.
+    // Treats an error as a ready task, so that the worker polls again and gets the error itself.
     const hasTask = () =>
       this.#queue.ready({ ...request, waitMs: 0 }).then(
         ({ length }) => length > 0,

@@ -23,7 +23,7 @@ interface Member {
 /** Node options that a child must not inherit. It would run the parent's inline script, or refuse to load a file. */
 const EVAL_OPTIONS = ['-e', '-p', '-pe', '--eval', '--print', '--input-type'];
 
-/** Whether an argument is one of those options, or its value. */
+/** Whether an argument is one of `EVAL_OPTIONS`, or the value that follows one. */
 const isOfEval = (argument: string, previous = ''): boolean =>
   EVAL_OPTIONS.includes(argument.startsWith('-') ? argument.split('=', 1)[0]! : previous);
 
@@ -142,7 +142,7 @@ export class Pool {
       fail(new Error(`The handler's ${this.#runtime} ended with ${signal ?? `exit code ${code}`}`)),
     );
     member.events.on('message', (message) => {
-      // The handler's module may send messages too, such as `ready` for a process manager.
+      // Ignores messages without `ebbmark`. The handler's module may send its own, for example to a process manager.
       if (message?.ebbmark !== undefined && this.#members.has(member)) this.#onReply(member, message.ebbmark);
     });
     member.setBusy(false);
@@ -154,7 +154,7 @@ export class Pool {
     this.#jobs.get(member)?.resolve(reply);
     this.#jobs.delete(member);
     member.setBusy(false);
-    // Removes a member after a crash or a failed import (which Node caches). Its later tasks would fail too.
+    // Ends the thread or process after a crash or a failed import. Node caches a failed import, so it would recur.
     if ('nack' in reply && !reply.isReusable) this.#remove(member);
     else this.#dispatch();
   }

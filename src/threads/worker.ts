@@ -30,7 +30,7 @@ export interface Request {
   readonly task: TaskData;
 }
 
-/** A result travels as JSON text or as bytes, because a clone would lose its `toJSON`. */
+/** The outcome of a task, sent to the pool. A result is JSON text or bytes, because cloning would lose its `toJSON`. */
 export type Reply =
   | { readonly result: string | Uint8Array | undefined }
   | { readonly snooze: Snooze }
@@ -77,7 +77,7 @@ async function runTask({ url, task }: Request): Promise<Reply> {
   let isReusable = false;
   try {
     const { default: exported } = await import(url);
-    // TypeScript compiles a default export to `exports.default` in CommonJS.
+    // Unwraps a second `default`, which appears if TypeScript has compiled the module to CommonJS.
     const handler = exported?.default ?? exported;
     if (typeof handler !== 'function') {
       throw new TypeError(

@@ -18,7 +18,7 @@ export function intercepted<T extends object>(
   intercept: (method: string | symbol, args: readonly unknown[], call: Method) => unknown,
   fields?: object,
 ): T {
-  // A proxy must not replace a constant field of its own target. It may replace an inherited one.
+  // With `fields`, proxies a child object of `target`, because a Proxy cannot override its target's constant fields.
   const proxy: T = new Proxy(fields === undefined ? target : Object.create(target), {
     get(_, name) {
       const member: unknown = Reflect.get(fields && Object.hasOwn(fields, name) ? fields : target, name);

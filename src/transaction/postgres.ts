@@ -25,8 +25,8 @@ export interface Result<R> {
 }
 
 /**
- * Runs user code with a handle of the transaction, and then checks its deferred constraints. The handle ends when the code
- * has returned or thrown.
+ * Runs user code with a handle (a proxy of the client), and then checks the transaction's deferred constraints. The
+ * handle refuses all calls once the code has returned or thrown.
  */
 export type Lend<C> = <A>(work: (handle: C) => A) => Promise<Awaited<A>>;
 
@@ -55,16 +55,16 @@ const ignoredError = (): Error => new Error('a statement failed, and the functio
 export class Postgres<C extends PostgresClient> {
   readonly #pool: PostgresPool<C>;
   readonly #isolation: string;
-  /** The SQL that restores the `search_path` of `prepare`. User code may have left another one on a pooled connection. */
+  /** The SQL that restores the `search_path` that `prepare` saw. User code may change it on a pooled connection. */
   #restorePath = '';
 
   /** @param isolation the isolation level of transactions. Default: that of the database */
   constructor(pool: PostgresPool<C>, isolation?: 'READ COMMITTED') {
     this.#pool = pool;
     this.#isolation = isolation === undefined ? '' : `ISOLATION LEVEL ${isolation}`;
-    // Without a listener, a broken idle connection would end the process. The pool replaces it by itself.
+    // Ignores errors of idle connections, which the pool replaces. Without a listener, they would end the process.
     if (pool.listenerCount('error') === 0) pool.on('error', () => {});
-    // Only the pool can end an attempt to connect. Without a time-out, silent attempts would take all its slots for good.
+    // Gives the pool a connect time-out. Only the pool can cancel hanging attempts, which would fill all its slots.
     if (pool.options !== undefined) pool.options.connectionTimeoutMillis ||= CONNECT_MS;
   }
 
@@ -105,7 +105,7 @@ export class Postgres<C extends PostgresClient> {
         if (command !== 'COMMIT') throw ignoredError();
         return answer;
       } catch (error) {
-        // A ROLLBACK fails only on a broken connection, which the pool discards.
+        // Ignores a failed ROLLBACK. It fails only on a broken connection, which the pool discards.
         await client.query('ROLLBACK').catch(() => {});
         throw error;
       }
@@ -133,7 +133,7 @@ export class Postgres<C extends PostgresClient> {
     try {
       return await within(ms, 'the transaction on PostgreSQL', working);
     } catch (error) {
-      // After a failover, only a new connection reaches the new primary.
+      // Discards a connection to a read-only standby. After a failover, only a new connection reaches the primary.
       if ([error, Object(error).cause].some((one) => Object(one).code === READ_ONLY)) broken ??= error as Error;
       throw broken ?? error;
     } finally {
@@ -168,7 +168,7 @@ async function lend<C extends PostgresClient, A>(
       checkStatement(config?.text ?? config);
       checkText(Array.isArray(args[1]) ? args[1] : config?.values);
     };
-    // A cursor or a COPY stream reports through its own events.
+    // Passes on a cursor or a COPY stream without wrapping it in a promise, because it reports through events.
     if (config?.submit !== undefined) {
       checkOpen();
       check();
@@ -180,7 +180,7 @@ async function lend<C extends PostgresClient, A>(
       try {
         check();
       } catch (refusal) {
-        // Fails the transaction, as an error of PostgreSQL would. The function may never look at this promise.
+        // Aborts the transaction too, so that it cannot commit even if the user's code ignores this rejection.
         await client.query(ABORT).catch(() => {});
         throw refusal;
       }
@@ -189,13 +189,13 @@ async function lend<C extends PostgresClient, A>(
     running++;
     answer.then(onSettled, (error: unknown) => {
       onSettled();
-      // After a client-side conversion error (no `severity`), pg's cache of prepared statements is wrong. So the
-      // connection is discarded.
+      // Discards the connection if a named statement has failed inside pg (only server errors have a `severity`).
+      // After a failed conversion of a value, pg's cache of prepared statements is wrong.
       if (config?.name !== undefined && Object(error).severity === undefined) checkout.isSpoiled = true;
     });
     if (typeof callback !== 'function') return answer;
-    // Query builders such as Knex pass a callback. It gets errors as its argument, because a throw inside one of pg's
-    // own callbacks would end the process.
+    // Supports the callback that query builders such as Knex pass. Errors go to that callback instead of being thrown,
+    // because a throw inside one of pg's own callbacks would end the process.
     return void answer.then(
       (result) => callback(null, result),
       (error: unknown) => callback(error),

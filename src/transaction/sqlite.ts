@@ -45,8 +45,8 @@ export async function serialized<R>(database: SqliteDatabase, call: () => R | Pr
 }
 
 /**
- * Queues a transaction with user code, and starts it once the microtask queue is empty. Otherwise unrelated writes
- * could join it and be rolled back.
+ * Runs a transaction with user code, after all earlier calls and pending promise callbacks. Those callbacks could
+ * otherwise write into the transaction, and lose their writes in its rollback.
  */
 export const isolatedTransaction = <R>(database: SqliteDatabase, work: () => R | Promise<R>): Promise<R> =>
   serialized(database, () => setImmediate().then(() => transaction(database, work)));
@@ -104,7 +104,7 @@ class WriteLock {
       this.#database.exec('PRAGMA query_only = ON');
       this.#state = 'locked';
     } catch {
-      // No guard is needed: SQLite refuses writes on a closed connection, and on one with an open iterator.
+      // The PRAGMA fails if the connection is closed or has an open iterator. Writes then fail even without the lock.
       this.#state = 'open';
     }
   }
@@ -114,8 +114,8 @@ const isNamedParameters = (value: unknown): value is object =>
   typeof value === 'object' && value !== null && !ArrayBuffer.isView(value);
 
 /**
- * Runs user code with a handle of the open transaction. The handle and its statements end when the code has returned or thrown,
- * or after `timeoutMs`.
+ * Runs user code with a handle (a proxy of the connection) in the open transaction. The handle and its statements
+ * refuse all calls once the code has returned or thrown, or after `timeoutMs`.
  * @returns a promise only if `work` is asynchronous
  */
 export function lend<D extends SqliteDatabase, A>(
@@ -136,7 +136,7 @@ export function lend<D extends SqliteDatabase, A>(
     lock.end();
   };
   const enter = (): void => {
-    // SQLite itself ends a transaction on some errors, such as RAISE(ROLLBACK) in a trigger.
+    // Checks `inTransaction` too, because SQLite rolls back by itself on some errors, such as RAISE(ROLLBACK).
     if (!isLent || !database.inTransaction) throw transactionEnded();
     lock.openBriefly();
   };
@@ -170,7 +170,7 @@ export function lend<D extends SqliteDatabase, A>(
     takeBack();
     throw error;
   }
-  // Some query builders return objects that are not promises, but run when they are awaited.
+  // Tests for `then` instead of Promise, because some query builders return thenables that run only when awaited.
   if (typeof (answer as PromiseLike<A> | null | undefined)?.then !== 'function') return end(answer as A);
   return within(timeoutMs, 'the transaction on SQLite', answer as PromiseLike<A>).then(end, async (error: unknown) => {
     takeBack();

@@ -8,19 +8,17 @@ import type { Running, Servers } from './world/servers.ts';
 const TASKS = 40;
 /** The time in which a worker handles a task, and begins to wait for the next one. */
 const PACE_MS = 25;
-/** The calls that a task can cause. Pings and the completion scanner run with or without tasks. */
+/** The peer calls to count. Pings and scanner calls are left out, because they also run without tasks. */
 const CALLS = ['enqueue', 'ready', 'lease', 'settle'];
 
 export interface FanOut {
   /** The mean number of calls for a task, if one worker waits at each server. */
   readonly everywhere: number;
-  /**
-   * The same, if workers wait at only two servers. Most tasks then go to a worker at another server than their owner.
-   */
+  /** The mean number of calls for a task, if workers wait at only two servers. Most tasks then cross servers. */
   readonly atTwo: number;
   /**
-   * How long a new task takes to reach the only waiting worker. All other servers still have a watch open, but their
-   * workers are busy.
+   * How long a new task takes to reach the only waiting worker. The other servers still long-poll the owner for ready
+   * tasks, although their own workers have stopped waiting.
    */
   readonly pastBusyMs: number;
   /** The mean number of calls for a lease by priority and its ack, while each server has a backlog. */
@@ -28,7 +26,7 @@ export interface FanOut {
 }
 
 export function measureFanOut(servers: number): Promise<FanOut> {
-  // The time scale keeps the completion scanner out of the measurement. All topics fit into memory.
+  // A large `timeScale` postpones the completion scanner until after the measurement.
   return inCalmCluster(
     { servers, shards: Math.max(32, servers), timeScale: 1_000, topicBytes: ALL_TOPICS_FIT },
     measure,
@@ -47,7 +45,7 @@ async function measure(loop: EventLoop, servers: Servers): Promise<FanOut> {
       .flatMap(({ queue }) => CALLS.map((name) => queue.measures().peerCalls.get(name)?.seconds.count ?? 0))
       .reduce((sum, calls) => sum + calls);
 
-  /** Measures the calls for each task. All tasks are enqueued within one long poll, so no watch times out meanwhile. */
+  /** Returns the mean number of peer calls per task. It ends before a long poll between servers needs renewing. */
   const callsForTask = async (prefix: string, withWorkers: readonly Running[]): Promise<number> => {
     let onAcked = (): void => {};
     const work = async (server: Running): Promise<void> => {
@@ -93,7 +91,7 @@ async function measure(loop: EventLoop, servers: Servers): Promise<FanOut> {
       }
       return (peerCalls() - before) / tasks;
     };
-    // The first two calls ask each server.
+    // Leaves the first two leases out of the measurement, because they ask every server.
     await work(2);
     await loop.sleep(500);
     return work(2 * running.length);

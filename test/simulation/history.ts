@@ -52,7 +52,7 @@ export interface Calls {
     args: { topic: string; id: string; change: { priority?: number; delayMs?: number } };
     value: TaskInfo;
   };
-  /** `prefix` is set if the call stands for a call on that prefix (`history-checks/per-topic-calls.ts`). */
+  /** `perTopicCalls` splits a call on a prefix into one call per topic, and sets `prefix` to the original target. */
   configure: { args: { topic: string; patch: SettingsPatch; prefix?: string }; value: null };
   purge: { args: { topic: string }; value: null };
   redrive: { args: { topic: string; request: RedriveRequest }; value: RedriveResult };
@@ -108,9 +108,9 @@ export interface History {
   readonly calm: boolean;
   /** Whether the servers evict topics that have tasks. Absent: they do not. */
   readonly evicts?: boolean;
-  /** For example the tasks of a peer that has answered too late for its lease call. Absent: none are known. */
+  /** The stored leases that no worker received, for example because a peer answered too late. */
   readonly unseenLeases?: readonly UnseenLease[];
-  /** Absent: none. */
+  /** The calls between servers that got no answer. */
   readonly unansweredRpcs?: readonly UnansweredRpc[];
   /** The maximum time between a delayed task's due time and its becoming ready. */
   readonly delayedLateMs: number;
@@ -122,7 +122,7 @@ export interface History {
   readonly servers: number;
   /** The maximum difference between the clocks of two servers. */
   readonly clockErrorMs: number;
-  /** How far the `clock` of a moment may be from the clock that the topic's owner has at that moment. */
+  /** The maximum difference between `Moment.clock` and the clock of the topic's owner at the same time. */
   readonly momentErrorMs: number;
   /** The simulation time at which the final drain began. No faults occur after it. */
   readonly quietFrom: number;

@@ -27,7 +27,7 @@ const DRAIN_IDLE_MS = 15_000;
 const DRAIN_SETTLED_MS = 1_000;
 /** The maximum latency of a message when no faults occur. */
 const MAX_LATENCY_MS = 50;
-/** The mean extra wait with a squatter. It is longer than any lease without an extension. */
+/** The mean extra run time if a `Squatter` holds a task. It lets the leases of other workers expire meanwhile. */
 const SQUATTED_MS = 3_000;
 /** A pause that is long enough for a failover. */
 const LONG_PAUSE_MS = 12_000;
@@ -35,7 +35,7 @@ const LONG_PAUSE_MS = 12_000;
 const WOKEN_MS = 1_500;
 /** The deadline for each call after faults have stopped, including long polls. */
 const CALL_TIMEOUT_MS = 60_000;
-/** Half of the producers, workers and operators have an API key. Its limit is never reached, because the checkers expect no refusals. */
+/** The API keys that actors draw from; half get none. `limit` is out of reach, as checkers expect no refusals. */
 const API_KEYS = [undefined, undefined, ...['c', 'd'].map((id) => ({ id: id.repeat(12), share: 0.5, limit: 100_000 }))];
 
 export class Phases {
@@ -47,7 +47,7 @@ export class Phases {
   /** The sequence numbers of the calls that configured the topics initially. */
   setup: readonly number[] = [];
   quietFrom = Number.POSITIVE_INFINITY;
-  /** The spread of the clocks up to the last call of the history. The later weeks would inflate it, through drift. */
+  /** The largest difference between server clocks, up to the final reads. Drift in later phases would inflate it. */
   clockErrorMs = 0;
 
   constructor(world: World, random: Random, faults: Faults, deployment: Deployment) {
@@ -62,7 +62,7 @@ export class Phases {
     const inspector = new Inspector('inspector', this.#random.fork(), this.#world);
     const administrator = new Administrator('administrator', this.#random.fork(), this.#world);
     await servers.start(scenario.servers);
-    // Waits out the lease grace, because the rules for calm runs expect leases to run out on time.
+    // Waits, because no lease expires in a new owner's first `LEASE_GRACE_MS`. Calm runs expect punctual expiry.
     if (scenario.store === 'cassandra' && scenario.profile === 'calm') await loop.sleep(LEASE_GRACE_MS);
     await inspector.configureTopics();
     const keeper = scenario.schedule === null ? null : new ScheduleKeeper(scenario.schedule, this.#world);
@@ -79,7 +79,7 @@ export class Phases {
     ]);
     const stopFaults = this.#injectProcessFaults();
     await actors.produced;
-    // With a squatter, wait longer, so that other leases expire behind its task.
+    // Waits longer if a `Squatter` holds a task, so that the leases of later tasks expire meanwhile.
     await loop.sleep(scenario.afterLoadMs + (scenario.squatter ? this.#random.exponential(SQUATTED_MS) : 0));
     await stopFaults();
     const { delayMs } = scenario.rates;
@@ -99,7 +99,7 @@ export class Phases {
     await loop.sleep(this.#faults.inFlightUntil - loop.now);
     await servers.untilHealthy();
     stopCalling();
-    // Wait until the servers are idle. An abandoned call could otherwise pause a topic after the resume below.
+    // Waits until the servers are idle, so that no abandoned call can pause a topic after `prepareDrain` resumes it.
     for (let idleSince = loop.now; loop.now - idleSince < MAX_LATENCY_MS; ) {
       await loop.sleep(MAX_LATENCY_MS / 5);
       if (!servers.idle) idleSince = loop.now;
@@ -129,14 +129,14 @@ export class Phases {
     // The reference queue needs clocks that do not jump.
     if (scenario.jumpEveryMs === 0 && comparer.random.chance(0.3)) await comparer.run();
     const backlog = new Backlog('backlog', tenant.random.fork(), this.#world);
-    // The timer reader walks each period of an absence. Short periods would take too many steps.
+    // Skips `Backlog` if timer periods are short. Reading weeks of them would take too many simulation steps.
     if (scenario.knobs.timerPeriodMs === undefined && backlog.random.chance(0.25)) await backlog.run(this.#deployment);
     this.violations.push(...tenant.violations, ...comparer.violations, ...faultComparer.violations);
     this.violations.push(...administrator.violations, ...(await this.#deployment.check()));
     this.violations.push(...(await this.#deployment.checkEnd(servers, this.#random)));
   }
 
-  /** Reads each topic through each server twice a second, because servers must recover under load too. Returns a function that ends it. */
+  /** Keeps load on recovering servers: each reads each topic twice a second. Returns a function that stops it. */
   #keepCalling(): () => void {
     const { servers, loop, scenario } = this.#world;
     const call = (): void => {
@@ -149,7 +149,7 @@ export class Phases {
     return () => cancel();
   }
 
-  /** Starts the load. @param others the runs of further actors, which `finished` includes */
+  /** Starts the actors. @param others the promises of actors that already run; `finished` waits for them too */
   #actors(others: readonly unknown[]): { readonly produced: Promise<unknown>; readonly finished: Promise<unknown> } {
     const { scenario } = this.#world;
     const many = <T>(count: number, make: (index: number) => T): T[] =>
@@ -183,7 +183,7 @@ export class Phases {
     let stopped = false;
     const every = (meanMs: number, inject: () => unknown): void => {
       if (meanMs === 0) return;
-      // Skips the time in which all servers are frozen. Otherwise hardly any server would live to wake up.
+      // Postpones the next fault until `freezeAll` ends. Faults throughout a long freeze would kill almost all servers.
       loop.after(servers.frozenMs + random.exponential(meanMs), () => {
         if (stopped) return;
         injected.push(inject());
@@ -268,7 +268,7 @@ export class Phases {
     const leased = Promise.all(workers);
     if (!(await loop.within(WOKEN_MS, leased)) || (await leased).some((tasks) => tasks.length === 0))
       this.violations.push(`liveness: a worker sleeps beside a ready task of ${topic}`);
-    // The acks come last, because each would wake another worker.
+    // Acks only after the check, because an ack could wake a worker and so hide a lost wake-up.
     const ack = (await leased).flat().map(({ leaseId }) => ({ leaseId }));
     await servers.direct((queue) => queue.settle({ ack }));
   }
@@ -276,8 +276,8 @@ export class Phases {
   /** Leases and acks tasks until no more appear. */
   async #drain(): Promise<void> {
     const { loop, scenario } = this.#world;
-    // After the database's clock has jumped back, a new server finds leases and delays that end late by the jump.
-    // On SQLite, the server's clock then runs at half speed, so a wait takes at most twice as long.
+    // Waits longer by the clock error, because leases and delays end late after a clock has jumped back. On SQLite, the
+    // server's clock runs at half speed after such a jump, so doubling the wait is enough.
     const { clockErrorMs } = this.#deployment;
     const idleMs =
       DRAIN_IDLE_MS + (scenario.store === 'cassandra' ? clockErrorMs : Math.min(clockErrorMs, DRAIN_IDLE_MS));

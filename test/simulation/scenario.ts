@@ -53,11 +53,11 @@ export interface Scenario {
   readonly servers: number;
   readonly shards: number;
   readonly knobs: Partial<Knobs>;
-  /** The budget for resident topics. A topic takes 1,000 to 3,000 bytes. */
+  /** A server's memory budget for topics. A topic takes 1,000 to 3,000 bytes. */
   readonly topicBytes: number;
   /** Fixes the budgets that each server would otherwise draw. */
   readonly budgets?: { readonly cacheBytes: number; readonly spareTopics: number };
-  /** The faults that the nemesis chooses from, and the mean interval between two of them. */
+  /** The faults that `Nemesis`, the fault injector for Cassandra runs, chooses from. */
   readonly keyspaceFaults: readonly KeyspaceFault[];
   readonly keyspaceFaultEveryMs: number;
   /** Faults go on for this long after the last enqueue. */
@@ -135,7 +135,7 @@ export const topicsOf = ({ topics, schedule }: Scenario): readonly string[] => [
 
 /** The profiles that need several servers. */
 export const SHARED_PROFILES: readonly Profile[] = ['restarts', 'moves', 'links', 'zombies', 'days'];
-/** The profiles in which deadlines pass while all servers are frozen. The profile `all` lacks their faults. */
+/** The profiles that freeze all servers for minutes or days. The profile `all` does not include their faults. */
 const LONG_PROFILES: readonly Profile[] = ['hours', 'days'];
 
 const KEYSPACE_FAULTS: Readonly<Partial<Record<Profile, readonly KeyspaceFault[]>>> = {
@@ -204,7 +204,7 @@ export function drawScenario(
   const rate = (on: boolean, mean: number): number => (on ? random.between(mean / 3, mean * 2) : 0);
   const delayMs = random.pick([0.3, 1, 3]);
   const isFlaky = has('unavailable') && random.chance(isShared ? 0.5 : 1);
-  // A server's clock never goes back. Only its successor can find stored times that lie in the future.
+  // On SQLite, clock faults come with crashes, because a server's time can go back only across a restart.
   const hasCrashes = has('crashes') || hours || (has('clocks') && !isShared);
   const rates: FaultRates = {
     ...NO_FAULTS,
@@ -222,7 +222,7 @@ export function drawScenario(
     crashBefore: rate(hasCrashes, hours ? 0.0004 : 0.0015),
     crashAfter: rate(hasCrashes || has('zombies'), hours ? 0.0008 : 0.003),
   };
-  // Most limits depend on the clock.
+  // Runs with clock faults get limits more often, because most limits depend on the clock.
   const limits = random.chance(has('clocks') ? 0.7 : 0.3);
   const names = random.pick([['a'], ['a', 'b'], ['a/x', 'a/y', 'b'], ['a/x', 'a/y', 'b/x', 'b/y', 'c']]);
   return {
@@ -246,8 +246,8 @@ export function drawScenario(
     squatEveryMs: hours && !isShared ? 2_000 : 300,
     tasks: isShared ? random.int(60, 200) : random.int(100, 300),
     delayed: random.pick([0.14, 0.14, 0.5]),
-    // Runs with several servers last longer, because a failover takes seconds. In the profile `hours`, the clock
-    // advances while all servers are frozen.
+    // Stretches Cassandra runs, because a failover takes seconds. For the profile `hours`, only SQLite needs a large
+    // scale: on Cassandra, the hours pass while all servers are frozen.
     timeScale: isShared
       ? random.pick(profile === 'calm' ? [1, 5] : [5, 15, 40])
       : hours
@@ -263,7 +263,7 @@ export function drawScenario(
     aheadMs: isShared ? random.pick([0, 3_600_000]) : has('clocks') ? random.pick([300, 1500, 5000]) : 0,
     limits,
     saturated: random.chance(0.25),
-    // The checker demands each firing, but a schedule catches up on at most a day.
+    // `days` gets no schedule. A schedule catches up on at most a day, and `firedOnce` would report the gap.
     schedule:
       (random.chance(0.5) && profile !== 'days') || profile === 'schedules' ? drawSchedule(random, hours) : null,
     batchFactor: random.pick(BATCH_FACTORS),

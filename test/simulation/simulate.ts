@@ -48,7 +48,7 @@ export interface Report {
 const MAX_STEPS = 1_000_000;
 /** The mean interval between two checks of the store. */
 const CHECK_EVERY_MS = 1_000;
-/** Two timer ticks: one to notice that a task is due, and one to move it into its log. */
+/** How late a delayed task may become ready: one tick to notice that it is due, and one to move it into its log. */
 const DELAYED_LATE_MS = 2 * DUE_TICK_MS;
 
 export async function simulate(seed: number, options: SimulationOptions = {}): Promise<Report> {

@@ -1,14 +1,14 @@
-/** A story is a scripted test on a calm simulated cluster. */
+/** A story is a scripted test on a simulated cluster without random faults. */
 import type { Scenario } from './scenario.ts';
 import { inCalmCluster } from './world/calm-cluster.ts';
 import type { EventLoop } from './world/event-loop.ts';
 import type { KeyspaceDeployment } from './world/keyspace/deployment.ts';
 import type { Servers } from './world/servers.ts';
 
-/** Keeps all topics in memory, so that a server accepts tasks that it cannot write. */
+/** Budgets that keep all topics in memory. A server can then accept tasks while a topic's tables are unavailable. */
 export const ROOMY = { topicBytes: 2 ** 30, budgets: { cacheBytes: 2 ** 26, spareTopics: 1_000 } };
 
-/** `running` has the servers at the start of the story, and `queue` belongs to the first one. */
+/** Builds a story's argument. `running` lists the servers at its start, and `queue` is the first server's queue. */
 function partsOf(loop: EventLoop, servers: Servers, { cassandra, network }: KeyspaceDeployment) {
   const { running } = servers;
   return { loop, servers, running, queue: running[0]!.queue, network, cassandra, data: cassandra.data };

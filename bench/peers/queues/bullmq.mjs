@@ -2,7 +2,7 @@
 import { Queue, Worker } from 'bullmq';
 import { Redis } from 'ioredis';
 
-/** @param appendfsync `everysec` is the advice of BullMQ's production guide */
+/** @param appendfsync how often Redis syncs to the disk. BullMQ's production guide advises `everysec` */
 export async function open({ redis }, topics, appendfsync = 'everysec') {
   const connection = new Redis({ path: redis, maxRetriesPerRequest: null });
   connection.setMaxListeners(0);
@@ -14,7 +14,7 @@ export async function open({ redis }, topics, appendfsync = 'everysec') {
     enqueue: (topic, data) => queues.get(topic).add('task', data),
     enqueueAll: (topic, all) => queues.get(topic).addBulk(all.map((data) => ({ name: 'task', data }))),
     work: async (handler, concurrency) => {
-      // Starting 2,000 workers can take longer than the default lock duration.
+      // Raises `lockDuration`, because a default lock can expire while 2,000 workers start.
       const each = { connection, lockDuration: 600_000, concurrency: Math.ceil(concurrency / topics.length) };
       const workers = topics.map((topic) => new Worker(topic, ({ data }) => handler(data), each));
       return () => Promise.all(workers.map((worker) => worker.close()));

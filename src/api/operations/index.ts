@@ -30,7 +30,7 @@ const namesWhere = <N extends OperationName>(test: (operation: Operation) => boo
 export type QueueOperation = Exclude<OperationName, NamesWith<{ route: 'custom' | 'server' }>>;
 export const QUEUE_OPERATIONS = namesWhere<QueueOperation>(({ route }) => route !== 'custom' && route !== 'server');
 
-/** The operations that have a route. */
+/** The operations that have an HTTP route. */
 export type HttpOperation = NamesWith<{ http: string }>;
 export const HTTP_OPERATIONS = namesWhere<HttpOperation>(({ http }) => http !== null);
 
@@ -49,7 +49,7 @@ type CallerOptionsArg<Row> = Row extends { body: unknown }
 
 /** The optional last argument of an operation with the scope `filter`: the topic prefixes to which the call is restricted. */
 export type OnlyArg<N extends OperationName> = Table[N] extends { scope: 'filter' } ? [only?: readonly string[]] : [];
-/** The arguments that a caller gives. */
+/** The arguments that a caller passes to the method of operation `N`. */
 export type Args<N extends OperationName> = [...Params<Table[N]>, ...CallerOptionsArg<Table[N]>];
 /** The arguments that an implementation gets. Omitted options have become `{}`. */
 export type FullArgs<N extends OperationName> = [...Params<Table[N]>, ...OptionsArg<Table[N]>, ...OnlyArg<N>];

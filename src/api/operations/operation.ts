@@ -23,8 +23,8 @@ interface Signature {
   /** Whether a caller may omit the body. */
   readonly optionalBody?: true;
   /**
-   * The schema of the result. If absent, the method returns nothing, and the route answers 204. The result of a route is an
-   * object with a required field, by which clients tell it from a proxy's answer.
+   * The schema of the result. If absent, the method returns nothing, and the route answers 204. Over HTTP, it must be
+   * an object with a required field. Clients check that field to tell the server's answer from a proxy's.
    */
   readonly output?: Schema;
   /** The error codes specific to this operation, without those that all operations share. */
@@ -58,7 +58,7 @@ type Effect =
       /**
        * Whether the call may process millions of tasks. If so, it has a long time-out, and the method takes a `signal`.
        * The call stops at its next step when the signal aborts, or when its HTTP client disconnects. A command that
-       * walks many topics must keep to `shardsOf` its options.
+       * walks many topics must visit only the shards in `shardsOf(options)`.
        */
       readonly bulk?: true;
     };

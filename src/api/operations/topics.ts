@@ -129,7 +129,7 @@ export const TOPIC_OPERATIONS = {
     http: 'POST /v1/admin/dead-letters/discard', tag: 'admin', roles: ['admin'],
     body: S.DiscardRequest, output: S.DiscardResult, errors: ['outcome-unknown'],
     route: 'all', scope: 'filter', writes: true, bulk: true,
-    // With `topics`, a retry could discard more than their counts.
+    // `topics` limits how many letters to discard in each topic. A retry could discard that many again.
     repeatable: ({ topics }: Infer<typeof S.DiscardRequest>) => topics === undefined,
   },
 } as const satisfies Record<string, Operation>;

@@ -81,7 +81,7 @@ export const Time = builder<number>({
 /** An object whose values are strings. */
 export const Strings = builder<Readonly<Record<string, string>>>({
   type: 'object',
-  // Ajv checks the names first. To report a wrong value it escapes the name, which takes seconds for megabytes.
+  // Rejects huge names before Ajv checks the values. Escaping such a name for a value's error would take seconds.
   propertyNames: { type: 'string', maxLength: METADATA_BYTES },
   additionalProperties: { type: 'string' },
 });

@@ -45,7 +45,7 @@ export type StatusAddress = 'main' | 'off' | ListenAddress;
 
 type Definition<T> = Omit<Setting<T>, 'flag'> & { readonly flag?: null };
 
-/** Defines a setting. Unless `flag` is null, the variable names the flag: EBBMARK_MAX_TASKS is `--max-tasks`. */
+/** Defines a setting. Unless `flag` is null, the flag derives from `env`: EBBMARK_MAX_TASKS gives `--max-tasks`. */
 export const one = <T>(setting: Definition<T>): Setting<T> => ({
   flag: setting.env.replace('EBBMARK_', '').toLowerCase().replaceAll('_', '-'),
   ...setting,

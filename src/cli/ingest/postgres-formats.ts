@@ -16,9 +16,9 @@ const WEEKDAY = '(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*';
 const YEAR_FIRST = String.raw`\d{4}[-/.]\d\d?[-/.]\d\d?|\d{8}`;
 const NAMED_MONTH = String.raw`(?:${WEEKDAY},? )?(?:\d\d?[ /-]${MONTH}[ /-]|${MONTH} \d\d?, ?|${MONTH} \d\d? )\d{4}`;
 const YEAR_LAST = String.raw`\d\d?[-/.]\d\d?[-/.]\d{4}`;
-/** Most abbreviations name several zones, such as CST and IST. Names such as `Etc/GMT+1` mean what they say. */
+/** A time zone: UTC, an offset, or a name such as `Europe/Berlin`. Abbreviations such as CST are too ambiguous. */
 const ZONE = String.raw`z|utc|gmt|[+-]\d\d?(?::?\d\d){0,2}|[a-z]+/[a-z_/-]+|etc/gmt[+-]\d\d?`;
-/** Without the space, PostgreSQL would take the `PM` of `PM-07:00` for the name of a zone. */
+/** An optional AM/PM and zone. A space must separate them, or PostgreSQL reads `PM-07:00` as a zone named PM. */
 const AFTER_CLOCK = `(?: ?[ap]m(?: (?:${ZONE}))?| ?(?:${ZONE}))?`;
 const CLOCK = String.raw`(?:\d\d?:\d\d(?::\d\d(?:\.\d+)?)?|(?<=t)\d{6}(?:\.\d+)?)${AFTER_CLOCK}`;
 
@@ -30,20 +30,23 @@ const HOURS = 'h(?:rs?|ours?)?';
 const UNIT = [
   'w(?:eeks?)?|d(?:ays?)?',
   HOURS,
-  // `m` can mean months, unless it follows hours or precedes seconds.
+  // Accepts a bare `m` only after hours or before seconds. Elsewhere, the sender could mean months.
   String.raw`min(?:ute)?s?|(?<=${HOURS} ?[\d.]+ ?)m|m(?= ?[\d.]+ ?s)`,
   's(?:ec(?:ond)?s?)?|[mu]s|(?:milli|micro)seconds?',
 ].join('|');
-/** PostgreSQL rounds a fraction of a year or a month. It drops the fractions of fields after a clock time. */
+/**
+ * One field of an interval, such as `3 days`. Years and months must be whole, because PostgreSQL rounds them. A clock
+ * time must come last, because PostgreSQL drops the fractions of fields after it.
+ */
 const AMOUNT = String.raw`\d+ ?(?:y(?:rs?|ears?)?|mon(?:th)?s?)|\d+(?:\.\d+)? ?(?:${UNIT})|\d+:\d\d:\d\d(?:\.\d+)?$`;
 const ISO_INTERVAL = /^P(?:-?\d+(?:[YM]|(?:\.\d+)?[WD]))*(?:T(?:-?\d+(?:\.\d+)?[HMS])+)?$/;
-/** A sign belongs to one field. So after a negative field, each needs its own. */
+/** An interval. Each field after a negative one needs its own sign, because PostgreSQL applies a sign to one field. */
 const INTERVAL = whole(String.raw`0|(?:\+?(?:${AMOUNT})(?:(?<=[a-z]) ?|$))*(?:[+-](?:${AMOUNT})(?: |$))*`);
-/** The comma of `1,500` alone could begin the decimals. */
+/** An amount such as `$1,500.00`. A bare `1,500` is refused, because its comma could be a decimal comma. */
 const MONEY = /^(?!-?\d+,\d+$)-?\$?-?(?:\d+|\d{1,3}(?:,\d{3})+)(?:\.\d+)?$/;
 /** A bound in the text of a range or a multirange. */
 const BOUND = /"([^"]*)"|[^\s"[\](){},][^"[\](){},]*/g;
-/** No time, interval or amount is longer. The limit bounds the work of the patterns. */
+/** The maximum length of a time, an interval or an amount. It bounds the running time of the regular expressions. */
 const LONGEST = 100;
 
 const format = (example: string, ...patterns: readonly RegExp[]): Format => ({

@@ -55,7 +55,7 @@ export async function ingest(path: string, flags: IngestFlags, env: Environment)
       isStopped = true;
       void pipeline.drain();
     };
-    // npx can pass a signal on a second time. That must not cut the drain short, which has a deadline of its own.
+    // Uses `on`, not `once`: npx can forward a signal a second time, which would kill the process during the drain.
     for (const signal of SIGNALS) process.on(signal, stop);
     if (listing !== null) report(await pipeline.backfill(listing), isStopped);
     else if (flags.redrive) report(await pipeline.redrive(), isStopped);
@@ -74,7 +74,7 @@ export async function ingest(path: string, flags: IngestFlags, env: Environment)
   }
 }
 
-/** @param isStopped whether a signal has ended the work. The counts then lack the inputs that were not listed yet */
+/** Prints the counts of a redrive or a backfill, and sets the exit code. `isStopped`: a signal has ended it early. */
 function report({ done, dead, open }: Ingested, isStopped: boolean): void {
   process.stdout.write(`Inputs done: ${count(done)}. Dead: ${count(dead)}. Unfinished: ${count(open)}.\n`);
   if (isStopped) note('Stopped early, so further inputs may be left. To continue, run the same command again.');
@@ -96,7 +96,7 @@ async function readerOf({ read, format }: IngestSettings): Promise<Reader<unknow
   if (format === null) return payloads();
   if (read !== 's3') return { payloads, files, http }[read]({ format });
   const { S3 } = await optional('@aws-sdk/client-s3', import('@aws-sdk/client-s3'));
-  // S3-compatible servers rarely have a host name for each bucket, as AWS has.
+  // With a custom endpoint, puts the bucket into the path. S3-compatible servers rarely have a host name per bucket.
   const forcePathStyle = Boolean(process.env.AWS_ENDPOINT_URL_S3 ?? process.env.AWS_ENDPOINT_URL);
   return s3Objects({ client: new S3({ forcePathStyle }), format });
 }

@@ -68,8 +68,8 @@ export async function readIngestSettings(path: string): Promise<IngestSettings> 
   const { type, ...options } = (typeof format === 'object' && format !== null ? format : { type: format }) as Fields;
   const isWhole = format === null && messages === 'inline';
   const [include, exclude] = [patternOf(all.include, '/include'), patternOf(all.exclude, '/exclude')];
-  // `include` and `exclude` match addresses, and an inline message has none. With `include`, every message would be
-  // skipped and acknowledged.
+  // Refuses `include` and `exclude` for inline messages, which have no address to match. With `include`, every message
+  // would be skipped and acknowledged.
   if (messages === 'inline' && (include ?? exclude) !== null) {
     throw invalid('/messages', messages, 'a kind with addresses, which include and exclude need', 's3-notification');
   }

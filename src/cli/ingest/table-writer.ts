@@ -40,7 +40,7 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
   const database = new (await import('better-sqlite3')).default(path);
   database.pragma('journal_mode = WAL');
   database.pragma('synchronous = FULL');
-  // In a STRICT table, ANY converts no value, like a column without a type. Elsewhere it converts like NUMERIC.
+  // Lists the columns and their types. ANY in a STRICT table is listed as no type, because it converts no value.
   const columns = database
     .prepare<[string], [string, string]>(
       `SELECT c.name, iif(t.strict AND c.type = 'ANY', '', c.type)
@@ -51,7 +51,7 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
     const types = new Map(columns.all(layout.table).map(([name, type]) => [name, sqliteType(type)]));
     return { types, rowOf: rowMaker(layout, [...types.keys()]) };
   };
-  // Refuses a wrong table or column at the start.
+  // Called only to fail at start-up if the table or a configured column is missing.
   describe();
   return {
     into: sqlite(database),
@@ -102,8 +102,8 @@ function affinityOf(type: string): SqliteType['affinity'] {
 }
 
 /**
- * Converts a value for a column. By SQLite's type affinity, a numeric column turns even numeric text into a number,
- * which may round it.
+ * Converts a value for a SQLite column. It throws if the column's type affinity would change the value, for example by
+ * turning numeric text into a rounded number.
  */
 function sqliteValue(value: unknown, type: SqliteType, isCsv: boolean): unknown {
   if (value === null || value instanceof Uint8Array) return value;
@@ -114,7 +114,7 @@ function sqliteValue(value: unknown, type: SqliteType, isCsv: boolean): unknown 
   const isNumeric = type.affinity !== 'BLOB';
   if (typeof value === 'boolean') return BigInt(value);
   if (isCsv && isNumeric && text === '') return null;
-  // SQLite ignores white space around a number, and all that follows a NUL.
+  // Returns text that SQLite will not take for a number. SQLite's test ignores outer white space, and stops at a NUL.
   if (!isNumber && !(isNumeric && NUMBER.test(text.split('\0', 1)[0]!.trim()))) return text;
   if (text.includes('\0') || (!isNumber && !type.isForNumbers && String(numberOf(text, type)) !== text)) {
     throw new UnrecoverableError(`SQLite would make a number of ${show(text)}; use the type TEXT, not ${type.name}`);
@@ -128,8 +128,8 @@ function numberOf(text: string, type: SqliteType): bigint | number {
   if (!isReal && number.length <= 20 && isInteger(number) && BigInt.asIntN(64, BigInt(number)) === BigInt(number))
     return BigInt(number);
   const float = Number(number);
-  // SQLite converts a float without a fraction to an integer, except in a REAL column. For a large float, that
-  // conversion can change the printed digits.
+  // Detects a large whole float whose digits would change when SQLite converts it to an integer, as numeric columns
+  // other than REAL do.
   const changes = !isReal && Number.isInteger(float) && Math.abs(float) < 2 ** 63 && `${BigInt(float)}` !== `${float}`;
   if (!changes && (isReal ? fitsFloat : keepsDigits)(number.replace(/^\+/, ''))) return float;
   throw new UnrecoverableError(`SQLite would round ${show(text)}; use a column of the type TEXT`);
@@ -139,8 +139,9 @@ function numberOf(text: string, type: SqliteType): bigint | number {
 const PARAMETERS = 65_535;
 const DESCRIBE_MS = 30_000;
 /**
- * Selects a `CatalogColumn` for each column of a table. `layer` has the column's type, and the types within it: the base
- * of a domain, and the element of an array. `to_jsonb` hides that PostgreSQL 13 has no multiranges.
+ * Selects a `CatalogColumn` for each column of a table. `layer` has the column's type, and the types within it: the
+ * base of a domain, and the element of an array. `rngmultitypid` is read through `to_jsonb`, because PostgreSQL 13
+ * lacks that column.
  */
 const COLUMNS = `WITH ranges AS MATERIALIZED (
     SELECT rngtypid, (to_jsonb(r) ->> 'rngmultitypid')::oid AS multirange, rngsubtype FROM pg_range r)
@@ -180,7 +181,7 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
     const columns = new Map(rows.map((column) => [column.name, columnOf(column)]));
     return { columns, rowOf: rowMaker(layout, [...columns.keys()]) };
   };
-  // Refuses a wrong table or column at the start.
+  // Called only to fail at start-up if the table or a configured column is missing.
   await describe(pool);
   return {
     into,
@@ -206,15 +207,15 @@ async function postgresTable(connectionString: string, layout: Layout): Promise<
 
 interface CatalogColumn {
   readonly name: string;
-  /** `S` for strings, `A` for arrays, `U` for JSON and others. */
+  /** PostgreSQL's category of the column's type: `S` for strings, `A` for arrays, `U` for JSON and others. */
   readonly category: string;
   /** The category of an array's elements. */
   readonly elementCategory: string | null;
-  /** The key of the type, or of an array's elements, in `formatsByOutput`. */
+  /** The output function of the type or its array elements, such as `date_out`. It is the key in `formatsByOutput`. */
   readonly output: string;
 }
 
-/** For an array, the last four fields describe its elements. */
+/** A PostgreSQL column, as `postgresValue` needs it. For an array column, the fields below describe its elements. */
 interface Column extends Omit<CatalogColumn, 'output'> {
   readonly isJson: boolean;
   readonly isBytes: boolean;
@@ -222,10 +223,10 @@ interface Column extends Omit<CatalogColumn, 'output'> {
   readonly format: Format | undefined;
 }
 
-/** Money goes as `numeric`. PostgreSQL would read its text by `lc_monetary`, and in German, `9.99` is 999 euros. */
+/** Casts a money parameter to `numeric`. As `money`, its text would follow the locale: in German, `9.99` is 999. */
 const castOf = ({ isMoney, category }: Column): string => (isMoney ? `::numeric${category === 'A' ? '[]' : ''}` : '');
 
-/** The categories of text and JSON. `U` also has the types of extensions, such as vectors and GeoJSON. */
+/** The type categories that accept objects and arrays: strings (`S`), and JSON or extension types like vector (`U`). */
 const TAKES_JSON = ['S', 'U'];
 
 /** Converts a value to the text that PostgreSQL parses as the type of its column. */
@@ -237,14 +238,14 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
     // In a column of type `json[]`, a nested array is one JSON element, not a further dimension.
     return `{${value.map((item) => arrayElement(postgresValue(item, element, isCsv)))}}`;
   }
-  // PostgreSQL may silently misread JSON in such a column: as an interval, `{"days":30}` is 30 seconds.
+  // Refuses objects and arrays for types that could misread JSON: as an interval, `{"days":30}` is 30 seconds.
   if (isObject(value) && !TAKES_JSON.includes(column.category)) {
     throw new UnrecoverableError(
       `the column ${show(column.name)} takes no object or array; use the type jsonb, or pick a field with columns`,
     );
   }
   if (column.isJson && !(isCsv && typeof value === 'string')) return jsonOf(value);
-  // pg sends bytes in binary form, so a column of another type would take them as its internal representation.
+  // Allows bytes only for `bytea` and text columns. Other types would misread them as their own binary format.
   if (value instanceof Uint8Array && (column.isBytes || column.category === 'S')) return value;
   const text = textOf(value);
   if (column.format?.accepts(text) === false) {
@@ -254,7 +255,7 @@ function postgresValue(value: unknown, column: Column, isCsv: boolean): unknown 
   }
   if (column.isMoney) return text.replace(/[$,]/g, '');
   if (!column.isBytes) return text;
-  // As a text for `bytea`, a backslash would begin an escape.
+  // Sends text for a `bytea` column as bytes, because PostgreSQL would read a backslash in a string as an escape.
   checkText(text);
   return Buffer.from(text);
 }
@@ -277,7 +278,7 @@ function arrayLiteral(value: unknown, [length, ...inner]: readonly number[], col
   return `{${value.map((item) => arrayLiteral(item, inner, column, isCsv))}}`;
 }
 
-/** The length of the pieces in which a text is escaped. pg escapes it whole, and millions of matches exhaust the heap. */
+/** `arrayElement` escapes text in pieces of this length. One `replace` with millions of matches exhausts the heap. */
 const ESCAPED_CHARACTERS = 65_536;
 
 /** Writes a result of `postgresValue` as an element of an array literal. */

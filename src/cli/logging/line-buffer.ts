@@ -32,7 +32,7 @@ export class LineBuffer {
   }
 
   write(line: string): void {
-    // `length` counts UTF-16 units. It is cheaper than counting bytes, and at most three times too low.
+    // Estimates the bytes by `length`, which is cheaper than counting them. The real size is at most three times that.
     if (this.#bytes + line.length > WAITING_BYTES) {
       this.#drop(1);
       return;

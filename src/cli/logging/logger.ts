@@ -28,7 +28,7 @@ export function createLogger(level: LogLevel): ProgramLog {
     dropLog.warn({ lines }, 'dropped lines of this log: they were not read in time, or could not be written');
   });
   const isTerminal = process.stdout.isTTY === true;
-  // Omits `flushSync`, because pino would call it after a fatal line, and block.
+  // The destination has no `flushSync` on purpose: pino would call it after a fatal line, and block the process.
   const destination = { write: (line: string) => stream.write(isTerminal ? readable(line) : line) };
   const log = pino(
     {

@@ -52,7 +52,7 @@ export class Certificates {
         'other servers cannot reach this one: its port speaks TLS, and it advertises http://; advertise https://',
       );
     }
-    // Node's type omits `undefined`, which means that the certificate allows every usage.
+    // `keyUsage` is undefined if the certificate allows every usage, although Node's type does not say so.
     const uses: readonly string[] | undefined = new X509Certificate(this.forPeers.cert!).keyUsage;
     if (store.kind === 'cassandra' && tlsClientCa !== null && uses !== undefined && !uses.includes(CLIENT_AUTH)) {
       log.warn(

@@ -17,7 +17,7 @@ export function writeServerRecord(store: string, record: ServerRecord): () => vo
   try {
     writeFileSync(path, `${JSON.stringify(record)}\n`, { mode: 0o600 });
   } catch {
-    // The disk may be full. The server works without the record.
+    // Ignores a failure, such as a full disk. The server works without its PID file.
   }
   return () => rmSync(path, { force: true });
 }

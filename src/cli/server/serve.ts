@@ -31,7 +31,7 @@ const REQUESTS_MS = 3_000;
 const REACH_MS = 15_000;
 /** The time limit for flushing the log at a shutdown. */
 const FLUSH_MS = 500;
-/** These signals get no graceful shutdown. */
+/** The signals that `closeWithGrace` must not handle, so that they keep their default effect. */
 const CRASHES = ['SIGILL', 'SIGTRAP', 'SIGABRT', 'SIGBUS', 'SIGFPE', 'SIGSEGV', 'SIGUSR2'] as const;
 
 /**
@@ -118,7 +118,7 @@ export async function serve(flags: Flags, env: Environment): Promise<void> {
         connections: settings.maxConnections,
       },
       leasedCount: () => queue.leasedCount,
-      // The Host check prevents DNS rebinding. API keys prevent that too, so they make the check unnecessary.
+      // Accepts any Host header if calls need API keys. The Host check only stops DNS rebinding, which keys stop too.
       anyHost: asksForKeys,
       ...hosts,
       log,
@@ -221,8 +221,8 @@ async function mustHaveKey(queue: WithKeys, store: string, log: HttpLogger): Pro
 }
 
 /**
- * Fails the start if the server would ignore the store's keys only by default. A proxy in front of it would open the
- * queue to everybody. The server cannot detect a proxy, because nginx and HAProxy add no header by default.
+ * Fails the start of a loopback server that asks for no API keys by default, although its store has keys. A proxy in
+ * front of that server would open the queue to everybody, and the server cannot detect a proxy.
  * @throws CommandError
  */
 async function mustHaveNoKey(queue: WithKeys, store: string, log: HttpLogger): Promise<void> {

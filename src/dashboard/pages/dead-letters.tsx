@@ -33,7 +33,7 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   // The server reads only the topics that had dead letters at the time `at`. If a dead letter is newer, unread topics
   // may have new dead letters too.
   const hasLater = groups.some(({ last }) => last.at > at);
-  // Each server reports only its largest groups. If any is left out, a listed group may lack one server's letters.
+  // Whether the groups count every dead letter. Servers report only their largest groups, so `grouped` may be too low.
   const isAll = !isSample && !hasLater && grouped === read;
   const coverage = isSample
     ? ` The groups count a sample of ${count(grouped)}: the newest in some topics with many or recent failures.`
@@ -120,7 +120,7 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
 }
 
 function Letters({ prefix, reason }: { readonly prefix: string; readonly reason: string }) {
-  // An empty reason is a filter too, so `withQuery` must not drop it.
+  // Appends `reason` separately, because `queryText` drops empty values, and an empty reason is a valid filter.
   const query = `${queryText({ prefix, state: 'dead', limit: 100 })}&${new URLSearchParams({ reason })}`;
   return (
     <Card>
@@ -134,8 +134,8 @@ function Letters({ prefix, reason }: { readonly prefix: string; readonly reason:
 }
 
 /**
- * The confirmation dialog, its warnings and the request use the same limits. So a stale summary cannot make the server
- * change more tasks than the user confirmed.
+ * The Redrive and Discard buttons of a group. Each request is limited to the topics and counts that its dialog shows.
+ * So the server never changes more tasks than the user confirmed.
  */
 function Buttons(props: { readonly prefix: string; readonly group: DeadLetterGroup; readonly isSample: boolean }) {
   const { prefix, group, isSample } = props;

@@ -67,7 +67,7 @@ const List = ({ keys, onMade }: { readonly keys: readonly ApiKey[]; readonly onM
   </Table>
 );
 
-/** A button that creates a key with the same rights, and no expiry. */
+/** A button that replaces a revoked or expired key. The new key has the same rights, and never expires. */
 function Renew({ of, onMade }: { readonly of: ApiKey; readonly onMade: OnMade }) {
   const { name, description, roles, prefixes, rate } = of;
   const run = async (): Promise<string> => {

@@ -11,7 +11,7 @@ import { Action } from '../parts/action-button.tsx';
 import { Ago, Badge, Card, Empty, Icon, Missing, PageTitle, Table, TopicLink } from '../parts/basics.tsx';
 import { to, toTask } from '../route.ts';
 
-/** A page is short, because the runs of each schedule cost six calls. */
+/** The number of schedules on a page. It is low, because showing one schedule's last runs takes six API calls. */
 const LIMIT = 20;
 const FIRST_SCHEDULE = commandOf("schedule set nightly reports '0 3 * * *' '{}'");
 
@@ -141,7 +141,7 @@ const Box = ({
   </span>
 );
 
-/** Shows the next three runs when it is opened. */
+/** Shows the time of a schedule's next run. The user can expand it to see the next three runs. */
 function Next({ name, at }: { readonly name: string; readonly at: number }) {
   const [isOpen, setOpen] = useState(false);
   const { data } = useLive<ScheduleInfo>(isOpen ? path('schedules', name) : null, 60_000);
@@ -157,7 +157,7 @@ function Next({ name, at }: { readonly name: string; readonly at: number }) {
   );
 }
 
-/** The input that sets the schedule again, unchanged. */
+/** Fetches a schedule, and converts it to the body of a PUT that would leave it unchanged. */
 async function inputOf(name: string) {
   const info = await call<ScheduleInfo & { readonly payloadBase64?: string }>('GET', path('schedules', name));
   const { payload, ...input } = scheduleInputOf(info);

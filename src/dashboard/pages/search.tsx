@@ -1,4 +1,4 @@
-/** The results of the search box: tasks with the id, topics with the name, and tasks with the text. */
+/** The search page. It matches the query against task ids, topic names, and the text in tasks. */
 import { Search as SearchIcon, SearchX } from 'lucide-preact';
 import type { SearchResult, TopicPage } from '../../api/queue.ts';
 import { SEARCH_CHARACTERS, SEARCH_RESULTS, TOPIC_BYTES } from '../../core/bounds.ts';
@@ -12,7 +12,7 @@ import { PrefixFilter } from '../parts/topic-input.tsx';
 import { TopicTable } from '../parts/topic-table.tsx';
 import { to, toScope, withoutStar } from '../route.ts';
 
-/** A search is costly, so it is seldom repeated. */
+/** How often the results are refreshed. The interval is long, because a search is costly. */
 const REPEAT_MS = 300_000;
 
 const NOTHING = (

@@ -16,7 +16,7 @@ import { useMayObserve } from '../rights.ts';
 import { canStartEarly, prioritize, retry } from '../task-changes.ts';
 import { checkAction, checkRetry } from '../task-warnings.ts';
 
-/** A browser needs seconds to lay out some megabytes of text. */
+/** The page cuts a payload, result or progress at this length, because laying out megabytes takes seconds. */
 const SHOWN_CHARACTERS = 50_000;
 const CHANGERS = ['produce', 'admin'] as const;
 

@@ -82,7 +82,7 @@ interface Findings extends TopicSnapshot {
 
 function Diagnosis({ info, why, cursors, attempts, isTroubled }: Findings) {
   const { topic, counts } = info;
-  // The headline already reports `no-ready-task`, so the list omits it.
+  // Omits `no-ready-task`, because the callout's title already says that no task is ready.
   const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
   if (blockers.length > 0) {
     // In a topic that is ordered or has a limit, it is normal that running tasks hold others back. They block the topic
@@ -127,7 +127,7 @@ function Diagnosis({ info, why, cursors, attempts, isTroubled }: Findings) {
     );
   }
   if (isTroubled) return null;
-  // Shows green only after an attempt has ended. Until then, nothing shows that attempts succeed.
+  // Marks the topic as healthy only if an attempt has ended lately. Without one, its health is unknown.
   const isWell = attempts.ended > 0;
   return (
     <Callout

@@ -81,8 +81,8 @@ function Ranked({ prefix, query }: Props) {
   const tab = SECTIONS.find((name) => isPrefix && name === query.get('tab')) ?? 'topics';
   const live = useLive<Overview>(withQuery(path('admin', 'overview'), { prefix, limit: LIMIT }));
   const info = useLive<TopicInfo>(isPrefix ? path('topics', `${prefix}*`) : null).data;
-  // The ranking omits topics without ready tasks, so a healthy queue would leave the default list empty.
-  // Other topics fill it up: first those with leased, dead or delayed tasks, then the rest by name.
+  // Fetches topics by name to fill up the default list, "Most ready". That ranking omits topics without ready tasks, so
+  // it would be empty for a healthy queue.
   const named = useLive<TopicPage>(sort === 'ready' ? withQuery(path('topics'), { prefix, limit: LIMIT }) : null).data;
   if (live.data === null) return <Missing live={live} />;
   const { count: total, counts, prefixes, isLowerBound } = live.data;
@@ -185,7 +185,7 @@ const ChildPrefixes = ({
   </>
 );
 
-/** The actions on all topics below a prefix. Each dialog shows how many it affects. */
+/** The buttons that pause, resume, redrive or purge all topics below a prefix. */
 function Buttons({ prefix, top, info }: { readonly prefix: string; readonly top: Overview; readonly info: TopicInfo }) {
   const { counts, isLowerBound } = top;
   const below = `${prefix}*`;

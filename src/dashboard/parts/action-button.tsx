@@ -14,7 +14,7 @@ interface Props {
   readonly icon?: LucideIcon;
   /** The roles that may use the button. It is hidden from other callers. */
   readonly roles?: readonly Role[];
-  /** @param fields the inputs inside `ask` */
+  /** Carries out the action. `fields` has the values of the inputs inside `ask`. */
   readonly run: (fields: FormData) => Promise<Outcome>;
   /** The question to confirm. It should name the topic, the count and the consequence. */
   readonly ask?: ComponentChildren;
@@ -48,7 +48,7 @@ export function Action(props: Props) {
     setBusy(true);
     const slow = `${titleOf(children)}: the server is still working on it. Keep this tab open, or it may stop half-way.`;
     const timer = setTimeout(() => say(slow), SLOW_MS);
-    // A purge, a redrive and a discard stop when their connection closes. So the browser asks before it leaves.
+    // Asks before the user leaves the page, because a purge, redrive or discard stops when its connection closes.
     const askToStay = (event: Event): void => event.preventDefault();
     window.addEventListener('beforeunload', askToStay);
     say(await outcomeOf(() => run(fields)));

@@ -44,7 +44,7 @@ export function Resume({ topic }: { readonly topic: string }) {
 
 const letters = (dead: number): string => counted(dead, 'dead letter');
 
-/** Redrives dead letters within the bounds, and says why the server has refused some. */
+/** Redrives up to `count` dead letters of each topic in `bounds`. The returned message includes any refusals. */
 export async function redrive(bounds: readonly Bound[], reason?: string): Promise<Outcome> {
   let total = 0;
   const failures: string[] = [];
@@ -68,11 +68,11 @@ export async function redrive(bounds: readonly Bound[], reason?: string): Promis
 
 interface OfTopics {
   readonly topic: string;
-  /** Whether the counts are those of a sample. The user must then type the name, however low they are. */
+  /** Whether the counts come from a sample, and may be too low. If so, the user must type `topic` to confirm. */
   readonly isLowerBound?: boolean;
 }
 
-/** Redrives the counted dead letters of a topic, or all dead letters of a prefix. */
+/** A button that redrives up to `dead` dead letters of a topic, or all dead letters of a prefix. */
 export function Redrive({ topic, dead, isLowerBound = false }: OfTopics & { readonly dead: number }) {
   const isAll = topic.endsWith('*');
   const bounds = [isAll ? { topic } : { topic, count: dead }];

@@ -49,7 +49,7 @@ export const Card = ({
   </section>
 );
 
-/** A diagnosis: what is wrong or well, and what to do. */
+/** A coloured box that shows a diagnosis, and any remedies. */
 export const Callout = (props: Parent & { readonly tone: Tone; readonly icon: LucideIcon; readonly title: string }) => (
   <section class={`callout ${props.tone}`}>
     <Icon of={props.icon} />
@@ -65,7 +65,7 @@ export const Badge = ({ tone, children }: Parent & { readonly tone: Tone }) => (
 );
 export const State = ({ state }: { readonly state: TaskState }) => <Badge tone={state}>{capitalized(state)}</Badge>;
 
-/** Fills the place of an empty list, and shows the command that would fill it. */
+/** The placeholder for an empty list. It can show a `command` that creates the first item. */
 export const Empty = (
   props: Parent & { readonly icon: LucideIcon; readonly title: string; readonly command?: string },
 ) => (
@@ -82,7 +82,7 @@ export const Empty = (
   </div>
 );
 
-/** The attributes of a field for a number. A native number field changes with the mouse wheel, and reads `1,5` as 15. */
+/** Attributes of a text field for numbers. `type="number"` would react to the mouse wheel, and read `1,5` as 15. */
 export const NUMBER_FIELD = {
   class: 'amount',
   inputMode: 'decimal',
@@ -94,7 +94,7 @@ export const NUMBER_FIELD = {
 export function CopyButton({ text, what }: { readonly text: string; readonly what: string }) {
   const [copied, setCopied] = useState<string | null>(null);
   const [isDenied, setDenied] = useState(false);
-  // Browsers have no clipboard for pages that come over plain HTTP from another machine.
+  // Hides the button on a remote page over plain HTTP, where browsers offer no clipboard.
   if (!window.isSecureContext) return null;
   if (isDenied) return <small role="alert">The browser denies the clipboard. Copy {what} by hand.</small>;
   const copy = () =>
@@ -192,7 +192,7 @@ export const NumberCell = ({ label, of }: { readonly label: string; readonly of:
   </td>
 );
 
-/** Shown until the data arrive. */
+/** The placeholder for a poll without data. It shows "Loading…", "Not found", or the error. */
 export const Missing = ({ live: { error } }: { readonly live: Live<unknown> }) =>
   error === null ? (
     <p class="loading">Loading…</p>
@@ -257,7 +257,7 @@ export function Filter(props: {
 }) {
   const input = useRef<HTMLInputElement>(null);
   const apply = ({ currentTarget }: { readonly currentTarget: HTMLInputElement }): void => {
-    // Chromium also reports a change when a navigation removes the field.
+    // Ignores the change event that Chromium fires when a navigation removes the field.
     if (currentTarget === input.current) location.hash = props.to(currentTarget.value.trim());
   };
   // The field is uncontrolled, so a poll does not reset the user's typing.

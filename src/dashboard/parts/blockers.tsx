@@ -29,7 +29,7 @@ interface Props {
 }
 
 export function Blockers({ info, blockers }: { readonly info: TopicInfo; readonly blockers: readonly Blocker[] }) {
-  // An ordered topic runs one task at a time, so a higher `maxInFlight` would not help.
+  // Hides `in-flight-limit` while an ordered topic waits for a running task. A higher `maxInFlight` would not help.
   const waitsInOrder = blockers.some(({ code, leases }) => code === 'in-order' && leases.length > 0);
   const shown = blockers.filter(({ code }) => !(waitsInOrder && code === 'in-flight-limit'));
   return (
@@ -61,7 +61,7 @@ export function SlowTask({ info, why }: { readonly info: TopicInfo; readonly why
   );
 }
 
-/** Shows one blocker. Its text and its buttons use the same read of the blocking task, so they mean the same task. */
+/** Shows one blocker. It reads the blocking task once, so that the buttons act on the task that the text names. */
 function Cause({ info, blocker }: Props) {
   const { detail, until, leases } = blocker;
   const task = useOpenTask(info.topic, useBlockingId(info.topic, blocker));
@@ -179,7 +179,7 @@ function Remedy({ info, blocker, task }: Props & { readonly task: WireTask | nul
           <Change info={info} patch={{ stopAtDead: false }} title="Stop waiting for dead letters…" />
         </>
       );
-    // The page of the task has a button for this.
+    // Offers no remedy, because the task's page already has a "Run now" button.
     case 'not-due':
       return null;
     default:

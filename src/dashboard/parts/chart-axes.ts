@@ -4,7 +4,7 @@ import type uPlot from 'uplot';
 const times = (unit: number, factors: readonly number[]) => factors.map((factor) => factor * unit);
 
 const WHOLE_STEPS = Array.from({ length: 12 }, (_, power) => times(10 ** power, [1, 2, 5])).flat();
-/** The steps of a time axis. uPlot's own go from one minute to five, which leaves a narrow chart with one label. */
+/** The tick intervals of a time axis. uPlot's defaults jump from 1 to 5 minutes, too coarse for a narrow chart. */
 export const TIME_STEPS = [
   ...times(1_000, [5, 10, 15, 30]),
   ...times(60_000, [1, 2, 3, 5, 10, 15, 30]),
@@ -18,7 +18,7 @@ const DURATIONS = [
   ...times(3_600_000, [1, 3, 12, 48, 240, 4_800]),
 ];
 const MOST_LABELS = 5;
-/** The space above the highest value. */
+/** The y axis ends at this multiple of the highest value. */
 const HEADROOM = 1.12;
 /** A peak counts as a burst if it exceeds this multiple of the 95th percentile. */
 const BURST = 4;

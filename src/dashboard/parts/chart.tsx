@@ -31,7 +31,7 @@ export function Chart(props: Props) {
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);
   const [pointer, setPointer] = useState<number | null>(null);
-  // A logarithmic scale has no zero.
+  // Draws a duration of 0 as 1 ms, because a logarithmic scale has no zero.
   const drawn = (values: Line['values']) =>
     values.map((value) => (value === 0 && props.axis === 'duration' ? 1 : value));
   // Creates the chart once. Its options must not depend on props that change.
@@ -103,8 +103,8 @@ const colour =
     getComputedStyle(document.body).getPropertyValue(`--${name}`).trim() + alpha;
 
 /**
- * The indexes of values that a line would not show: values without a neighbour, and a lone pair at the end, which can
- * fall on one pixel.
+ * Returns the indexes of the values to draw as dots, because a line would not show them. These are values without a
+ * neighbour, and a lone pair at the end, which can fall on one pixel.
  */
 const isolated = ({ data }: uPlot, series: number): number[] =>
   [...data[series]!].flatMap((value, at, all) =>
@@ -160,7 +160,7 @@ function optionsOf(
       drag: { x: false },
       sync: { key: 'charts' },
       points: { size: 7 },
-      // Without a mouse, the value of a tap stays until the next tap.
+      // On touch screens, ignores `mouseleave`, so that the legend keeps the tapped value until the next tap.
       ...(matchMedia('(hover: none)').matches && { bind: { mouseleave: () => null } }),
     },
     hooks: { setCursor: [({ cursor }) => onPointer(cursor.idx ?? null)], draw: kind === 'rate' ? [markBreaks] : [] },
@@ -188,10 +188,10 @@ function optionsOf(
       ...lines.map(({ tone }, index) => ({
         stroke: colour(`${tone}-solid`),
         width: 1.75,
-        // An area means nothing on a logarithmic scale.
+        // Fills the area under the first line, except on the logarithmic scale of durations.
         ...(index === 0 && kind !== 'duration' && { fill: colour(`${tone}-solid`, '1c') }),
         points: { show: false, filter: isolated, size: 7, fill: colour(`${tone}-solid`) },
-        // Later bars are narrower, so that they do not hide earlier ones.
+        // Each further series gets narrower bars, so that it does not hide the series behind it.
         ...(hasBars && {
           paths: uPlot.paths.bars!({ size: [0.8 / (index + 1)] }),
           width: 0,

@@ -84,7 +84,7 @@ const overtaken = ({ lag, openCount }: PriorityCursors): number => lag - openCou
 function Bar({ of, scale }: { readonly of: PriorityCursors; readonly scale: number }) {
   const { trimmed, completionCursor, scanCursor, nextId, readyAhead, open, openCount } = of;
   const unlisted = (open.at(-1) ?? 0) + 1;
-  // Neighbours share a rectangle, because many that are narrower than a pixel look pale.
+  // Merges consecutive open ids into one rectangle, because rectangles narrower than a pixel look pale.
   const starts = open.filter((id, index) => open[index - 1] !== id - 1);
   const ends = open.filter((id, index) => open[index + 1] !== id + 1);
   const percent = (ids: number): string => `${(100 * ids) / scale}%`;

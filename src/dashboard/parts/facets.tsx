@@ -1,4 +1,4 @@
-/** The facets of the list of tasks: its states, and the prefixes and topics one level down. All counts come from one answer. */
+/** Facets are the filter links beside the task list: one for each state, and for each child prefix or topic. */
 import { CornerLeftUp, Folder, Layers } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import type { Overview, TopicCounts } from '../../api/queue.ts';
@@ -67,7 +67,7 @@ export function Facets({ prefix, state, find, everyMs }: Props) {
           {children.map(({ name, isPrefix, counts, isLowerBound }) => (
             <Facet
               key={`${isPrefix} ${name}`}
-              // As a prefix, `shop-1` would also select `shop-10`. So a topic leads to its own page.
+              // Links a topic to its own page, because the prefix filter `shop-1` would also select `shop-10`.
               href={isPrefix ? withParams({ prefix: name }) : toTopic(name, { state, find })}
               name={name.slice(wholePrefix.length) || name}
               figure={hasCounts && figure(sumOf(counts), isLowerBound)}

@@ -1,4 +1,4 @@
-/** A list of tasks across topics. It shows the quick answer first, and can then scan all tasks for the rest. */
+/** A list of tasks across topics. It first shows what `findTasks` finds quickly, and can then scan for the rest. */
 import { ScanSearch } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
@@ -11,7 +11,7 @@ import { TaskTable } from './task-table.tsx';
 
 /** A scan pauses after this many pages: `unasked` if it has started automatically, `asked` if the user started it. */
 const PAGES = { unasked: 10, asked: 200 };
-/** A scan also pauses when it has found this many more tasks. */
+/** A scan pauses when it has added this many tasks to the list. */
 const STEP = 50;
 const MAX_TASKS = 1_000;
 
@@ -28,12 +28,12 @@ interface Scan {
 }
 const IDLE: Scan = { stage: 'idle', tasks: [], searchedTasks: 0 };
 
-/** @param query the filters, as the query of a URL */
+/** Runs a pausable scan of all tasks, page by page. @param query the filters, as the query of a URL */
 function useScan(query: string) {
   const [scan, setScan] = useState(IDLE);
   const running = useRef<AbortController>(null);
   useEffect(() => {
-    // An action may have changed the found tasks.
+    // Discards the scan on `refresh`, because a user's action may have changed the tasks that it found.
     const reset = (): void => {
       running.current?.abort();
       setScan(IDLE);
@@ -89,7 +89,7 @@ interface Props {
   readonly everyMs: number;
   /** Shown if it is certain that no task matches. */
   readonly empty: ComponentChildren;
-  /** False: the page has other results, so an empty quick answer starts no scan. */
+  /** Whether to start a scan automatically if the first answer is empty and incomplete. Default: true. */
   readonly isEager?: boolean;
 }
 
@@ -139,7 +139,7 @@ function List({ query, everyMs, empty, isEager = true }: Props) {
   );
 }
 
-/** Says what the list has covered. */
+/** Describes how much the search has read, and whether there may be more matches. */
 function coverage(
   { searchedTasks, searchedTopics, matchingTopics, isSampled, isComplete }: FoundTasks,
   scan: Scan,

@@ -34,7 +34,7 @@ export function Charts({ scope, figures, query }: Props & { readonly query: URLS
       span === '5m' || span === '1h' ? 10_000 : 60_000,
     );
   const usual = useSpan(chosen ?? '1h');
-  // The default is the hour. But while the history is only minutes old, the shortest span has more points.
+  // Defaults to the span `5m` instead of `1h` while the history is only minutes old, because `5m` has finer steps.
   const isYoung = chosen === null && usual.data !== null && recordedMs(usual.data) <= YOUNG_MS;
   const short = useSpan(isYoung ? '5m' : null);
   const [span, live] =

@@ -17,7 +17,7 @@ export function Match({ text, find }: { readonly text: string; readonly find: st
   );
 }
 
-/** Matches a string, with the colon if it is a key, or another scalar. */
+/** Matches a JSON string, number, boolean or null. The match of a key includes its colon. */
 const TOKEN = /("(?:[^"\\]|\\.)*":?|-?\d[\d.e+-]*|true|false|null)/;
 /** The longest text that gets syntax highlighting. It is limited, because each token needs a DOM element. */
 const COLOURED_CHARACTERS = 10_000;

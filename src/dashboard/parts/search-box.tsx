@@ -8,7 +8,7 @@ import { type Route, to, toPrefix, toTopic } from '../route.ts';
 import { Icon } from './basics.tsx';
 import { TopicInput } from './topic-input.tsx';
 
-/** The debounce delay of the search. Each search reads many topics. */
+/** The debounce delay of the search. Searching at every keystroke would read too many topics. */
 const TYPING_MS = 200;
 
 export function SearchBox({ route }: { readonly route: Route }) {

@@ -1,4 +1,4 @@
-/** A change of settings: the labels and the question that describe it, its call, and its undo. */
+/** Describes a change of settings for the confirmation dialog, sends it to the server, and offers an undo. */
 import type { SettingsPatch, TopicInfo } from '../../api/queue.ts';
 import type { SettingName } from '../../core/settings.ts';
 import { call, path } from '../api.ts';
@@ -87,7 +87,7 @@ export async function changeSettings(shown: TopicInfo, patch: SettingsPatch): Pr
   const change = (ifOwn: SettingsPatch, to: SettingsPatch) =>
     call<TopicInfo>('PUT', path('topics', topic), { ...to, ifOwn });
   const changed = await change(before, patch);
-  // After a failure the toast stays, so that the user can try again.
+  // Closes the toast only if the undo succeeds, so that the user can retry a failed undo.
   const restore = (close: () => void) =>
     change(patch, before)
       .then(close)

@@ -24,14 +24,14 @@ interface Props<T> {
   readonly label: string;
   readonly value: T | null;
   readonly required?: boolean;
-  /** Only for a number. */
+  /** The allowed range of a numeric setting. */
   readonly bounds?: Bounds;
   readonly onChange: (value: T | null) => void;
 }
 
 const typeOf = (name: SettingName) => (name.endsWith('Bytes') ? 'bytes' : TOPIC_SETTINGS[name].type);
 
-/** Text fields keep what the user has typed, whatever `value` is. To reset a control, give it a new `key`. */
+/** The input for one setting. Text fields ignore later changes of `value`; pass a new `key` to reset them. */
 export function Control({ name, ...props }: Props<Value> & { readonly name: SettingName }) {
   const inputs = {
     boolean: Switch,
@@ -58,7 +58,7 @@ const Switch = ({ label, value, onChange }: Props<boolean>) => (
   />
 );
 
-/** Says in the user's units what is wrong with a number. Empty: nothing. */
+/** Returns the validation message for a number, or an empty string if the number is valid. */
 function faultOf({ value, bounds }: Props<number>, format: (value: number) => string): string {
   const { min, max } = bounds!;
   const isValid = value === null || (Number.isInteger(value) && value >= min && value <= max);
@@ -76,7 +76,7 @@ const Amount = ({ label, value, required = false, fault, onChange }: Props<numbe
     placeholder={required ? '' : 'none'}
     aria-label={label}
     defaultValue={value ?? ''}
-    // Reports a mistyped value at once. It counts as empty, so a field that was empty would show no unsaved change.
+    // Reports a mistyped value at once. `onInput` passes it on as null, so the form may not notice any edit.
     onChange={({ currentTarget }) => currentTarget.validity.patternMismatch && currentTarget.reportValidity()}
     onInput={({ currentTarget: { value, validity } }) =>
       onChange(value === '' || validity.patternMismatch ? null : Number(value))

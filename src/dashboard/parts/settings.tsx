@@ -22,7 +22,7 @@ const GROUPS = [
 const areFieldsValid = (): boolean =>
   [...document.querySelectorAll<HTMLInputElement>('.setting input')].every((input) => input.reportValidity());
 
-/** @param props.topics only for a prefix: a phrase that describes its active topics, for the confirmation dialog */
+/** The settings form. For a prefix, `topics` is a phrase such as "12 active topics" for the confirmation dialog. */
 export function Settings({ info, topics }: { readonly info: TopicInfo; readonly topics?: string }) {
   const { topic, settings, sources = {} } = info;
   const mayChange = useMay('admin');
@@ -79,7 +79,7 @@ export function Settings({ info, topics }: { readonly info: TopicInfo; readonly 
           </Action>
         )}
         <Control
-          // If the value has changed elsewhere, the control shows the new one.
+          // Remounts the control after a discard, or when the stored value changes, so that it shows the new value.
           key={`${discards} ${JSON.stringify(settings[name])}`}
           name={name}
           label={labelOf(name)}

@@ -30,12 +30,12 @@ interface Selection {
 }
 
 type Check = () => Promise<readonly string[]>;
-/** Wraps a button's check, so that the ticks are locked while it runs. */
+/** Wraps the `check` of an `Action`, so that the checkboxes are disabled while it runs. */
 type Lock = (check: Check) => Check;
 
 /**
- * A container for live content above a task table. While the table is frozen, it keeps the rows in place: it never
- * shrinks, and scrolls the page to offset its growth.
+ * A container for live content above a task table. While tasks are selected, it keeps the table from moving on screen.
+ * The container then never shrinks, and scrolls the page to offset its own growth.
  */
 export function AboveTasks({ children }: { readonly children: ComponentChildren }) {
   const box = useRef<HTMLDivElement>(null);
@@ -58,7 +58,7 @@ export function AboveTasks({ children }: { readonly children: ComponentChildren 
   );
 }
 
-/** Give the table a new `key` for each list, so that no selection outlives its list. */
+/** A table of selectable tasks. Give it a new `key` for each list, to clear the selection. */
 export function TaskTable({
   tasks,
   showsTopics = false,
@@ -196,7 +196,7 @@ export const PriorityField = ({ value }: { readonly value: number }) => (
 
 interface BulkProps extends Record<'onStart' | 'onDone', () => void> {
   readonly tasks: readonly WireTask[];
-  /** Whether the ticks are locked. */
+  /** Whether the selection is locked. If so, the "Clear" button is disabled. */
   readonly isDisabled: boolean;
   readonly lockDuring: Lock;
 }

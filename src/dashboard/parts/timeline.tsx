@@ -47,17 +47,17 @@ const LAST_STEPS: Readonly<Partial<Record<TaskInfo['state'], Look>>> = {
 };
 
 /**
- * When a task has ended. Null: it has not, or the time is unknown. A purge or an expiry takes effect before the server
- * updates the task, and until then `settledAt` is the time of an earlier change.
+ * Returns when a task ended, or null if it has not ended or the time is unknown. It avoids `settledAt` after a purge or
+ * an expiry, because that field holds an earlier time until the server updates the task's row.
  */
 export function endOf({ state, reason, settledAt, expiresAt, attempts }: TaskInfo): number | null {
   if (state === 'cancelled' && reason === 'purged') return null;
   if (state !== 'expired' || expiresAt === null || expiresAt > serverNow()) return settledAt;
-  // A running task expires only after its attempt.
+  // If an attempt was running at `expiresAt`, the task expired when that attempt ended.
   return Math.max(expiresAt, attempts.at(-1)?.endedAt ?? 0);
 }
 
-/** An attempt of a purged task can still lack its outcome. */
+/** The title, colour and icon of an attempt. A purge can leave an attempt without outcome; it shows as cancelled. */
 const lookOf = ({ outcome }: AttemptInfo, { state }: TaskInfo): Look =>
   OUTCOMES[outcome ?? (state === 'leased' ? 'running' : 'cancelled')];
 

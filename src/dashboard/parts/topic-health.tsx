@@ -18,7 +18,7 @@ const REFUSED = 'New tasks are refused';
 /** A quota of bytes counts as almost used up if less than this share is free. */
 const LITTLE_ROOM = 0.1;
 
-/** Why a topic refuses new tasks. @param snapshot null: the caller's key may not read it */
+/** Explains why a topic refuses new tasks, or returns null. `snapshot` is null if the caller may not read it. */
 export function refusalOf({ counts, settings }: TopicInfo, snapshot: TopicSnapshot | null): Trouble | null {
   const { maxWaiting, maxWaitingBytes } = settings;
   const waiting = counts.ready + counts.delayed;
@@ -51,7 +51,7 @@ export const Refusal = ({ title, detail, isSevere }: Trouble) => (
 export interface Attempts {
   readonly ended: number;
   readonly failed: number;
-  /** The tasks that expired in the same time. */
+  /** The number of tasks that expired during the period of these attempts. */
   readonly expired: number;
 }
 

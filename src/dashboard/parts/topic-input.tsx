@@ -11,14 +11,14 @@ import { COUNTED, Icon } from './basics.tsx';
 const TYPING_MS = 80;
 const NONE: Completions = { names: [], hasMore: false };
 
-/** @param text null: the list is closed */
+/** Fetches the completions of `text`, debounced. Pass null while the list is closed. */
 function useCompletions(text: string | null): Completions {
   const [last, setLast] = useState(NONE);
   useEffect(() => {
     if (text === null) return setLast(NONE);
     const stop = new AbortController();
     const show = (completions: Completions) => stop.signal.aborted || setLast(completions);
-    // The field works without completions, and the page reports a server that does not answer.
+    // Ignores a failed call. Completions are optional, and the page's banner already reports an unreachable server.
     const timer = setTimeout(() => complete(text, stop.signal).then(show, () => show(NONE)), TYPING_MS);
     return () => {
       clearTimeout(timer);
@@ -32,14 +32,14 @@ function useCompletions(text: string | null): Completions {
 
 interface Props {
   readonly label: string;
-  /** The field is uncontrolled, so a poll does not reset the user's typing. */
+  /** The ref for reading and setting the text. The field is uncontrolled, so a poll does not reset the typing. */
   readonly input: RefObject<HTMLInputElement | null>;
   readonly onInput?: () => void;
   /** Called on Enter, unless a completion is highlighted. */
   readonly onEnter: () => void;
   /** Called when the user leaves the field after an edit. */
   readonly onChange?: () => void;
-  /** Called after the field has taken the name. The list stays open after a prefix, and shows the names below it. */
+  /** Called when the user has picked a completion. For a prefix, the list stays open and shows the names below it. */
   readonly onPick: (completion: Completion) => void;
 }
 
@@ -140,7 +140,7 @@ export function PrefixFilter({ prefix }: { readonly prefix: string }) {
     input.current!.value = prefix;
   }, [prefix]);
   const apply = (): void => {
-    // Chromium also reports a change when a navigation removes the field.
+    // Keeps `prefix` if the field is gone. Chromium fires a change event when a navigation removes the field.
     const value = input.current?.value ?? prefix;
     if (withoutStar(value) !== prefix) location.hash = withParams({ prefix: value });
   };

@@ -44,7 +44,7 @@ const BRIEFLY: Partial<Record<Blocker['code'], string>> = {
   'in-order': 'Waits for an earlier task',
 };
 
-/** Why a topic is not served, in a few words. A limit is red only once the topic is stuck. */
+/** A badge that says why workers get no tasks of a topic. A limit's badge turns red only if the topic is stuck. */
 export function Status({ of }: { readonly of: TopicSummary | RankedTopic }) {
   if (of.paused) return <Badge tone="neutral">Paused</Badge>;
   if (!('blocker' in of)) return null;

@@ -9,11 +9,11 @@ import { toScope } from '../route.ts';
 import { Ago, Badge, Card, NumberCell, Table } from './basics.tsx';
 
 const MEASURES = { runMs: 'Running time', waitMs: 'Waiting time' } as const;
-/** A larger factor only tells that yesterday's duration was near zero. */
+/** The largest slowdown factor that is shown exactly. Larger ones only mean that yesterday's duration was near zero. */
 const MAX_FACTOR = 100;
 /**
- * The number of rows shown at first. `own`: scopes compared with their own history. `borrowed`: scopes compared with a
- * prefix's history.
+ * The number of rows shown at first. `own` rows compare a topic or prefix with its own history. `borrowed` rows have no
+ * history, and use that of an enclosing prefix.
  */
 const SHOWN = { own: 6, borrowed: 3 };
 /** If the baseline precedes the latest measurement by more than this, the row shows the baseline's age. */
@@ -28,9 +28,8 @@ const slowdownsOf = (trends: readonly Trend[]) =>
     .flatMap((trend) =>
       trend.slowdowns.map((one) => ({ ...trend, ...one, factor: one.recentMs / Math.max(1, one.yesterdayMs) })),
     )
-    // Sorts running times before waiting times, because one slow handler delays all topics that share its workers. On a
-    // tie, the narrowest scope comes first, as the likely cause. A prefix keeps its row, which also covers topics
-    // without a history.
+    // Sorts running times before waiting times, because one slow handler delays all topics that share its workers.
+    // Among equal factors, the topic or prefix with the longest name comes first, as the likely cause.
     .sort(
       (a, b) =>
         Number(a.measure === 'waitMs') - Number(b.measure === 'waitMs') ||

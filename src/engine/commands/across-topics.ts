@@ -21,7 +21,7 @@ export async function acrossTopics(
       if (!isDamageError(error) && !(error instanceof StoreDamagedError)) throw error;
       damage ??= error;
     });
-    // The command may have found nothing to change. Only a commit proves that no other server has taken the topics over.
+    // Commits even if nothing has changed. Only a commit proves that no other server has taken the topics over.
     await engine.execute(() => null);
   } catch (error) {
     throw isPartlyDone(error) ? partlyDone(error) : error;

@@ -65,8 +65,8 @@ export async function setSchedule(
   const settings = await settingsOf(engine, topic);
   await engine.topicScan.checkedPause(topic);
   const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
-  // Caches the next firings for the answer. A rare pattern takes many milliseconds, so the search runs in this step,
-  // whose time is charged to the caller.
+  // Calls `nextFirings` only to warm its cache for the answer. A rare pattern takes many milliseconds, and the time
+  // spent here is charged to the caller's API key.
   nextFirings(given, env.now());
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   const change = (): ScheduleRow => {
@@ -110,7 +110,7 @@ export async function schedules(engine: Engine, request: FullArgs<'schedules'>[0
   const { limit, after, prefix } = checkSchedulesRequest(request);
   const isOutside = ({ name }: KeyOf<'schedule'>): boolean => !name.startsWith(prefix);
   const isAtStart = compareNames(after, prefix) < 0;
-  // A page begins after a name, so it would miss a schedule whose name equals the prefix.
+  // Reads the schedule whose name equals the prefix separately, because `readPage` begins only after that name.
   const first = await engine.execute(() => (isAtStart ? engine.state.get('schedule', { name: prefix }) : null));
   const page: ScheduleSummary[] = first === null ? [] : [summaryOf(first)];
   for (let isMore = isAtStart || after.startsWith(prefix); isMore && page.length < limit; ) {
@@ -132,7 +132,7 @@ export async function deleteSchedule(engine: Engine, name: string): Promise<void
   await engine.execute(() => {
     state.put('schedule', existingSchedule(engine, name), null);
     state.undo.afterDecision(() => schedules.clear(name));
-    // After a rollback, `fire` finds the next firing again.
+    // If the deletion is rolled back, sets the timer to now. `fire` then runs, and sets it to the next firing.
     state.undo.record(() => schedules.set(name, env.now()));
   });
 }
@@ -155,7 +155,7 @@ export const fire = (engine: Engine, name: string, log: QueueLogger): Promise<vo
 
 async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promise<void> {
   const { state, env, counters } = engine;
-  // Later firings wait for the timer. On a slow store, the loop would otherwise never end.
+  // Reads the clock once, before the loop. On a slow store, newly due firings could keep the loop running for ever.
   const now = env.now();
   for (;;) {
     const readAt = env.now();
@@ -174,7 +174,7 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
     }
     const enqueuing = enqueueFirings(engine, row, due.times, readAt);
     const results = await enqueuing.catch((error: unknown): readonly EnqueueResult[] => {
-      // A quarantine counts as a refusal, so that the schedule reports it, and goes on afterwards.
+      // Treats a quarantined topic as a refusal of each firing. The schedule records them as missed, and goes on.
       if (!isDamageError(error)) throw error;
       return due.times.map(() => refusal(error as QueueError));
     });
@@ -183,7 +183,7 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
     if (refused !== undefined) {
       log.warn({ schedule: name, code: refused.code }, 'refused to enqueue the task of a schedule');
     }
-    // A topic's quota is meant to skip firings, but a full store is an outage: the firings stay due, and catch up.
+    // If the store is full, the firings stay due and are retried. Any other refusal, such as a full topic, skips them.
     if (refused?.code === 'store-full') return postpone(engine, row, refused.detail);
     const missed = due.missed + refusals.length;
     const fired = await engine.execute(() => {
@@ -216,8 +216,8 @@ const firingBytes = ({ payload, metadata }: ScheduleRow): number =>
 
 /**
  * Enqueues one task for each time. Large tasks first wait for memory, because many schedules fire at once (Q10).
- * @param readAt when the row was read. The topic's owner refuses a late call: while this server was frozen, its
- * successor may have fired, and the message ids may have expired
+ * @param readAt when the row was read. The topic's owner refuses a call that arrives much later. By then, another
+ * server may have enqueued these firings, and the message ids that deduplicate them may have expired
  */
 function enqueueFirings(
   engine: Engine,
@@ -236,7 +236,7 @@ function enqueueFirings(
   });
 }
 
-/** Sets a timer for the next firing of each schedule. A service does this, so that a failover need not wait for it. */
+/** Sets a timer for the next firing of each schedule. It runs in the background, so it does not delay a failover. */
 export async function setScheduleTimers(engine: Engine): Promise<void> {
   for await (const page of pagesOf(engine.store, 'schedule')) {
     const now = engine.env.now();
@@ -279,7 +279,7 @@ function stateAfterChange(
   const after = keepsTimes ? firesAfter(row, now) : Math.max(firesAfter(row, now), now);
   const firedUpTo = Math.max(row.firedUpTo, after);
   const nextAt = paused ? null : timetable.next(after);
-  // A task id is valid only in its topic.
+  // Forgets the last runs if the schedule's topic changes, because a task id is valid only in its own topic.
   const lastTasks = row.topic === topic ? row.lastTasks : '';
   return { ...stateOf(row), version: row.version + 1, updatedAt: now, firedUpTo, nextAt, lastTasks, refusal: null };
 }
@@ -288,7 +288,7 @@ function stateAfterChange(
 function taskOf(row: ScheduleRow, at: number): TaskInput {
   const own = firingMetadata(row.name, at);
   return {
-    // Firings are charged to no key, so they must not parse the payload (Q10).
+    // `JsonText` passes the stored JSON on unparsed, because the parsing time could be charged to no API key (Q10).
     payload: typeof row.payload === 'string' ? (new JsonText(row.payload) as never) : row.payload,
     messageId: firingId(row, at),
     metadata: { ...metadataOf(row), ...own },

@@ -50,12 +50,12 @@ export async function enqueueMany(
     if (item instanceof QueueError) results[index] = refusal(item);
     else items.push(item);
   }
-  // As in `enqueue`, these values must not change when the decision reruns.
+  // Declared outside the decision, which can run several times and must see the same values each time (see `enqueue`).
   const now = env.now();
   const isRetry = checkRetry(firstTriedAt, now);
   const uids: string[] = [];
   let isStoreFull: boolean | undefined;
-  /** The topics in which this call has met an unreadable row. It refuses their tasks, and enqueues the others. */
+  /** The fault of each topic in which the call has met an unreadable row. The tasks for these topics are refused. */
   const faults = new Map<string, string>();
   const addFaults = (error: unknown): boolean => {
     const known = faults.size;

@@ -59,8 +59,8 @@ export interface Call {
 /** An upper bound for the time a server spends on retrying a call: the first try, a failover, and the second try. */
 const RETRY_SPAN_MS = 120_000;
 /**
- * A firing may arrive for almost as long as its message id is kept. After the database's clock was set back, a new server's
- * time can be hours behind that of its peers. A short span would stop its schedules meanwhile.
+ * How late a schedule's enqueue may reach the topic's owner: almost as long as the firing's message id is kept. The
+ * span is long, because servers' clocks can differ by hours after the database's clock was set back.
  */
 const FIRING_SPAN_MS = FIRING_WINDOW_MS - RETRY_SPAN_MS;
 
@@ -119,7 +119,7 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
   const message = messageId === null ? null : messageRow(engine, topic, messageId, task, now);
   const isKnown = message !== null && message.generation >= topic.generation;
   const isDebounced = task.onDuplicate === 'debounce' && isKnown;
-  // If a held task was cancelled, its predecessor may still run. Any new task with the id then waits for it (Q6).
+  // If the id's last task was waiting for a running task (see `HELD`), the new task must wait for that task too (Q6).
   let heldBy = isKnown ? message.heldBy : null;
   if (messageId !== null && message !== null && isDuplicate(message, messageId, task, topic, now)) {
     const known = {
@@ -258,7 +258,8 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // A task that has arrived during the purge of a prefix may outlive that purge. It then keeps its message id (Q6).
+  // A prefix's purge frees all message ids, but a task enqueued during the purge may survive it. Moves such a task's id
+  // to the current generation, so that the id stays taken (Q6).
   if (
     row?.settledAt === null &&
     row.generation < topic.generation &&
@@ -306,8 +307,8 @@ function isDuplicate(
 }
 
 /**
- * Refuses a retry that comes after `spanMs`, as from a server that was frozen. The message ids and the receipt of
- * its first try may have expired.
+ * Refuses a retry that comes `spanMs` or more after the first try, for example from a server that was frozen. The
+ * message ids and the receipt that would deduplicate the retry may have expired.
  * @returns whether the call is a retry
  */
 export function checkRetry(firstTriedAt: number | undefined, now: number, spanMs = RETRY_SPAN_MS): boolean {

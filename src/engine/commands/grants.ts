@@ -39,7 +39,7 @@ export function releaseGrants(engine: Engine, grants: readonly Grant[], delayMs 
     timer: engine.env.timer,
     settle: (request) => settle(engine, request).catch((error: unknown) => Promise.reject(toQueueError(error))),
     isOver: () => engine.scheduler.waiters.isStopped || !grants.some((grant) => isHeld(engine, grant)),
-    // The tasks then return when their leases end.
+    // Ignores a failed release, because the tasks return anyway when their leases run out.
     onError: () => {},
   };
   const leaseIds = grants.map(({ task }) => task.leaseId);

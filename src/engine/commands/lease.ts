@@ -74,7 +74,7 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
   const request = withinKeyShare(engine, asked);
   const { env, state, scheduler, feeder } = engine;
   if (engine.commits.isLate) {
-    // The store counts as down. A lease that began now could run out before its commit lets the worker have the task.
+    // Leases nothing while commits are stalled. The lease could run out before it is stored and reaches the worker.
     if (request.waitMs === 0) throw new QueueError('store-unavailable');
     return [];
   }
@@ -105,8 +105,8 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
     state.undo.set(topic, 'leaseCalls', topic.leaseCalls + 1);
     if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
-  // Ending purged or expired tasks can use up a whole run. It then counts as a turn of the last such topic, so that the
-  // next run reaches other topics.
+  // If the call was used up by ending purged or expired tasks, counts a round-robin turn for the last task's topic. The
+  // next run then reaches other topics.
   if (call.ended.length >= KNOBS.stepRows) feeder.countTurns(request, call.ended.at(-1)!, 1);
   state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
@@ -170,8 +170,8 @@ const isPrefetching = ({ tasks, request }: Call): boolean => tasks.length >= req
  * Whether a task may wait in a worker's buffer. These tasks may not:
  * - A task of a topic with limits (see `allowsPrefetch`).
  * - A task with a time-out, because the time would run while it waits.
- * - A task whose lease ran out several times. Other tasks suspected of crashes would wait for it
- *   (`client/suspects.ts`).
+ * - A task whose lease ran out several times. It may be crashing workers, so the client would make other such tasks
+ *   wait for it (`client/suspects.ts`).
  * - A task on its last attempt, because a crash of the worker would dead-letter it before it runs.
  */
 const mayPrefetch = ({ settings }: Topic, { attempt, maxAttempts, maxRunMs, history }: TaskRow): boolean =>
@@ -248,8 +248,8 @@ function shareOf(engine: Engine, call: Call, topic: Topic): Share {
   if (known !== undefined) return known;
   const allowed = allowedIn(engine, topic, call.request);
   if (allowed < 1) {
-    // The topic's prefix has just got a limit, or the clock was set back. The topic must leave the ready topics, or it
-    // would hide those behind it (Q8).
+    // The topic is listed as ready, but allows no lease: its prefix has just got a limit, or the clock was set back.
+    // `offer` removes it from the ready topics, where it would hide the topics behind it (Q8).
     call.hasMetBlocked = true;
     engine.state.undo.afterDecision(() => engine.scheduler.offer(topic));
   }
@@ -283,8 +283,8 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
         share.count++;
         share.allowed--;
         left--;
-        // A worker may release a task unstarted if an earlier lease of it ran out (`client/suspects.ts`). So the call
-        // takes no later task of an ordered topic.
+        // In an ordered topic, stops after a task whose earlier lease ran out. The worker may release that task
+        // unstarted (`client/suspects.ts`), and later tasks must not overtake it.
         if (topic.settings.ordered && lapsesOf(row.history) > 0) [share.allowed, left] = [0, 0];
       }
     }
@@ -344,8 +344,8 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
 }
 
 /**
- * Handles a log that counts ready tasks, but has none to lease. Otherwise its topic would stay at the front of the round
- * robin, and starve the others. If only the retry queue has lost a task, the rescuer restores it.
+ * Backs off from a topic whose log counts ready tasks, but has none to lease. At the front of the round robin, the
+ * topic would starve the others. The rescuer later restores the retries that the log's retry queue has lost.
  */
 function skipUnleasableLog({ state, scheduler }: Engine, call: Call, log: Log): void {
   invariant(log.readyRetries > 0, log.toRow(), 'a task is counted as ready, but does not exist');

@@ -139,7 +139,7 @@ class LongPoll {
     if (error instanceof TopicsUnavailableError) this.#engine.backOff(error);
     else this.#engine.feeder.resume(this.#request);
     const hasOtherTopics = prefixes.length > 0 || names?.length !== 1;
-    // One read that times out uses up all the time. So the call always gets a second attempt.
+    // Always allows a second attempt, because a single read that times out can use up all of `CLEANUP_MS`.
     const hasTime = ++this.#failedReads === 1 || this.#timeLeft(this.#activeSince - this.#startedAt + CLEANUP_MS) > 0;
     if (!hasOtherTopics || !hasTime) throw error;
   }
@@ -267,8 +267,8 @@ export async function untilReady(
   };
   do {
     lacksTopics = false;
-    // After a failed read, the call counts the resident topics, and leaves the retry to the feeder. A read can fail at
-    // once, so a retry here would block the event loop.
+    // Ignores a failed `fill`: the call counts only the topics in memory, and the feeder retries its read later.
+    // Retrying here could block the event loop, because a read can fail without any delay.
     const [{ status }] = await Promise.allSettled([feeder.fill(request)]);
     try {
       const { wait } = await engine.execute(countOrWait, () => false);
@@ -285,8 +285,8 @@ export async function untilReady(
 }
 
 /**
- * Whether the feeder is still searching a tier that `counts` lacks, and that `order: 'priority'` should serve first.
- * The peer would then lease from a lower tier (Q7).
+ * Whether the feeder may still find tasks in a tier that `counts` lacks, and that `order: 'priority'` must serve first.
+ * If so, answering now could make the peer lease from a lower tier (Q7).
  */
 function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: readonly number[]): boolean {
   if (request.order !== 'priority') return false;
@@ -305,7 +305,10 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
   const parked = isByTier ? [] : [...feeder.parked(request, KNOBS.reportedTopics)];
   let left = request.max;
   const allowances = new Map<Topic, number>();
-  /** By priority, counts only what the call can take. Further tasks would hide this server's lower tiers (Q7). */
+  /**
+   * Counts a topic's ready tasks in a tier. With `order: 'priority'`, the count is capped at what the call may take, so
+   * that unleasable tasks do not fill `request.max` and hide the lower tiers (Q7).
+   */
   const countIn = (topic: Topic, tier: number): number => {
     const ready = topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
     if (!isByTier) return ready;

@@ -22,7 +22,7 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
   for (let refreshedAt = 0; ; await refreshPrefixes(engine, silentLogger)) {
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
-      // If a refresh has not found the missing changes, the store has lost a row. Another refresh would not help.
+      // Decides if all changes are known, or if a refresh has already failed to find them (the store has lost a row).
       return slots.changes >= changes || refreshedAt === changes ? { answer: decide() } : changes;
     });
     if (typeof outcome === 'object') return outcome.answer;
@@ -49,7 +49,7 @@ export function changePrefix(
   undo.afterDecision(() => cleanLater(engine, prefix));
 }
 
-/** Overwrites a slot in the running decision, and counts the change. */
+/** Overwrites a slot (a reusable row of the table `prefix`), and raises the version of the row `PREFIXES_VERSION`. */
 export function putSlot(engine: Engine, slot: number, columns: typeof FREE_SLOT): void {
   const { state, env } = engine;
   const prefix = columns.prefix || state.prefixes.slots.get(slot)!.prefix;
@@ -59,7 +59,7 @@ export function putSlot(engine: Engine, slot: number, columns: typeof FREE_SLOT)
   };
   put({ slot }, columns);
   put(PREFIXES_VERSION, FREE_SLOT);
-  // The store may refuse the commit after its caller has timed out. The topics must then follow the former settings again.
+  // After a rollback, reapplies the former settings to the topics. The caller cannot, as it may have timed out by then.
   state.undo.record(() => env.soon(() => void reschedulePrefix(engine, prefix)));
 }
 
@@ -98,7 +98,7 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
   if (changes >= version) prefixes.refreshedVersion = version;
 }
 
-/** Applies the row of a slot to the topics, unless this server has the same or a newer row. */
+/** Applies a row of the table `prefix` to the topics, unless this server has the same or a newer row. */
 export async function applyPrefix(engine: Engine, row: PrefixRow): Promise<void> {
   const { prefixes } = engine.state;
   if (!prefixes.slots.isNewer(row)) return;

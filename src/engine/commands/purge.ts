@@ -46,7 +46,7 @@ export async function purgeTopics(
       if (error instanceof QueueError && error.code === 'outcome-unknown') finishLater([topic]);
       throw error;
     });
-    // The purge is durable now, even if the store fails before all tasks are cancelled.
+    // The purge is already durable. So if cancelling its tasks fails, the call succeeds, and a service finishes it.
     await finishPurge(engine, topic).catch(() => finishLater([topic]));
   };
   stopIfAborted(signal);
@@ -62,7 +62,7 @@ export async function purgeTopics(
     for await (const names of activeNames(engine, { begin: name.slice(0, -1), shards: shardsOf(options) }))
       await engine.purges.inBatches(names, selectActive, (topic) => purgeTopic(topic, false).catch(deferDamage));
   };
-  // After `not-owner`, the cluster repeats the purge at the new owners.
+  // Passes `not-owner` on even if some topics are purged, so that the cluster repeats the purge at the new owners.
   await acrossTopics(engine, purgeAll, (error) => hasBegun && !isNotOwner(error));
   // Frees the message ids last. If they were freed first, a new task could take one and then be purged, and that id
   // would stay taken.
@@ -93,7 +93,7 @@ export const forgetBelow = (engine: Engine, prefix: string): Promise<void> =>
     changePrefix(engine, prefix, { generation: engine.state.prefixes.generationOf(prefix) + 1 }, true),
   );
 
-/** Cancels the tasks of a topic's earlier eras, unless another call has done so. */
+/** Cancels the tasks that a topic had before its last purge, unless another call has done so. */
 export const finishPurge = (engine: Engine, name: string): Promise<void> =>
   engine.purges.inTurn(name, () => cancelPurged(engine, name));
 

@@ -148,8 +148,8 @@ export class Receipt {
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(isStoreFull: boolean): void {
-    // Refusals alone create no receipt, so that they cannot fill the store (Q10). A deduplicated task creates one
-    // unless the store is full, because its retry can come after the dedup window.
+    // Creates no new receipt if the store is full or all tasks were refused (Q10). A deduplicated task counts as
+    // accepted: its retry may come after the dedup window, when only the receipt can recognize it.
     if (!this.#hasNewEntries || (this.#row === null && (isStoreFull || !this.#hasAccepted))) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {
@@ -157,7 +157,8 @@ export class Receipt {
       version: (this.#row?.version ?? 0) + 1,
       sequence: Math.max(last, this.#highest),
       keepUntil: this.#now + RECEIPT_MS,
-      // A call that has only filled gaps keeps the merged entries. The rest of that call still needs them.
+      // Keeps the stored entries if the call has only added numbers that a merged receipt lacked (see `mergeReceipts`).
+      // Retries of the call's other tasks still need those entries.
       value:
         last > this.#highest
           ? JSON.stringify(this.#entries)

@@ -93,7 +93,7 @@ function letterOf({ state, env }: Engine, name: string, id: string): Letter {
   }
 }
 
-/** How to enqueue a settled task again. Its message id may still be taken, so a plain enqueue could store nothing. */
+/** Completes the advice "enqueue it …" for a settled task, whose message id may still deduplicate a plain enqueue. */
 export const anew = ({ messageId }: Pick<AnyTask, 'messageId'>): string =>
   messageId === null ? 'anew' : 'anew (under the same message id only with onDuplicate "again")';
 

@@ -40,7 +40,7 @@ export function replace(
   }
   const key = { topic: topic.name, uid: known.uid, name: 'payload' } as const;
   const payload = replaceContent(engine, key, known.payload, task.payload);
-  // The saved progress belongs to the old payload. With it, a worker would skip a part of the new one.
+  // Clears the saved progress. It belongs to the old payload, and would make a worker skip a part of the new one.
   const patch = { payload, metadata, priority, expiresAt, progress: null };
   if (isHeld(known)) {
     if (dueAt !== message.heldDueAt) state.put('message', message, changed(message, { heldDueAt: dueAt }));
@@ -63,8 +63,8 @@ function dueAfterReplacement(message: MessageRow, known: AnyTask, task: CheckedT
 }
 
 /**
- * Whether a replaced task keeps its position in the log, and its waiting time. Otherwise a task that is replaced often
- * would move to the end each time, and might never reach a worker.
+ * Whether a replaced task keeps its position in the log, and its waiting time. If each replacement moved it to the end,
+ * a task that is replaced often might never reach a worker.
  */
 const keepsTurn = (known: AnyTask, { priority }: CheckedTask): known is TaskRow =>
   !isDelayed(known) && isUntouched(known) && known.priority === priority;

@@ -44,7 +44,8 @@ export function reschedule(
       const rule = `a time before the task expires (${time(task.expiresAt)}, by its ttlMs)`;
       throw invalid(`/${field}`, change[field], rule, '0');
     }
-    // A debounced task still waits for its predecessor (Q6). The new due time applies afterwards.
+    // A held task must keep waiting for the running task with its message id (Q6). So the new due time goes into
+    // `heldDueAt`, which applies when that task has ended.
     if (due !== null && isHeld(task)) {
       const message = state.get('message', { topic: topic.name, key: messageIdKey(task.messageId!) })!;
       state.put('message', message, changed(message, { heldDueAt: due }));

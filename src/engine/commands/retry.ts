@@ -18,8 +18,8 @@ import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
 /**
- * The most retries that a topic can have if it was always ordered. Tasks that were leased before it became ordered can
- * exceed this. They then move to new rows, because each retry in its own row takes memory (Q10).
+ * The most retries that an ordered topic normally has. Only tasks leased before it became ordered can exceed this.
+ * Excess retries move to new rows, because each retry that stays in its original row takes memory (Q10).
  */
 const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
@@ -84,7 +84,8 @@ export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failur
   if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
     const history = historyWith(row, outcome === 'nack' ? { ...failure, outcome: 'dead' } : failure, now);
     deadLetter(state, row, { history, reason, ...change }, now, byWorker);
-    // After a lapse, the later tasks may not have started, so their attempts must not count.
+    // Releases the later tasks of this lease call if a dead letter stops the topic, or if the worker has not reported.
+    // The worker may not have started them, so they must not lose an attempt.
     if (topic.settings.ordered && (topic.settings.stopAtDead || !byWorker))
       releaseFollowers(engine, topic, row, byWorker, now);
     return;
@@ -110,8 +111,8 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
-  // Whether the retries are too many and too far apart for `openRanges`. A load of the topic would then have to read
-  // the settled tasks between them too.
+  // Whether the retries are too many and too far apart for the checkpoint's `openRanges`. If so, the task moves to a
+  // new row, so that a load of the topic need not read the settled tasks between the retries.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;

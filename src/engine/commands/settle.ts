@@ -97,8 +97,8 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   }
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>
     settleInSteps(engine, items, results).catch((error: unknown) => {
-      // Starts a lease grace, so that a full disk does not cost live workers their leases. On a remote store, the
-      // engine already starts one after each refused commit.
+      // After a store fault such as a full disk, keeps leases from running out for a while, as workers cannot extend
+      // them. On a remote store, the engine already does so after each refused commit.
       const isStoreFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
       if (!engine.commits.isRemote && isStoreFault && !isUnreadable(error)) engine.leaseGrace.afterOutage();
       return settleApart(engine, items, results, error).finally(() => {
@@ -110,7 +110,7 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   return results;
 }
 
-/** Whether a report has failed, and its lease may still exist. */
+/** Whether a report has failed while its lease may still exist. Such a lease gets extra time (`lease-grace.ts`). */
 const mayNeedGrace = (answer: SettleItem | undefined): boolean =>
   answer === undefined || (!answer.ok && answer.code !== 'lease-lost');
 
@@ -135,13 +135,13 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
  * Applies the remaining reports in independent groups, after a row could not be read. Otherwise one such row would fail
  * all reports of the call, and finished tasks of healthy topics would run again. It refuses the groups that still fail.
  *
- * If a topic has moved between two steps, it refuses the remaining reports with `not-owner`, and the cluster retries only
- * those. A retry of an applied report would get `lease-lost` if its task has been leased again.
+ * If a topic has changed its owner between two steps, it refuses just the remaining reports with `not-owner`. The
+ * cluster must not retry the applied reports: they would get `lease-lost` if their tasks were leased again.
  * @throws `error` if no report of the call could be applied. QueueError `outcome-unknown` if a later commit has failed
  */
 async function settleApart(engine: Engine, items: readonly Item[], results: Results, error: unknown): Promise<void> {
   const unanswered = (some: readonly Item[]) => some.filter(({ kind, index }) => results[kind][index] === undefined);
-  // The reports for an ordered topic depend on each other (see `inTopicOrder`).
+  // Groups by task. An ordered topic is one group, because its reports depend on each other (see `inTopicOrder`).
   const groupOf = ({ token: { place } }: Item): string =>
     engine.state.topics.get(place.topic)?.settings.ordered === false
       ? `${place.topic}\n${place.tier}.${place.id}`
@@ -238,7 +238,7 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
   try {
     const topic = state.topic(row.topic);
     if (topic.damage !== null) throw damageError(topic);
-    // A purge ends all leases at once, although it cancels their tasks in steps.
+    // Refuses the report for a purged task. Its lease ended with the purge, even if its row is not cancelled yet.
     if (row.era < topic.era) return lost(state, item, row);
     assertLease(row);
     const terms = (HANDLERS[kind] as Handler<Kind>)(engine, topic, row, item, now);

@@ -42,7 +42,7 @@ interface Interval {
 export class Activity {
   /** The oldest interval first. */
   #intervals: readonly Interval[] = [];
-  /** The end of the last interval that was reported. The recorder would miss an event that is added before it. */
+  /** The end of the last reported interval. Events with an earlier time count at this time, so that none is missed. */
   #reportedUntil = Number.NEGATIVE_INFINITY;
   /** The scopes that have a chart. */
   #charted: ReadonlySet<string> = new Set();
@@ -92,7 +92,7 @@ export class Activity {
     return [...new Set(events.map(({ scope }) => scope).reverse())];
   }
 
-  /** One entry for each worker and interval. The oldest interval counts with the part that lies in the last minute. */
+  /** Returns one entry for each worker and interval. The oldest interval is scaled to its part of the last minute. */
   workers(now: number): readonly WorkerActivity[] {
     return this.#recent(now, OVERLAPPING_MS).flatMap(({ at, workers }) => {
       const part = Math.min(1, (at + OVERLAPPING_MS - now) / INTERVAL_MS);
@@ -162,15 +162,15 @@ function changeOf(before: TaskRow | null, after: Task): Change | null {
     // history.
     return after.changedAt === after.enqueuedAt && after.history === null ? 'enqueued' : null;
   }
-  // A dead letter expires too, at the end of its retention. That is no new failure.
+  // Does not count a dead letter that expires at the end of its retention, because it has already counted as dead.
   if (before.status === 'ready' && after.status === 'expired') return before.tier === DEAD_TIER ? null : 'expired';
   if (before.status !== 'leased') return after.status === 'leased' ? 'leased' : null;
   return after.status === 'done' ? 'completed' : isFailure(before, after as TaskRow) ? 'failed' : null;
 }
 
 /**
- * Evicts the quieter half of the scopes. It spares the `charted`, and the first `REPORTED`, which include the busiest of
- * the previous interval.
+ * Evicts the quieter half of the scopes. It keeps those in `charted`. It also keeps the map's first `REPORTED` entries,
+ * which include the busiest scopes of the previous interval.
  */
 function evictQuietest(scopes: Map<string, Events>, charted: ReadonlySet<string>): void {
   const others = [...scopes.values()]

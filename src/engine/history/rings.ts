@@ -17,8 +17,8 @@ export const HEARTBEAT_MS = 300_000;
 export const TREND_MS = 7_200_000;
 
 /**
- * The steps of each span. A ring also keeps the `olderMs` before its span. If the queue was idle when the span began,
- * its counts at that time are in one of those older rows. In the ring `1d`, they also give trends yesterday's steps.
+ * The length and number of the steps in each span. `olderMs` is extra time kept before the span, because a chart that
+ * begins in an idle period takes its counts from an older row. In `1d`, it also covers yesterday's steps for trends.
  */
 export const RINGS: Readonly<Record<HistorySpan, Readonly<Record<'stepMs' | 'steps' | 'olderMs', number>>>> = {
   '5m': { stepMs: INTERVAL_MS, steps: 30, olderMs: HEARTBEAT_MS },

@@ -6,7 +6,7 @@ import type { ScopeEvents } from '../../api/queue.ts';
 import { addHistograms, totalMs } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';
 
-/** How many topics, and how many prefixes, one history row holds for today, and how many more for yesterday. */
+/** A history row holds this many of today's busiest topics, and as many prefixes. The same goes for yesterday's. */
 export const RECORDED = 20;
 
 export const noEvents = (scope: string) => ({

@@ -38,8 +38,8 @@ export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Sl
         const above = (ms: number): number => Math.max(least.factor * ms, ms + least.ms);
         const slowMs = above(before.ms);
         const isSlow = Math.min(now.atLeast, estimate(latest.recent[name], rank)?.atMost ?? 0) >= slowMs;
-        // Yesterday's percentile is uncertain too. So today's must exceed its upper bound, which works for small
-        // samples. One outlier can inflate that bound, so a significant z-test also counts.
+        // Yesterday's percentile is uncertain too, so today's must clearly exceed its upper bound, `before.atMost`. A
+        // significant z-test is accepted instead, because one outlier can inflate that bound.
         if (isSlow && (now.atLeast >= above(before.atMost) || zScore(recent[name], yesterday[name], slowMs) >= Z_SCORE))
           return { measure, percentile: rank, recentMs: now.ms, yesterdayMs: before.ms };
       }

@@ -49,7 +49,7 @@ export async function* activeEntries(
     from = inRange[KNOBS.indexPageTopics]?.topic ?? next;
     if (!from?.startsWith(begin)) return;
     await topicScan.pause(begin);
-    // A stopping server keeps its shards until its calls have ended, and a walk can take hours.
+    // Aborts the listing on shutdown. It can take hours, and the server keeps its shards until all calls have ended.
     if (engine.scheduler.waiters.isStopped) throw new QueueError('shutting-down');
   }
 }

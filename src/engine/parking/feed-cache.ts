@@ -61,8 +61,8 @@ export class FeedCache {
   }
 
   /**
-   * Checks that an API key has not queued too many steps. Their feeds cannot be evicted, so they would overfill the
-   * cache.
+   * Refuses an API key if too many of its feeds wait to read the index. A waiting feed cannot be evicted, so these
+   * feeds would overfill the cache.
    * @throws QueueError `busy`
    */
   checkRoom(key: string): void {

@@ -52,14 +52,14 @@ export class Feeder {
     this.#onFailure = onFailure;
   }
 
-  /** Checks that the API key of a request has not queued too many steps. @throws QueueError `busy` */
+  /** Refuses a lease by prefix if its API key has queued too many index reads. @throws QueueError `busy` */
   checkRoom({ key, prefixes }: Selection): void {
     if (key !== undefined && prefixes.length > 0) this.#feeds.checkRoom(key.id);
   }
 
   /**
-   * Starts a step for each feed of a request whose line is short.
-   * @returns a promise for the steps of the feeds whose lines are empty. Null: the request has no such feed
+   * Starts an index read for each feed of a request that has too few topics queued in `Feed.line`.
+   * @returns a promise for the reads of the feeds that have no topic queued. Null: there is no such read
    */
   fill(request: Request): Promise<unknown> | null {
     const steps: Promise<void>[] = [];
@@ -103,7 +103,7 @@ export class Feeder {
   }
 
   /**
-   * Returns leasable parked topics: those that a selection names, and about `count` from its lines.
+   * Returns leasable parked topics: those that a selection names, and about `count` that its feeds have queued.
    * @throws CacheMiss
    */
   parked(selection: Selection, count: number): readonly Topic[] {
@@ -120,7 +120,7 @@ export class Feeder {
     if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
     const inLine = this.#frontOfLines(feeds, selection, count);
     const name = [...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
-    // The hash varies the first call, in case a worker names other topics each time.
+    // Starts a new counter at a hash. From 0, a worker that always names new topics would always get the same order.
     const call = this.#calls.get(name) ?? (selection.names?.length ? fnv1a(name) : 0);
     state.undo.afterDecision(() => this.#calls.set(name, call + 1));
     if (ready.length + named.length < count) this.noteShortage(selection);
@@ -130,7 +130,7 @@ export class Feeder {
     return interleave(call % 2 === 0 ? [parked, ready] : [ready, parked], count);
   }
 
-  /** Lets a selection's feeds admit parked topics, because a call has found too few ready ones. Call it inside the decision. */
+  /** Lets more parked topics become ready (`admits`), after a call found too few ready ones. Call it in a decision. */
   noteShortage(selection: Selection): void {
     const { state, shards } = this.#engine;
     if (shards.areAllLoaded) return;
@@ -197,7 +197,7 @@ export class Feeder {
       state.undo.afterDecision(() => scheduler.admit(topic));
   }
 
-  /** Tells the feeds about a topic that goes to the back of the ready topics for its first turn. */
+  /** Tells the feeds that a topic has just joined the ready topics, so they can serve it early (`newcomers.ts`). */
   onNewcomer(topic: Topic): void {
     if (!this.#engine.shards.areAllLoaded) for (const feed of this.#feedsMissing(topic)) feed.newcomers.add(topic.name);
   }
@@ -210,10 +210,10 @@ export class Feeder {
     scheduler.waiters.offer(topic, topic.readyRows);
   }
 
-  /** Whether a feed has completed its round and missed a log's ready tasks. If they are leasable, a wake-up is lost. */
+  /** Whether a feed has finished its search without finding this log's ready tasks. Used to detect lost wake-ups. */
   hasPassedOver(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>, shard: number): boolean {
     if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
-    // No feed searches a loaded shard.
+    // Counts as missed, because no feed searches a shard whose active topics should all be in memory.
     if (this.#engine.shards.loaded.has(shard)) return true;
     return [...this.#feeds.of(topic)].some(
       (feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic),
@@ -221,8 +221,8 @@ export class Feeder {
   }
 
   /**
-   * Resets a request's feeds after a lease call has failed to read a feed's stored position. Each feed reads its
-   * positions again. That read fails for the unavailable shard, so the shard's topics stay out of the lines.
+   * Resets a request's feeds, after a lease call has failed to read a feed's stored position in some shard. A reset
+   * feed queues no topics of a shard until it has read that position, so lease calls avoid the unavailable shard.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;

@@ -72,22 +72,22 @@ export class IndexEntries {
   /** Whether `update` is running. Its decision changes no task. */
   isUpdating = false;
   readonly #engine: Context;
-  /** The topics that get exact entries with the next commit. */
+  /** The topics whose `lane` and `timerAt` the next commit brings fully up to date. */
   readonly #requested = new Set<Topic>();
 
   constructor(engine: Context) {
     this.#engine = engine;
   }
 
-  /** Makes the entries of a resident topic exact with the next commit. */
+  /** Makes the next commit bring a resident topic's index entries (`lane` and `timerAt`) fully up to date. */
   correct(topic: Topic): void {
     this.#requested.add(topic);
     void this.#engine.commits.join();
   }
 
   /**
-   * Whether readers of the active index would miss a log, so that its entry must change at once. One move can wait:
-   * that of a listed log to `OTHER_LANE`, when its last ready task has gone.
+   * Whether readers of the active index would miss a log, so that its entry must change at once. False for a log that
+   * is still listed as having ready tasks, but belongs in `OTHER_LANE`: that entry is harmless.
    */
   isMisplaced(log: Log): boolean {
     const lane = laneOf(log, log.topic.settings.ordered);

@@ -1,9 +1,9 @@
 /**
- * A newcomer is a topic that has joined the ready topics, and has had no turn since. If a crawler adds topics faster than
- * they are served, all newcomers wait behind the whole cache, or are evicted and wait for a whole round.
+ * A newcomer is a topic that has joined the ready topics, and has had no turn since. If a crawler adds topics faster
+ * than they are served, all newcomers wait behind the whole cache, or are evicted and wait for a whole round.
  *
- * So each feed keeps a sample of its newcomers, and moves a few into its line at each step. Tenants share the sample by
- * their prefixes, so a small tenant overtakes a large one's flood (Q10).
+ * So each feed keeps a sample of its newcomers, and queues a few for lease calls at each index read. The sample is
+ * split fairly among prefixes, so one tenant's flood of topics cannot crowd out another tenant (Q10).
  */
 import { inFairOrder } from '../../core/fair-line.ts';
 import { KNOBS } from '../../core/knobs.ts';

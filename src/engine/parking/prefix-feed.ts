@@ -23,7 +23,7 @@ import { withAvailableTopics } from './with-topics.ts';
  * Otherwise new topics with ascending names could prolong a round for ever.
  */
 const LISTED_LATER_MS = 10_000;
-/** The number of newcomers that join the line in a step, as a share of the step's topics. */
+/** How many newly ready topics (`newcomers.ts`) a step may add to `Feed.line`, as a share of the topics it loads. */
 const NEWCOMER_SHARE = 0.1;
 
 /**
@@ -43,13 +43,13 @@ interface Round {
 
 interface LineEntry {
   readonly shard: number;
-  /** The start of the round that has found the topic. Null: it is a newcomer. */
+  /** When the index scan that found the topic began. Null: the topic came from `Feed.newcomers` instead. */
   readonly startedAt: number | null;
   /** How many of its `weight` turns the topic has used. */
   turns: number;
 }
 
-/** What a page of the index has yielded. `skipped`: only topics for the next round. */
+/** The result of reading an index page. `skipped`: all its topics were too new for this scan (`LISTED_LATER_MS`). */
 type PageOutcome = 'found' | 'skipped' | 'empty';
 
 export class Feed {
@@ -74,9 +74,9 @@ export class Feed {
   readonly #rounds = new Map<number, Round>();
   /** The topics that have left the line before they had all their turns, usually because of a limit. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
-  /** Whether a page of the last step had the outcome `skipped`. */
+  /** Whether the last step read an index page whose topics were all too new for this round (`LISTED_LATER_MS`). */
   #isSkipping = false;
-  /** Whether the last sample of skipped topics had a leasable one. */
+  /** Whether `#readPage` found a leasable topic when it last loaded some topics of a skipped page. */
   #areSkippedLeasable = true;
   /** How many newcomers may still join the line in this step. */
   #newcomerRoom = 0;
@@ -102,7 +102,10 @@ export class Feed {
     return true;
   }
 
-  /** Whether the feed is likely to find more topics soon: it had fewer empty steps than this, or skips leasable topics. */
+  /**
+   * Whether the feed is likely to find more topics soon. Its search must be unfinished. Also, `emptySteps` must be
+   * below `steps`, or the feed must be passing leasable topics that its next round will find.
+   */
   isPromising(steps: number): boolean {
     return (this.emptySteps < steps || (this.#isSkipping && this.#areSkippedLeasable)) && !this.isComplete;
   }
@@ -182,7 +185,8 @@ export class Feed {
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
     const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
-    // Skipping the topics of the next round can take minutes. So the feed admits a few, to keep idle workers busy.
+    // If the whole page is too new for this round, moves up to `room` of its topics straight to the ready topics.
+    // Skipping such pages can take minutes, and workers would be idle meanwhile.
     const skipsAll = earlier.length === 0 && selected.length > 0;
     const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
     this.room -= admitted.length;
@@ -193,8 +197,8 @@ export class Feed {
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
-      // Adds newcomers only together with a leasable topic. A non-empty line ends the search, and the newcomers may no
-      // longer be leasable.
+      // Adds newcomers only if the page has a leasable topic too. Newcomers may no longer be leasable, and a line of
+      // only those would stop the search with nothing to lease.
       if (!skipsAll && leasable.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
         if (skipsAll) scheduler.admit(topic);
@@ -238,8 +242,8 @@ export class Feed {
   }
 
   /**
-   * A topic that is still loading joins the line when it is resident (Q8). An unavailable topic backs off, and the end of
-   * its back-off starts another round.
+   * Handles the topics of an index page that were not loaded. A topic that is still loading joins the line once it is
+   * resident (Q8). An unavailable topic backs off, and the feed searches again afterwards.
    */
   #onSkipped(error: TopicsUnavailableError, round: Round): void {
     this.#engine.backOff(error);

@@ -24,7 +24,10 @@ export function storePosition(state: State, position: Position): void {
   state.put('round', stored, { ...position, ...key, version: (stored?.version ?? 0) + 1 });
 }
 
-/** The feed's own row, or else a free one, or else the oldest. Rows are never deleted, so the free ones come last. */
+/**
+ * Returns the key of the row for a feed's position: its own row, or else a free one, or else the oldest. Rows fill in
+ * order and are never deleted, so the feed's own row cannot come after a free one.
+ */
 function slotOf(state: State, shard: number, selection: string): KeyOf<'round'> {
   const first = bucketOf(selection, KNOBS.roundSets) * KNOBS.roundsPerSet;
   const isUsable = (key: KeyOf<'round'>): boolean => (state.get('round', key)?.selection ?? selection) === selection;

@@ -31,11 +31,11 @@ export class Shards {
   readonly served = new Set<number>();
   readonly loaded = new Set<number>();
   /**
-   * The shards that are warming up, each with the list of shards that it entered with. That list identifies the run: a
-   * shard may leave and return while its old warm-up still reads. Evicting an active topic ends the shard's warm-up.
+   * The shards whose active topics `#warmUp` is loading. Each value is the array that was passed to `#warmUp`. It
+   * identifies the run, because a shard may leave and return while its old warm-up still reads.
    */
   readonly #warming = new Map<number, readonly number[]>();
-  /** The served shards whose first timers are not read yet. The values identify the run, as in `#warming`. */
+  /** The served shards whose first timers are not read yet. Each value identifies the `enter` call that reads them. */
   readonly #entering = new Map<number, readonly number[]>();
   readonly #engine: Context;
 
@@ -69,14 +69,14 @@ export class Shards {
     }
     const { topics } = state.prefixes.sums;
     if (topics * TYPICAL_TOPIC_BYTES <= state.residents.limits.topicBytes) {
-      // A warm-up only saves reads. If it fails, the feeder finds the topics.
+      // Preloads all active topics. Errors are ignored, because the feeder finds any topics that were not loaded.
       const isAwaited = topics <= KNOBS.awaitedTopics;
       const pageTopics = isAwaited || !commits.isRemote ? KNOBS.indexPageTopics : KNOBS.backgroundTopics;
       const warmUp = this.#warmUp(entered, pageTopics).catch(() => {});
       if (isAwaited) await waitBriefly(warmUp);
     }
     scheduler.waiters.wakeAll();
-    // The shards share one budget. A page for each of a thousand shards would not fit into memory.
+    // Divides one budget of timers among the shards. A full page for each of 1,000 shards would not fit into memory.
     const maxTimers = Math.min(KNOBS.indexPageTopics, Math.ceil(KNOBS.serviceBacklog / entered.length));
     // Reads the first timers. A failure, such as a full disk, must not prevent a start: the service retries the step,
     // and logs its errors.

@@ -20,8 +20,8 @@ import type { ParkingContext } from './context.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /**
- * The pause before the reader returns to the timers that it has skipped. It must read all later timers again, so the
- * pause is a share of the oldest timer's age.
+ * The pause before the reader retries timers whose topics failed to load. It is `share` of the oldest such timer's age,
+ * because a retry rereads all timers since then.
  */
 const RETURN = { leastMs: 1_000, share: 0.1, mostMs: 60_000 };
 
@@ -42,7 +42,7 @@ interface ShardTimers {
   readonly loading: Set<TimerEntry>;
   /** The time up to which all timers have fired. */
   firedUpTo: number;
-  /** The resident topics with a fired timer. */
+  /** The resident topics whose stored timer is at or before `firedUpTo`, and has not been replaced yet. */
   readonly fired: Set<Topic>;
   /** Whether due timers were still unread after the last page. */
   isBehind: boolean;
@@ -201,7 +201,7 @@ export class TimerReader {
     return timers.isBehind;
   }
 
-  /** Holds the stored position back until the slow load of a timer's topic has ended. */
+  /** Keeps a timer in `loading` until its topic's slow load ends, so that the stored position cannot pass the timer. */
   async #followLoad(shard: number, timers: ShardTimers, timer: TimerEntry, load: Promise<boolean>): Promise<void> {
     timers.loading.add(timer);
     if (!(await load)) this.#skip(timers, timer.timerAt);
@@ -210,7 +210,7 @@ export class TimerReader {
     this.#steps.set(shard, this.#engine.env.now());
   }
 
-  /** Notes a due timer whose topic is unavailable. */
+  /** Schedules a retry for a due timer whose topic could not be loaded. */
   #skip(timers: ShardTimers, timerAt: number): void {
     if (timerAt >= timers.skippedAt) return;
     const { env } = this.#engine;

@@ -1,6 +1,6 @@
 /**
- * The candidates of a list are the ids of a log that may have a task in the listed state. One retry can hold the
- * completion cursor back for hours. A list that read all rows after it would show page after page without a task.
+ * Candidates are the ids of a log that may hold a task in the state that a list asks for. They let the list skip
+ * settled tasks, which pile up after the completion cursor while one retry holds that cursor back.
  */
 import type { TaskState } from '../../api/queue.ts';
 import type { Engine } from '../engine.ts';
@@ -20,7 +20,7 @@ export function candidatesOf({ leases }: Engine, log: Log, state: TaskState | un
   const from = (low: number, ids: readonly number[] = []) => ({ open: Float64Array.from(ids).sort(), low, high });
   if (state !== 'ready' && state !== 'delayed' && state !== 'leased')
     return from(state === 'dead' ? completionCursor : trimmed);
-  // The lease index lacks an evicted topic, and may be wrong about a quarantined one.
+  // Takes all ids from the completion cursor on if the topic is evicted or quarantined, as `leases` may be wrong then.
   if (open === null || topic.group === null || topic.damage !== null) return from(completionCursor);
   if (state === 'ready') return from(scanCursor, open.retryIds);
   const ids = [...open].filter((id) => leases.isLeased(log, id) === (state === 'leased'));

@@ -21,7 +21,7 @@ export function comparePayload(engine: Engine, name: string, messageId: string, 
     if (contentBytes(sent) !== contentBytes(task.payload)) return true;
     const stored = valueIn(state, task, 'payload');
     if (stored === sent) return false;
-    // A retry may order its fields differently.
+    // Compares the parsed values, because a retry may order its JSON fields differently.
     return parsingBytes(stored) !== parsingBytes(sent) || !isDeepStrictEqual(decode(stored), decode(sent));
   };
   return engine.execute(() => ({
@@ -29,6 +29,6 @@ export function comparePayload(engine: Engine, name: string, messageId: string, 
   }));
 }
 
-/** A nack or a release can bring a new payload. */
+/** Whether the payload may differ from the enqueued one, because a nack or a release can replace it. */
 const mayBeReplaced = ({ history }: Task): boolean =>
   parseHistory(history).some(({ outcome }) => outcome === 'nack' || outcome === 'dead' || outcome === 'released');

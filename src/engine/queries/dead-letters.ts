@@ -18,8 +18,8 @@ import { rankingBelow } from './rank-by-prefix.ts';
 const READ = 5_000;
 const READ_OF_TOPIC = 1_000;
 /**
- * Even after `READ`, a summary reads this many dead letters of each topic that has failed recently. So a large old
- * failure cannot hide a new one.
+ * The number of dead letters to read of each recently failed topic, even when the budget `READ` is spent. So a large
+ * old failure cannot hide a new one.
  */
 const READ_OF_RECENT = 20;
 /** This many discarded or redriven dead letters count as one against the budget `READ`. */

@@ -17,7 +17,7 @@ import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { EXPIRED_REASON, find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 
-/** A task with more `decodedBytes` than this is parsed in a step of its own, unless its API key is paused. */
+/** While tenants are active, a task with more `decodedBytes` than this lets other calls run before it is parsed. */
 const OWN_STEP_BYTES = 512 * 1024;
 
 /** Returns a task by its id. @throws QueueError `task-not-found` */
@@ -48,7 +48,7 @@ export async function describeTask(
   change?: (task: AnyTask, topic: Topic, now: number) => AnyTask,
 ): Promise<TaskInfo> {
   const { state, env } = engine;
-  /** @returns the size of the task's content if that exceeds `maxBytes` */
+  /** @returns the task's description, or only the size of its content if that exceeds `maxBytes` */
   const decide = (maxBytes: number): TaskInfo | number => {
     const [topic, now] = [state.topic(checkTopic(name)), env.now()];
     const task = locate(topic, now);

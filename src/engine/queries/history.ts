@@ -23,11 +23,11 @@ interface Step {
 export interface Ring {
   /** The oldest step first. */
   readonly steps: readonly Step[];
-  /** A missing step before this time was idle. A later one is unknown: the recorder is late, or the read was cached. */
+  /** Up to this time, a missing step means an idle queue. Later steps may just not be recorded or read yet. */
   readonly knownUntil: number;
 }
 
-/** Caches a scan that serves all tenants. It starts in a callback of its own, so that the first caller's key does not pay. */
+/** Caches a scan that serves all tenants. It starts in `env.soon`, so that its time is charged to no API key. */
 export const sharedByAll = <T>({ queryCache, env }: Engine, name: string, scan: () => Promise<T>): Promise<T> =>
   queryCache.share(name, () => new Promise<T>((resolve) => env.soon(() => resolve(scan()))));
 

@@ -248,7 +248,7 @@ function hasText({ uid, payload, metadata, messageId, reason, history }: AnyTask
     (isIn(messageId) && (isLong || !(isFromKey(messageId!) || isFiringId(messageId!)))) ||
     isIn(reason) ||
     isInJson(payload) ||
-    // Parses only JSON that has the text somewhere.
+    // Searches the raw JSON first, so that the metadata and the history are parsed only after a match.
     (isInJson(metadata) && (isLong || isInJson(withoutTrace(metadata!)))) ||
     (isInJson(history) && errorTextsOf(history).some(isIn))
   );
@@ -264,7 +264,7 @@ const errorTextsOf = (history: string | null): readonly string[] =>
     .flatMap(({ message, name, code, status }) => [message, name, code, status].map((part) => String(part ?? '')));
 
 const UTF8 = new TextDecoder();
-/** Payloads of bytes often hold text, such as JSON that the producer has encoded itself. */
+/** Decodes a binary payload as UTF-8 for the search, because it often holds text, such as encoded JSON. */
 const textOf = (content: Payload): string => (typeof content === 'string' ? content : UTF8.decode(content));
 
 const includesAny = (text: string, parts: readonly string[]): boolean => parts.some((part) => includesText(text, part));

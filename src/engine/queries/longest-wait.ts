@@ -62,7 +62,7 @@ export async function longestWaits(engine: Engine, topics: readonly Topic[]): Pr
   const frontsOf = (log: Log): readonly Front[] => {
     const front = frontOf(log);
     if (front === null) return [];
-    // While the very first task of a log waits, the bound is that task's own time. So no row needs to be read.
+    // If the log's very first task still waits, `front.bound` is exact, so that task's row need not be read.
     if (log.scanCursor === 0) return [{ ...front, head: null }];
     for (const key of keysOf(front)) {
       const row = taskIn(log, key.id);

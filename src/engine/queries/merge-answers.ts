@@ -74,7 +74,7 @@ export function mergeSums(answers: readonly Omit<TopTopics, 'topics'>[]): Omit<T
       ...anyOf(both, ['isLowerBound']),
     });
   }
-  // A server lists only its largest prefixes. If its list is full, it may have topics of an unlisted one too.
+  // Marks a prefix's sums as a lower bound if a server's list is full and lacks it. That server may have cut it off.
   const fullLists = answers.map((answer) => answer.prefixes).filter(({ length }) => length >= PREFIXES);
   for (const [prefix, child] of prefixes)
     if (fullLists.some((list) => list.every((one) => one.prefix !== prefix)))

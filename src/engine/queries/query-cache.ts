@@ -16,7 +16,7 @@ const SLOW_MS = 50;
 const STALE_MS = 60_000;
 
 interface Entry {
-  /** See `share`. */
+  /** The prefixes of the caller's API key, by which `clearBelow` selects entries. Null: all topics. */
   readonly only: readonly string[] | null;
   /** The result of the last scan. Null: no scan has finished yet. */
   last: { readonly found: unknown; readonly at: number; readonly tookMs: number } | null;

@@ -17,10 +17,10 @@ import type { Topic } from '../state/topic.ts';
 import { TopK } from '../util/top-k.ts';
 import { readSums } from './topic-info.ts';
 
-/** A sample loads about this many topics of each kind. */
+/** About how many topics a sample loads from each source: first names, child prefixes, and latest dead letters. */
 const LOADED_TOPICS = 200;
 const TOPICS_OF_CHILD = 20;
-/** A sample reads at most this many pages of the index for each kind. */
+/** A sample reads at most this many pages of the active index for each of its sources. */
 const PAGES = 25;
 
 export interface Coverage {
@@ -77,7 +77,7 @@ export async function sampleRange(engine: Engine, begin: string, visit: (topic: 
   const others = isWhole ? [] : await Promise.all([namesOfChildren(engine, begin), lastFailed(engine, begin)]);
   const all = [...new Set([...names, ...others.flat()])];
   const loaded = await withTopics(engine, all, (topics) => topics.filter(({ isIdle }) => !isIdle));
-  // The scan sees only resident topics, and those just loaded may be evicted meanwhile. So they are merged in by name.
+  // Merges `loaded` into the scan by name. The scan alone would miss the topics that are evicted while it runs.
   loaded.sort((a, b) => (a.name < b.name ? 1 : -1));
   await engine.topicScan.each((topic) => {
     while (loaded.length > 0 && loaded.at(-1)!.name <= topic.name) {

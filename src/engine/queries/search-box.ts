@@ -94,7 +94,7 @@ async function matchTopicNames(engine: Engine, prefix: string, only: KeyPrefixes
   return { topics, count, coverage };
 }
 
-/** Makes a search wait for memory for the tasks that it collects, and for the page that it adds to them. */
+/** Wraps a search, so that it first reserves memory for two pages: its results, and the page that it is reading. */
 export const withSearchBudget =
   <R, A>(search: (engine: Engine, request: R, only: KeyPrefixes) => Promise<A>) =>
   (engine: Engine, request: R, only: KeyPrefixes): Promise<A> => {
@@ -145,10 +145,10 @@ async function locateId({ store, loader }: Engine, topics: readonly Topic[], tex
   const topicNamesOf = (rows: readonly (Pick<AnyTask, 'topic' | 'uid'> | null)[]) =>
     rows.flatMap((row) => (row !== null && (id === null || row.uid === id.uid) ? [row.topic] : []));
   const keys = topics.flatMap(({ name }) => pointerKeys.map((key) => ({ topic: name, key })));
-  // A task can have both pointers.
+  // Removes duplicates, because a task can have a row under both its message id and its uid.
   const pointedTo = [...new Set(topicNamesOf(await store.read('message', keys)))];
   if (id === null || !('place' in id)) return pointedTo;
-  // A task that has never moved has no row in the table `message`.
+  // Also reads the place that the id names, because a task that has never moved has no row in the table `message`.
   const { uid, place } = id;
   const atPlace = async (topic: Topic): Promise<readonly string[]> => {
     if ('dueAt' in place)

@@ -38,12 +38,12 @@ export async function describeFirst(
   limit: number,
   only: readonly string[] | null,
 ): Promise<readonly RankedTopic[]> {
-  // The ranking has only an upper bound of each topic's wait. Any of its topics may have the longest, so all are read.
+  // For `oldest`, reads all ranked topics. The ranking knows only upper bounds of their waits, so any may come first.
   const topics = sort === 'oldest' ? first[sort] : first[sort].slice(0, limit);
   const described = topics.map((topic) => describe(engine, topic));
   const waits = await longestWaits(engine, topics);
   const all: RankedTopic[] = [];
-  // The search for workers goes in steps, because lease calls with many prefixes make it slow (Q10).
+  // Calls `areWorkersThere` in time slices, because it is slow if lease calls name many prefixes (Q10).
   await engine.topicScan.examine(only?.[0] ?? '', [...described.entries()], ([index, one]) => {
     const oldestReadyMs = one.stuckMs === null ? null : waits[index]!;
     all.push({ ...one, oldestReadyMs, hasWorkers: areWorkersThere(engine, topics[index]!) });

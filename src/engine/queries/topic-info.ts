@@ -112,7 +112,7 @@ export async function busiest(engine: Engine): Promise<readonly BusyTopic[]> {
   return found.map((topic) => busyOf(engine, topic));
 }
 
-/** Accepts the tiers in which a lease call would find a ready task of the topic. Without ready tasks, it accepts all. */
+/** Returns a filter that accepts the tiers in which the topic has ready tasks, or all tiers if it has none. */
 export const tiersWithWork =
   (topic: Topic): TierFilter =>
   (tier) =>
@@ -150,7 +150,7 @@ const rankOf = ({ tier }: Log): number => (tier === DEAD_TIER ? -1 : tier);
 function cursorsOf(engine: Engine, log: Log): PriorityCursors {
   const { nextId, scanCursor, completionCursor, trimmed, ready, delayed, leased } = log;
   const openCount = log.open?.size ?? 0;
-  // The tasks of a quarantined topic may be unreadable.
+  // Reads no tasks of a quarantined topic, because their rows may be unreadable.
   const mayRead = log.topic.damage === null;
   const front = mayRead ? frontOf(log) : null;
   const since = front && waitingSince(front, (key) => readySinceOf(engine.state.get('task', key)));

@@ -107,15 +107,15 @@ export class TopicScan {
     return this.#env.monotonic() - pausedAt;
   }
 
-  /** Like `pause`, before a step that the tenant can make costly. @throws QueueError `busy` */
+  /** Pauses before a costly step. @throws QueueError `busy` if the caller's API key has used up its query time */
   async checkedPause(name: string): Promise<void> {
     await this.pause(name);
     this.#env.checkQueryTime?.();
   }
 
   /**
-   * Examines the rows of one read, until `visit` returns true. It pauses first, and then after each slice of time. A
-   * count of rows or bytes would not do, because the cost of a search depends on the text, by a factor of 20.
+   * Visits rows until `visit` returns true. It pauses first, and then every `ROWS_SLICE_MS`. It measures time instead
+   * of counting rows or bytes, because the cost of a search varies with the text by a factor of 20.
    * @returns the index of the row for which `visit` returned true, or -1
    */
   async examine<R>(topic: string, rows: readonly R[], visit: (row: R) => unknown): Promise<number> {

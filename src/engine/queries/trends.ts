@@ -13,14 +13,14 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 
 /**
- * A scope's latest work is a sample: add ten-minute steps, newest first, until they hold `attempts` attempts or span
- * `withinMs`. A fixed time would hide a slowdown, because a slow handler ends far fewer attempts than the fast one
- * before it.
+ * The size of the sample of a scope's latest work. Ten-minute steps are added, newest first, until they hold `attempts`
+ * attempts or span `withinMs`. In a fixed period, the many fast attempts before a slowdown would hide the few slow ones
+ * after it.
  */
 const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
- * A scope's earlier work is the same steps of yesterday. If those have fewer than `attempts` attempts, the nearest
- * hours are used, up to `withinMs` beyond the closest one. A whole day's sum would let a nightly batch hide a slowdown.
+ * The size of the sample that the latest work is compared with, normally the same steps of yesterday. If they have
+ * fewer than `attempts` attempts, the nearest hours are used instead, up to `withinMs` beyond the closest one.
  */
 const EARLIER = { attempts: 20, withinMs: 12 * HOUR_MS };
 
@@ -30,7 +30,7 @@ type Step = Sample & { readonly startsAt: number; readonly weight?: number };
 /** The sum of some steps of a scope. `from` and `to` are the starts of the first step and of the last. */
 type Work = ScopeEvents & { readonly from: number; readonly to: number };
 
-/** Without `steps`, the work is compared with whole hours of the past. */
+/** A scope's latest work. Its `steps` are compared with the same steps of yesterday. If absent, whole hours are. */
 type LatestWork = Work & { readonly steps?: readonly Step[] };
 
 /** Computes the trends. A nightly job's latest work can be a day old, and a weekly job's earlier work a week old. */
@@ -101,7 +101,7 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   for (const step of newestFirst) {
     if (attempts >= enough || step.startsAt <= lastRunAt - LATEST.withinMs) break;
     // Weights the oldest step down to the attempts still needed, or its many fast attempts would hide later slow ones.
-    // A finished job counts in full, because its last attempts are often its slowest.
+    // If no task is ready or leased, the job has finished. All steps then count in full, as it often ends slowly.
     const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (enough - attempts) / attemptsOf(step)) : 1;
     latest.push({ ...step, weight });
     attempts += attemptsOf(step);

@@ -26,9 +26,9 @@ export async function waitForTask(
     const found = state.topic(checkTopic(name));
     return isSettledState(stateOf(found, find(state, found, id, env.now()), env.now()));
   };
-  // A settled task needs no commit here, because `getTask` waits for one.
+  // Waits for a commit only if the task is unsettled. For a settled task, `getTask` below waits for one.
   const check = () => engine.execute(isSettled, (settled) => !settled);
-  // Parses the task only for the answer. No budget would count the parsed task during the wait (Q10).
+  // Calls `getTask` only after the wait. A parsed task held during the wait would use memory outside any budget (Q10).
   await events.until(name, [String(id).slice(0, ULID_LENGTH)], ms, signal, check, Boolean);
   return getTask(engine, name, id);
 }

@@ -40,12 +40,12 @@ export async function watchLeases(
   const unknown: EndedLease[] = [];
   for (const text of new Set(leaseIds)) {
     const token = parseLeaseToken(text);
-    // A forged lease id must not make the engine load a topic (Q10).
+    // Reports a lease as lost if its topic is known to have no tasks. So forged ids cannot load topics (Q10).
     if (token !== null && isTopic(token.place.topic) && !engine.hasNoTasks(token.place.topic))
       watched.push({ ...token, text });
     else unknown.push({ leaseId: text, ...LOST });
   }
-  // Even this answer waits for a commit. Only a commit proves that no other server has taken the topics over.
+  // Answers through `execute`, whose commit proves that no other server has taken the topics over.
   if (unknown.length > 0) return engine.execute(() => ({ ended: unknown }));
   const read = () =>
     engine.execute(
@@ -74,7 +74,7 @@ function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]
   );
   const ended = withinBytes(
     watched.filter((_, index) => !isHeld[index]),
-    // A task may have moved to any log of its topic, with a larger payload.
+    // Assumes the largest row size of all logs, because the task may have moved to any log, with a larger payload.
     ({ place }) => Math.max(0, ...state.topic(place.topic).logs.map((log) => log.largeBytesAt(log.trimmed))),
   );
   const all = forAll(ended, ({ text, place }) => ({ leaseId: text, ...whyEnded(state, state.get('task', place)) }));

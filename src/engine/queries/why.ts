@@ -26,7 +26,7 @@ const LEASES_SHOWN = 10;
 export function why(engine: Engine, name: string, id: string | undefined): Explanation {
   const topic = existingTopic(engine, name);
   const ofTopic = blockersOf(engine, topic, true);
-  // The rows of a quarantined topic may be unreadable.
+  // Omits the running tasks of a quarantined topic, because their rows may be unreadable.
   const running = topic.damage === null ? runningIn(engine, topic) : {};
   if (id === undefined) {
     const hasWorkers = areWorkersThere(engine, topic);

@@ -33,8 +33,8 @@ async function eachLease({ leases, topicScan }: Engine, visit: (lease: Lease) =>
 }
 
 /**
- * Decides on the task rows of leases, in steps. It skips quarantined topics, and those whose shard has moved. It
- * quarantines a topic with an unreadable row, as the lease reaper would.
+ * Calls `decide` on the task row of each lease, in steps. It skips topics that are quarantined or have another owner
+ * now. If a row is unreadable, it quarantines that topic.
  * @throws TopicsUnavailableError, after it has decided on the other topics
  */
 async function mapLeasedRows<A>(engine: Engine, leases: readonly Lease[], decide: (row: TaskRow) => A): Promise<A[]> {
@@ -85,7 +85,7 @@ export const workers = (engine: Engine): Promise<WorkerList> =>
       best.add(lease, -lease.leasedAt);
     });
     const oldest = await mapLeasedRows(engine, best.take(), infoOf);
-    // A peer waits for its own workers, and lists them itself.
+    // Leaves out the waiting calls of other servers, because each server lists its own waiting workers.
     const polls = [...scheduler.waiters].filter(({ isPeer }) => !isPeer);
     const idle = { leases: 0, topics: 0, waiting: 0, completed: 0, failed: 0 };
     const entries: readonly WorkerInfo[] = [

@@ -61,7 +61,7 @@ export class LeaseIndex {
     for (const log of logs) for (const id of this.#byLog.get(log)?.keys() ?? []) this.delete(log, id);
   }
 
-  /** Charges the keys with leases in a topic for its present size. Call it after each change of the topic. */
+  /** Updates the memory charged to each API key with leases in a topic. Call it after each change of the topic. */
   recharge(topic: Topic): void {
     const pinned = this.#pinned.get(topic);
     if (pinned === undefined) return;

@@ -34,7 +34,7 @@ const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(to
 
 const rankIn = (topic: Topic, tree: number): number => Math.max(topic.rank, topic.find(tree % TIERS)?.rank ?? 0);
 
-/** The logs of a topic in these tiers. Null: the topic has no ready tasks in other tiers. */
+/** Returns a topic's logs in `tiers`. Null: the topic is served as a whole, as `tiers` excludes no ready task. */
 function logsWithin({ logs, settings }: Topic, tiers: Selection['tiers']): readonly Log[] | null {
   if (tiers === null || settings.ordered) return null;
   const excludesAny = logs.some(({ tier, ready }) => tier < TIERS && ready > 0 && !tiers.has(tier));
@@ -67,13 +67,13 @@ export class ReadyTopics {
     return topic.readyTrees === treesOf(topic);
   }
 
-  /** Removes a topic. It loses its position, unless it has turns left. */
+  /** Removes a topic. It loses its round-robin position, unless it has used only some of its `weight` turns. */
   delete(topic: Topic): void {
     this.suspend(topic);
     if (topic.turnsTaken === 0) topic.rank = NO_RANK;
   }
 
-  /** Removes a topic that waits for its limits. It keeps its position, so that its unserved tiers lose no turn. */
+  /** Removes a topic for a while, such as during a rate limit. It keeps its round-robin position (`Topic.rank`). */
   suspend(topic: Topic): void {
     this.#setTrees(topic, 0);
   }

@@ -46,7 +46,7 @@ export class Retention {
     if (hasOpenMark(log, now)) return;
     const last = log.marks.at(-1);
     if (last?.segments === null) {
-      // The window may be over, although its timer has not closed the mark yet. It is then shifted to end now.
+      // Extends the open mark up to now. If the mark would then be longer than `windowMs`, moves its start forward.
       const at = Math.max(last.at, Math.ceil(now - windowMs(log)));
       this.#setMarks(log, log.marks.with(-1, { ...last, at, spanMs: spanUntil(log, at, now) }));
     } else if (log.completionCursor > log.trimmed || this.#hasSegmentsBetweenCursors(log)) {

@@ -2,7 +2,7 @@
 import { KNOBS } from '../../core/knobs.ts';
 
 export class RunningPurges {
-  /** The end of the last queued purge of each topic. */
+  /** For each topic, a promise that settles when its last queued purge has ended. */
   readonly #last = new Map<string, Promise<void>>();
   #topics = 0;
 

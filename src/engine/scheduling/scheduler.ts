@@ -123,8 +123,8 @@ export class Scheduler {
       env.timer(PEER_OFFER_MS, () => {
         // Skips a topic that was evicted meanwhile, because `Feeder.onEvicted` has offered it.
         const topic = topics.get(name);
-        // Offers the topic twice. Each offer wakes one more peer, which leads here again. So the number of woken peers
-        // doubles every `PEER_OFFER_MS`.
+        // Offers the topic twice, to wake two more waiting servers. Each of them triggers `toldPeer` again, so the
+        // number of woken servers doubles every `PEER_OFFER_MS`.
         if (topic !== undefined) [topic, topic].forEach(offerAgain);
       });
     };

@@ -17,7 +17,10 @@ import { FairLine } from '../../core/fair-line.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { nextTurn, type Runtime, restAfter } from '../../core/runtime.ts';
 
-/** The length of a slice. On a busy server it is half the time that calls took in the last rest, up to `max`. */
+/**
+ * How long steps may run before ordinary calls get the event loop. `besideTenants` applies while a tenant is active. On
+ * a busy server, it grows to half the time that calls took since the last slice, up to `max`.
+ */
 const SLICE_MS = { besideTenants: 1, usual: 20, max: 50 };
 
 type StepEnvironment = Pick<Runtime, 'soon' | 'monotonic'> & Pick<Environment, 'isTenantActive'>;
@@ -35,12 +38,12 @@ export class StepScheduler {
     this.#isRemote = isRemote;
   }
 
-  /** How long a slice should take now, in milliseconds. */
+  /** How long a run of steps (a slice) may now occupy the event loop, in milliseconds. */
   get sliceMs(): number {
     return this.#env.isTenantActive?.() ? SLICE_MS.besideTenants : SLICE_MS.usual;
   }
 
-  /** How many rows a step should have now. Remote stores keep full steps, because each step costs round trips. */
+  /** The row limit of a step. It shrinks while a tenant is active, unless steps cost round trips to a remote store. */
   get rows(): number {
     return !this.#isRemote && this.#env.isTenantActive?.() ? Math.ceil(KNOBS.stepRows / 4) : KNOBS.stepRows;
   }
@@ -55,7 +58,7 @@ export class StepScheduler {
     return new Promise((resolve) => this.#line.add(name, resolve));
   }
 
-  /** Like `turn`, for a step that has loaded its rows. It runs before new steps, because it pins the cache. */
+  /** Like `turn`, for a step that has loaded its rows. It goes first, because it blocks eviction while it waits. */
   resume(): Promise<void> {
     this.#add();
     return new Promise((resolve) => this.#loaded.push(resolve));
@@ -78,7 +81,7 @@ export class StepScheduler {
     for (let callsMs = 0; this.#waiting > 0; ) {
       const begunAt = env.monotonic();
       await this.#slice(Math.min(SLICE_MS.max, Math.max(this.sliceMs, callsMs / 2)));
-      // The slice's commit and its answers take two more turns. If they counted as calls, short slices would grow.
+      // Waits two turns for the slice's commit and answers. Counted in `callsMs`, they would lengthen the next slice.
       if (env.isTenantActive?.()) await nextTurn(env).then(() => nextTurn(env));
       callsMs = await restAfter(env, Math.max(TURNS_OF_A_CALL, env.monotonic() - begunAt));
     }
@@ -86,8 +89,8 @@ export class StepScheduler {
   }
 
   /**
-   * Starts each step in a callback of its own. Node runs all promise callbacks between two of them, so the clock shows
-   * the whole cost of a step, with its reads of SQLite.
+   * Starts waiting steps for up to `ms`, each in its own callback. Node runs all pending promise callbacks in between,
+   * so the time check sees the whole cost of the previous step, including its SQLite reads.
    */
   #slice(ms: number): Promise<void> {
     const { soon, monotonic } = this.#env;

@@ -13,9 +13,12 @@ const SHARE_OF_RECORD = { window: 1 / 2, step: 1 / 16 };
 
 /** The hooks through which `Engine.execute` lets the window pace the runs of one decision. */
 export interface Pacer {
-  /** Gets the bytes that a run has written. They are 0 after a cache miss. */
+  /** Reports the bytes that one run of the decision has written: 0 after a cache miss. */
   onRun(bytes: number): void;
-  /** @param holdsPool whether the step holds memory that tenants share. If so, it bypasses its tenant's queue */
+  /**
+   * Waits until the decision may run again after a cache miss.
+   * @param holdsPool whether the step holds memory that tenants share. If so, it bypasses its tenant's queue
+   */
   beforeRerun(holdsPool: boolean): Promise<void>;
 }
 

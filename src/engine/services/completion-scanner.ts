@@ -38,9 +38,9 @@ export class CompletionScanner implements Service {
   readonly #options: Required<ScannerOptions>;
   readonly #rescue: (suspects: readonly Suspect[]) => Promise<unknown>;
   readonly #job: PeriodicJob;
-  /** The rows read for the current page. The metric counts only finished pages, so it stalls if the scanner does. */
+  /** The rows read for the current page. They are added to `counters.scannedRows` only when the page is finished. */
   #pageRows = 0;
-  /** When the last page of a slice has failed, by the slice's number. */
+  /** The time of the failure, for each slice of the checkpoint table whose latest page could not be scanned. */
   readonly #failedAt = new Map<number, number>();
 
   /** @param rescue passes each suspect to the owner of its topic */
@@ -135,7 +135,7 @@ export class CompletionScanner implements Service {
     const { engine } = this.#context;
     const unindexed = await engine.store.checkpoints.unindexed(logs).catch((error: unknown) => {
       if (!(error instanceof PartitionUnavailableError)) throw error;
-      // Suspects all logs. Their owners check the index again, and skip only the unavailable part.
+      // The index is unavailable, so this reports all logs as unindexed. Their owners check the index again.
       return logs;
     });
     // Each log costs two reads: the check of its index entries here, and the owner's own read of its checkpoint.
@@ -159,7 +159,7 @@ export class CompletionScanner implements Service {
       return NO_FINDINGS;
     }
     if (!(error instanceof StoreDamagedError)) throw error;
-    // Only the owner can be sure. To another server, content that the owner has just deleted looks like damage.
+    // Warns only on the topic's owner. To another server, content that the owner has just deleted looks like damage.
     if (engine.owns('checkpoint', log))
       warn({ err: error, topic: log.topic }, 'failed to scan a damaged topic; skipped it');
     return NO_FINDINGS;
@@ -179,7 +179,7 @@ export class CompletionScanner implements Service {
     for await (const task of this.#openTasksOf(log)) {
       if (task.id === log.completionCursor) isCursorStuck = false;
       if (isOverdue(dueTime(task), this.#context.engine.env.now())) stalledIds.push(task.id);
-      // Stops after one step of ids. The rescuer starts the lease reaper, which finds all other overdue tasks.
+      // Reports at most `stepRows` ids. That suffices: the rescuer starts the lease reaper, which finds the rest.
       if (stalledIds.length === KNOBS.stepRows) break;
     }
     return { stalledIds, isCursorStuck };

@@ -28,13 +28,13 @@ import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
 
 /**
- * Topics with unavailable rows do not count for `KNOBS.serviceBacklog`. They may take this share of the memory for
- * topics.
+ * The share of the memory for topics that topics with unavailable rows may take while they wait for a service. They
+ * have this limit of their own, and do not count towards `KNOBS.serviceBacklog`.
  */
 const ISOLATED_SHARE = 1 / 2;
 const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];
 const BACKLOG_PAUSE_MS = 10;
-/** The lag of the timer reader at which the look-ahead begins, and the pause of the look-ahead when it has caught up. */
+/** `TimerLookahead` starts when the timer reader lags by more than this. Once caught up, it also sleeps this long. */
 const LOOKAHEAD_MS = 250;
 
 export type Services = ReturnType<typeof createServices>;
@@ -42,7 +42,7 @@ export type Services = ReturnType<typeof createServices>;
 export function createServices(context: ServiceContext) {
   const { engine, log, warn, run } = context;
   const { env, store, memory, loader } = engine;
-  // Only a remote store can be unavailable for some topics and work for the others.
+  // Whether an error may affect only some topics (see `IsolatingJob`). That is possible only on a remote store.
   const isolates = (error: unknown): boolean =>
     engine.commits.isRemote && error instanceof QueueError && ISOLATED_ERRORS.includes(error.code);
   /** Quarantines a topic with an unreadable row, and ends its job. Retries would occupy a job slot for ever. */
@@ -74,7 +74,7 @@ export function createServices(context: ServiceContext) {
     Object.values(ofTopics).reduce((sum, job) => sum + job[count], 0);
   const topicsInMemory = engine.state.residents.limits.topicBytes / TYPICAL_TOPIC_BYTES;
   const maxIsolated = Math.max(KNOBS.serviceBacklog, ISOLATED_SHARE * topicsInMemory);
-  /** Whether the timer reader must pause. Its topics cannot be evicted until the services have done their work (Q10). */
+  /** Whether the timer reader must pause, because too many topics that it has loaded still wait for services (Q10). */
   const isBacklogged = (): boolean =>
     sumOf('backlog') > (memory.isOverfull(true) ? 0 : KNOBS.serviceBacklog) ||
     sumOf('isolatedBacklog') > maxIsolated ||

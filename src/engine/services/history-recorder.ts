@@ -13,11 +13,11 @@ import { busiest, loadOf, noEvents, RECORDED, sumByScope } from '../history/scop
 import { backlogs } from '../queries/history.ts';
 import type { ServiceContext } from './service.ts';
 
-/** How many more topics, and prefixes, the recorder keeps in memory for each row. See `Draft.runnersUp`. */
+/** How many topics, and how many prefixes, the recorder counts in memory beyond those that fit into a history row. */
 const RUNNERS_UP = 200;
 /** The factor by which the weight of a scope decays in each interval. */
 const DECAY = 0.9;
-/** The weight bonus of a charted scope. Without it, equally busy scopes would alternate, leaving gaps in each chart. */
+/** Multiplies the weight of a scope that is already recorded, so that equally busy scopes do not displace it. */
 const INCUMBENT = 1.5;
 /**
  * The delay between the end of an interval and its recording. It allows for small differences between the servers'
@@ -25,7 +25,7 @@ const INCUMBENT = 1.5;
  */
 const LAG_MS = 500;
 
-/** The next version of a ring's current row. */
+/** The next version of the `history` row that covers the current time in one span of the charts. */
 interface Draft {
   readonly row: Omit<HistoryRow, 'value'>;
   readonly recorded: readonly ScopeEvents[];
@@ -47,8 +47,8 @@ export class HistoryRecorder {
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
   /**
    * The weight of each tracked scope: its load (`loadOf`), decaying over time. A scope is dropped only when a busier
-   * one needs its place. So a topic that gets stuck, and has no more events, keeps its chart. The runners-up have weights
-   * too. Otherwise a new scope would have to match the whole weight of another within one interval.
+   * one needs its place, so a stuck topic without events keeps its chart. `RUNNERS_UP` more scopes are tracked than
+   * recorded, so that a new scope can build up its weight over several intervals.
    */
   #weights: ReadonlyMap<string, number> = new Map();
   /** Yesterday's busiest scopes, refreshed hourly. They are recorded even if quiet, so that trends can compare days. */
@@ -134,7 +134,7 @@ export class HistoryRecorder {
     const recorded = [...new Set([...today, ...sums.filter(({ scope }) => this.#yesterday.scopes.includes(scope))])];
     const others = sums.filter((one) => !recorded.includes(one));
     const row = { ...keyOfStep(span, at), version: (stored?.version ?? 0) + 1, startsAt, endsAt };
-    // Servers keep their events for `KEPT_MS`, so a shorter delay of the recorder loses none.
+    // A pause in the recording counts as an outage only above `KEPT_MS`, because servers keep their events that long.
     const followsOutage =
       current === null
         ? at - Math.max(this.#last.at, this.#engine.idleUntil) > KEPT_MS

@@ -35,8 +35,8 @@ export async function indexSymptoms(
     if (isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
     return !settings.paused && isMissedByFeeder(engine, { log, settings }) ? wakeUpSymptomOf(engine, log) : [];
   });
-  // The evidence must stay the same for as long as the fault lasts. The version of a busy log keeps changing, so the
-  // evidence here is the values of its index entries.
+  // The rescuer repairs a symptom only if its evidence is the same in two checks. So this passes the values of the
+  // index entries as evidence, instead of the version, which keeps changing in a busy log.
   return [...symptoms, ...unindexed.map((log) => symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]))];
 }
 
@@ -45,7 +45,10 @@ interface StoredLog {
   readonly settings: TopicSettings;
 }
 
-/** Reads the active logs among some keys. It reads a topic's own settings only if its log looks outdated or missed. */
+/**
+ * Reads the suspects' active checkpoints with their inherited settings. It adds a topic's own settings only if
+ * `isOutdated` or `isMissedByFeeder` holds.
+ */
 async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<readonly StoredLog[]> {
   const { state, store } = engine;
   const logs = (await store.read('checkpoint', keys)).flatMap((log) =>
@@ -54,7 +57,7 @@ async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<reado
   const doubtful = logs.filter((one) => isOutdated(engine, one) || isMissedByFeeder(engine, one));
   const topics = doubtful.map(({ log: { topic } }) => ({ topic }));
   const rows = topics.length === 0 ? [] : await store.read('topic', topics);
-  // A load reports unreadable settings, so they count as empty here.
+  // Treats unreadable settings as empty. The engine reports them when it loads the topic.
   for (const [at, one] of doubtful.entries())
     one.settings = { ...one.settings, ...parseSettings(rows[at]?.settings ?? '{}') };
   return logs;
@@ -81,7 +84,7 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
   return shards.loaded.has(shard) || isTimerMissed || isTimerLate || isLaneSkipped || entryFault(log) !== null;
 }
 
-/** Whether a feed has missed an evicted log's ready tasks, and no limit such as a cooldown explains that. */
+/** Whether the feeder has missed an evicted log's ready tasks, and no limit such as a cooldown explains that. */
 function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): boolean {
   const { log } = stored;
   const shard = shardOfRow('checkpoint', log, store.shards);
@@ -89,8 +92,8 @@ function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): bo
 }
 
 /**
- * Whether the log may be waiting for its timer because of a limit, such as a cooldown. A timer later than any limit
- * could require is for an expiry or the retention.
+ * Whether a limit, such as a cooldown, may hold the log back until its timer fires. A timer that lies further ahead
+ * than the longest limit does not count, because it must be for an expiry or the retention.
  */
 function mayAwaitTimer({ log, settings }: StoredLog, now: number): boolean {
   const { ordered, blockedUntil, minIntervalMs, cooldownMs, rate } = settings;

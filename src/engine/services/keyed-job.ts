@@ -40,7 +40,7 @@ export class KeyedJob implements Service {
   readonly #env: JobEnvironment;
   readonly #warn: QueueLogger['warn'];
   readonly #waiting = new Set<string>();
-  /** The same keys, in the order of their turns. */
+  /** The keys of `#waiting`, in the order in which they will start. */
   readonly #line = new FairLine<string>();
   /** Running keys. A key maps to true if it was added again while it ran. */
   readonly #running = new Map<string, boolean>();
@@ -101,7 +101,7 @@ export class KeyedJob implements Service {
     });
   }
 
-  /** Starts waiting keys for `START_MS`, however busy the server is. The step scheduler then paces their work. */
+  /** Starts waiting keys until the slots are full or `START_MS` has passed. The step scheduler paces their work. */
   #startSome(): void {
     const until = this.#env.monotonic() + START_MS;
     while (this.#waiting.size > 0 && this.#running.size < this.#job.concurrency) {

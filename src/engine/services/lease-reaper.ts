@@ -16,8 +16,8 @@ import { end, expire } from '../state/transitions.ts';
 /** How long the reaper postpones an overdue lease if the worker has reported in time, and that call is still running. */
 const PENDING_REPORT_MS = 500;
 /**
- * How long the reaper waits for a worker to report a time-out. Without that report, workers suspect the task of causing
- * a crash (`client/suspects.ts`).
+ * How long the reaper waits after `maxRunMs` for the worker to report the time-out itself. An unreported time-out looks
+ * as if the task had crashed its worker (`client/suspects.ts`).
  */
 const TIME_OUT_REPORT_MS = 500;
 

@@ -26,8 +26,8 @@ export async function trimLogs(engine: Engine, name: string): Promise<boolean> {
 const hasSettledAfterCursor = (log: Log): boolean => log.nextId - log.scanCursor > log.ready - log.readyRetries;
 
 /**
- * Moves the cursors past settled tasks that are not cached. Lease calls do that too, but no worker leases dead letters or a
- * paused topic. Their settled tasks would never be deleted.
+ * Loads the tasks at the scan cursor, and moves the cursors past the settled ones, so that they can be deleted. Lease
+ * calls normally do this, but no worker leases dead letters or the tasks of a paused topic.
  * @returns how far the scan cursor moved
  */
 function skipSettled({ derived, steps }: Engine, log: Log): number {

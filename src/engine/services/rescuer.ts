@@ -1,5 +1,5 @@
 /**
- * The rescuer is the owner's half of the completion scanner. It examines the logs that the walk suspects, and repairs them.
+ * The rescuer runs on a topic's owner. It examines the logs that the completion scanner suspects, and repairs them.
  *
  * A symptom is overdue work that no service is handling. A busy or paused server shows symptoms for a moment. So the
  * rescuer examines twice, and repairs only a symptom that has not changed in between. Correct code never needs a repair. The
@@ -23,9 +23,7 @@ import { handleDeadline } from './lease-reaper.ts';
 import { countRepair } from './scanner-progress.ts';
 import type { ServiceContext } from './service.ts';
 
-/**
- * The pause between the two examinations. It exceeds the second that a timer may need to notice a jump of the clock.
- */
+/** The pause before a symptom is checked again. It exceeds the second that a timer may need to notice a clock jump. */
 const CONFIRM_MS = 3_000;
 
 /** The services to which the rescuer hands overdue work. */
@@ -54,7 +52,7 @@ export class Rescuer {
     for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects)) {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
       if ((await Promise.resolve(repair()).catch(this.#skipUnavailable)) === false) continue;
-      // The cause may be a lost system timer, on which the timers of all topics depend.
+      // Restarts the system timer behind each timer queue, because losing one may have caused this fault.
       for (const timer of Object.values(engine.systemTimers)) timer.rearm();
       warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
       await countRepair(engine, kind).catch(this.#skipUnavailable);
@@ -85,13 +83,13 @@ export class Rescuer {
     const owned = suspects.filter((suspect) => engine.owns('checkpoint', suspect) && isEntered(suspect));
     const symptoms = await indexSymptoms(engine, owned, (shard) => this.#jobs.timerReader.has(String(shard)));
     // Loads the topics with a stuck cursor or stalled tasks, because the checks below need them in memory.
-    // A topic with an index symptom waits for its repair: a load would hide the fault before it is counted.
+    // Leaves out topics with an index symptom, because a load would hide that fault before it is counted.
     const suspicious = owned.filter(({ isCursorStuck, stalledIds }) => isCursorStuck || stalledIds.length > 0);
     const toLoad = new Set(suspicious.map(({ topic }) => topic));
     for (const { topic } of symptoms) toLoad.delete(topic);
     await withTopics(engine, [...toLoad], () => {}).catch(ignoreDamage);
     for (const suspect of owned) {
-      // Services are expected to lag while the store is down, or while the settings of the topic's prefix change.
+      // Skips the checks while services are expected to lag: the store is down, or a prefix's settings are changing.
       if (engine.commits.isLate || engine.topicScan.isRescheduling(suspect.topic)) continue;
       if (suspect.hidden) symptoms.push(...(await this.#hiddenSymptoms(suspect.hidden)));
       const log = state.topics.get(suspect.topic)?.find(suspect.tier);
@@ -105,7 +103,7 @@ export class Rescuer {
     return symptoms;
   }
 
-  /** Finds system timers that have not fired. Each repair replaces all of them, so only the first repair counts. */
+  /** Finds overdue system timers. `rescue` restarts them all after any repair, so `repair` here only checks again. */
   #systemTimerSymptoms(): readonly Symptom[] {
     return Object.entries(this.#context.engine.systemTimers).flatMap(([name, queue]): readonly Symptom[] => {
       const timer = queue.dueSystemTimer;
@@ -124,7 +122,7 @@ export class Rescuer {
       scanCursor < nextId ? (wakeAt ?? []) : [],
     );
     const { timers, retention } = scheduler;
-    // Without `wakeAt`, the delayed tasks are either hidden (see `#hiddenSymptoms`), or lost, which no timer repairs.
+    // Ignores delayed tasks without a `wakeAt`, because no timer would help. `#hiddenSymptoms` looks for them.
     const delayedAt = delayed?.delayed ? delayed.wakeAt : null;
     const kinds = [
       ['the timer of delayed tasks', delayedPromoter, timers.delayed, delayedAt],
@@ -133,13 +131,14 @@ export class Rescuer {
     ] as const;
     return kinds.flatMap(([what, job, queue, at]): readonly Symptom[] => {
       const timer = queue.get(topic.name);
-      // The timer's own time counts too, because each settlement postpones an overdue trim mark.
+      // Also checks `timer.at`, because each settlement can postpone the retention's `at`, and so hide a lost timer.
       if (at === null || !isOverdue(Math.min(at, timer?.at ?? at), env.now()) || job.has(topic.name)) return [];
       const repair = (): void => {
         queue.clear(topic.name);
         job.add([topic.name]);
       };
-      // The evidence is the timer object. A long deletion keeps its due time, but sets a new timer after each step.
+      // The evidence is the timer object, which each step replaces. `at` would stay the same in a long, healthy
+      // deletion.
       return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
     });
   }
@@ -154,7 +153,7 @@ export class Rescuer {
     if (!scheduler.isLeasable(topic, null)) return [];
     const symptom = (sleeper: object | null): Symptom => ({
       ...{ kind: 'wakeUps', topic: topic.name, what: 'a wake-up', evidence: [sleeper, ...fingerprintOf(topic)] },
-      // The topic may be evicted before the repair. Lease calls could never load the tasks of that outdated object.
+      // Skips the repair if the topic was evicted meanwhile. Lease calls cannot load tasks for an evicted `Topic`.
       repair: () => topic.isServed && (topic.isParked ? scheduler.admit(topic) : scheduler.offer(topic)),
     });
     const isMissed = topic.isParked
@@ -163,19 +162,19 @@ export class Rescuer {
     if (isMissed) return [symptom(null)];
     for (const waiter of scheduler.waiters.of(topic.name)) {
       const { tiers, names } = waiter.request;
-      // A call for a prefix gets a parked topic from the feeder, which may take a whole round.
+      // Ignores calls for a prefix if the topic is parked. They rightly wait until the feeder's round reaches it.
       if (topic.isParked && !names?.includes(topic.name)) continue;
       if (topic.hasReady(tiers)) return [symptom(waiter)];
     }
     return [];
   }
 
-  /** Finds an unfinished purge on which nothing works. */
+  /** Finds an unfinished purge that no call or service is working on. */
   #purgeSymptoms(topic: Topic): readonly Symptom[] {
     const [{ engine }, { purgeFinisher }, { name }] = [this.#context, this.#jobs, topic];
     const isStalled = () => topic.row?.purging === 1 && !purgeFinisher.has(name) && !engine.purges.has(name);
     const repair = async (): Promise<boolean> => {
-      // The purge may only be waiting for its first commit.
+      // Waits for a commit, and checks again. A purge also looks stalled while it waits for its own first commit.
       await engine.step(name, () => null);
       if (!isStalled()) return false;
       purgeFinisher.add([name]);
@@ -287,7 +286,7 @@ export class Rescuer {
   }
 }
 
-/** Returns values that differ after any change of a topic. A change wakes waiting calls, so it ends a lost wake-up. */
+/** Returns values that differ after any change of a topic. A wake-up counts as lost only while they stay the same. */
 const fingerprintOf = (topic: Topic): readonly unknown[] => [
   topic,
   topic.settings,

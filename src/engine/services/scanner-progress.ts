@@ -1,4 +1,7 @@
-/** The table `scanner` has one row for each shard: the position of the walk in its slice, and the repairs of its owners. */
+/**
+ * The table `scanner` has one row for each shard. It stores the completion scanner's position in one slice of the
+ * checkpoint table, and the repair counts of the shard's owners.
+ */
 import type { ScannerStatus } from '../../api/types.ts';
 import type { ScannerRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
@@ -42,7 +45,7 @@ export function changeSlice(
   if (changes !== null) state.put('scanner', stored, { ...row, ...changes, version: row.version + 1 });
 }
 
-/** Stores a repair in any row that this server owns. So the count survives a failure of the walk, or of its server. */
+/** Counts a repair in the first `scanner` row that this server owns, so that the count survives a crash. */
 export function countRepair(engine: Engine, kind: keyof Repairs): Promise<void> {
   engine.counters.repairs++;
   const count = (): void => {

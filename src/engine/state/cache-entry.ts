@@ -39,7 +39,7 @@ export const ROW_BYTES = 500;
 
 /** Estimates the memory of a cached row. */
 export function bytesOf({ row, name }: CacheEntry): number {
-  // The key counts twice: in the name, and in the row's columns.
+  // Counts a text key twice, because both `name` and the row's key columns hold a copy.
   const overhead = ROW_BYTES + (typeof name === 'string' ? 2 * name.length : 0);
   if (row === null) return overhead;
   if (!('payload' in row)) return overhead + ('value' in row ? row.value.length : 0);

@@ -85,7 +85,7 @@ function count(draft: CheckpointDraft, topic: Topic, row: TaskRow, by: 1 | -1): 
   if (isPurged(topic, row)) draft[row.dueAt === null ? 'purgedReady' : 'purgedDelayed'] += by;
 }
 
-/** Raises a log's bound for the size of its tasks. The bound limits the rows of one read. */
+/** Records a large task in its log's `largeBytes` and `largeUntil`, so that reads of the log fetch fewer rows. */
 export function trackSize(
   draft: { largeBytes: number; largeUntil: number; readonly trimmed?: number },
   row: Task,
@@ -101,8 +101,8 @@ export function trackSize(
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // The oldest waiting task is leaving. All other waiting tasks arrived after it, so its arrival time is a closer lower
-  // bound for `readySince`. But a log whose tasks are only moved or expire keeps its time, and so shows as stuck.
+  // Raises `readySince` to the arrival time of the oldest waiting task when that task leaves; all others came later.
+  // Moves and expiries do not raise it, so that a log that no worker serves still shows as stuck.
   else if (
     before?.id === draft.scanCursor &&
     isUntouched(before) &&
@@ -132,7 +132,8 @@ function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRo
   if (log.expiries === null) return;
   const block = blockOf(row.id);
   const known = log.expiries.timeOf(block);
-  // The expirer may have just passed this row. A changed time makes it read the block again.
+  // If the task now expires sooner, always lowers its block's time. The task expirer may have just read the old row,
+  // and it rereads a block whose time has changed meanwhile.
   const isShortened = before !== null && at < (dueTime(before) ?? Number.POSITIVE_INFINITY);
   if (at < known || isShortened) log.expiries.set(block, Math.min(at, known - 1), state.undo);
 }

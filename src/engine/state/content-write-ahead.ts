@@ -16,8 +16,8 @@ import { type Deferred, deferred } from '../util/deferred.ts';
 import { CacheMiss } from './cache-miss.ts';
 
 /**
- * A call that has waited this long for earlier calls may not begin a write of its own. On a slow or silent store, the
- * calls of a log would otherwise wait without a bound.
+ * On a remote store, a call with large content fails if it has waited this long behind earlier calls. Otherwise a slow
+ * store would make the calls of a log wait without a bound.
  */
 const MAX_WAIT_MS = 10_000;
 
@@ -28,7 +28,7 @@ interface Pending {
   readonly ended: Deferred<void>;
   /** When the call began to wait, in monotonic time. */
   readonly since: number;
-  /** Releases the call's write. Null: it has not started one. Each call writes ahead at most once, so it cannot loop. */
+  /** Frees the content that the call has written ahead. Null: no write has started. A call starts at most one. */
   release: (() => void) | null;
 }
 
@@ -45,7 +45,7 @@ export class ContentWriteAhead {
   }
 
   /**
-   * Aborts a decision that has to wait.
+   * Aborts a decision that must wait for a write of large content, its own or an earlier call's.
    * @param call identifies the call, so pass the same object in each run
    * @throws CacheMiss, StoreUnavailableError
    */
@@ -69,7 +69,7 @@ export class ContentWriteAhead {
       }
     }
     const isOverdue = pending !== undefined && this.#monotonic() - pending.since > MAX_WAIT_MS;
-    // Only a remote store has several shards. The writes of a local one cannot time out.
+    // Fails an overdue call only on a remote store (`shards > 1`), because local writes cannot time out.
     if (isOverdue && this.#store.shards > 1 && changes.some(hasLargeContent))
       throw new StoreUnavailableError(`a large value has waited for more than ${MAX_WAIT_MS} ms behind other ones`);
     const writing = this.#store.writeAhead?.(changes);
@@ -81,8 +81,8 @@ export class ContentWriteAhead {
 
   /**
    * Unregisters a call whose decision has succeeded or failed, and unblocks the calls that wait for it.
-   * @returns a function to run when the call has ended, after its commit. It frees unused content, which no budget
-   * covers from then on (Q10). Null: the call has written nothing ahead
+   * @returns a function to run when the call has ended, after its commit. It frees content that was written ahead but
+   * not committed (Q10). Null: the call has written nothing ahead
    */
   end(call: object): (() => void) | null {
     const pending = this.#pending.get(call);

@@ -30,8 +30,8 @@ const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
  */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /**
- * The share of the topic budget at which no more topics are loaded if none can be evicted. Loads that can be skipped stop first,
- * so that background jobs leave room for calls.
+ * The multiples of the topic budget above which loads of topics are refused while eviction cannot make room. The loads
+ * of background jobs (`skippable`) stop first, which leaves room for the loads of calls (`needed`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /** The memory of a schedule's timer and name. */
@@ -62,8 +62,8 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether resident topics take half of the budget or more. A topic then keeps only one retry in its row, and
-   * moves the others. A retry in its row takes memory, and after an eviction each load of its topic would read it.
+   * Whether resident topics take at least half of the budget. If so, a topic keeps only one retry as an open task, and
+   * moves further retries to new rows. Open tasks take memory, and each load of their topic must read them.
    */
   get isTight(): boolean {
     return this.#residents.bytes >= this.#limitBytes / 2;
@@ -85,9 +85,9 @@ export class MemoryBudget {
     throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);
   }
 
-  /** Like `isOverfull`, for the topics with leases alone. A server can inherit that many from several others. */
+  /** Like `isOverfull`, but counts only topics with leases. Taking over shards can bring in too many of them. */
   isOverfullOfLeases(maySkip = false): boolean {
-    // The last lease call that fits may overshoot the budget by a step.
+    // Allows `stepBytes` extra, because a lease call that passes `checkRoomForLeases` may then add that much.
     return this.#leaseBytes > this.#overfullBytes(maySkip) + KNOBS.stepBytes;
   }
 
@@ -97,13 +97,13 @@ export class MemoryBudget {
 
   get #leaseBytes(): number {
     const { pinnedBytes, prefixes } = this.#residents;
-    // A topic with leases also keeps its prefixes in memory. They can take several times as much as the topic itself.
+    // Adds an upper bound for the prefixes that the topics with leases keep in memory.
     return pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
   }
 
   /**
-   * Whether the topics in which an API key holds leases fit into the key's share of the budget. Otherwise one tenant
-   * could use up the budget, and no other tenant could lease.
+   * Whether the topics in which an API key holds leases fit into the key's share of the budget. The share keeps one
+   * tenant from using up the budget, which would block the leases of all others.
    * @param ownBytes the memory that this key's leases keep from being evicted
    * @param totalBytes that memory for the leases of all keys
    */

@@ -39,8 +39,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Whether the retry queue is mostly outdated, and already has an entry for this task that can be reused. Delaying a
-   * ready retry leaves its entry behind. Reusing it bounds the queue, even if no lease call drains it (Q10).
+   * Whether `#retries` is mostly outdated entries, and one of them has this id. `track` then adds no second entry.
+   * Otherwise a retry that is delayed again and again would grow the queue without a bound (Q10).
    */
   #hasSurplusEntry(id: number): boolean {
     const entries = this.#retries?.data ?? [];
@@ -59,8 +59,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Queues all open tasks as retries, after a bug has lost one. A lease call drops the entries that are not ready
-   * retries.
+   * Rebuilds the retry queue from all open tasks, in case a bug has lost an entry. Lease calls later drop the entries
+   * that are not ready retries.
    */
   restoreRetries(): void {
     this.#retries = new TinyQueue(
@@ -75,8 +75,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Call it after loading the log. If the load has read many settled tasks, it makes the next commit recompute
-   * `CheckpointRow.openRanges`, so that the next load reads fewer rows.
+   * Makes the next commit recompute `CheckpointRow.openRanges` if the log's load had to read many settled tasks. The
+   * next load then reads fewer rows. Call it after loading the log.
    */
   noteLoad(checkpoint: CheckpointRow): void {
     const read = openRangesOf(checkpoint).reduce((sum, { from, to }) => sum + to - from, 0);
@@ -125,7 +125,7 @@ export class OpenTasks extends Deadlines {
    * again
    */
   ranges({ completionCursor, scanCursor }: Pick<CheckpointRow, 'completionCursor' | 'scanCursor'>): string | null {
-    // The scan cursor also passes tasks that were never open, such as expired ones.
+    // Estimates the settled tasks that the scan cursor has passed. `#deletions` misses those that were never leased.
     const passed = scanCursor - Math.max(completionCursor, this.#rangesEnd) - this.size;
     if (Math.max(this.#deletions, passed) < Math.max(this.size, KNOBS.openRangeGap) / 4) return null;
     [this.#deletions, this.#rangesEnd] = [0, scanCursor];

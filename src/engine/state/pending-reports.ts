@@ -10,7 +10,7 @@ import { dueTime } from './task-row.ts';
 interface Call {
   readonly reports: readonly { readonly input: { readonly leaseId: string } }[];
   readonly receivedAt: number;
-  /** The lease tokens of the reports. They are collected on demand, because a lease is rarely overdue. */
+  /** The lease tokens of `reports`. `has` builds this set on first use, because most calls never need it. */
   tokens?: ReadonlySet<string>;
 }
 

@@ -37,7 +37,7 @@ export class PrefixSlots {
     return this.#rows.get(slot);
   }
 
-  /** @param row null: the slot's first row was rolled back */
+  /** Replaces this copy's row of a slot. @param row null: the slot's first row was rolled back */
   set(slot: number, row: PrefixRow | null): void {
     this.#changes += (row?.version ?? 0) - (this.get(slot)?.version ?? 0);
     this.#last = Math.max(this.#last, slot);

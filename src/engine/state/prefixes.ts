@@ -175,7 +175,7 @@ export class Prefix {
 
 /** The resident prefixes, and the settings of all prefixes. */
 export class Prefixes {
-  /** The version of `PREFIXES_VERSION` at the last complete read of all settings. */
+  /** The version that the row `PREFIXES_VERSION` had when this server last read the settings of all prefixes. */
   refreshedVersion: number | null = null;
   readonly slots = new PrefixSlots();
   /** For each shard, its resident prefixes by name. */
@@ -236,7 +236,7 @@ export class Prefixes {
     return this.#configs.get(prefix)?.row ?? null;
   }
 
-  /** The row of a prefix, if it has no effect on any topic. Otherwise null. */
+  /** Returns the row of a prefix if the row holds no settings and its `generation` is 0. Otherwise null. */
   emptyRowOf(prefix: string): PrefixRow | null {
     const row = this.rowOf(prefix);
     return row?.settings === FREE_SLOT.settings && row.generation === 0 ? row : null;
@@ -335,7 +335,7 @@ export class Prefixes {
     return this.rowOf(prefix)?.revision ?? 0;
   }
 
-  /** The prefixes whose revision is above 0. */
+  /** The prefixes whose setting `ordered` or `retentionMs` has changed at least once (see `revisionOf`). */
   get revised(): readonly string[] {
     return [...this.#configs.keys()].filter((prefix) => this.revisionOf(prefix) > 0);
   }
@@ -350,7 +350,7 @@ export class Prefixes {
     const changes = new Map<string, PrefixRow | null>();
     const former = this.slots.get(slot);
     if (former !== undefined && this.rowOf(former.prefix) === former) changes.set(former.prefix, null);
-    // A prefix may have a new slot before this server learns that its old slot is free. The newer incarnation wins.
+    // Rows arrive in any order, so two slots may name the same prefix. The later claim (higher `incarnation`) wins.
     const isLatest = row !== null && row.incarnation >= (this.rowOf(row.prefix)?.incarnation ?? 0);
     if (isLatest && row.prefix !== FREE_SLOT.prefix) changes.set(row.prefix, row);
     this.slots.set(slot, row);

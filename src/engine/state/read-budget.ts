@@ -23,13 +23,13 @@ export class ReadBudget {
   readonly pages = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the rows that decisions, services and lists read, and for the topics that decisions load. */
   readonly rows = new FairSemaphore(KNOBS.readPoolBytes);
-  /** The pool for the ids of the open tasks that slow loads collect. */
+  /** The pool for the ids of open tasks, while a topic with many of them loads (`slow-loads.ts`). */
   readonly slowLoads = new FairSemaphore(KNOBS.readPoolBytes);
   /** The pool for the open tasks that the load of a topic reads. */
   readonly topics = new FairSemaphore(KNOBS.readPoolBytes);
-  /** The size of the leased rows that wait for `decoding` or `leasing`. While it is large, leases are small. */
+  /** The size of the leased rows that wait to be decoded. While it is high, lease calls get fewer tasks. */
   grantedBytes = 0;
-  /** Runs each tenant's searches one at a time. A search can take long, and a few of them fill their pool. */
+  /** Runs each tenant's searches one at a time, so that one tenant's long searches cannot fill the pool `searches`. */
   readonly searchTurns = new KeyedMutex();
 }
 
@@ -43,7 +43,7 @@ export async function reserve(pool: FairSemaphore, topic: string, bytes: number)
   return () => pool.release(bytes);
 }
 
-/** Runs a read while it holds this many bytes of a pool. */
+/** Reserves `bytes` of a pool while `read` runs. A small read needs no reservation. */
 export async function withReserved<T>(
   pool: FairSemaphore,
   topic: string,

@@ -19,8 +19,8 @@ import { RowCache } from './row-cache.ts';
 import type { ResidentGroup, Topic } from './topic.ts';
 
 /**
- * The share of `topicBytes` that spare topics keep in a full cache. Without it, each lease would load the empty topics
- * that it names again, and the feeder's topics would be evicted before their turns.
+ * The share of `topicBytes` that idle and parked topics keep in a full cache. Without it, each lease call would reload
+ * the empty topics that it names, and parked topics would be evicted before a lease call reaches them.
  */
 const SPARE_SHARE = 1 / 8;
 
@@ -77,7 +77,7 @@ export class Residents {
     return this.#groups.pinned.bytes;
   }
 
-  /** The number of topics that are not spare. */
+  /** The number of resident topics outside the group `spare`, which holds the idle and parked ones. */
   get usedCount(): number {
     return this.topics.size - this.#groups.spare.size;
   }
@@ -111,7 +111,7 @@ export class Residents {
    * Evicts topics and rows until both are within their limits.
    * @param commitsInFlight the number of commits that are not durable yet. The topics that they change stay resident,
    * because a rollback would need them
-   * @param mayWrite false after a refused commit. A commit for the eviction would be refused too, in an endless loop
+   * @param mayWrite whether eviction may start a commit. Pass false after a refused commit, to avoid a loop of refusals
    * @param maxKept the walk of a group ends after this many topics that cannot be evicted at once
    */
   evict(commitsInFlight: number, mayWrite: boolean, maxKept: number): void {

@@ -186,7 +186,7 @@ export class RowCache {
     this.#order.delete(cached);
     this.#bytes -= bytes;
     (log?.cached ?? this.#rows).delete(name);
-    // An empty Map takes 200 bytes, and a server may have a million logs.
+    // Drops the empty Map, because it takes 200 bytes and a server may have a million logs.
     if (log?.cached?.size === 0) log.cached = null;
   }
 

@@ -62,8 +62,8 @@ export function valueIn(state: State, task: Task, name: ContentRow['name']): Con
   const row = state.get('content', sized({ topic: task.topic, uid: task.uid, name }, task[name]));
   if (row?.value === LOST_CONTENT) throw missingContent(name, task.topic);
   if (row !== null) return row.value;
-  // The store has deleted the content, although the settled task is still cached. This can happen after the topic's
-  // retention was shortened.
+  // Reports a settled task without its content as not found, instead of as damage. After the retention was shortened,
+  // the store may delete the content while the task is still cached.
   if (isSettled(task)) throw new QueueError('task-not-found');
   throw missingContent(name, task.topic);
 }
@@ -84,12 +84,12 @@ export function decodeContent(task: Task) {
     const { payload, progress, result } = task;
     return { payload: decode(payload), metadata: metadataOf(task), progress: decode(progress), result: decode(result) };
   } catch {
-    // The parser's error would quote the content, which may be confidential.
+    // Replaces the parser's error, because it would quote the content, which may be confidential.
     throw damageIn(task.topic, `the content of a task in ${task.topic} is not JSON`);
   }
 }
 
-/** Unread content is budgeted at no less than this multiple of its size, so that few such reads run at once. */
+/** Content that is still in the store counts as at least this multiple of its size, which limits concurrent reads. */
 const UNREAD_FACTOR = 20;
 
 const decodedBytesOf = (content: Content | null): number =>
@@ -108,8 +108,8 @@ export const decodedBytes = (
   decodedBytesOf(task.result ?? null);
 
 /**
- * A leased task whose content is not parsed yet. Many lease calls wait for one commit, and parsed content would fill the
- * heap meanwhile (Q10).
+ * A leased task whose content is not parsed yet. Parsing happens after the commit, because the parsed content of all
+ * lease calls that wait for one commit could fill the heap (Q10).
  */
 export interface Grant {
   readonly row: Task;

@@ -41,7 +41,7 @@ export const isFailure = (before: TaskRow, after: TaskRow): boolean =>
 /** The time-out of a task's attempts, in milliseconds. Null: none. */
 export const maxRunMsOf = (task: Task, settings: TopicSettings): number | null => task.maxRunMs ?? settings.maxRunMs;
 
-/** Whether the lease of a task lasts until its time-out. */
+/** Whether a task's lease reaches the time-out of its attempt (`maxRunMs`). */
 export const endsAtTimeOut = (row: TaskRow, settings: TopicSettings): boolean =>
   row.leaseUntil! >= row.leasedAt! + (maxRunMsOf(row, settings) ?? Number.POSITIVE_INFINITY);
 
@@ -80,8 +80,8 @@ export const inlineBytes = ({ payload, metadata, messageId, history, progress, r
   lengthOf(reason);
 
 /**
- * The bytes that a row counts against a step (`steps.ts`). A step may rewrite its rows, so a long text counts with the
- * size that it has in a commit (`jsonBytes`).
+ * The size of a row, as counted against `KNOBS.stepBytes`. Long texts count with their size as JSON (`jsonBytes`),
+ * because the step may write them into a commit.
  */
 export const stepBytes = (task: Task): number =>
   inlineBytes(task) +
@@ -90,7 +90,7 @@ export const stepBytes = (task: Task): number =>
   growthOf(task.history) +
   growthOf(task.reason);
 
-/** Texts up to this length count one byte for each character, which saves serializing them. */
+/** `stepBytes` assumes one byte per character for texts up to this length, to avoid serializing them. */
 const SHORT_TEXT = 128;
 
 const growthOf = (text: string | null): number =>

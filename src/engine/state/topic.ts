@@ -71,7 +71,7 @@ export class Log {
    * `trimmed`.
    */
   readonly holes: ReadonlySet<number> | null = null;
-  /** Like `Topic.turnsTaken` and `Topic.rank`, for lease calls that exclude other ready tiers of the topic. */
+  /** The log's own `Topic.turnsTaken` and `Topic.rank`. They change when a call leases from only some ready tiers. */
   readonly turnsTaken: number = 0;
   rank = 0;
   /** The cached tasks by id. `RowCache` owns this map. */
@@ -168,7 +168,7 @@ interface TopicConfig {
 export const configOf = (row: TopicRow | null): TopicConfig | null =>
   row === null ? null : { row, layer: new SettingsLayer(row.settings) };
 
-/** `residents.ts` explains these groups. */
+/** The group that decides when a resident topic is evicted. `residents.ts` explains each group. */
 export type ResidentGroup = 'spare' | 'used' | 'leaving' | 'pinned';
 
 export class Topic {
@@ -382,7 +382,7 @@ export class Topic {
 
   limitState(clock: Clock): LimitState {
     if (this.limits !== null) return this.limits;
-    // A stored time lies in the future if the clock was ahead when it was written. Such a time counts as now.
+    // Converts the latest stored time to monotonic time. A future time, from a clock that was ahead, counts as now.
     const last = (times: readonly (number | null)[]): number =>
       Math.min(0, Math.max(...times.map((at) => at ?? Number.NEGATIVE_INFINITY)) - clock.now()) + clock.monotonic();
     const lastLeaseAt = last(this.logs.map(({ leasedAt }) => leasedAt));

@@ -58,7 +58,7 @@ export function place(state: State, topic: Topic, content: Content, to: Destinat
  * copied.
  */
 const freshRow = (topic: string, content: Content, tier: number, id: number): TaskRow => ({
-  // With the column order of `TABLES`, V8 gives new, changed and loaded rows the same shape.
+  // Keep the columns in the order of `TABLES`, so that V8 gives new, changed and loaded rows the same shape.
   topic,
   tier,
   id,
@@ -192,7 +192,7 @@ export function deadLetter(state: State, task: TaskRow, patch: Partial<Content>,
   settlePointers(state, dead, now);
 }
 
-/** Returns the tier for a new task of this priority. With `buckets`, the tiers rotate. */
+/** Returns the tier for a new task of this priority. With the setting `buckets`, new tasks take the tiers in turn. */
 export const tierIn = (topic: Topic, priority: number): number =>
   tierOf(
     priority,
@@ -234,7 +234,7 @@ function settlePointers(state: State, task: AnyTask, now: number): void {
     // For a former dead letter, the dedup window has already begun, and does not restart.
     const settledAt = pointer.settledAt ?? now;
     const windowMs = task.messageId === null || isByUid(pointer) ? 0 : dedupWindowOf(task.messageId, settings);
-    // The row also records that an earlier task still runs. So it must not expire before `endHold`.
+    // A pointer with `heldBy` gets no expiry before `endHold`, because it records that an earlier task still runs.
     const keepUntil = windowMs === null || pointer.heldBy !== null ? null : Math.max(settledAt + windowMs, foundUntil);
     state.put('message', pointer, changed(pointer, { settledAt, keepUntil }));
   }
@@ -248,13 +248,13 @@ function releaseHeld(state: State, ended: AnyTask, now: number): void {
   if (message?.heldBy === ended.uid) endHold(state, ended.messageId, message, now);
 }
 
-/** An upper bound for the size of the debounced task that the end of this task releases. 0: none, or a small one. */
+/** An upper bound for the size of the task that waits for this task to end (see `HELD`). 0: none, or a small one. */
 export function heldBytes(state: State, { topic, uid, messageId }: AnyTask): number {
   if (messageId === null || state.get('message', { topic, key: messageIdKey(messageId) })?.heldBy !== uid) return 0;
   return state.topic(topic).find(DELAYED_TIER)?.largeBytesAt(0) ?? 0;
 }
 
-/** Releases the held task of a message id: the task gets the due time that its enqueue asked for. */
+/** Ends the wait of a debounced task (see `HELD`): the task gets the due time that its enqueue asked for. */
 export function endHold(state: State, messageId: string, message: MessageRow, now: number): void {
   const topic = state.topic(message.topic);
   const held = message.settledAt === null ? resolvePointer(state, topic, message.key, message.uid) : null;

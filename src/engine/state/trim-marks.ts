@@ -7,7 +7,7 @@
 export interface TrimMark {
   /** The start of the mark's window. Tasks that are settled in the same time window share one mark. */
   readonly at: number;
-  /** All of the mark's tasks were settled at most this long after `at`. It still holds if the retention changes. */
+  /** All of the mark's tasks were settled at most this long after `at`, whatever the retention is set to later. */
   readonly spanMs: number;
   /** The completion cursor at the end of the window. */
   readonly to: number;
@@ -47,8 +47,8 @@ export function parseMarks(text: string, completionCursor: number, now: number):
 }
 
 /**
- * Whether stored marks lie in the future, because the clock was ahead when they were written. Unreadable marks count
- * too, so that the caller loads their topic, which quarantines it.
+ * Whether stored marks lie in the future, because the clock was ahead when they were written. It also returns true for
+ * unreadable marks, so that the caller loads the topic and the load quarantines it.
  */
 export function areMarksAhead(text: string | null, now: number): boolean {
   try {

@@ -126,7 +126,7 @@ export function controlAccess(
     if (waitMs > 0) reply.header('retry-after', Math.ceil(waitMs / 1000));
     request.denial = waitMs > 0 ? new QueueError('rate-limited', rateText(key)) : denialOf(key, access);
   });
-  // A caller can hold back the end of its body. So the key may have been revoked since the headers arrived.
+  // Checks the key again after the body has arrived. A caller could delay its body until after the key's revocation.
   app.addHook('preHandler', (request, _reply, done) => {
     const { key } = request.caller;
     done(key === null || accessOf(request) === 'servers' || keys.isValidInCache(key) ? undefined : unauthenticated());

@@ -46,10 +46,15 @@ const NOWHERE = `nowhere-${randomUUID()}`;
 /** A lease id that is never valid. A settlement for a topic outside the key's prefixes uses this id instead. */
 const NO_LEASE = '';
 
-/** Parallel changes of prefixes all pass the same check of the quota. So they can exceed it by less than this number. */
+/**
+ * The most concurrent changes of prefix settings for one key. Concurrent changes can all pass the quota check before
+ * any is stored, so this bounds the overshoot.
+ */
 const PARALLEL_PREFIX_CHANGES = 16;
 
-/** Whether the call stores settings if its target is a prefix. Every server keeps such settings in memory (Q10). */
+/**
+ * Whether the call, given a prefix, stores settings. These have a quota, as every server holds them in memory (Q10).
+ */
 const storesSettings = (name: QueueOperation, [, options]: readonly unknown[]): boolean =>
   ['configure', 'pause', 'resume'].includes(name) ||
   (name === 'purge' && (options as { forget?: boolean }).forget === true);
@@ -93,7 +98,7 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
             this.checkPrefixQuota(topic).then(() => invoke(this.#queue, name, args)),
           );
         if (mayUse(this.#prefixes, checkTopics(topic))) return invoke(this.#queue, name, args);
-        // «Drained» would be wrong for a wider prefix, which includes the key's own topics.
+        // Refuses `drained` for a prefix wider than the key's. Asking `NOWHERE` would overlook the key's own tasks.
         if (name === 'drained' && isPrefix(topic) && narrowPrefix(this.#prefixes, topic.slice(0, -1)).length > 0)
           throw outsidePrefixes('topics', this.#prefixes);
         const answer = await invoke(this.#queue, name, args.with(0, NOWHERE));

@@ -11,9 +11,11 @@ import { QueueError, show } from '../../core/errors.ts';
 import { checkTopics } from '../../core/names.ts';
 import { Semaphore } from '../../core/semaphore.ts';
 
-/** The page size for reads from the queue. The store reads schedules with their payloads. */
+/** The page size for listing schedules. It is small, because the store reads each schedule with its payload. */
 const SCHEDULES_PER_READ = 100;
-/** The most `setSchedule` calls of a key that may wait. They go on after a disconnect or a revocation. */
+/**
+ * The most `setSchedule` calls of a key that may wait. A limit is needed, because a disconnect does not cancel them.
+ */
 const MAX_WAITING = 16;
 
 export const outsidePrefixes = (what: 'topics' | 'schedules', prefixes: readonly string[]): QueueError =>
@@ -30,7 +32,7 @@ export function scopedSchedules(
     if (!mayUse(prefixes, checkScheduleName(name))) throw outsidePrefixes('schedules', prefixes);
   }
 
-  /** Unlike `schedule`, this parses no payload. */
+  /** Finds a schedule by name, or returns null. Unlike `schedule`, it parses no payload. */
   async function summaryOf(name: string): Promise<ScheduleSummary | null> {
     const [first] = (await queue.schedules({ prefix: name, limit: 1 })).schedules;
     return first?.name === name ? first : null;

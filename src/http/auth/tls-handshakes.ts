@@ -52,7 +52,10 @@ export const httpsOptions = (tls: ServerTls, handshakeMs = HANDSHAKE_MS) => ({
 export class Handshakes {
   readonly #log: DebugLogger | null;
   readonly #handshakeMs: number;
-  /** The TCP sockets, by remote address and port. That key is needed because a TLS socket does not expose its TCP socket. */
+  /**
+   * The TCP sockets before the end of their handshake, by remote address and port. `secureConnection` looks them up by
+   * that endpoint, because a TLS socket does not expose its TCP socket.
+   */
   readonly #pending = new Map<string, Socket>();
 
   constructor(server: Server, log: DebugLogger | null, handshakeMs = HANDSHAKE_MS) {
@@ -67,7 +70,7 @@ export class Handshakes {
     );
     server.on('secureConnection', (socket: TLSSocket) => this.#pending.delete(remoteEndpoint(socket)));
     server.on('tlsClientError', (error: NodeJS.ErrnoException, socket: TLSSocket) => {
-      // After a refused client certificate, only the socket knows the reason.
+      // Prefers `authorizationError`, because `error` does not say why a client certificate was refused.
       const code = socket.authorizationError ?? error.code;
       this.#log?.debug({ code: String(code), ip: socket.remoteAddress }, 'TLS handshake failed');
     });

@@ -40,7 +40,7 @@ export async function checkRepetition(
     const answers = await Promise.all(some.map(differs));
     const different = some[answers.indexOf(true)];
     if (different !== undefined) throw reused(key, different.index);
-    // Yields to the event loop, because SQLite answers without I/O.
+    // Lets other requests run. SQLite answers synchronously, so the awaits above never yield to the event loop.
     await setImmediate();
   }
   return true;

@@ -51,7 +51,8 @@ export class Leasing {
   ): Promise<readonly LeasedTask[]> {
     const tasks = await this.#lease(reply, caller, request, signal);
     if (!runsSuspect) return tasks;
-    // The worker may be unable to snooze these tasks itself: a suspect often blocks its process before it kills it.
+    // The worker runs a task that may crash it. So the server holds back tasks that one more crash would dead-letter.
+    // The worker cannot be relied on to snooze them, because it often freezes before it dies.
     const atRisk = tasks.filter(isAtRisk);
     if (atRisk.length > 0) this.#release(caller.queue, atRisk, SUSPECT_SNOOZE_MS);
     return tasks.filter((task) => !isAtRisk(task));
@@ -95,7 +96,7 @@ export class Leasing {
   }
 
   #deliver(reply: FastifyReply, queue: TopicQueue, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
-    // The callback must not hold the tasks. The budgets count only the text of an unsent answer, not its parsed payloads.
+    // Keeps only the lease ids for the callback. Keeping `tasks` would retain parsed payloads, which no budget counts.
     const leases = tasks.map(({ leaseId }) => ({ leaseId }));
     if (leases.length > 0) this.#waits.whenUnsent(reply.raw, () => this.#release(queue, leases));
     return tasks;
@@ -114,7 +115,7 @@ export class Leasing {
   }
 }
 
-/** Whether a task is a suspect that another crash would make a dead letter. */
+/** Whether a task is on its last attempt, and an earlier attempt ended without a settlement, as after a crash. */
 const isAtRisk = ({ lapses, attempt, maxAttempts }: LeasedTask): boolean =>
   lapses !== undefined && attempt >= maxAttempts;
 

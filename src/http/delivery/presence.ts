@@ -34,7 +34,7 @@ export class Presence {
   readonly #absent = new Map<Account, Absences>();
   #isStopped = false;
 
-  /** @param present the present workers. This class keeps one entry for each connection and each reconnect timer */
+  /** @param present the shared list of live workers. This class adds an entry per connection and per reconnect timer */
   constructor(waits: LongPolls, log: QueueLogger | null, present: PresentWorker[]) {
     this.#waits = waits;
     this.#log = log;

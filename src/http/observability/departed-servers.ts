@@ -29,7 +29,7 @@ export class DepartedServers {
   async servers(): Promise<readonly ServerInfo[]> {
     const servers = await this.#queue.servers();
     const addresses = new Set(servers.flatMap(({ address }) => address ?? []));
-    // The list has no addresses if this server cannot reach the store. That does not mean that its peers have departed.
+    // Ignores a list without addresses. It means that the store is unreachable, not that all servers have departed.
     if (addresses.size > 0) this.#note(addresses);
     return servers;
   }
@@ -39,7 +39,7 @@ export class DepartedServers {
       ...[...this.#last.addresses].map((address) => ({ address, lastSeenAt: this.#last.at })),
       ...this.gone,
     ];
-    // Assumes that each new address replaces the most recently departed server, because replacements often change address.
+    // Forgets one departed server, the latest first, for each new address. A replacement often has another address.
     const newcomers = [...addresses].filter((address) => known.every((one) => one.address !== address)).length;
     this.#gone = known.filter(({ address }) => !addresses.has(address)).slice(newcomers, newcomers + MAX_KEPT);
     this.#last = { at: Date.now(), addresses };

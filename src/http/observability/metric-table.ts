@@ -16,7 +16,7 @@ export interface Snapshot {
 /** One value, or one for each value of a metric's label. */
 type Series<V> = V | readonly (readonly [label: string, value: V])[];
 
-/** A scrape omits a metric whose value is undefined. */
+/** The definition of a metric. If `read` returns undefined, the scrape has no value for it. */
 export type Metric<V> = readonly [
   name: string,
   help: string,

@@ -81,7 +81,7 @@ export function metricsOf(
     answered: (method, route, status, seconds) =>
       requests.observe({ method, route, status: `${Math.floor(status / 100)}xx` }, seconds),
     read: async () => {
-      // Refreshes the age of the oldest ready task. Only this metric needs the store, so a failure is ignored.
+      // `busiest` also refreshes `oldestReadyMs`. Ignores its failure, so that a scrape works during a store outage.
       await queue.busiest().catch(() => []);
       now = await snapshot();
       return registry.metrics();

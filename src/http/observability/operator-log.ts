@@ -14,7 +14,7 @@ export function logOperators(app: App, log: HttpLogger): void {
     // Skips the routes for API keys, because they write their own log lines.
     const operation = (schema as { readonly operationId?: string } | undefined)?.operationId;
     if (access.roles.some((role) => role !== 'admin') || route.url.includes('/keys')) return;
-    // The hook `onResponse` would not do: it does not run if the caller hangs up.
+    // Wraps the handler instead of using the hook `onResponse`, which does not run if the caller disconnects.
     const { handler } = route;
     route.handler = async function (request, reply) {
       const change = { operation, ...(request.params as object), by: request.caller.key?.id };

@@ -29,14 +29,14 @@ interface AdmissionContext {
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
-/** A field takes this much more memory if no other object has the same fields, because V8 then makes a hidden class. */
+/** The extra memory to reserve for each JSON field. In the worst case, V8 makes a hidden class for each one. */
 const FIELD_BYTES = 100;
 /**
- * The server never refuses the answer to a write if its size is at most `bytes + factor × request size`. For a key whose
- * share of memory is full, that size is `bytesOverShare` plus the request's own reservation.
+ * The size up to which the answer to a write is always sent, even if memory is short: `bytes + factor × body size`. If
+ * the answer exceeds the key's share of memory, the limit is `bytesOverShare` plus the request's `#ownRest`.
  */
 const FREE_ANSWER = { bytes: 128 * 1024, factor: 8, bytesOverShare: 4 * 1024 };
-/** The memory for each topic or lease that a long poll waits for. A call with at most `free` of them reserves none. */
+/** A long poll reserves `bytes` of memory for each topic or lease that it watches, unless it watches at most `free`. */
 const WATCHED = { bytes: 400, free: 50 };
 /**
  * The limit on a key's abandoned calls, whose handlers still run although the client has disconnected. At the limit,
@@ -96,9 +96,9 @@ export class Admission {
   }
 
   /**
-   * Runs `proceed` in a time slice of the request's key.
+   * Runs `proceed` in a time slice of the request's API key.
    * @param refuse called instead if the key is paused, or the client has disconnected
-   * @param hasBegun whether `proceed` is a further step of some work. A pause does not refuse it
+   * @param hasBegun whether `proceed` continues work that has already started. It then runs even if the key is paused
    */
   schedule(proceed: () => void, refuse: (error: Error) => void, hasBegun = false): void {
     const { keyScheduler } = this.#context;
@@ -108,13 +108,13 @@ export class Admission {
       const announced = Number(this.#response.req.headers['content-length']);
       const lane = hasBegun ? 'begun' : this.#laneOf(Math.max(announced, this.#bodyBytes));
       const bytes = this.#bodyBytes > 0 ? 0 : announced || 0;
-      // A promise keeps the asynchronous context of the request, which traces need.
+      // Resumes through a promise, so that `proceed` runs in the request's asynchronous context, which traces need.
       void new Promise<Error | null>((begin) => {
         const leave = keyScheduler.queue(this.#account, { lane, bytes, begin });
         this.#dequeue = () => leave() && begin(clientGone());
       })
         .then((refusal) => {
-          // The callback holds `proceed`, and so the parsed body.
+          // Drops `#dequeue`, whose closure would keep `proceed` and the parsed body in memory.
           this.#dequeue = null;
           return refusal === null ? proceed() : refuse(refusal);
         })
@@ -139,7 +139,7 @@ export class Admission {
   }
 
   /**
-   * Runs a call in one of its key's slots. After a wait for the slot, the call needs a new time slice.
+   * Runs a call within its API key's concurrency limit for `kind`. A call that had to wait needs a new time slice.
    * @throws QueueError `busy` if the key was paused meanwhile, `unauthenticated` if it was revoked
    */
   async runInSlot<T>(kind: SlotKind, call: () => Promise<T>): Promise<T> {
@@ -178,7 +178,7 @@ export class Admission {
     this.#releaseIfOver();
   }
 
-  /** Reserves the memory that parsing adds to the body. It never makes a body too large. @throws QueueError `busy` */
+  /** Reserves the extra memory of the parsed body, capped at the key's share. @throws QueueError `busy` */
   parses(json: string): void {
     const bytes = parsingBytes(json) + FIELD_BYTES * countOf(json, ':');
     if (bytes <= FREE_PARSING_BYTES) return;
@@ -224,8 +224,8 @@ export class Admission {
   }
 
   /**
-   * Reserves memory for the topics or leases that a long poll waits for. It uses the memory for input, so that waiting calls
-   * never block settlements.
+   * Reserves memory for the topics or leases that a long poll waits for. It draws on the pool `input`, so that waiting
+   * calls cannot fill the pool `rest`, which settlements need.
    * @throws QueueError `busy`
    */
   watches(names: number): void {
@@ -293,14 +293,14 @@ export class Admission {
     return null;
   }
 
-  /** Charges the key for an answer of many tiny objects. They take far more time than their bytes suggest. */
+  /** Charges the key time for each object, array and field of a large answer. They cost more than their bytes show. */
   serialized(json: string): void {
     if (!this.#account.key?.prefixes || json.length <= FREE_PARSING_BYTES) return;
     const parts = countOf(json, '{') + countOf(json, '[') + countOf(json, '":');
     this.#context.keyScheduler.chargeBytes(this.#account, parts * KEY_TIME.partBytes);
   }
 
-  /** Whether an answer is so much larger than its request that the request's reservation does not stand for it. */
+  /** Whether an answer is so large for its request that the server may drop it if memory is short (`FREE_ANSWER`). */
   isOutOfProportion(answerBytes: number): boolean {
     const { bytes, factor, bytesOverShare } = FREE_ANSWER;
     const fits = this.#budgets.fitsShare(this.#account, 'rest', answerBytes, this.#ownRest);

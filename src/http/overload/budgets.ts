@@ -32,7 +32,7 @@ export interface BudgetUsage {
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
 const ENQUEUES_OF_TASKS = 1 / 4;
-/** All enqueues together may reserve at least this many tasks, even while they are throttled. */
+/** The cap on tasks being enqueued while enqueues are throttled (`SHORT_MS`). The normal cap is never lower. */
 const ENQUEUES_AT_LEAST = 16;
 
 /**
@@ -216,7 +216,7 @@ export class Budgets {
     return this.#enqueued + this.#awaited + this.#reserved + this.#leasedCount() - this.#returning;
   }
 
-  /** The task budget minus the leased tasks. The engine limits the leases of each key itself. */
+  /** The task budget minus the leased tasks. Keys' shares apply to this rest, as the engine limits their leases. */
   get #unleased(): number {
     return this.limits.tasks - this.#leasedCount();
   }
@@ -239,7 +239,7 @@ export class Budgets {
         `The call has ${known + tasks} tasks, but the server handles at most ${limit} at once (EBBMARK_MAX_TASKS); send fewer tasks in one call`,
       );
     }
-    // A single enqueue may exceed the cap on enqueued tasks, unless lease calls lack capacity.
+    // An enqueue may exceed `most` if no other enqueue is running, and no lease call has recently lacked capacity.
     const isShort = performance.now() - this.#shortAt < SHORT_MS;
     const most = isShort ? ENQUEUES_AT_LEAST : this.#maxEnqueued;
     const isCrowded = (isShort || this.#enqueued > known) && this.#enqueued + tasks > most;
@@ -301,7 +301,7 @@ export class Budgets {
   async returning(leases: number, release: () => Promise<unknown>): Promise<void> {
     const held = this.#leasedCount();
     const released = release();
-    // The queue may have subtracted some of the leases synchronously. Those must not be subtracted twice.
+    // `release()` may have lowered `#leasedCount` already. Counts only the other leases, so none is subtracted twice.
     const pending = Math.max(0, leases - (held - this.#leasedCount()));
     this.#returning += pending;
     await released.finally(() => {

@@ -88,7 +88,7 @@ export class Connections {
       this.#release(connection);
       return null;
     }
-    // A proxy may send a client's request on a connection that a peer has used, so such a connection must count again.
+    // Counts the connection if it is uncounted. That includes a peer's connection which a proxy reuses for a client.
     if (caller.key === null) return connection.isCounted || this.#count(connection) ? null : this.#full();
     if (caller === connection.account) return null;
     if (!connection.isCounted && !this.#promote(connection)) return this.#full();

@@ -47,7 +47,7 @@ export class Account {
     bulk: new Semaphore(SLOTS.bulk),
     other: new Semaphore(SLOTS.other),
   };
-  /** Aborts each waiting lease call. */
+  /** The abort controllers of the key's waiting lease calls. The key scheduler aborts them when it pauses the key. */
   readonly leasePolls = new Set<AbortController>();
   /** The estimated size of the key's enqueues and settlements that wait for their commit, for each lane of the scheduler. */
   readonly uncommittedBytes = { urgent: 0, normal: 0 };

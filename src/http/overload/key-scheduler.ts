@@ -3,7 +3,7 @@
  * the server reads its body, and again before the server parses it.
  *
  * - **Round robin.** In each round of the event loop, each key runs calls for one slice. So a flood delays mostly its own key.
- *   A call needs several rounds. So a tenant with a backlog skips that many, and another tenant's call meets only one slice.
+ *   After a slice, a tenant with a backlog skips `TURNS_OF_A_CALL` rounds, so that another tenant's call can finish.
  * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. After such a stall, the scheduler pauses the
  *   calling key. This applies only to a key with prefixes, and only while another tenant is active.
  * - **Pacing.** During a pause, the server still runs the key's urgent calls and refuses its other calls. Both cost
@@ -14,7 +14,7 @@
  *   window, so enqueues never hold back the calls that keep leases alive.
  *
  * A server without keys has no tenants, so its calls queue only when a turn of the event loop has used up a slice. Node
- * accepts one connection in each turn. With long turns, a health check would wait behind a burst for a minute.
+ * accepts one connection in each turn. So long turns could delay a health check's connection for a minute.
  */
 
 import { systemTimers, whenOver } from '../../api/environment.ts';
@@ -27,7 +27,7 @@ import { gcMsBetween, recordGcPauses } from './gc-pauses.ts';
 import type { Account } from './key-accounts.ts';
 import { type Burst, metered, startBurst } from './query-meter.ts';
 
-/** How often the scheduler checks the calls of keys that are paused, or have a full window. */
+/** How often the scheduler rechecks calls that wait because their key is paused or has too many uncommitted bytes. */
 const TICK_MS = 10;
 /** A tenant counts as active for this time after a call. */
 const ACTIVE_MS = 10_000;
@@ -74,7 +74,7 @@ export class KeyScheduler {
   readonly #onRefusal: () => void;
   readonly #requiresKeys: boolean;
   readonly #endOfLongTurn = eventLoopYielder(ALONE_SLICE_MS);
-  /** The key that `#chargeUntilWait` is timing. The meter must not charge it again. */
+  /** The key that `#chargeUntilWait` is timing now. `meter` skips this key, so that its time is not charged twice. */
   #inSlice: Account | null = null;
   #isRunning = false;
   #tick: NodeJS.Timeout | undefined;
@@ -115,7 +115,8 @@ export class KeyScheduler {
   }
 
   /**
-   * Waits for a time slice in which a call of a key goes on. The key pays for the call's work up to its next wait.
+   * Makes a running call wait for its key's next time slice, if another tenant is active. The key is then charged for
+   * the call's work up to its next wait for I/O.
    * @param isRead whether the call is a running query that changes nothing
    * @throws QueueError `busy` for a read of a paused key
    */
@@ -134,7 +135,7 @@ export class KeyScheduler {
     this.#charge(account, stallOf(bytes / KEY_TIME.bytesPerMs) - stallOf(charged / KEY_TIME.bytesPerMs));
   }
 
-  /** Runs a query. Beside another tenant, its key also pays for the work that follows each wait. */
+  /** Runs a query. While another tenant is active, the key is also charged for the query's work after each `await`. */
   async meter<T>(account: Account, query: () => Promise<T>): Promise<T> {
     const charge = (burst: Burst): void => {
       if (this.#inSlice !== account) this.#chargeBurst(account, burst);
@@ -148,12 +149,12 @@ export class KeyScheduler {
     }
   }
 
-  /** Refuses a running query of a paused key. The key's last query goes on, so that even a costly one can finish. */
+  /** Fails a running query if its key is paused. Spares the key's only query, so that even a costly one can finish. */
   #checkQuery(account: Account): void {
     if (account.queries > 1) this.refuseIfPaused(account);
   }
 
-  /** @throws QueueError `busy` */
+  /** @throws QueueError `busy` if the key is paused for having blocked the event loop */
   refuseIfPaused(account: Account): void {
     const pauseMs = pauseOf(this.#keys.get(account) ?? newKey(), performance.now());
     if (pauseMs <= 0) return;
@@ -161,7 +162,7 @@ export class KeyScheduler {
     throw pausedError(pauseMs);
   }
 
-  /** Runs a long poll for tasks, and ends it early if its key is paused. Otherwise parked polls would outlast the pause. */
+  /** Runs a long poll for tasks, and aborts it if its key gets paused, so that it leases nothing during the pause. */
   async untilPaused<T>(account: Account, signal: AbortSignal, poll: (signal: AbortSignal) => Promise<T>): Promise<T> {
     if (!account.key?.prefixes) return poll(signal);
     const ending = new AbortController();
@@ -173,7 +174,7 @@ export class KeyScheduler {
     });
   }
 
-  /** Lowers the `max` of a lease call while another tenant is active. A long poll leases outside the key's time slices. */
+  /** Caps a lease call's `max` while another tenant is active, because no time slice limits a long poll's leasing. */
   leaseSize(account: Account, max: number): number {
     return max > KEY_TIME.leaseTasks && this.#isOtherTenantActive(account, performance.now())
       ? KEY_TIME.leaseTasks
@@ -190,7 +191,7 @@ export class KeyScheduler {
     return this.#chargeBurst(account, endBurst());
   }
 
-  /** @returns the cost in milliseconds */
+  /** Charges a key for a burst of work, and later refunds the GC time in it. @returns the cost in milliseconds */
   #chargeBurst(account: Account, { begunAt, endedAt, elapsedMs, cpuMs }: Burst): number {
     const costMs = Math.min(cpuMs, elapsedMs);
     const penaltyMs = this.#charge(account, stallOf(costMs));
@@ -203,7 +204,7 @@ export class KeyScheduler {
     return costMs;
   }
 
-  /** @returns by how much the key's penalty has grown */
+  /** Adds to a key's penalty for stalling the event loop, if another tenant is active. @returns the increase */
   #charge(account: Account, stallMs: number): number {
     if (stallMs === 0) return 0;
     const [key, now] = [this.#keys.get(account), performance.now()];
@@ -241,7 +242,7 @@ export class KeyScheduler {
     if (this.#isRunning) return;
     this.#isRunning = true;
     clearTimeout(this.#tick);
-    // Without keys, calls queue only after a long turn. So new connections go first.
+    // Without API keys, a call queues only if the event loop is busy. Yields first, so Node can accept connections.
     if (!this.#requiresKeys) await restAfter(EVENT_LOOP, ALONE_SLICE_MS);
     for (let hasServed = true; hasServed && this.#backlogged.size > 0; ) {
       await nextTurn(EVENT_LOOP);
@@ -255,7 +256,7 @@ export class KeyScheduler {
     if (this.#backlogged.size > 0) this.#tick = setTimeout(() => void this.#run(), TICK_MS);
   }
 
-  /** Runs the queued calls of a key for one time slice. Returns false if only time or a commit can let a call start. */
+  /** Runs a key's queued calls for one time slice. Returns false if they must all wait for a timer or a commit. */
   async #runSlice(account: Account): Promise<boolean> {
     const key = this.#keys.get(account)!;
     if (key.skips > 0) {

@@ -31,7 +31,7 @@ export class LongPolls {
     } finally {
       removeListener();
       this.#open.delete(controller);
-      // The client should not send its next call on a connection that is about to close.
+      // During a shutdown, tells the client not to reuse this connection, which is about to close.
       if (this.#stopping) reply.header('connection', 'close');
     }
   }
@@ -60,7 +60,7 @@ export class LongPolls {
     }
     const removeListener = this.#whenGone(socket, () => callback(false));
     response.once('finish', () => {
-      // Node also emits `finish` if the connection was destroyed with unsent data.
+      // Checks the socket, because Node also emits `finish` if the connection was destroyed with unsent data.
       if (!socket.destroyed && removeListener()) callback(true);
     });
   }

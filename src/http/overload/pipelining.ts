@@ -23,7 +23,7 @@ export function limitPipelining(server: Server, budgets: Budgets | null, waits: 
     const pending = (unanswered.get(socket) ?? 0) + 1;
     if (pending > (pipelined < CROWDED.total ? MAX_UNANSWERED : CROWDED.unanswered)) {
       if (!socket.destroyed) budgets?.countRefusal('pipelining');
-      // An error answer would have to wait behind the earlier answers, and use memory until then.
+      // Closes without an error answer, which would have to wait in memory behind the earlier answers.
       socket.destroy();
     }
     if (socket.destroyed) return void stopParser(socket);
@@ -36,7 +36,7 @@ export function limitPipelining(server: Server, budgets: Budgets | null, waits: 
   };
 
   server.prependListener('request', count);
-  // Without a listener, Node would answer an unknown `Expect` header itself, and bypass the count.
+  // Counts and refuses a request with an unknown `Expect` header. Node's own 417 answer would bypass `count`.
   server.on('checkExpectation', (request, response) => {
     count(request, response);
     response.writeHead(417).end();

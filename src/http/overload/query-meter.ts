@@ -1,7 +1,8 @@
 /**
- * The query meter measures how long a query blocks the event loop, across all its waits (Q10). The engine knows no API
- * keys, and one commit resumes the calls of many. So V8's promise hooks tag each promise that a query creates, and time its
- * callbacks. The hooks slow down all promises, so they are installed only while a metered query runs.
+ * The query meter measures how long a query blocks the event loop, across all its waits (Q10). Timing a whole turn
+ * would not do, because one commit resumes the calls of many API keys. So V8's promise hooks tag each promise that a
+ * query creates, and time its callbacks. The hooks slow down all promises, so they are installed only while a metered
+ * query runs.
  */
 import { promiseHooks } from 'node:v8';
 
@@ -23,7 +24,7 @@ export interface Payer {
 
 interface Meter {
   readonly payer: Payer;
-  /** A query can start a background loop, whose promises inherit its tag for good. */
+  /** Set when the query ends. It stops charges for background loops that the query began, which inherit this meter. */
   isOver: boolean;
   /** The time of the running burst. Null: there is none. */
   elapsedMs: number | null;

@@ -14,7 +14,7 @@ import type { Budgets } from './budgets.ts';
 const MAX_HEADERS = 100;
 /** The body limit is this many times larger for peers. Forwarding serializes a body again, and `1e20` becomes 21 digits. */
 const PEER_GROWTH = 5;
-/** The calls of peers that are large, or that wait. `ready` waits for tasks to lease. */
+/** The peer methods with large bodies or long waits, which use the budget `forward`. `ready` waits for tasks. */
 const LARGE_OR_LONG: ReadonlySet<string> = new Set([
   ...['enqueue', 'enqueueMany', 'ready'],
   ...Object.entries(OPERATIONS).flatMap(([name, row]) => ('waits' in row ? name : [])),
@@ -96,7 +96,7 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
 
   app.addHook('onSend', (request, reply, payload: unknown, done) => {
     const { raw, admission } = request;
-    // The request lives until the client has read the answer.
+    // Frees the parsed body now, because the request object stays in memory until the client has read the answer.
     request.body = undefined;
     if (!raw.complete) dropRest(raw, reply.raw);
     const isWhole = typeof payload === 'string' || payload instanceof Uint8Array;
@@ -104,9 +104,9 @@ export function admitRequests(app: App, context: RouteContext, maxBodyBytes: num
     const bytes = isWhole ? Buffer.byteLength(payload) : 0;
     answers.begins(reply.raw, isWhole ? bytes : Number(reply.getHeader('content-length') ?? 0));
     waits.whenOver(reply.raw, () => answers.ended(reply.raw));
-    // Node never closes a pipelined response that still waits behind another. Its file would stay open.
+    // Destroys a streamed answer at the end, to close its file. Node skips that for a queued pipelined response.
     if (payload instanceof Readable) waits.whenOver(reply.raw, () => payload.destroy());
-    // A request that failed early has no admission.
+    // `admission` is undefined if the request failed before the `onRequest` hook above.
     const isLarge = admission?.isOutOfProportion(bytes);
     const isRepeatable = isRefusable(request, reply) || (isLarge && reply.statusCode >= 400);
     const mayRefuse = isRepeatable || (isLarge && isWrite(request, reply));

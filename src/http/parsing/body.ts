@@ -59,7 +59,7 @@ function* parseJson(request: FastifyRequest, bytes: Buffer, parse: JsonParser): 
   request.admission.parses(text);
   if (isLarge) yield;
   let body: unknown;
-  // Fastify's parser calls back synchronously. No JSON text parses to `undefined`.
+  // Fastify's parser calls back synchronously. `body` stays undefined only if parsing has failed.
   parse(request, text, (_error, parsed) => (body = parsed));
   if (isLarge) yield;
   if (body === undefined) throw invalidBody(faultOf(text));
@@ -151,7 +151,7 @@ function collect(
       finish(error as Error);
     }
   };
-  // The compressed bytes count too, because any number of them can decompress to nothing.
+  // Applies the body limit to the compressed bytes too, because an endless stream can decompress to nothing.
   const onCompressed = (chunk: Buffer): void => {
     compressedLength += chunk.length;
     try {
@@ -163,7 +163,7 @@ function collect(
   source.on('data', onData);
   source.on('end', () => finish(null, chunks.length === 1 ? chunks[0] : Buffer.concat(chunks, length)));
   source.on('error', fail);
-  // A pipe does not forward the error of a broken connection to the decompressor.
+  // Listens for errors on `raw` too, because `pipe` does not pass a connection's error on to the decompressor.
   if (source !== raw) raw.on('error', fail).on('data', onCompressed);
 }
 

@@ -8,7 +8,7 @@ import { lastAnswer } from '../errors/lingering-close.ts';
 
 /** A body may arrive in 4,096 pieces, plus one per 512 bytes. Usual TCP segments are larger than 512 bytes. */
 const PIECES = { free: 4_096, bytes: 512 };
-/** After this many pieces, the request joins small ones in groups of the same number. */
+/** The first this many pieces of a body pass unchanged. Later small pieces are joined, up to this many per Buffer. */
 const JOINED_PIECES = 64;
 
 const TOO_MANY_PIECES = lastAnswer(
@@ -33,7 +33,7 @@ export class BoundedRequest extends IncomingMessage {
     this.#pieces++;
     this.#bytes += piece.length;
     if (this.#hasTooManyPieces) {
-      // A lingering close would have to parse the remaining pieces.
+      // Destroys the socket at once. Reading on until the client closes would mean parsing all remaining pieces.
       if (this.socket.writable) this.socket.write(TOO_MANY_PIECES);
       this.socket.destroy();
       return false;

@@ -16,7 +16,7 @@ export const MAX_ITEMS = 600_000;
 /** The maximum size of a field's name. V8 hashes a longer name by its length alone, so many of them take quadratic time. */
 export const MAX_NAME_BYTES = 16_383;
 
-/** The bytes of a body that one step checks. */
+/** How many bytes of a body `numberFault` scans before it yields, so that other calls can run. */
 export const STEP_BYTES = 256 * 1024;
 
 /** Within this many bytes, a plain loop finds the closing quote of a string faster than `indexOf`. */
@@ -101,9 +101,9 @@ function scanNumbers(bytes: Buffer, from: number, to: number): NumberFault | num
     const exponent = i;
     while (isDigit(bytes[i]) || isOfExponent(bytes[i])) i++;
     const digits = point - begin;
-    // A float holds each integer below 9 × 10^15, such as a time in microseconds.
+    // Only integers from 9 × 10^15 up can lose digits. Smaller ones, such as times in microseconds, skip the check.
     const mayRound = i === point && (digits > 16 || (digits === 16 && bytes[begin] === 0x39));
-    // A number with at most 200 digits and an exponent below 100 is finite.
+    // Skips the slow conversion if the number is surely finite: at most 200 digits, and an exponent below 100.
     if (!mayRound && digits <= 200 && i - exponent <= 'e99'.length) continue;
     const number = bytes.toString('latin1', begin, i);
     if (!Number.isFinite(Number(number))) return 'infinite';

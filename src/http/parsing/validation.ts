@@ -105,7 +105,7 @@ function convertQuery(query: Record<string, unknown>, schema: Schema): void {
  */
 function countValues(value: unknown, limit: number): number {
   if (typeof value !== 'object' || value === null) return 1;
-  // `for…in` would first make a string of each index.
+  // Returns early for a long array, because the `for…in` below would first make a string of every index.
   if (Array.isArray(value) && value.length >= limit) return limit;
   let count = 1;
   for (const key in value) {

@@ -23,7 +23,7 @@ export function backupRoute(app: App, { log }: RouteContext, queue: Pick<Queue, 
         response: { 200: bytes('The copy, as a SQLite file', SQLITE_TYPE) },
       },
       config: { access: { roles: ['admin'], allTopics: true }, docs: { codes: ['unsupported'] }, budget: 'service' },
-      // A HEAD request would start a backup that no client reads.
+      // Disables HEAD, which would start a backup that no client reads.
       exposeHeadRoute: false,
     },
     async (_request, reply) => {

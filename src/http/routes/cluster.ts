@@ -43,14 +43,14 @@ export function clusterRoute(app: App, { waits, isStopping, keyScheduler }: Rout
 }
 
 /**
- * Makes the reservations of a forwarded call that go beyond its bytes. It estimates them from the text, before the
- * body is parsed.
+ * Accounts for a forwarded call's parsing memory, watched names and written tasks. It estimates them from the body's
+ * text, before that is parsed.
  * @throws QueueError `busy`
  */
 function reserveFor(method: string, { admission, body }: FastifyRequest): void {
   const text = String(body);
   admission.parses(text);
-  // Each topic or lease in such a call follows a comma.
+  // Estimates the number of watched topics or leases from the number of commas in the body.
   if (method === 'ready' || method === 'watchLeases') admission.watches(countOf(text, ','));
   if (method === 'enqueue' || method === 'enqueueMany') admission.writes(countOf(text, '"payload":'));
   if (method === 'settle') admission.writes(countOf(text, '"leaseId":'));

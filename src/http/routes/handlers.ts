@@ -43,7 +43,7 @@ const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks'> = {
       idempotencyKey === undefined ? undefined : { idempotencyKey },
     );
     throwIfAllRefused(tasks);
-    // A concurrent call may have used the key since the check.
+    // Compares the payloads again if a concurrent call has used the same Idempotency-Key since the first check.
     if (isNewKey && tasks.some(({ deduplicated }, at) => deduplicated && inputs[at]!.messageId === undefined))
       await checkRepetition(queue, topic, idempotencyKey, inputs);
     return { tasks };
@@ -137,7 +137,7 @@ const POLL_SERVERS_MS = 10_000;
 
 function serverHandlers(app: App, queue: Queue): HandlersOf<'servers'> {
   const departed = new DepartedServers(queue);
-  // Polls the servers, so that a departure is noticed while nobody looks.
+  // Polls in the background, so that `departed` notices a departure even if no client lists the servers.
   const poll = (): void => void departed.servers().catch(() => {});
   poll();
   const timer = setInterval(poll, POLL_SERVERS_MS).unref();

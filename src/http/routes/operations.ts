@@ -12,8 +12,8 @@ import type { Handlers } from './handlers.ts';
 type Handler = (request: FastifyRequest, reply: FastifyReply, ...args: unknown[]) => Promise<unknown>;
 
 /**
- * The operations that `overload/query-meter.ts` measures. The step scheduler already paces bulk calls. Enqueues and the calls
- * of workers are too frequent for the cost of the meter.
+ * The operations whose time `overload/query-meter.ts` charges to the API key. Bulk calls are left out, because the step
+ * scheduler paces them. So are enqueues and workers' calls, which are too frequent for the meter's overhead.
  */
 export const METERED: ReadonlySet<string> = new Set(
   Object.entries<Operation>(OPERATIONS).flatMap(([name, row]) =>
@@ -102,7 +102,7 @@ const paramsSchema = (params: readonly Param[]) => ({
 });
 
 function defaultToEmptyBody(request: FastifyRequest, _reply: FastifyReply, done: () => void): void {
-  // A body of `null` is not absent; validation refuses it.
+  // Replaces only a missing body. The JSON body `null` stays, so that validation refuses it.
   if (request.body === undefined) request.body = {};
   done();
 }

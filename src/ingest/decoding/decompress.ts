@@ -11,7 +11,7 @@ import { type ByteReader, isLineEnd } from './byte-reader.ts';
 
 const CHUNK_BYTES = 65_536;
 /**
- * Decompression yields to the event loop at this interval. Small gzip members need no I/O, so millions of them would
+ * `gunzip` lets the event loop run after this many gzip members. Small members need no I/O, so millions of them would
  * starve timers and signals.
  */
 const MEMBERS_PER_TURN = 100;
@@ -89,8 +89,8 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
     const trailer = await takeAll(source, 8, 'gzip');
     if (trailer.readUInt32LE(0) !== crc || trailer.readUInt32LE(4) !== size % 2 ** 32)
       throw damaged('gzip', 'a checksum is wrong, so records that are already stored may be wrong too');
-    // Keeps a line break between two gzip members. Skips UTF-16 and zstd content, which one inserted byte would
-    // corrupt.
+    // Passes on a line break that stands between two gzip members, because it separates records. Drops it for UTF-16
+    // and zstd content, which an extra byte would corrupt.
     if (!isLineEnd(lastByte) && isLineEnd((await source.peek(1))[0]) && !isUtf16(head) && !isZstd(head)) {
       lastByte = 10;
       yield Buffer.of(lastByte);
@@ -98,7 +98,7 @@ export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> 
   } while (await skipUntil(source, (byte) => byte !== 0 && !isLineEnd(byte)));
 }
 
-/** Decompresses the data of one member, and leaves the bytes after it in `source`. */
+/** Decompresses the data of one gzip member, and leaves the bytes after it in `source`. */
 async function* inflate(source: ByteReader): AsyncGenerator<Buffer, void> {
   const small = inflateSmall(await source.peek(1));
   if (small !== null) {
@@ -112,7 +112,7 @@ async function* inflate(source: ByteReader): AsyncGenerator<Buffer, void> {
 }
 
 /**
- * Decompresses a member without a stream, because a file may have thousands of small ones.
+ * Decompresses a small gzip member synchronously. A stream for each of thousands of members would be slow.
  * @returns null unless the member is small, valid, and ends within `bytes`
  */
 function inflateSmall(bytes: Buffer): { readonly buffer: Buffer; readonly engine: zlib.InflateRaw } | null {

@@ -6,8 +6,8 @@ import { gunzip, isGzip, isUtf16, isZstd, unzstd } from './decompress.ts';
 /** The bytes needed to detect a file type. The signature of tar ends at this offset; all others are at the start. */
 const MAGIC_BYTES = 262;
 /**
- * Layers can nest: AWS Firehose compresses logs that are already compressed. Deeper nesting counts as a decompression
- * bomb.
+ * The limit of nested compressions, against decompression bombs. Some nesting is normal: AWS Firehose compresses logs
+ * that are already compressed.
  */
 const MAX_LAYERS = 4;
 /**
@@ -35,8 +35,9 @@ const UNREADABLE: Readonly<Record<string, RegExp>> = {
 };
 
 /**
- * Removes all layers. Their first bytes identify them, because file names and headers are often wrong.
- * @param signal stops a read that has no output yet, which closing its iterator cannot do
+ * Decompresses `source`, and converts UTF-16 to UTF-8. It detects each of these layers by its first bytes, because file
+ * names and headers are often wrong.
+ * @param signal aborts a decompression that yields nothing. Closing the iterator would wait for the next output
  * @returns `source` itself if it has no layer
  */
 export async function unwrapped(source: ByteReader, signal?: AbortSignal): Promise<ByteReader> {
@@ -72,7 +73,7 @@ export async function unwrapped(source: ByteReader, signal?: AbortSignal): Promi
 }
 
 const LONE_SURROGATE = /(\p{Surrogate})/u;
-/** Replaces a truncated UTF-16 code unit at the end of a file. The byte is invalid in UTF-8. */
+/** Replaces an odd last byte of a UTF-16 file. It is invalid in UTF-8, so the truncated record counts as bad. */
 const INVALID_BYTE = 0xff;
 
 /**
@@ -82,7 +83,7 @@ const INVALID_BYTE = 0xff;
 async function* toUtf8(source: ByteReader): AsyncGenerator<Buffer, void> {
   const isBigEndian = (await source.peek(1))[0] === 0xfe;
   let oddByte = Buffer.alloc(0);
-  /** A high surrogate at the end of a chunk. */
+  /** A high surrogate from the end of the previous chunk, held back until its second half arrives. */
   let half = '';
   for await (const chunk of source.rest()) {
     const bytes = Buffer.concat([oddByte, chunk]);
@@ -95,7 +96,7 @@ async function* toUtf8(source: ByteReader): AsyncGenerator<Buffer, void> {
   yield Buffer.concat([toWtf8(half), Buffer.alloc(oddByte.length, INVALID_BYTE)]);
 }
 
-/** WTF-8 is UTF-8 that encodes a lone surrogate like any other code point. `Buffer.from` would replace it. */
+/** Encodes text as UTF-8, but keeps lone surrogates as invalid bytes (WTF-8). `Buffer.from` would write U+FFFD. */
 function toWtf8(text: string): Buffer {
   const encode = (part: string, index: number): Buffer => {
     if (index % 2 === 0) return Buffer.from(part);

@@ -34,8 +34,8 @@ const ERROR_CHARACTERS = 300;
 const [TAB, NEWLINE, RETURN, SPACE] = [9, 10, 13, 32];
 
 /**
- * The parser always gets UTF-8. In Latin-1, it would take `(`, `/`, `_` and `€` for white space, because it keeps only
- * the last byte of each Unicode space.
+ * Converts bytes to UTF-8 for csv-parse. In its Latin-1 mode, that parser would take `(`, `/`, `_` and `€` for white
+ * space, because it keeps only the last byte of each Unicode space.
  */
 const asUtf8 = (bytes: Buffer, encoding: Encoding): Buffer =>
   encoding === 'utf8' ? bytes : Buffer.from(decode(bytes, encoding));
@@ -82,7 +82,7 @@ class RowSplitter {
     this.#parser = parse({
       ...dialect,
       encoding: 'utf8',
-      // Allows all line ends, because detection could choose another one when reading resumes in the middle of a file.
+      // Lists all line ends. Auto-detection could decide differently when reading resumes in the middle of a file.
       record_delimiter: ['\r\n', '\n', '\r'],
       relax_column_count: true,
       // Puts all excess fields of a row into one. The types of csv-parse omit that this option accepts a number.
@@ -141,8 +141,8 @@ class RowSplitter {
 }
 
 /**
- * Even with `relax_column_count`, the parser builds an Error for each row that differs in length from the first. That
- * takes 65 µs, so a megabyte of blank lines would take a minute.
+ * Patches csv-parse so that every row has the expected number of fields. Even with `relax_column_count`, it builds an
+ * Error for each row that differs from the first. At 65 µs each, a megabyte of blank lines would take a minute.
  */
 function expectAnyLength(parser: Parser): void {
   const api: { state: { readonly expectedRecordLength: number } } = Reflect.get(parser, 'api');
@@ -175,12 +175,12 @@ function endOfComments(bytes: Buffer, { comment, encoding, trim, delimiter }: Di
 type Fault = { readonly error: string } | null;
 
 /**
- * Finds a quoted field that the parser would change silently. For example, it drops an escape character that escapes
- * nothing, as in `"C:\temp"`. That may be text, or a code such as MySQL's `\0`.
+ * Returns an error if csv-parse would silently change a quoted field of the row. For example, with `\` as the escape
+ * character, it would read `"C:\temp"` as `C:temp`.
  */
 function quotingFault(row: Buffer, dialect: Dialect): Fault {
   const { encoding, delimiter, quote, escape: mark, trim } = dialect;
-  // Skips the common case, which the parser checks by itself.
+  // With the default options and no NUL byte, csv-parse reports bad quoting itself. So the scan below is skipped.
   const isStrict = mark === quote && !dialect.relax_quotes && !dialect.comment && !trim && !row.includes(0);
   if (!quote || isStrict || !row.includes(quote, 0, encoding)) return null;
   const text = decode(row, encoding);
@@ -215,7 +215,7 @@ function closingFault(field: string, rest: string, { delimiter, comment, relax_q
   if (rest === '' || rest.startsWith(delimiter) || isLineEnd(rest.charCodeAt(0))) return null;
   const error = `${show(rest[0])} follows a closing quote`;
   if (/[\r\n]/.test(field)) return { error: `${error}, so a stray quote may have joined several rows` };
-  // The parser silently drops the quotes if NUL or the comment marker follows them.
+  // `relax_quotes` allows text after a closing quote, except NUL or a comment: there csv-parse would drop the quotes.
   const keepsQuotes = relax_quotes && rest[0] !== '\0' && !(comment && rest.startsWith(comment));
   return keepsQuotes ? null : { error };
 }

@@ -15,7 +15,7 @@ export interface CsvOptions {
   readonly delimiter?: string;
   /** The character around a field that contains delimiters or line ends. `false`: none. Default: `"`. */
   readonly quote?: string | false;
-  /** The character before a quote, or before itself, inside a quoted field. Default: the quote. */
+  /** The character that escapes a quote, or itself, inside a quoted field. Default: the same as `quote`. */
   readonly escape?: string;
   /** Skips the lines that begin with this text. Default: none. */
   readonly comment?: string;
@@ -49,7 +49,7 @@ export function csv<R = Record<string, string>>(options: CsvOptions = {}): Forma
   const hasHeader = columns === true || typeof columns === 'function';
   const isFirst = (row: Row): boolean => !(hasHeader && row.isEmpty);
   return async function* (content) {
-    // A reader that resumes needs the first row for the names and the encoding.
+    // When resuming in mid-file, rereads the first row to get the column names and the encoding.
     const first = content.from > 0 ? await findRow(content, dialect, isFirst) : undefined;
     let layout = first && layoutOf(first, columns);
     for await (const rows of rowsOf(content, content.from, {
@@ -84,13 +84,13 @@ function dialectOf(options: CsvOptions): Dialect {
       throw invalid(`/${name}`, options[name], 'true or false', 'true');
   }
   const { delimiter = ',', quote = '"', comment, trim = false, relaxQuotes = false } = options;
-  // The parser would drop a part of a longer quote from the value.
+  // Refuses a multi-byte quote with `relaxQuotes`, because csv-parse would drop some of its bytes from values.
   if (relaxQuotes && Buffer.byteLength(quote || '') > 1)
     throw invalid('/quote', quote, 'one character of ASCII, which relaxQuotes needs', `"'"`);
   return {
     delimiter,
     quote,
-    // The parser's default is `"` for any quote, and it would drop that character from quoted fields.
+    // Defaults to `quote`. csv-parse would default to `"` even with another quote, and drop `"` from quoted fields.
     escape: options.escape ?? (quote || '"'),
     ...(comment && { comment }),
     trim,
@@ -117,7 +117,7 @@ function layoutOf(first: Row, columns: NonNullable<CsvOptions['columns']>): Layo
 
 function namesOf(header: Row, rename: true | ((header: readonly string[]) => readonly string[])): readonly string[] {
   try {
-    // A one-line web page would parse as a header without records, and its input would end as `done`.
+    // Refuses HTML. A one-line error page would pass as a header without records, and its input would end as `done`.
     if (HTML.test(fieldsOf(header)[0] ?? '')) throw new BadRecord('it begins an HTML page');
     const names = rename === true ? fieldsOf(header) : rename(fieldsOf(header));
     if (Array.isArray(names)) return names;
@@ -137,7 +137,7 @@ async function findRow(content: Content, dialect: Dialect, isWanted: (row: Row) 
 
 function fieldsOf({ fields, bytes, encoding }: Row): readonly string[] {
   if ('error' in fields) throw new BadRecord(fields.error);
-  // The parser would replace invalid bytes silently.
+  // Validates the raw bytes, because csv-parse silently replaces invalid UTF-8.
   if (encoding === 'utf8') checkUtf8(bytes);
   return fields;
 }

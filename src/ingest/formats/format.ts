@@ -52,11 +52,11 @@ export class BadRecord extends Error {}
  */
 export class BrokenSyntax extends Error {}
 
-/** The error of a bad record that reaches from broken syntax to the end of the file. */
+/** Adds to a syntax error's text that the bad record includes the whole rest of the file. */
 export const withRest = (reason: string): string =>
   `${reason}; the next record cannot be found, so this one includes the rest of the file`;
 
-/** Ends the input if the rest of a file with broken syntax is too long for a reject. */
+/** Throws if the rest of a file after a syntax error (`length` bytes) is too long to store as one rejected record. */
 export function checkRest(at: number, length: number, reason: string): void {
   if (length <= RECORD_BYTES) return;
   throw unreadable(at, `${withRest(reason)}. That is too long for a reject; send it, corrected, as a file of its own`);

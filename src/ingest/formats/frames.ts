@@ -9,8 +9,8 @@ import { BadRecord, BrokenSyntax, checkRest, markLength, RECORD_BYTES, stepOf, w
 /** If a frame exceeds `RECORD_BYTES`, its reject stores only this many bytes. */
 const KEPT_BYTES = 65_536;
 /**
- * A record above this size stays unparsed until its commit. A parsed record can take 20 times as much memory, and each
- * concurrent reader can hold a whole batch.
+ * A record above this size is kept as bytes, and parsed again at its commit (`LazyStep`). This saves memory: a parsed
+ * record can be 20 times as large, and each concurrent reader can hold a whole batch.
  */
 const LARGE_BYTES = 512;
 
@@ -39,7 +39,7 @@ export async function* framed<R>(
   let parts: Buffer[] = [];
   let length = 0;
   let steps: (Step<R> | BadStep)[] = [];
-  /** The syntax error that has extended the current frame to the end of the content. */
+  /** The message of a `BrokenSyntax` error. Once it is set, all remaining bytes become one bad record. */
   let damage = null as string | null;
   const add = (part: Buffer): void => {
     length += part.length;

@@ -75,7 +75,7 @@ export function isWellFormed(value: Buffer): boolean {
   }
 }
 
-/** Replaces each string with `""`, and each other word with `0`. A regular expression would keep millions of matches. */
+/** Replaces strings with `""`, and numbers and bare words with `0`. It loops, as a regex would need too much memory. */
 function skeletonOf(json: Buffer): string {
   const skeleton = Buffer.allocUnsafe(json.length);
   let length = 0;

@@ -1,4 +1,4 @@
-/** Parses JSON without changing a number. */
+/** Parses JSON without rounding its numbers. */
 import { getHeapStatistics } from 'node:v8';
 import { invalid, show, textOfError } from '../../core/errors.ts';
 import { endOfString, findInexactNumber, isInteger, keepsDigits, numbersIn } from '../../core/json-numbers.ts';
@@ -14,16 +14,16 @@ export interface NumberOptions {
 }
 
 const NUMBER = /[\d.eE+-]+/y;
-/** The number of text pieces to join at once. Millions of single pieces would take far more memory than their text. */
+/** `withIndexes` joins its text pieces in groups of this size. Millions of separate pieces would waste memory. */
 const PIECES = 4_096;
 /** Longer integers stay strings, because converting text to a bigint takes more than linear time. */
 const BIGINT_DIGITS = 1_000;
 /**
- * The limit of commas, colons and opening brackets in one record. Each stands for a value or a container in memory, so
- * 16 MiB of `[{},{},…]` would exhaust a heap of 512 MB, and again after each restart.
+ * The limit of values in one JSON record, counted by its commas, colons and opening brackets. Without it, 16 MiB of
+ * `[{},{},…]` would exhaust a heap of 512 MB, and again after each restart.
  */
 const MAX_VALUES = Math.floor(getHeapStatistics().heap_size_limit / 160);
-/** A numeric key such as `"34"` counts as this many values, because V8 allocates an array for such keys. */
+/** A numeric key such as `"34"` adds this much towards `MAX_VALUES`, because V8 allocates an array for such keys. */
 const INDEX_VALUES = 8;
 /** Matches the start of a numeric key, even if its digits are escaped. */
 const INDEX_NAME = /"(?:\d|\\u003\d){1,10}"\s*:/y;
@@ -51,9 +51,9 @@ export function jsonParser({ parseNumber }: NumberOptions): (json: string) => un
     checkValueCount(json);
     try {
       if (parseNumber === undefined && !hasUnsafeNumber(json)) return JSON.parse(json);
-      // Validates the original, because a broken number would become a valid index.
+      // Validates the original text first, because `withIndexes` would replace a malformed number with a valid one.
       JSON.parse(json);
-      // On Node 20, a reviver cannot see a number's source text. So it gets the index of that text instead.
+      // Node 20 gives a reviver no source text. So each number is replaced by its offset in `json`, and reread there.
       return JSON.parse(withIndexes(json), (_, value: unknown) => {
         if (typeof value !== 'number') return value;
         NUMBER.lastIndex = value;

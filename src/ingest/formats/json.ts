@@ -40,7 +40,7 @@ const AFTER_ELEMENT = byteSet(',]');
 const misplaced = (following: number): BrokenSyntax =>
   new BrokenSyntax(`${show(String.fromCharCode(following))} follows it, so it may be a part of a damaged record`);
 
-/** Returns the bytes of a frame. A frame that is too long cannot be validated, so its end is not certain. */
+/** Returns the bytes of a JSON token. An oversized token throws BrokenSyntax, because its end cannot be verified. */
 function bytesOf(frame: () => Buffer): Buffer {
   try {
     return frame();
@@ -50,9 +50,9 @@ function bytesOf(frame: () => Buffer): Buffer {
 }
 
 /**
- * Frames a sequence of objects and arrays. It accepts a value only if another value or the end of the file follows.
- * This rules out nested values, which a comma or a bracket follows. It refuses numbers and strings, because a line of
- * text can look like them.
+ * Splits a sequence of top-level objects and arrays into records. A value counts only if `{`, `[` or the end of the
+ * file follows; otherwise it may be a fragment of a damaged record. Top-level numbers and strings are refused, because
+ * a line of plain text can look like them.
  */
 function values<R>(parse: (bytes: Buffer) => R): Framing<R> {
   const scanner = new Scanner();
@@ -69,7 +69,7 @@ function values<R>(parse: (bytes: Buffer) => R): Framing<R> {
   };
 }
 
-/** The token that must come next, named as in an error. */
+/** The token that must come next. Error messages quote these strings. */
 type Expected = '{' | 'a name' | ':' | 'a value' | ', or }' | '[' | 'a record or ]' | 'a record' | ', or ]';
 
 /**
@@ -83,7 +83,7 @@ class Elements<R> implements Framing<R> {
   readonly #start: Expected;
   #expected: Expected;
   #name: unknown = null;
-  /** Whether the current object has the field. */
+  /** Whether the array of records (`#field`) has been found in the current top-level object. */
   #hasField: boolean;
 
   constructor(field: string | true, parse: (bytes: Buffer) => R, isResumed: boolean) {
@@ -117,8 +117,8 @@ class Elements<R> implements Framing<R> {
       this.#expected = next;
       return undefined;
     } catch (error) {
-      // An error before the array may mean that the option `array` is wrong. The skipped fields could then hold
-      // records, which a reject would omit.
+      // An error before the array fails the whole input, because the option `array` may be wrong. Rejecting only the
+      // rest of the file would lose any records in the fields that were already skipped.
       throw this.#hasField ? new BrokenSyntax(textOfError(error)) : unreadable(at, textOfError(error));
     }
   }

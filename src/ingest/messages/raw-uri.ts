@@ -6,8 +6,8 @@ const SIGNED = /^https?:.*[?&](?:sig|(?:x-amz-|x-goog-)?signature)=/i;
 const SIGNING = /^(?:x-amz-|x-goog-|(?:signature|expires|policy|key-pair-id|sig|s[eprtv]|spr|sk(?:[estv]|oid|tid))=)/i;
 
 /**
- * Strips the signature from an address, because it differs in each message. The pipeline finds earlier versions by the
- * stripped address.
+ * Returns an input's name: its address without the signature, which differs in each message. The name must be stable,
+ * because the pipeline finds earlier versions of a file by name.
  */
 function nameOf(uri: string): string {
   if (!SIGNED.test(uri)) return uri;

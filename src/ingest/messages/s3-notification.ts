@@ -79,7 +79,7 @@ function partOfRecord(record: unknown): Part {
   }
   const key = at(record, 's3', 'object', 'key');
   const source = at(record, 'eventSource');
-  // Ceph and versitygw do not encode keys. versitygw reports `aws:s3`, but only its event names begin with `s3:`.
+  // Detects Ceph and versitygw, which do not encode keys. versitygw poses as `aws:s3`, but prefixes events with `s3:`.
   const isPlain = source === 'ceph:s3' || (source === 'aws:s3' && String(event).startsWith('s3:'));
   const object = {
     versionId: at(record, 's3', 'object', 'versionId'),
@@ -113,7 +113,7 @@ function created(bucket: unknown, key: unknown, version: Parameters<typeof s3Inp
     return { malformed: `object key: ${show(shown)} is not an encoded key; for example: "2026/red+flower.jpg"` };
   }
   const input = s3Input(bucket, key, version);
-  // Without a version, new contents under the same key would count as done.
+  // Requires a version id or an etag. Without one, a later upload to the same key would be skipped as already done.
   if (input.identity.at(-1) === '') {
     return { malformed: `object ${show(key)} has neither a versionId nor an eTag; for example: "eTag": "d41d8cd9"` };
   }

@@ -91,7 +91,7 @@ class PostgresSink implements SinkPort<PoolClient> {
         return passed;
       });
     } catch (error) {
-      // A time-out of the COMMIT is no WriteError, because its outcome is unknown.
+      // Blames a time-out on `write` only if `write` was running. A COMMIT that has timed out may have succeeded.
       const isOverdue = isWriting && (error instanceof TimeoutError || codeOf(error) === IDLE_TOO_LONG);
       throw isOverdue ? writeError(error) : error;
     }
@@ -216,7 +216,10 @@ const TRANSIENT_SQLSTATE = /^(?:(?:08(?!P01)|40|53|55|58)[\dA-Z]{3}|57P[\dA-Z]{2
  */
 const BAD_DATA_SQLSTATE = /^(?:(?:22|23(?!503))[\dA-Z]{3}|54000)$/;
 
-/** The context of an error in a parameter. Types such as `tsvector` and `hstore` report a bad value as a syntax error. */
+/**
+ * Matches the `where` field of an error in a statement's parameter. This tells bad values from bad SQL, because types
+ * such as `tsvector` and `hstore` report a bad value as a syntax error (42601).
+ */
 const IN_PARAMETER = /^[^\n]*\bportal [^\n]*parameter \$\d/;
 
 function writeError(error: unknown): WriteError {

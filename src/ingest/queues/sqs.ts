@@ -42,8 +42,8 @@ export interface SqsOptions {
   /** An `SQS` from @aws-sdk/client-sqs: `new SQS({ region: 'eu-west-1' })`. */
   readonly client: SqsCalls;
   /**
-   * The message attribute in which publishers put a unique id. A message without it goes by its `MessageId`, which
-   * changes when SQS moves the message back from its dead letters.
+   * The name of a message attribute in which publishers put a unique id. If the attribute is missing, the pipeline uses
+   * the `MessageId`, which changes when SQS moves the message back from its dead letters.
    */
   readonly idAttribute?: string | undefined;
 }
@@ -54,13 +54,13 @@ const BATCH = 10;
 const RECEIVERS = 10;
 const WAIT_MS = 20_000;
 /**
- * The duration of one long poll, in seconds. It is short, because a stopping pipeline waits for the poll to end. An
- * aborted poll could leave messages hidden until their deadline.
+ * The duration of one long poll, in seconds. It is short, because a stopping pipeline waits for the poll to end. The
+ * pipeline does not abort the poll, because that could leave messages hidden until their deadline.
  */
 const SLICE_S = 2;
 /** The maximum visibility time-out of SQS, including all extensions. */
 const HIDDEN_S = 12 * 3_600;
-/** How long an entry waits for its batch to fill. */
+/** How long `SqsBatcher` waits for more entries before it sends a partial batch. */
 const LINGER_MS = 50;
 const TRIES = 3;
 /** The time-out of a call, including its long poll. The clients of AWS have none by default. */

@@ -10,7 +10,7 @@ import { invalid } from '../../core/errors.ts';
 import type { Message, QueuePort } from '../ports.ts';
 
 const WAIT_MS = 20_000;
-/** How long a settlement is retried. If it is lost, the message comes again when its lease ends. */
+/** How long to retry an ack, a release or an extension. If all tries fail, the message returns when its lease ends. */
 const RETRY_MS = 20_000;
 
 /**

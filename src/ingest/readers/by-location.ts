@@ -51,7 +51,7 @@ export function readerOf<R>(
       try {
         yield* format(content);
       } catch (error) {
-        // `skip` does not apply to a partly stored input, because its remaining records would be lost silently.
+        // Skips a missing input only if none of it is stored. Skipping the rest of an input would hide a partial load.
         const isSkipped = error instanceof MissingError && missing === 'skip' && from === null;
         throw isSkipped ? new SkippedError(error.message) : error;
       }

@@ -16,14 +16,14 @@ import { unwrapped } from '../decoding/layers.ts';
 import { PrefixChecksum } from './prefix-checksum.ts';
 
 /**
- * The size limit of a chunk. A format parses a whole chunk at once. Its records can take 200 times as much memory, and
- * a chunk of tiny bad records blocks the event loop for a quarter of a second.
+ * The size limit of a chunk. It is small, because a format parses a whole chunk at once. The records can take 200 times
+ * the chunk's memory, and a chunk of tiny bad records blocks the event loop for a quarter of a second.
  */
 const CHUNK_BYTES = 8_192;
 /** After parsing for this long, a reader gives the event loop a turn. */
 const YIELD_MS = 10;
 
-/** Opens the stored bytes. */
+/** Opens a stream of the raw, possibly compressed bytes of a file, an object or a web page. */
 export type Open = (
   /** The first byte that is needed. The stream may begin earlier (see `start`). */
   offset: number,
@@ -33,13 +33,13 @@ export type Open = (
   readonly stream: Readable;
   readonly start: number;
   readonly tag: string;
-  /** True if other bytes can have the same tag, as with a weak ETag. Positions then have a checksum too. */
+  /** True if the content can change without a new `tag` (a weak ETag). Positions then include a checksum. */
   readonly isWeak?: boolean;
   /** The header Content-Encoding, if there is one. */
   readonly encoding?: string | undefined;
 }>;
 
-/** Compressions that have no signature in their first bytes. A format would misread them as text. */
+/** Content-Encodings to refuse. Their first bytes do not identify them, so a format would misread them as text. */
 const UNREADABLE_ENCODING = /\b(?:br|deflate|compress)\b/i;
 
 /** Limits how much a reader reads without finding a record. Otherwise endless blank lines would occupy it for ever. */
@@ -89,7 +89,7 @@ export class Content {
     const { stream, start, tag, isWeak, encoding = '' } = await this.#open(offset, this.#tag);
     try {
       if (UNREADABLE_ENCODING.test(encoding)) {
-        // An unread stream reports its destruction as an error.
+        // Ignores the error that the unread stream emits when `finally` destroys it.
         stream.on('error', () => {});
         throw new UnrecoverableError(`The data has the Content-Encoding ${encoding}; only gzip and zstd can be read.`);
       }

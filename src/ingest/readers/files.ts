@@ -14,7 +14,7 @@ export function files<R>(options: ReaderOptions<R>): Reader<R> {
   checkFields(options, '', 'options of files', new Set(READER_OPTIONS), '{"format": ndjson()}');
   return readerOf(options, ({ uri }) => async (offset, tag) => {
     const stats = await stat(pathOf(uri)).catch(explain(uri));
-    // Opening a named pipe would block a thread for good.
+    // Checks the type before opening the file, because opening a named pipe could block a thread for ever.
     if (!stats.isFile()) throw new UnrecoverableError(`${uri} is not a regular file.`);
     if (tag !== '' && tag !== versionOf(stats))
       throw new MissingError(`The file ${uri} has changed since reading began.`);

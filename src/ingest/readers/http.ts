@@ -30,7 +30,8 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
     }
     const get = async (from: number, url = new URL(uri), redirects = 0): Promise<Answer> => {
       const headers = {
-        // Any header may hold a secret. undici's own redirects would keep all but `authorization` and `cookie`.
+        // Sends the user's headers only to the original origin, because any of them may hold a secret.
+        // undici's built-in redirects would strip only `authorization` and `cookie`.
         ...(url.origin === new URL(uri).origin && options.headers),
         // Offsets count stored bytes, so the server must not compress the response.
         'accept-encoding': 'identity',
@@ -41,14 +42,14 @@ export function http<R>(options: HttpOptions<R>): Reader<R> {
       if (!REDIRECTS.includes(answer.statusCode) || !location || redirects === MAX_REDIRECTS)
         return { ...answer, target: redirects === 0 ? null : url.pathname };
       await answer.body.dump();
-      // undici decodes headers as Latin-1, but servers send raw UTF-8.
+      // Re-decodes the Location header: servers send raw UTF-8, which undici has decoded as Latin-1.
       return get(from, new URL(Buffer.from(location, 'latin1').toString(), url), redirects + 1);
     };
     // Starts one byte early, because a server refuses a range that begins exactly at the end of the content.
     const start = Math.max(0, offset - 1);
     let answer = await get(start);
-    // Some servers return only a part of the range, which would look like the end of the content. Status 200 can mean
-    // the whole content or the range. Fetches everything in both cases.
+    // Refetches from byte 0 if the answer to a range request is unreliable. A 206 with only a part of the range would
+    // look like the end of the content. A 200 may hold either the range or the whole content.
     if (answer.statusCode === 206 ? !isRest(answer, start) : answer.statusCode === 200 && start > 0) {
       await answer.body.dump();
       answer = await get(0);
@@ -84,7 +85,7 @@ function errorOf(uri: string, answer: Answer, start: number, isChanged: boolean)
   }
   if (status === 200 && 'content-range' in answer.headers && !isRest(answer, 0))
     return new Error(`${uri} answers with only a part of its content.`);
-  // If both headers are missing, the body ends when the connection closes. A truncated body would then look complete.
+  // Refuses a body that is neither sized nor chunked, because a broken connection would look like its normal end.
   if (!('content-length' in answer.headers || /chunked$/i.test(String(answer.headers['transfer-encoding'])))) {
     return new UnrecoverableError(
       `${uri} answers without Content-Length or chunks, so a cut download would look complete; download it, and read the file.`,
@@ -99,7 +100,7 @@ function versionOf({ headers, target }: Answer): string {
   // request.
   const isGenerated = /\bno-store\b/i.test(String(headers['cache-control']));
   const version = encodeURIComponent(String(headers.etag ?? (isGenerated ? '' : (headers['last-modified'] ?? ''))));
-  // Includes the redirect's path, because two targets can share an ETag. Omits host and query, because mirrors and
-  // signatures vary.
+  // After a redirect, the version includes the target's path, because two targets can share an ETag. It omits the host
+  // and the query, which differ between mirrors and between signed URLs of one file.
   return version === '' || target === null ? version : `${version}-${hash('sha1', target, 'base64url')}`;
 }

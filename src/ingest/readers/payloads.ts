@@ -28,7 +28,7 @@ export function payloads<R = TaskPayload>(options: PayloadsOptions<R> = {}): Rea
     if (typeof bytes === 'string' && all.toString() !== bytes) {
       throw new UnrecoverableError('The message has half a surrogate pair, which UTF-8 cannot hold.');
     }
-    // A message never changes, so it has a single version.
+    // The version `tag` is a constant, because a message never changes.
     yield* format(
       new Content(async (start) => ({ stream: Readable.from([all.subarray(start)]), start, tag: '1' }), from),
     );

@@ -1,12 +1,9 @@
 import { crc32 } from 'node:zlib';
 
-/** How far a format may read ahead of the position that it reports next: twice the size limit of a record. */
+/** The most bytes to buffer for `upTo`: twice a record's size limit. No format reads further ahead of its position. */
 const READ_AHEAD_BYTES = 32 * 1024 * 1024;
 
-/**
- * The CRC-32 of a stream's bytes before an offset. It buffers the bytes after the latest offset, until a later offset
- * includes them.
- */
+/** A running CRC-32 of the start of a stream. `add` buffers bytes, and `upTo` moves them into the checksum. */
 export class PrefixChecksum {
   readonly #chunks: Buffer[] = [];
   #crc = 0;
@@ -19,7 +16,7 @@ export class PrefixChecksum {
     this.#length += chunk.length;
   }
 
-  /** @param offset at least that of the previous call, and at most the number of added bytes */
+  /** Returns the checksum of the bytes before `offset`. Offsets must not decrease, or exceed the added bytes. */
   upTo(offset: number): string {
     while (this.#offset < offset) {
       const chunk = this.#chunks[0]!;

@@ -89,7 +89,7 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
         throw new TypeError(`${location.uri}: the client returned no Node.js stream.`);
       return {
         stream: addAbortSignal(signal, answer.Body),
-        // A server may ignore the range. Google Cloud Storage does so for objects that it decompresses.
+        // Without Content-Range, the body starts at 0. Google Cloud Storage ignores ranges when it decompresses.
         start: answer.ContentRange === undefined ? 0 : offset,
         tag: answer.ETag?.replaceAll('"', '') ?? '',
         encoding: 'ContentEncoding' in answer ? answer.ContentEncoding : undefined,
@@ -102,7 +102,8 @@ export function s3Objects<R>(options: S3ObjectsOptions<R>): Reader<R, S3Listing>
       try {
         yield* reader.read(input, from, signal);
       } catch (cause) {
-        // A retry would continue after the damaged records, and end as done. The SDK's error has no code or name.
+        // Makes a checksum error permanent, because a retry would resume after the damaged records and succeed.
+        // Only its text identifies this error of the SDK.
         if (!textOfError(cause).startsWith('Checksum mismatch')) throw cause;
         const message = `The checksum of ${input.name} is wrong, so records that are already stored may be wrong too.`;
         throw new UnrecoverableError(message, { cause });

@@ -85,7 +85,7 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     try {
       return await isolatedTransaction(this.#database, work);
     } catch (error) {
-      // A deferred foreign key fails only at the COMMIT.
+      // Blames a foreign key violation at the COMMIT on `write`, because SQLite checks deferred keys only then.
       throw codeOf(error) === FOREIGN_KEY && !(error instanceof WriteError) ? new WriteError(error) : error;
     }
   }
@@ -122,7 +122,7 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     return serialized(this.#database, () => this.#sql.partlyStored.all(...values, pipeline, ...values).map(infoOf));
   }
 
-  /** Looks up inputs, and takes over the free ones. @returns null if that needs a write, and `mayWrite` is false */
+  /** Looks up inputs, and takes over those without a live owner. @returns null if it must write, but may not */
   #lookUp(
     { pipeline, token, commitTimeoutMs }: Owner,
     keys: readonly string[],

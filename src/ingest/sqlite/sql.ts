@@ -42,7 +42,7 @@ const COLUMNS = 'id, name, state, position, records, error, input, opened_at AS 
 export function statementsOf(database: SqliteDatabase) {
   const sql = (text: string) => {
     const statement = database.prepare(text);
-    // The user's connection may return bigints by default.
+    // Reads integers as numbers, even if the user's connection returns bigints by default.
     statement.safeIntegers?.(false);
     return statement;
   };

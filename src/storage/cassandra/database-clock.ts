@@ -53,7 +53,7 @@ export class DatabaseClock {
     this.#log = log;
   }
 
-  /** Whether the clock was measured recently, and no jump or suspension is pending. Otherwise the server is not ready. */
+  /** Whether the clock was measured recently, with no unresolved jump or suspension. Readiness requires this. */
   get isSure(): boolean {
     this.#noteSuspension();
     const isSteady = this.#outliers.length === 0 && this.#recovery === null;
@@ -77,7 +77,7 @@ export class DatabaseClock {
     this.#schedule();
   }
 
-  /** Measures several times in a row, enough to confirm a jump. One slow answer could leave the offset too low. */
+  /** Measures `AGREEING` + 1 times in a row. That is enough to confirm a clock jump, or to correct one slow answer. */
   async sync(): Promise<void> {
     this.#noteSuspension();
     for (let count = 0; count <= AGREEING; count++) await this.measure();

@@ -29,7 +29,7 @@ import type { IndexWrite } from './record.ts';
 import type { Cells, Connection, Mutation } from './wide-column.ts';
 import { ACTIVE, GRACE_S, WAKE } from './wide-tables.ts';
 
-/** The value of `listedAt` in a marker. */
+/** The `listedAt` of a deletion marker: an expiring row that is written instead of a tombstone. */
 const MARKER = -1;
 
 const periodOf = (at: number): number => Math.floor(at / KNOBS.timerPeriodMs);
@@ -81,8 +81,8 @@ export class IndexTables {
       this.#breaker.readRange({ ...query, columns: ['topic', 'listedAt'] }),
     );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
-    // If the page ends with a marker, reports the marker's topic as active. That topic may have a live entry in another
-    // tier, and the next page starts after the topic.
+    // If the page ends with a deletion marker, reports that topic as active anyway. The topic may have a live entry in
+    // a later tier, which the next page would skip.
     const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
     return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }
@@ -119,7 +119,7 @@ export class IndexTables {
     return (await this.#breaker.read({ table: WAKE, key })).length > 0;
   }
 
-  /** Writes one entry. It depends only on its own partition. */
+  /** Writes one index entry as part of a batch. It waits only for the batch of the entry's own partition. */
   async write({ kind, cells, time }: IndexWrite): Promise<void> {
     const shard = kind === 'passed' ? (cells.shard as number) : shardOf(cells.topic as string, this.#shards);
     const mutation = mutationOf(kind, { ...cells, shard }, time);
@@ -136,7 +136,7 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
       // that cell expires.
       return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
-      // The time is part of the hash, so that no tenant can choose names that leave no marker.
+      // A hash picks the few deletions that write a marker. It includes the time, so no topic name can avoid markers.
       if (bucketOf(`${time}${topic}`, KNOBS.deletionsPerMarker) > 0)
         return { kind: 'delete', table: ACTIVE, key: cells, time };
       return { kind: 'put', table: ACTIVE, cells: { ...cells, listedAt: MARKER }, time, ttlS: GRACE_S };

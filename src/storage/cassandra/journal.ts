@@ -23,8 +23,8 @@ const HEADER = -1;
 /** How long a server assumes its journal is still open after a check. Far below the tombstones' grace period. */
 const TRUSTED_MS = 3_600_000;
 /**
- * A new journal expires after this long, unless it gets a commit. A server that dies right after opening it is not in the
- * table `server`, so no peer could delete it.
+ * A new journal expires after this long, unless it gets a commit. This cleans up after a server that dies before it
+ * registers in the table `server`, because no peer knows of its journal.
  */
 const UNUSED_TTL_S = 86_400;
 /**
@@ -71,7 +71,7 @@ export class Journal {
     const journal = new Journal(connection, now);
     journal.#revision = journal.nextTime();
     const header = updateHeader(journal.name, { revision: journal.#revision, open: true }, { revision: null });
-    // The name is random, so a refusal can only mean that an earlier attempt succeeded.
+    // Ignores a refusal: the name is random, so an existing header can only come from an earlier try of this write.
     await writeIf(connection, [{ ...header, ttlS: UNUSED_TTL_S }]);
     return journal;
   }
@@ -104,7 +104,7 @@ export class Journal {
     const [id, slot] = [this.#connection.runtime.token(), this.count % KNOBS.journalRecords];
     const header = updateHeader(
       this.name,
-      // Rewriting `open` removes its time to live.
+      // Writes `open` again, to clear the time to live that `Journal.open` has set.
       { revision: time, open: true, number: Math.min(needed, this.count) },
       { revision: this.#revision, open: true },
     );
@@ -220,7 +220,7 @@ export async function readAvailableRevisions(
   if (!expectsStraggler) await within(connection.runtime, STRAGGLER_MS, together.catch(ignoreNoQuorum), undefined);
   if (found.size === names.length) return found;
   const separate = names.map((name) => read([name]));
-  // The time limit begins with the first answer, because the whole database may be slow.
+  // Waits for a first answer before `STRAGGLER_MS` starts, so that a generally slow database hides no journal.
   await Promise.any([together, ...separate]).catch(() => together);
   if (found.size < names.length) await within(connection.runtime, STRAGGLER_MS, Promise.allSettled(separate), []);
   return found;
@@ -249,7 +249,7 @@ export async function readJournal(
   return { revision: Number(header?.revision ?? 0), slots: records.map(({ slot }) => slot as number) };
 }
 
-/** The size of one part of a replay. All records together can take hundreds of megabytes (Q10). */
+/** How many bytes of records a failover reads at a time. A whole journal can take hundreds of megabytes (Q10). */
 export const replayPartBytes = (): number => KNOBS.unwrittenBytes / 4;
 
 /** Reads one part of the records of a closed journal, and removes their slots from `unread`. */

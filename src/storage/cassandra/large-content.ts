@@ -39,11 +39,11 @@ export interface ChunkWrite {
   run(): Promise<unknown>;
   /** Makes the row refer to the chunks. Call it after `run` has succeeded. */
   keep(): void;
-  /** Call it if the record carries the value instead. It deletes the chunks once the last `run` has written them. */
+  /** Deletes the chunks once the last `run` has written them. Call it if the value goes into the journal instead. */
   discard(): void;
 }
 
-/** The most content of one decision that a record carries. The other 2 MiB of a record are for rows, and for other calls. */
+/** The most bytes of one decision's content in a journal record. It leaves 2 MiB for rows and for other calls. */
 const MAX_CARRIED_BYTES = 10 * 1024 * 1024;
 
 interface NewValue {
@@ -63,7 +63,7 @@ function newValuesOf({ table, before, after }: Change): readonly NewValue[] {
   );
 }
 
-/** A character takes at most three bytes in a record, so most decisions need no exact count. */
+/** Whether the values fit into a journal record. It first tries a cheap upper bound of three bytes per character. */
 function fitIntoRecord(values: readonly NewValue[]): boolean {
   const fitBy = (bytesOf: (content: Content) => number): boolean =>
     values.reduce((sum, { content }) => sum + bytesOf(content), 0) <= MAX_CARRIED_BYTES;
@@ -180,7 +180,7 @@ export class LargeContent {
     return ahead.isUsed ? { ...ahead.chunks!, content: content! } : null;
   }
 
-  /** No row refers to these chunks, so their deletion needs no journal. If it fails, they only waste space. */
+  /** Deletes chunks that no row refers to, bypassing the journal. It ignores a failure, which only wastes space. */
   #deleteUnused(table: Table, task: Task, written: Promise<Chunks> | undefined): void {
     written?.then(({ name, time }) => this.#writer.deletePart(table, task, name, time)).catch(() => {});
   }

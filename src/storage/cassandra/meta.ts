@@ -77,7 +77,7 @@ async function readOrCreate(connection: Connection, own: Readonly<Record<string,
   };
   const stored = await read();
   if (stored.shards !== undefined) return stored;
-  // A keyspace whose shards have had an owner is not new. A guess at its number of shards would hide tasks.
+  // Stores the format only if the table `shard` is empty. In a used keyspace, a guessed shard count could hide tasks.
   const isUsed = (await database.scan({ table: SHARD, after: null, limit: 1 })).length > 0;
   for (const [name, value] of isUsed ? [] : Object.entries(own)) {
     await writeIf(connection, [{ kind: 'put', table: META, cells: { name, value }, expect: { value: null } }]);

@@ -27,7 +27,7 @@ export async function takeKeyspace(keyspace: Keyspace): Promise<CassandraStore> 
       await takeAll(store);
       return store;
     } catch (error) {
-      // Two servers that start at the same time can close each other's journals.
+      // Retries after a random pause, because two servers that start together can close each other's journals.
       if (error instanceof FencedError) await pause(runtime, runtime.random() * RETRY_MS);
       else {
         await keyspace.close();
@@ -63,7 +63,9 @@ export async function takeIdleKeyspace(keyspace: Keyspace): Promise<CassandraSto
   return store;
 }
 
-/** Marks a store as in use while an audit or a copy only reads it. Otherwise a second command would fence it. */
+/**
+ * Commits heartbeats until the store closes, so that a second audit or copy sees it as in use and does not fence it.
+ */
 function sendHeartbeats(store: CassandraStore, { runtime, close }: Keyspace): void {
   const beat = (): void => {
     // Ignores a failure, because the next call to the store fails in the same way and reports it.

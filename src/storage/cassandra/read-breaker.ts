@@ -9,7 +9,7 @@ import { pause } from '../../core/runtime.ts';
 import { PartitionTimeoutError } from '../store.ts';
 import type { Cells, Connection, RangeQuery, RowsQuery } from './wide-column.ts';
 
-/** The most partitions with an open breaker. Each has a probe in flight, and other requests need room beside them. */
+/** The maximum number of open breakers. It keeps their background probes from crowding out other requests. */
 const MAX_OPEN = 256;
 /** A breaker also closes if no read has asked for its partition for this long. */
 const UNUSED_MS = 60_000;
@@ -19,7 +19,9 @@ type Read = () => Promise<readonly Cells[]>;
 
 interface OpenBreaker {
   readonly error: PartitionTimeoutError;
-  /** The latest read. Repeating the first one could let a single heavy query block the partition for ever. */
+  /**
+   * The read that tests the partition. Each refused read replaces it, so one heavy query cannot keep the breaker open.
+   */
   probe: Read;
   /** When a read last asked for the partition, by the monotonic clock. */
   askedAt: number;
@@ -47,7 +49,7 @@ export class ReadBreaker {
       return await read();
     } catch (error) {
       const [partition, other] = partitionsOf(query);
-      // A read of several partitions does not show which of them hangs.
+      // Opens a breaker only after a single-partition read. With several partitions, it is unknown which one hangs.
       if (error instanceof PartitionTimeoutError && other === undefined) void this.#trip(partition!, error, read);
       throw error;
     }

@@ -18,7 +18,7 @@ const MAX_WAIT_MS = 10_000;
 
 /** A read of up to this many rows does not count for `KNOBS.concurrentRows`, so it never waits behind long ones. */
 const FEW_ROWS = 16;
-/** A read releases its reserved rows after this time. Otherwise a few hanging reads would block all large reads. */
+/** A running read stops counting for `KNOBS.concurrentRows` after this time, so hanging reads cannot block others. */
 const SILENT_MS = 1_000;
 
 export class ReadScheduler {

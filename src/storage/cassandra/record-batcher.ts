@@ -55,7 +55,7 @@ export class RecordBatcher {
   readonly #writeBehind: WriteBehind;
   readonly #onDurable: () => void;
   readonly #waiters: Waiter[] = [];
-  /** How long the last record took. If the whole store is slow, chunk writes get more time too. */
+  /** How long the last journal write took. The time-out of chunk writes grows with it. */
   #appendMs = 0;
 
   /** @param onDurable runs after each record */
@@ -116,8 +116,8 @@ export class RecordBatcher {
     const draftOf = (commits: readonly PendingCommit[]) =>
       this.#buffer.draft(commits, time, this.#journal.count - KNOBS.journalRecords);
     for (let attempt = 1, deadline: number | null = null; ; attempt++) {
-      // The first attempt skips chunk writes to stalled partitions, because their time-outs would delay all commits.
-      // The record carries that content instead, if it fits.
+      // The first attempt skips chunks for partitions whose writes are failing, because the time-outs would delay all
+      // commits. That content goes into the journal record instead, if it fits.
       const isPutOff = ({ partition }: ChunkWrite): boolean => attempt === 1 && this.#writeBehind.isStalled(partition);
       const putOff = writes.filter(isPutOff);
       const failures = await this.#writeChunks(

@@ -8,7 +8,7 @@ import { type Deletion, difference, keyOf, type Write } from './record.ts';
 import type { Cells } from './wide-column.ts';
 
 const ROW_BYTES = 300;
-/** `ROW_BYTES` covers values up to this length, such as ids. */
+/** `bytesOf` does not count values up to this length, such as ids, because `ROW_BYTES` already allows for them. */
 const SHORT_VALUE = 32;
 
 /** The stored chunks of one large value. */
@@ -23,7 +23,7 @@ export interface Chunks {
 export interface Entry {
   readonly partition: Partition;
   readonly table: Table;
-  /** The latest version of the row, or its key. An older version would retain content that `bytes` does not count. */
+  /** The row's key, usually the latest row object itself. An older object would keep uncounted content in memory. */
   key: object;
   latest: Row | null;
   durable: Row | null;
@@ -33,8 +33,8 @@ export interface Entry {
   /** The number of the last commit that changes the row. */
   lastCommit: number;
   /**
-   * The sequence number of the last read that may have missed the state `written`, because it began too early. The
-   * entry stays in the buffer until that read has ended.
+   * The sequence number of the last read that began before `written` reached the tables. That read may have fetched an
+   * older state, so the entry stays in the buffer until the read has ended.
    */
   missedBy: number;
   /** The estimated size of the unwritten changes. */

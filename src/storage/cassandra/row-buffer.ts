@@ -151,7 +151,7 @@ export class RowBuffer {
     for (const partitions of [this.#dirty, this.#writing]) {
       for (const [partition, first] of partitions) if (first <= overwritten) moved.add(partition);
     }
-    // A write in flight may still fail. So the record carries that write, and all later changes of the partition.
+    // Copies into the new record all that the tables may lack, including the write in flight, which may still fail.
     for (const partition of moved) {
       for (const write of [...(partition.writing?.writes ?? []), ...unwrittenOf(partition).writes]) writes.push(write);
     }
@@ -188,8 +188,8 @@ export class RowBuffer {
       }
       this.#markDirty(partition, record);
     }
-    // Tries to evict rows of the moved partitions too. While a partition's write keeps failing, rows that were added
-    // and then deleted would otherwise pile up (Q10).
+    // Also evicts from the partitions whose changes this record has repeated. Eviction normally follows a successful
+    // write, so added and then deleted rows would pile up while a partition's writes fail (Q10).
     for (const partition of moved) this.#evictable.push({ since: this.#lastRead, partition });
     this.#evict();
   }
@@ -241,7 +241,7 @@ export class RowBuffer {
   *due(changedBefore: number, record: number): Generator<Partition> {
     for (const [partition, first] of this.#dirty) {
       if (partition.dirtyAt > changedBefore && first > record) return;
-      // A second write in flight would repeat the changes of the first.
+      // Skips a partition that is being written, because each partition may have only one write in flight.
       if (!this.#writing.has(partition)) yield partition;
     }
   }
@@ -272,7 +272,8 @@ export class RowBuffer {
       const { partition } = this.#evictable.shift()!;
       const { entries, trims, writing } = partition;
       for (const [name, entry] of entries) {
-        // Skips only the rows of the write in flight. A busy partition, such as the counts of `*`, always has one.
+        // Keeps only the rows of the write in flight, not its whole partition: a busy partition is always being
+        // written.
         if (writing?.states.has(entry)) continue;
         if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit || entry.missedBy >= oldest)
           continue;
@@ -283,7 +284,7 @@ export class RowBuffer {
       }
       trims.splice(0, trims.length, ...trims.filter(({ missedBy }) => missedBy === null || missedBy >= oldest));
       const isDone = entries.size + trims.length === 0 && !this.#dirty.has(partition) && writing === null;
-      // After an earlier eviction, a new partition object may have the same name.
+      // Compares identity, because this partition may already have been replaced by a new object of the same name.
       if (isDone && this.#partitions.get(partition.name) === partition) this.#partitions.delete(partition.name);
     }
   }

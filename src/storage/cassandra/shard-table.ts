@@ -61,7 +61,7 @@ export interface View {
   readonly shards: readonly Shard[];
 }
 
-/** The partition of all owners in the table `shard`, and of all servers in `server`. With one partition, a single batch can move several shards. */
+/** The only partition key in the tables `shard` and `server`. One partition lets one batch move several shards. */
 const PART = 'all';
 /**
  * The key of a marker row, which records the last change of the table. It sorts first, so a read of the whole table
@@ -89,7 +89,7 @@ export class ShardTable {
    */
   readonly #given = new Map<number, number>();
   readonly #releases = new Map<number, number>();
-  /** The replays that have outlasted their `take`, by shard. The next `take` goes on waiting for them. */
+  /** Journal replays by shard. If `take` stops waiting for a replay, the next `take` waits for the same replay. */
   readonly #replays = new Map<number, { readonly since: number | null; readonly done: Promise<void> }>();
   /** The last read of the whole table. */
   #known: { readonly marker: Cells; readonly shards: readonly Shard[] } | null = null;
@@ -219,7 +219,7 @@ export class ShardTable {
     const sinceOf = new Map(shards.map(({ shard, since }) => [shard, since]));
     const append = (index: number, writes: readonly Write[]): void => {
       const bytes = writes.reduce((sum, write) => sum + bytesOfWrite(write), 0);
-      // Reserves without waiting, because these writes are in memory already.
+      // A negative release takes the bytes without waiting. These writes are in memory already.
       memory.release(-bytes);
       replays[index] = replays[index]!.then(() => this.#writer.writeAll(writes));
       void replays[index].catch(() => failed.add(index)).then(() => memory.release(bytes));
@@ -277,7 +277,8 @@ export class ShardTable {
   /** Deletes the rows and journals of former servers that own no shard. */
   async cleanUp(): Promise<void> {
     const { servers } = await serversOf(this.#keyspace, this.#hadUnreadableJournal);
-    // Reads the owners last, because a server can take a shard and commit to it until its journal is closed.
+    // Reads the owners after the servers. In the other order, a server could take a shard and close its journal between
+    // the reads, and this would delete a journal that a failover needs.
     const shards = await this.#readIfChanged();
     const { database, clock } = this.#keyspace;
     const owners = new Set(shards.map(({ owner }) => owner));

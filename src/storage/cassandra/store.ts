@@ -76,7 +76,7 @@ export class CassandraStore implements AuditableStore {
     this.shardTable = new ShardTable(keyspace, journal, writer, () => this.#commit([], []));
     this.#writeBehind = new WriteBehind(keyspace, journal, writer, this.#buffer);
     this.#commits = new RecordBatcher(runtime, journal, this.#buffer, this.#large, this.#writeBehind, () => {
-      // Flushes early. Otherwise a few large tasks could fill the buffer during the write-behind's delay.
+      // Flushes once the buffer is a quarter full. A few large tasks could fill it before the regular write is due.
       const { bytes, retainedBytes } = this.#buffer;
       if (bytes > KNOBS.unwrittenBytes / 4 || retainedBytes > maxRetainedBytes() / 4) this.#writeBehind.writeNow();
       this.#writeBehind.schedule();

@@ -114,7 +114,7 @@ export class TableReader {
         this.#breaker.readRange({ ...query, limit: count, pageRows: columns ? count : KNOBS.pageRows });
       const found = await this.#reads.run(nameIn(query.key), read, count);
       if (found.length < count) return { rows: assemble(table, found), last: null };
-      // Drops the last task, because the page may end between the chunks of its large content.
+      // Leaves the last row to the next page, because this page may end between the chunks of its large content.
       const end = found.findLastIndex((row) => compareRows(table, row, found.at(-1)!) !== 0);
       if (end >= 0) return { rows: assemble(table, found.slice(0, end + 1)), last: rowOf(table, found[end]!) };
     }
@@ -244,7 +244,7 @@ function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
       const text = row[column] as string | null;
       if (!text?.startsWith('@')) continue;
       const joined = parts.get(text.slice(1)) ?? '';
-      // The name ends with the length. Without this check, a lost chunk would silently shorten the value.
+      // Detects a lost chunk: the reference `@NAME` ends with the length that the joined text must have.
       whole[column] = text.endsWith(`.${joined.length}`) ? joined : LOST_CONTENT;
     }
     return [rowOf(table, whole)];

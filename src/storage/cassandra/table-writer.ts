@@ -35,11 +35,11 @@ const LAST_EXPIRY_S = 2 ** 31 - 2;
 /** `writeAll` gives up after this many attempts in a row that wrote nothing of a partition. */
 const FRUITLESS_ATTEMPTS = 2;
 /**
- * `writeAll` also gives up if a retry fails, and the whole shard has made no progress for this long. Retries queue for
- * slots, so with hundreds of hanging writes, the next retry would come a minute later.
+ * `writeAll` gives up if a retry fails after its shard has made no progress for this long. Waiting for the next retry
+ * could take a minute, because it may queue behind hundreds of hanging writes.
  */
 const FRUITLESS_MS = 3_000;
-/** The measured memory of a write under way, with its retry loop. That is over ten times the rows of a small topic. */
+/** The measured memory overhead of one running write, with its retry loop. It can far exceed the size of the rows. */
 export const WRITE_BYTES = 8 * 1024;
 
 type RowWrite = Exclude<Write, IndexWrite>;
@@ -51,12 +51,12 @@ export class TableWriter {
   readonly #monotonic: () => number;
   readonly #shards: number;
   readonly #slots = new FairSemaphore(KNOBS.concurrentBatches);
-  /** Retries have their own slots. A silent partition holds its slot for seconds, and would delay the healthy ones. */
+  /** Limits concurrent retries separately, so that retries on hanging partitions cannot delay first attempts. */
   readonly #retrySlots = new FairSemaphore(KNOBS.concurrentBatches);
   /** Writes in a request shared with other partitions. False: the shared request failed, so retry these rows alone. */
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<boolean>;
 
-  /** @param journal once closed, it fences all row writes. Index writes need no fence: a stale entry costs one read */
+  /** @param journal row writes fail once it is closed. Index writes go on, because a stale entry only costs a read */
   constructor({ database, runtime, indexes, clock, shards }: Keyspace, journal: Journal) {
     this.#send = (mutations) => journal.whileOpen(() => database.write(mutations));
     this.#indexes = indexes;
@@ -85,8 +85,8 @@ export class TableWriter {
     const writeEntries = () =>
       Promise.all(entries.map((write) => this.#indexes.write(write).then(() => finish([write]))));
     await Promise.all([this.#writeRows(rows, isRetry, finish), isRetry ? null : writeEntries()]);
-    // First attempts share their requests to an index, but retries come one by one. Without a slot, the retries of
-    // thousands of topics would fill the connection, and commits would wait behind them.
+    // Limits the concurrency of index retries. Unlike first attempts, they rarely share a request, so thousands of them
+    // would fill the connection and delay commits.
     if (isRetry && entries.length > 0) await this.#inSlot(entries[0]!, isRetry, writeEntries);
   }
 
@@ -116,8 +116,8 @@ export class TableWriter {
   }
 
   /**
-   * Runs `send` in a slot. Shards take turns, so that a shard with many rows does not delay the move of another. The
-   * indexes of a shard have a turn of their own.
+   * Runs `send` within the limit of concurrent writes. Shards take turns, so that a shard with many rows does not delay
+   * the move of another. A shard's index writes queue separately from its rows.
    */
   async #inSlot(first: Write, isRetry: boolean, send: () => Promise<unknown>): Promise<void> {
     const slots = isRetry ? this.#retrySlots : this.#slots;
@@ -157,13 +157,13 @@ export class TableWriter {
     const partitions = groupBy(writes, (write) =>
       write.kind === 'trimmed' ? partitionName('task', idOf(write.range)) : partitionName(write.table, write.cells),
     );
-    // A journal can name 100,000 partitions (Q10). Each shard has its own limit, so a stalled shard holds up no other.
+    // Bounds memory, since a journal can name 100,000 partitions (Q10). A limit per shard isolates stalled shards.
     const concurrency = Math.ceil(KNOBS.unwrittenBytes / WRITE_BYTES / this.#shards);
     const progress = { at: this.#monotonic() };
     await pMap(partitions.values(), (some) => this.#writeWhileProgressing(new Set(some), progress), { concurrency });
   }
 
-  /** @param progress shared by all partitions of the shard. `at` is the last time that any of them made progress */
+  /** Writes one partition, with retries. @param progress `at` is when any partition of the shard last made progress */
   async #writeWhileProgressing(unwritten: Set<Write>, progress: { at: number }): Promise<void> {
     for (let [fruitless, isRetry] = [0, false]; unwritten.size > 0; isRetry = true) {
       const { size } = unwritten;
@@ -227,12 +227,12 @@ function batchesOf(writes: readonly RowWrite[]) {
 }
 
 /**
- * Splits a batch into requests: a large inline result follows its row in a request of its own. The row may also have the
- * inline payload of an earlier record, and both together can exceed Cassandra's 16 MiB for one write.
+ * Splits a batch into requests, by moving a task's large `result` into a second request. With the payload in the same
+ * request, the row could exceed Cassandra's 16 MiB for one write.
  */
 function requestsOf(batch: readonly RowWrite[]): readonly (readonly RowWrite[])[] {
   const write = batch[0]!;
-  // A row above `KNOBS.batchBytes` is alone in its batch.
+  // A batch of several rows needs no split, because `batchesOf` gives each oversized row its own batch.
   if (batch.length > 1 || write.kind !== 'row') return [batch];
   const { result, ...cells } = write.cells;
   if (typeof result !== 'string' || result.length <= KNOBS.batchBytes) return [batch];

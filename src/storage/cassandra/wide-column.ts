@@ -87,7 +87,7 @@ export type Mutation = (Put | Delete) & { readonly time: number };
 /** A part of a conditional write. The database chooses its timestamp. A missing row has null in each expected cell. */
 export type ConditionalMutation = (Put & { readonly expect?: Cells }) | Delete;
 
-/** `unknown`: the request timed out. The database may have applied it, or may apply it later. */
+/** The result of a conditional write. `unknown`: it timed out, and may have been applied, or be applied later. */
 export type Outcome = { readonly kind: 'applied' | 'refused' } | { readonly kind: 'unknown'; readonly error: unknown };
 
 /** One reading of a node's clock. */

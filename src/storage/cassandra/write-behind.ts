@@ -61,7 +61,7 @@ export class WriteBehind {
   /** The shards with rows in a stalled partition. A partition of prefix counts has rows of many shards. */
   get stalledShards(): ReadonlySet<number> {
     const [stalled, { shards }] = [new Set<number>(), this.#keyspace];
-    // Stalled writes have used up the budget, so the rows of healthy shards wait too.
+    // Reports all shards if failing writes have used up the memory budget, because no other write can start then.
     if (this.stalledBytes > maxRetainedBytes()) return new Set(Array(shards).keys());
     for (const { entries, trims } of this.#stalled) {
       for (const { table, key } of entries.values()) stalled.add(shardOfRow(table, key, shards));
@@ -127,9 +127,9 @@ export class WriteBehind {
     if (this.#isStopped) return;
     for (const partition of this.#buffer.due(changedBefore, this.#journal.count - KNOBS.journalRecords / 2)) {
       if (only !== undefined && partition !== only) continue;
-      // Further partitions wait for a later tick. Stalled writes reach this limit only when the store refuses all work.
+      // Starts no more writes once the running and the failing writes fill the memory budget. A later tick continues.
       if (only === undefined && this.#healthyWrites * WRITE_BYTES + this.stalledBytes > maxRetainedBytes()) return;
-      // The write rejects only after `stop`, or after the connection or the journal has been closed.
+      // Stops on a rejection: retries end only after `stop`, or when the connection or the journal is closed.
       this.#buffer.write(partition, (writes) => this.#writeWithRetries(partition, writes)).catch(() => this.stop());
     }
   }

@@ -108,8 +108,8 @@ const alreadyExists = (path: string): StoreUnavailableError =>
 export function rename(from: string, to: string, overwrite = false): void {
   if (overwrite) renameSync(from, to);
   else {
-    // Unlike a rename, a link fails if the target has appeared meanwhile. File systems without links fall back to a
-    // rename.
+    // Links and then unlinks, because a link fails if the target exists, while a rename would overwrite it. On a file
+    // system without links, falls back to a rename.
     try {
       linkSync(from, to);
     } catch (error) {

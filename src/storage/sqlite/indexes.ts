@@ -41,7 +41,7 @@ export class CheckpointIndexes {
     return timerPage(this.#timers.all(timerAt, topic, limit), limit);
   }
 
-  /** Whether an index lacks the entry of a checkpoint. Only a corrupt file does. */
+  /** Whether an index lacks the entry of a checkpoint. That happens only in a corrupt file. */
   lacks({ topic, tier }: KeyOf<'checkpoint'>): boolean {
     return this.#lacks.get(topic, tier) !== undefined;
   }

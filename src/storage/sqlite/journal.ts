@@ -49,7 +49,7 @@ interface Group {
   readonly since: number;
   /** The total length of the records before `since`. */
   readonly lengthBefore: number;
-  /** The value of `Journal.#content` when the group began. */
+  /** The running total of deferred content (`Journal.#content`) when the group was created. */
   readonly contentBefore: number;
   /** The deferred updates by task id. `before` is the row's state in the table. */
   readonly rows: Map<number, Deferred>;

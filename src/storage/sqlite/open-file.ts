@@ -151,7 +151,7 @@ function openExclusively(
     const db = new Database(file, { timeout: BUSY_MS });
     try {
       db.pragma('locking_mode = EXCLUSIVE');
-      // A file without pages is new, or SQLite has rolled back its interrupted creation.
+      // Skips the check for a file without pages: it is new, or SQLite has rolled back its interrupted creation.
       if (!contentsChecked && Number(db.pragma('page_count', { simple: true })) > 0) checkContents(db, file);
       const migration = createIfEmpty(db, file, mayCreate);
       configure(db);

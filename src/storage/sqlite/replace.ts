@@ -53,7 +53,7 @@ export async function stageSqliteStore(from: string, to: string, options: CopyOp
 }
 
 function installStore(path: string, target: string): string | null {
-  // SQLite reports no error if the checkpoint at the close fails. The file is then unusable without its WAL.
+  // Refuses a new file that still has a WAL. Its final checkpoint has failed silently, so the file alone is incomplete.
   if (hasWal(path))
     throw new StoreUnavailableError(`failed to finish the new file, so ${target} is unchanged. The disk may be full`);
   if (!existsSync(target)) {
@@ -109,7 +109,7 @@ function lockOld(target: string): OldStore {
   }
 }
 
-/** Checks that no server has the file open. A server may have opened it before the damage. @throws StoreInUseError */
+/** Checks that no server still has a damaged store open from before the damage. @throws StoreInUseError */
 function assertUnused(target: string): void {
   const hadShm = existsSync(`${target}-shm`);
   const db = new Database(target, { readonly: true, timeout: BUSY_MS });

@@ -30,12 +30,12 @@ import { Space, type Writes } from './space.ts';
 import { type RowChange, TableRows } from './table-rows.ts';
 
 /**
- * A failed commit of the replay rolls it back, and the next read must repeat it. So after a slow replay, the store refuses
- * writes for a multiple of its duration. Otherwise a server that starts on a full disk would do nothing but replay.
+ * If a journal replay takes over `ms` and then fails to commit, the store refuses writes for `pauseFactor` times its
+ * duration. Each failed commit forces a new replay, so a server on a full disk would otherwise do nothing else.
  */
 const SLOW_REPLAY = { ms: 50, pauseFactor: 20 };
 
-/** Refuses a write during the pause of `SLOW_REPLAY`. The replay's transaction stays open. */
+/** The error for a write during the pause that `SLOW_REPLAY` sets. Unlike other errors, it causes no rollback. */
 class ReplayPausedError extends StoreUnavailableError {}
 
 export interface SqliteOptions {
@@ -97,7 +97,7 @@ export class SqliteStore implements AuditableStore, Writes {
   readonly #replay = { tookMs: 0, retryAt: 0 };
   /** Whether the disk has failed since the last commit. */
   #isDiskSuspect = false;
-  /** The highest clock value at any deletion of expired rows. They stay deleted, even if the clock goes back. */
+  /** The latest time up to which expired rows were deleted. It never decreases, even if the clock goes back. */
   #expiredUpTo = 0;
   #hasRepairedIndexes = false;
   #damage: unknown = null;
@@ -354,7 +354,7 @@ export class SqliteStore implements AuditableStore, Writes {
     } catch (error) {
       onFailure?.();
       if (error instanceof ReplayPausedError) throw error;
-      // After some errors, such as a full disk, SQLite has already rolled back.
+      // Rolls back, unless SQLite has already done so, as it can on a full disk.
       this.#rollBack();
       this.#isDiskSuspect ||= isDiskError(error) || error instanceof OutcomeUnknownError;
       if (this.#tryToRepairIndexes(error))
@@ -406,9 +406,7 @@ export class SqliteStore implements AuditableStore, Writes {
     };
   }
 
-  /**
-   * Flushes the journal if it has not grown since the last call. Otherwise its records could keep an idle store full.
-   */
+  /** Flushes the journal if it has not grown since the last call, so that its records stop counting for `maxBytes`. */
   async #flushIdleJournal(): Promise<void> {
     const { isEmpty, length } = this.#journal;
     if (!isEmpty && length === this.#journalSeen) await this.whenIdle(() => this.#write([], []));

@@ -84,7 +84,8 @@ function faultOf(
       if (hasLaterTransaction && isCommit) laterCommits++;
     } else if (hasCurrentSalt && isStored(computed)) onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, isCommit);
     else bad = number;
-    // Right after a commit frame, a wrong checksum may be a leftover of an old transaction. Elsewhere it means damage.
+    // A wrong checksum counts as damage, except right after a commit frame, where an old transaction's frame may
+    // remain.
     const isTorn = !isStored(computed) && !previous.isCommit;
     previous = { stored: [frame.getUint32(16), frame.getUint32(20)], isCommit, isTorn };
   }

@@ -15,13 +15,13 @@ const HUGE_QUOTA = 1_000_000;
 /** An actor that works across topics: it manages API keys, configures prefixes, and makes the dashboard's queries. */
 export class Administrator extends Client<World> {
   readonly violations: string[] = [];
-  /** The key to revoke next. A fault can begin between its creation and its revocation. */
+  /** The current valid key. It is revoked only in the next rotation, so that faults can occur in between. */
   #valid: { readonly id: string; readonly key: string } | null = null;
   /** The keys that were revoked at least `REVOKED_MS` ago. */
   readonly #revoked: string[] = [];
   readonly #keyChecks: Promise<unknown>[] = [];
 
-  /** Rotates keys in a separate loop, because a query of all servers blocks during a network partition. */
+  /** Runs until faults end. Keys rotate in their own loop, because `#read` can block during a network partition. */
   async run(): Promise<void> {
     await Promise.all([
       this.#repeat(200, () => (this.random.chance(0.85) ? this.#read() : this.#setPrefix())),
@@ -38,8 +38,8 @@ export class Administrator extends Client<World> {
   }
 
   /**
-   * Checks that all topics get the last settings of their prefix, and that the prefix's count of dead letters is the
-   * sum of theirs. Runs at the end.
+   * Checks that new settings of the prefix `*` reach all topics. Also checks that the dead-letter count of `*` is the
+   * sum over all topics. Runs at the end of the simulation.
    */
   async checkPrefix(): Promise<void> {
     const { servers, loop, scenario } = this.world;
@@ -98,7 +98,10 @@ export class Administrator extends Client<World> {
     return this.#ask(what, async (queue) => void (await reads[what]!(queue)));
   }
 
-  /** A new retention starts the prefix walker. It changes no behaviour, because each topic has a retention of its own. */
+  /**
+   * Changes settings of `*` without affecting any task. A new `retentionMs` makes servers walk the prefix's topics, but
+   * each topic overrides that setting.
+   */
   #setPrefix() {
     const token = this.world.nextToken();
     const patch = { maxWaiting: HUGE_QUOTA + token, ...(token % 2 === 0 && { retentionMs: RETENTION_MS + token }) };
@@ -115,12 +118,12 @@ export class Administrator extends Client<World> {
     const made = await this.#ask('createKey', (queue) => queue.keys.createKey({ name: 'key', roles: ['produce'] }));
     this.#valid = made;
     if (made === null) return;
-    // All servers cache the key while it is valid.
+    // Makes each server cache the new key, so that its revocation has to invalidate those caches.
     for (const { process, queue } of servers.running)
       process.receive(() => void queue.keys.check(made.key).catch(() => {}));
   }
 
-  /** Revokes a key whose creation was confirmed. So each server has to know it. */
+  /** Revokes a key. `key-not-found` is a violation, because a server has confirmed the key's creation. */
   #revoke(queue: ServerQueue, id: string) {
     return queue.keys.revokeKey(id).catch((error: { readonly code?: string }) => {
       if (error.code === 'key-not-found') this.violations.push(`keys: the new key ${id} was not found`);

@@ -5,15 +5,15 @@ import { FAILOVER_MS, type Running, type ServerQueue } from '../world/servers.ts
 import { Client, type World } from './client.ts';
 
 export const BACKLOG_TOPIC = 'backlog';
-/** Each absence is longer than Cassandra's grace period of ten days. */
+/** The length of an absence, in which all servers are frozen. It exceeds Cassandra's ten-day tombstone grace. */
 const ABSENCE_MS = 12 * DAY_MS;
-/** The tasks that fell due during an absence are ready within this time after it. */
+/** How long servers may take after a freeze to hand out the tasks that fell due meanwhile. */
 const CAUGHT_UP_MS = 60_000;
 
-/** Fires in July. Each run begins in November, and ends before. */
+/** A schedule that never fires: it is due in July, and simulated time runs from November for a few months at most. */
 const SCHEDULE = { topic: BACKLOG_TOPIC, pattern: '0 0 1 7 *', payload: 'scheduled' };
 
-/** The tasks that wait, by their message ids. */
+/** The options of the tasks that are not leased before the first freeze, by message id. */
 const WAITING: Readonly<Record<string, Partial<TaskInput>>> = {
   ready: {},
   'due in the first absence': { delayMs: ABSENCE_MS / 2 },
@@ -24,11 +24,11 @@ const WAITING: Readonly<Record<string, Partial<TaskInput>>> = {
 };
 
 /**
- * An actor that leaves a schedule and a task in each state, and lets weeks pass over them. It runs alone, after the faults have ended.
- * Nothing that should stay may expire, and nothing that was deleted may return.
+ * An actor that stores a schedule and a task in each state, and then freezes all servers for weeks. It checks that no
+ * live data expires, and no deleted data returns. It runs alone, after the faults have ended.
  */
 export class Backlog extends Client<World> {
-  /** A large payload goes into chunks. */
+  /** Pads each payload in half of the runs, so that the store may split it into chunks. */
   readonly #filler = this.random.pick(['', '😀'.repeat(300)]);
   #frozen: Running | null = null;
 
@@ -71,7 +71,7 @@ export class Backlog extends Client<World> {
     return this.#ask((queue) => queue.enqueue(BACKLOG_TOPIC, inputs));
   }
 
-  /** Freezes a server that may have unwritten rows, until the end of the next absence. The others take its shards. */
+  /** Freezes one server, perhaps with unwritten rows, and waits for the failover. `#stayAway` resumes it. */
   async #freezeOne(): Promise<void> {
     this.#frozen = this.world.servers.pick(this.random)!;
     this.#frozen.process.pause();
@@ -80,13 +80,13 @@ export class Backlog extends Client<World> {
 
   async #stayAway(deployment: Deployment): Promise<void> {
     const { servers } = this.world;
-    // Otherwise the deletions would reach the tables only after the absence.
+    // Lets the deletions reach the tables before the freeze, so that `compact` can purge their tombstones.
     if (this.#frozen !== null) await this.sleep(WRITE_BEHIND_MS);
     await servers.freezeAll(ABSENCE_MS, this.random.chance(0.5));
     deployment.compact?.();
     this.#frozen?.process.resume();
     this.#frozen = null;
-    // The servers notice that they were presumed dead.
+    // Gives the resumed servers time to notice if they were presumed dead.
     await this.sleep(2_000);
     await servers.untilHealthy();
     if (this.random.chance(0.3)) await servers.crash(this.random);

@@ -71,7 +71,7 @@ export class Client<W extends ActorWorld = ActorWorld> {
 
   lease(request: Omit<LeaseRequest, 'signal'>) {
     const { scenario } = this.world;
-    // A call for all topics would take the tasks of the comparison. So it names the prefixes of all other topics.
+    // By default, selects only the scenario's topics, so that the call takes no task of `FaultComparer`.
     const others = scenario.comparesInFaults && {
       topics: [...new Set(topicsOf(scenario).map(([first]) => `${first}*`))],
     };

@@ -7,7 +7,7 @@ const CALLS = 60;
 export const UNIT_MS = 20_000;
 /** The time that servers get to act on a deadline. */
 const LATE_MS = 1_000;
-/** Keeps the deadlines of two calls apart. */
+/** The pause before each call, so that two calls never set the same deadline. */
 const GAP_MS = 5;
 
 /**
@@ -36,7 +36,7 @@ export class Comparer extends Client<World> {
       for (let count = 0; count < CALLS && servers.clock - unitStartsAt < UNIT_MS / 3; count++) {
         const call = random.weighted({ ...CHANGES, wait: 4 });
         if (call === 'wait') {
-          // A failover extends leases, which the reference does not model.
+          // Allows a crash only while no task is leased. The reference does not model that a failover extends leases.
           await this.#wait(comparison.reference.in('leased').length === 0);
           unitStartsAt += UNIT_MS;
         }

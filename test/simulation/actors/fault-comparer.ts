@@ -10,7 +10,7 @@ const REFUSALS = ['store-unavailable', 'not-owner', 'shutting-down', 'busy'];
 /** The calls between servers whose loss changes no task. */
 const HARMLESS_RPCS = ['ping', 'ready', 'refresh', 'greet', 'status', 'topic', 'task', 'tasks'];
 
-/** The reference cannot tell the state of the topic any more. */
+/** Ends a comparison when the reference queue can no longer predict the topic's state, as after a lost answer. */
 class UnknownState extends Error {}
 
 /**
@@ -45,7 +45,7 @@ export class FaultComparer extends Client<World> {
   async #compare(deployment: Deployment): Promise<void> {
     const { random, world } = this;
     const ordered = random.chance(0.4);
-    // The servers' clocks count whole milliseconds.
+    // Starts 1 ms earlier, because the servers' clocks round down to whole milliseconds.
     const startsAt = world.servers.clock - 1;
     const comparison = new Comparison(random, {
       ask: (invoke) => this.#ask(invoke, deployment, startsAt + UNIT_MS),
@@ -64,17 +64,17 @@ export class FaultComparer extends Client<World> {
     await comparison.compareTasks();
   }
 
-  /** Makes a call until it is not refused. @throws UnknownState, also if the answer comes after `deadline` */
+  /** Retries a call while it is refused. @throws UnknownState if its effect is unknown, or `deadline` has passed */
   async #ask<T>(invoke: (queue: Queue) => Promise<T>, deployment: Deployment, deadline: number): Promise<T> {
     for (; ; await this.sleep(200)) {
       const known = deployment.unansweredRpcs?.().length;
       const answer = await this.call('other', { what: String(invoke) }, invoke);
-      // A server repeats a forwarded call that got no answer, and the second answer may differ from the first.
+      // Gives up if a call between servers got no answer. It may have run twice, with a different second answer.
       const unanswered = deployment.unansweredRpcs?.().slice(known) ?? [];
       const mayBeRepeated = unanswered.some(({ method }) => !HARMLESS_RPCS.includes(method));
       if (answer.kind === 'lost' || mayBeRepeated || this.world.servers.clock >= deadline) throw new UnknownState();
       if (answer.kind === 'ok') return answer.value as T;
-      // A refused lease call may have leased a task, which the server releases in the background.
+      // Also gives up on a refused lease call. It may have leased a task, which the server releases only later.
       if (answer.code === 'outcome-unknown' || this.#isLeasing) throw new UnknownState();
       if (!REFUSALS.includes(answer.code)) throw Object.assign(new Error(answer.code), { code: answer.code });
     }

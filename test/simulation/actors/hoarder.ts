@@ -20,7 +20,7 @@ export class Hoarder extends Client {
     }
   }
 
-  /** Each call names a new topic and a new prefix, so that it shares no feed and no watch with another call. */
+  /** Leases up to 100 tasks. Each call adds a new topic and prefix, so servers cannot share work between calls. */
   #hoard(): Promise<unknown> {
     const { random, world } = this;
     return this.lease({

@@ -4,7 +4,7 @@ import type { QueueError } from '../../../src/core/errors.ts';
 import { RETENTION_MS } from '../world/deployment.ts';
 import { Client, type World } from './client.ts';
 
-/** A request that a fault has hit can take 6 s to time out, and a back-off of up to 4 s follows. */
+/** The deadline for the worker to get its task. It allows for a 6 s time-out, and then a back-off of 4 s. */
 const WOKEN_MS = 10_000;
 /** Replaces `WOKEN_MS` if a connection may have been dropped silently (docs/cassandra.md). */
 const WOKEN_AFTER_CUT_MS = 25_000;
@@ -32,7 +32,7 @@ export class IdleWorker extends Client<World> {
       : [`liveness: a worker that has waited through the faults sleeps beside a task of ${this.#topic}`];
   }
 
-  /** Enqueues the task. Tolerates `store-full` for `WOKEN_MS` if the row buffer is small, as failed writes fill it. */
+  /** Enqueues the task. Retries `store-full` for `WOKEN_MS` if the row buffer is small: faults may have filled it. */
   async #enqueue(): Promise<unknown> {
     const { servers, loop, scenario } = this.world;
     const fullUntil = loop.now + (scenario.knobs.unwrittenBytes === undefined ? 0 : WOKEN_MS);

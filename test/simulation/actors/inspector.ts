@@ -13,7 +13,7 @@ export class Inspector extends Client {
     for (const prefix of new Set(topics.map(({ name }) => prefixOf(name))))
       await this.configureWithRetry(prefix, { paused: false });
     for (const { name, patch } of topics) {
-      // With `stopAtDead`, a dead letter would block the topic for ever.
+      // Also turns `stopAtDead` off, because a dead letter would block the drain for ever.
       await this.configureWithRetry(name, { paused: false, ...(patch.stopAtDead ? { stopAtDead: false } : {}) });
     }
     await this.sleep(this.world.lastDueAt - this.world.loop.now);
@@ -27,7 +27,7 @@ export class Inspector extends Client {
       await this.drained(name, 0);
       await this.cursors(name);
       const listed = await this.list(name, null);
-      // Tasks with a message id are looked up too, because a later task may have taken that id.
+      // Looks up each unlisted task, and each with a message id. Reuse of a message id must not hide the older task.
       const seen = new Set(
         listed.kind === 'ok' ? listed.value.flatMap(({ id, messageId }) => (messageId === null ? id : [])) : [],
       );

@@ -81,7 +81,7 @@ export class Operator extends Client {
       case 'pause': {
         const target = this.#topicOrPrefix(topic);
         await this.configure(target, { paused: true });
-        // A long pause can span the move of a shard.
+        // Some pauses last for seconds, so that the topic's shard can move while it is paused.
         await this.sleep(random.exponential(random.pick([300, 300, 3_000])));
         await this.configureWithRetry(target, { paused: false });
         return;

@@ -61,7 +61,7 @@ export class Producer extends Client {
           key === undefined ? {} : { idempotencyKey: key },
         ),
       );
-      // A delay starts when the server processes the call, which is now at the latest.
+      // Notes the due times after the call, because a delay starts only when the server processes the call.
       for (const { input } of batch) this.#noteDue(input);
       if (answer.kind === 'ok') {
         for (const result of answer.value) if (result.id !== null) this.world.enqueued.push({ topic, id: result.id });

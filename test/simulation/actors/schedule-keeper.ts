@@ -20,7 +20,7 @@ export class ScheduleKeeper extends Client<World> {
   }
 
   async run(): Promise<void> {
-    // An update starts a stalled schedule again, which would hide the stall. So most runs have no updates.
+    // Most runs never update the schedule. An update would restart a stalled schedule, and so hide that bug.
     if (this.random.chance(0.6)) return;
     while (!this.world.quiet) {
       // The cap keeps this actor from delaying the end of the simulation.
@@ -50,7 +50,7 @@ export class ScheduleKeeper extends Client<World> {
 
   #set() {
     const { name, topic, pattern } = this.#plan;
-    // No simulated outage lasts that long, so the schedule must catch up on each firing.
+    // The maximum `catchUpMs` exceeds each outage of this run, so the schedule may skip no firing.
     const input = { topic, pattern, payload: { version: this.#version++ }, catchUpMs: CATCH_UP_MS.max };
     return this.call('setSchedule', { name, input }, (queue) => queue.setSchedule(name, input));
   }

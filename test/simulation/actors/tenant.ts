@@ -9,11 +9,11 @@ const PREFIX = 'tenant/';
 const ALL = `${PREFIX}*`;
 /** Each server applies a prefix's new settings within this time. */
 const SETTINGS_MS = 5_000;
-/** A worker gets the ready tasks of all topics, and queries show each change, within this time. */
+/** How long `#expect` waits for a lease or a query to give the wanted answer. */
 const SEEN_MS = 15_000;
-/** Longer than any run, so only a shorter retention can delete a task. */
+/** A retention longer than any run. No settled task is deleted until `run` shortens the retention. */
 const LONG_RETENTION_MS = 300 * 86_400_000;
-/** Each key may hold half of the leases that the other keys leave. */
+/** The lease quota: of 8 leases in total, an API key may hold half of those that other keys do not hold. */
 const KEY = { share: 0.5, limit: 8 };
 const [HOSTILE, HONEST] = ['aaaaaaaaaaaa', 'bbbbbbbbbbbb'];
 
@@ -25,7 +25,7 @@ export class Tenant extends Client<World> {
   readonly violations: string[] = [];
   readonly #topics = Array.from({ length: this.random.int(2, 7) }, (_, index) => `${PREFIX}${index}`);
 
-  /** Leaves settled tasks behind, whose retention it has shortened. The final checks expect them to be deleted. */
+  /** Runs all checks, then shortens the retention. `checkEnd` later verifies that the settled tasks are deleted. */
   async run(): Promise<void> {
     await this.#configure({ retentionMs: LONG_RETENTION_MS, maxAttempts: 1, leaseMs: 600_000, ordered: false });
     for (const topic of this.#topics)
@@ -59,7 +59,7 @@ export class Tenant extends Client<World> {
     const leaseAll = async (id: string): Promise<number> => {
       const key = { ...KEY, id };
       const before = ack.length;
-      // A server that has not heard of the new owner yet gives an empty answer. The owner gives tasks, or refuses.
+      // Retries until the owner gives tasks or `busy`. A server that does not know the new owner yet returns none.
       await this.#expect("the owner's answer", true, async (queue) => {
         const tasks = await (queue.onBehalfOf?.(key) ?? queue)
           .lease({ topics: [topic], max: 100, key })
@@ -91,8 +91,8 @@ export class Tenant extends Client<World> {
   /** `order: 'priority'` gives the most urgent task first, whichever server has it. */
   async #leaseByPriority(): Promise<void> {
     await this.#configure({ ordered: false });
-    // The search of a tier is bounded (docs/promises.md). The earlier tasks have left stale index entries at priority 5,
-    // which small pages do not get past in time.
+    // Avoids priority 5 if index pages are small. Earlier tasks have left stale index entries there, and a lease's
+    // bounded search (docs/promises.md) could end before it gets past them.
     const isSearchShort = this.world.scenario.knobs.indexPageTopics !== undefined;
     const priorities = [0, 1, 2, 3, 4, 5, 6, 7].filter((priority) => priority !== 5 || !isSearchShort);
     const tasks = this.#topics.map((topic, index) => ({ topic, payload: 5, priority: priorities[index]! }));
@@ -111,7 +111,7 @@ export class Tenant extends Client<World> {
     await this.sleep(SETTINGS_MS);
   }
 
-  /** Leases all that the ordered topics give. That must be one task of each, with this payload. */
+  /** Leases from all ordered topics, and checks that each gives exactly one task, with this payload. */
   async #leaseOneOfEach(payload: number): Promise<readonly LeasedTask[]> {
     const tasks: LeasedTask[] = [];
     const wanted = this.#topics.map((topic) => `${topic}: ${payload}`);
@@ -139,7 +139,7 @@ export class Tenant extends Client<World> {
     });
     await this.#expect('findTasks', idsOf(dead), async (queue) => {
       const { tasks, isComplete } = await queue.findTasks(request);
-      // An answer that admits to be incomplete may lack tasks, but must have no others.
+      // An incomplete answer may lack dead letters. Adding `dead` makes only unexpected tasks fail the check.
       return isComplete ? idsOf(tasks) : [...new Set(idsOf([...tasks, ...dead]))];
     });
     await this.#expect(

@@ -9,7 +9,7 @@ export class Worker extends Client {
       const request = this.#request();
       const answer = await this.lease(request);
       if (answer.kind !== 'ok' || answer.value.length === 0) {
-        // A limit may have held the tasks back. The checker verifies that the reported wait is no longer than the limit.
+        // Asks whether a limit blocks a topic. `limitsEnd` checks that the reported wait is no longer than the limit.
         const { limits, topics } = this.world.scenario;
         if (limits && answer.kind === 'ok') await this.why(this.random.pick(topics).name);
         await this.pause(answer.kind === 'refused' ? 200 : 20);
@@ -157,7 +157,7 @@ export class Squatter extends Worker {
         await this.pause(50);
         continue;
       }
-      // Do not scale this time in the profile `hours`: the extensions would take too many steps.
+      // `SQUATS_MS` ignores `timeScale`, because hours of extensions would take too many simulation steps.
       for (let until = this.world.loop.now + SQUATS_MS; this.world.loop.now < until && !this.world.quiet; ) {
         await this.sleep(squatEveryMs);
         const extended = await this.settle({ extend: [{ leaseId: task.leaseId, leaseMs }] });

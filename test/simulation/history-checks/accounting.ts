@@ -56,14 +56,14 @@ const redrivenTopics = (facts: Facts): ReadonlySet<string> =>
   new Set(facts.calls('redrive').map(({ args }) => args.topic));
 
 /**
- * Returns the accepted nack or release of a lease, with the shortest wait that it allows. Null: it has none, or
- * another settlement may have ended the lease.
+ * Returns the nack or release that ended a lease, and the task's minimum wait after it. Returns null if no wait
+ * applies, or if it is uncertain which settlement ended the lease.
  */
 function onlyReturn(facts: Facts, { settlements, topic, task }: Delivery) {
   const [ending, other] = settlements.filter(({ ending, ok }) => ending && ok !== false);
   if (other !== undefined || ending?.ok !== true) return null;
   const { backoffMs, maxBackoffMs } = facts.settings(topic);
-  // The jitter takes up to half off a back-off.
+  // Halves the back-off, because jitter can shorten it by that much.
   const backoff = ending.kind === 'nack' ? Math.min(maxBackoffMs, backoffMs * 2 ** (task.attempt - 1)) / 2 : null;
   const delayMs = ending.delayMs ?? backoff;
   return delayMs === null ? null : { call: ending.call, delayMs };

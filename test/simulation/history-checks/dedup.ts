@@ -113,7 +113,7 @@ function firstCauseAt(facts: Facts, task: TaskFacts): number {
     for (const call of facts.calls('lease'))
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
   }
-  // A server may also lose the answer of one peer, and give the worker a quick answer without it.
+  // A lease can also get lost between servers, without a sign in any call. So a lapsed last attempt counts too.
   const lastAttempt = task.seen.find(({ info }) => info?.state === 'dead')?.info?.attempts.at(-1);
   if (!facts.history.calm && facts.history.servers > 1 && lastAttempt?.outcome === 'lapsed')
     times.push(lastAttempt.endedAt! - facts.history.epoch - facts.history.clockErrorMs);

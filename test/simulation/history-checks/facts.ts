@@ -233,8 +233,8 @@ export const wasAborted = (facts: Facts, id: string): boolean =>
   facts.calls('endAttempt').some(({ args }) => args.id === id);
 
 /**
- * True if the server may have ended the lease early: at an operator's request, or because an earlier task of an ordered
- * batch has returned.
+ * True if the server may have ended the lease early. An operator can do that with `endAttempt`. An ordered topic does
+ * it when an earlier task of the same lease call returns to the queue.
  */
 export const mayBeRecalled = (facts: Facts, { topic, call, task }: Delivery): boolean =>
   (facts.settings(topic).ordered && (call.args.maxPerTopic ?? 1) > 1) || wasAborted(facts, task.id);

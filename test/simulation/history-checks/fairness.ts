@@ -8,7 +8,7 @@ import { type ReadyInterval, readyIntervals, unrestrictedTopics } from './readin
 
 /** The time that the scheduler may take to notice a ready task. */
 const KNOWN_AFTER_MS = 1_000;
-/** The same for the starvation rule. It is shorter, because a backlog rarely lasts a whole second. */
+/** Replaces `KNOWN_AFTER_MS` in `noStarvation`. It is shorter, because a backlog rarely lasts a whole second. */
 const KNOWN_WHEN_CALM_MS = 150;
 
 /** Q7: within a topic, a lease takes from the highest priority that has a ready task. */
@@ -42,9 +42,9 @@ export function highestFirst(facts: Facts): readonly string[] {
 export function noStarvation(facts: Facts): readonly string[] {
   if (!facts.history.calm) return [];
   const open = unrestrictedTopics(facts);
-  // One round is the sum of all weights. Four more leases allow for concurrent calls.
+  // In one round over all topics, each topic gets as many turns as its weight.
   const turns = [...facts.history.settings.values()].reduce((sum, { weight }) => sum + weight, 0);
-  // Parked topics get every second turn, so their round takes twice as long.
+  // Evicted topics get only every second turn, which doubles a round. The 4 allows for concurrent calls.
   const maxSkips = facts.history.servers * (turns * (facts.history.evicts ? 2 : 1) + 4);
   const leases = facts
     .calls('lease')
@@ -52,8 +52,8 @@ export function noStarvation(facts: Facts): readonly string[] {
     .sort((a, b) => a.ended!.at - b.ended!.at);
   return readyIntervals(facts).flatMap(({ task, from, to }) => {
     if (!open.has(task.topic)) return [];
-    // The count restarts whenever the topic gets a lease, even for another task. Q8 is about topics, and this task may wait
-    // behind higher priorities.
+    // The calls that skipped the topic since its last lease. A lease of any of its tasks resets the list, because Q8
+    // promises turns to topics, not to tasks.
     let skippedBy: Call<'lease'>[] = [];
     for (const call of leases) {
       if (call.ended!.at >= to) break;
@@ -88,7 +88,7 @@ export function noMissedTasks(facts: Facts): readonly string[] {
   const ready = readyIntervals(facts);
   return facts.calls('lease').flatMap((call) => {
     if (call.answer?.kind !== 'ok' || call.answer.value.length > 0) return [];
-    // An owner refuses a key that holds its share of the leases (Q10), and the other owners may have nothing.
+    // Skips the hoarder. Once its key holds its share of the leases (Q10), it may get nothing despite ready tasks.
     if (call.actor === 'hoarder') return [];
     const missed = ready.find(
       (one) => one.from + KNOWN_AFTER_MS < call.ended!.at && one.to > call.ended!.at && asksFor(facts, call, one),

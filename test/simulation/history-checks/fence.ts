@@ -81,7 +81,7 @@ export function lostForGood(facts: Facts): readonly string[] {
   });
 }
 
-/** Compares two deliveries. If clocks may differ, only calls that do not overlap have a known order. */
+/** Whether `later` certainly came after `earlier`. If clocks may differ, their calls must not overlap. */
 const cameAfter = ({ history }: Facts, later: Delivery, earlier: Delivery): boolean =>
   history.clockErrorMs > 0 ? later.call.began.at > earlier.call.ended!.at : later.claimedAt > earlier.claimedAt;
 
@@ -128,5 +128,5 @@ function settledOnce(task: TaskFacts): readonly string[] {
   return violations;
 }
 
-/** Nack and release count as the same ending, because the server answers a repeat of either like the first. */
+/** Names how a lease ended. Nack and release are one ending, as the server accepts either as a repeat of the other. */
 const endingOf = ({ kind }: Settlement): string => (kind === 'ack' ? 'ack' : 'nack or release');

@@ -24,7 +24,7 @@ function valuesOf<K extends keyof TopicSettings>(
   prefix?: string,
 ): readonly TopicSettings[K][] {
   let values: TopicSettings[K][] = [facts.settings(topic)[key]];
-  // A new value takes effect at some time before its call ends. If the answer was lost, it may take effect later.
+  // The values of earlier calls, each with the latest time at which it may take effect and overwrite a newer one.
   const pending: { readonly value: TopicSettings[K]; readonly until: number }[] = [];
   for (const call of facts.calls('configure')) {
     const { patch } = call.args;
@@ -68,7 +68,7 @@ export function limitsHold(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** A limit holds a topic back for at most its own length, whatever has happened to the servers and their clocks. */
+/** Checks that `why` never reports a wait longer than the interval, cooldown or rate that causes it. */
 export function limitsEnd(facts: Facts): readonly string[] {
   return facts.calls('why').flatMap((call) => {
     if (call.answer?.kind !== 'ok') return [];
@@ -187,7 +187,7 @@ function rates(facts: Facts, topic: string, deliveries: readonly Delivery[]): re
 /** Returns the calls that certainly ended a lease. */
 const settlementsOf = (facts: Facts, deliveries: readonly Delivery[]): readonly AnyCall[] =>
   deliveries.flatMap((delivery) => {
-    // Only the first settlement starts a cooldown. If its outcome is unknown, so is the start.
+    // Only a lease's first ending starts a cooldown. Skips the lease if the outcome of that call is unknown.
     const first = delivery.settlements.find(({ ending, ok }) => ending && ok !== false);
     if (first?.ok !== true || first.call.ended === null) return [];
     return facts.settings(delivery.topic).ordered && mayFindReleased(deliveries, delivery, first)

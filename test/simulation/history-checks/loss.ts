@@ -66,7 +66,7 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
         attempt.call.began.clock + (attempt.sent.input.delayMs ?? Number.POSITIVE_INFINITY)
       )
         return true;
-      // The attempt replaced the payload, or an earlier attempt with an unknown outcome created the task.
+      // A deduplicated enqueue supplied the payload only if it replaced the task, or if an unanswered try created it.
       return (
         attempt.id === id &&
         (replaces(attempt.sent) ||
@@ -114,13 +114,13 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
   if (task.seen.some(({ info }) => info?.state === 'dead'))
     return 'it is listed as a dead letter, but not found by its id';
   const { retentionMs } = facts.settings(task.topic);
-  // An unanswered call may have set a time to live: if it replaced the task, or if all answers were duplicates.
+  // Finds the unanswered enqueues that may have created or replaced this task, and so set its time to live.
   const isCreatedUnseen = task.attempts.every(({ outcome }) => outcome === 'known');
   const messageId = task.attempts[0]?.messageId ?? undefined;
   const unanswered = facts.attempts
     .filter((other) => other.outcome === 'doubtful' && other.topic === task.topic && other.messageId === messageId)
     .filter(({ sent }) => isCreatedUnseen || replaces(sent));
-  // After the database's clock has jumped, the owner's clock can be ahead, and end a retention early.
+  // Allows for `momentErrorMs`: after a clock jump, the owner's clock can be ahead, and end a retention early.
   const retainedSince = clock + facts.history.momentErrorMs - retentionMs;
   const settled =
     endings(task, 'ack').some(({ call }) => call.began.clock <= retainedSince) ||
@@ -181,7 +181,7 @@ function earliestExpiry(facts: Facts, { payload }: TaskInfo): number {
 const wasAcceptedBefore = ({ attempts }: TaskFacts, later: AnyCall): boolean =>
   attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(call, later));
 
-/** Whether a purge may have found the task. The order of the calls decides. The clocks count only if the calls overlap. */
+/** Whether a purge may have cancelled the task. It uses clocks only if the order of enqueue and purge is unknown. */
 const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>
   facts
     .calls('purge')

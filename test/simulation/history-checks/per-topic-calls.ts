@@ -1,7 +1,7 @@
 /** Splits each call on several topics into one call for each topic, because the rules check only single-topic calls. */
 import type { AnyCall, Call, History } from '../history.ts';
 
-/** For this long, a retry of a batch gets the first results (docs/http.md). A later retry may also be a new call. */
+/** How long servers recognize the retry of a batch (docs/http.md). A later retry may enqueue the tasks again. */
 const RETRY_MS = 12 * 3_600_000;
 
 export function perTopicCalls({ calls, settings }: History): readonly AnyCall[] {

@@ -38,7 +38,10 @@ export function unrestrictedTopics(facts: Facts): ReadonlySet<string> {
 const onlyResumes = ({ args }: { readonly args: object }): boolean =>
   'patch' in args && JSON.stringify(args.patch) === '{"paused":false}';
 
-/** Returns the intervals of undisturbed tasks in unrestricted topics. Valid only for histories without faults. */
+/**
+ * Returns when tasks were certainly ready, in a run without faults. See `unrestrictedTopics` and `isDisturbed` for the
+ * tasks that it skips.
+ */
 export function readyIntervals(facts: Facts): readonly ReadyInterval[] {
   const open = unrestrictedTopics(facts);
   const intervals: ReadyInterval[] = [];
@@ -54,7 +57,7 @@ export function readyIntervals(facts: Facts): readonly ReadyInterval[] {
     const handedOut = (index: number): number => {
       const delivery = deliveries[index];
       if (delivery === undefined) return Number.POSITIVE_INFINITY;
-      // The server may choose a task some time before it records the lease.
+      // Ends the interval `CHOSEN_BEFORE_MS` early, because the server may choose a task before it records the lease.
       return Math.max(delivery.call.began.at, delivery.claimedAt - epoch - CHOSEN_BEFORE_MS);
     };
     intervals.push({ task, priority, from: accepted.call.ended!.at + slack, to: handedOut(0), why: 'it was enqueued' });

@@ -1,6 +1,6 @@
 /**
- * A schedule creates exactly one task for each of its times, from its creation until its last read. From then until its
- * deletion, it creates at most one. It may skip no time, because its `catchUpMs` exceeds each outage.
+ * Checks that the schedule created exactly one task for each firing time up to the last `schedule` call, and at most
+ * one for each later time. Outages excuse no missed firing, because `catchUpMs` is longer than any of them.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { LeasedTask, TaskInfo } from '../../../src/api/queue.ts';

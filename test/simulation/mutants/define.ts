@@ -2,9 +2,9 @@ import type { Profile, StoreKind } from '../scenario.ts';
 
 /** Replaces one snippet of the code in `src`. */
 export interface Edit {
-  /** Limits the search to one file. Only a snippet that several files have needs it. */
+  /** Limits the search to one file. Set it only if `find` occurs in several files. */
   readonly file?: string;
-  /** Must occur exactly once. Differences in white space are ignored. */
+  /** The snippet to replace. It must occur exactly once, ignoring white space. */
   readonly find: string;
   readonly replace: string;
 }

@@ -304,7 +304,7 @@ export const MUTANTS: readonly Mutant[] = [
     'the tasks of one lease run out in any order, also in an ordered topic',
     'return due.sort((a, b) => a - b);',
     'return due.reverse();',
-    // `lapse` has a second guard against this defect.
+    // The extra edit removes a second guard in `lapse`, which would mask this bug.
     { seeds: 1_000, edits: [{ find: 'leasesInOrder(engine, topic).some(isEarlier)', replace: 'false' }] },
   ),
   one(

@@ -15,7 +15,7 @@ export class CommitChecker {
   readonly #clockErrorMs: () => number;
   /** The number of ready or leased rows of each task, by uid. Q2 allows at most one. */
   readonly #live = new Map<string, number>();
-  /** The number of leases that the hostile key holds in each topic. A failover can add up those of several topics. */
+  /** The hostile key's leases, by topic. A server's total is not checked, as a failover can raise it past the limit. */
   readonly #hoarded = new Map<string, number>();
   readonly #done = new Set<string>();
   /** The latest `retentionMs` of each prefix that has one. */
@@ -44,15 +44,15 @@ export class CommitChecker {
       if (leases > HOARDED_LEASES) this.report(`Q10: a hostile key holds ${leases} leases in ${topic}`);
     for (const row of trimmed) {
       if (isLive(row)) this.report(`Q1: ${nameOf(row)} was deleted while ${row.status}`);
-      // The task was settled by a clock that was far ahead. Its retention counts from the clock's correction, so
-      // `keepUntil` does not apply.
+      // Skips a task that was settled by a clock far ahead. Its retention counts from the clock's correction, so it may
+      // be deleted before `keepUntil`.
       else if (row.changedAt > now + this.#clockErrorMs()) continue;
       else if (this.#keepUntil(row) > now + this.#clockErrorMs())
         this.report(`Q1: ${nameOf(row)} was deleted ${this.#keepUntil(row) - now} ms before its retention was over`);
     }
   }
 
-  /** A shorter retention also applies to tasks that are settled already. Only the parent prefix of a topic shortens it here. */
+  /** Returns when a settled row may be deleted: at `keepUntil`, or sooner by its parent prefix's latest retention. */
   #keepUntil({ topic, keepUntil, changedAt }: TaskRow): number {
     const retentionMs = this.#retentions.get(topic.replace(/\/[^/]*$/, '/*')) ?? Number.POSITIVE_INFINITY;
     return keepUntil === null ? Number.POSITIVE_INFINITY : Math.min(keepUntil, changedAt + retentionMs);

@@ -50,7 +50,7 @@ async function askAll(queue: EngineQueue, topics: readonly string[]): Promise<Re
     await ask('topic', () => queue.topic(topic));
     await ask('cursors', async () => {
       const { priorities } = await queue.cursors(topic);
-      // Ignore the segments: the checkpoint does not record deletions above the completion cursor.
+      // Omits `segments`, which a restart may change: checkpoints do not record deletions above the completion cursor.
       return priorities.map(({ segments: _, ...cursors }) => cursors);
     });
     for (const [id, task] of await tasksOf(queue, topic)) answers[`task ${id}`] = task;
@@ -66,7 +66,7 @@ function codeOf(error: unknown): string {
 
 async function tasksOf(queue: Queue, topic: string): Promise<readonly (readonly [string, TaskInfo | string])[]> {
   const tasks: TaskInfo[] = [];
-  // Reads all pages, because their length depends on the size of a server's steps.
+  // Reads all pages, because the two servers may end a page at different tasks.
   for (let after: string | undefined = ''; after !== undefined; ) {
     const page: TaskPage = await queue
       .tasks(topic, { limit: 1_000, ...(after && { after }) })

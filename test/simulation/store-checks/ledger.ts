@@ -23,9 +23,8 @@ import type { CommitChecker } from './commit-checker.ts';
 import { isLive } from './rows.ts';
 
 /**
- * The shortest retention in the simulator. After a stall of about this length, one journal record can both settle a
- * task and delete it. The ledger then never sees the task settled, so it tolerates such deletions shortly after a
- * stall.
+ * The shortest retention in the simulator. If a journal stalls for about this long, its next record can both settle a
+ * task and delete it. That looks like the deletion of a live task, so `follow` tolerates it shortly after a stall.
  */
 const RETENTION_MS = 300_000;
 const ALL = Number.POSITIVE_INFINITY;
@@ -67,16 +66,16 @@ export class Ledger {
     const { writtenAt, stalledAt } = this.#journals.get(server) ?? { writtenAt: now, stalledAt: 0 };
     this.#journals.set(server, { writtenAt: now, stalledAt: now - writtenAt > RETENTION_MS / 2 ? now : stalledAt });
     if (body === undefined) return [];
-    // Skips the older writes that a record carries because the tables still lack them.
+    // Keeps only the new writes. A record also repeats older writes that have not reached the tables yet.
     const writes = fromRecord(body.record as string).filter(({ time }) => time >= revision - 1);
     const foreign = writes.find((write) => this.#owners.get(shardOfWrite(write, this.#shards)) !== server);
     if (foreign !== undefined)
       this.#checker.report(`Q2: a server wrote to another's shard: ${JSON.stringify(foreign)}`);
     const changing = writes.filter((write): write is RowWrite => write.kind === 'row' || write.kind === 'gone');
-    // A record may delete a row twice: once for itself, and once for its chunks.
+    // Keeps one write per row. A record may delete a row twice: once for itself, and once for its chunks.
     const rows = [...new Map(changing.map((write) => [nameOf(write.table, write.cells), write])).values()];
     for (const { cells } of rows) for (const name of chunkNames(cells)) this.#committedChunks.add(name);
-    // A record groups its rows by their columns. The order checker needs them in the order of their ids.
+    // Sorts the task rows by id for `OrderChecker`, because the record has grouped them by their columns.
     const idOf = ({ table, cells }: RowWrite): number => (table === 'task' ? (cells.id as number) : -1);
     const changes = rows.sort((a, b) => idOf(a) - idOf(b)).flatMap((write) => this.#changeOf(write));
     this.tables.apply(changes);
@@ -146,7 +145,7 @@ export class Ledger {
     if (time <= (this.#times.get(name) ?? 0)) this.#checker.report(`Q1: a write of ${name} is not newer than the last`);
     this.#times.set(name, time);
     if (kind === 'gone') return before === null ? [] : [{ table, before, after: null } as Change];
-    // A write to an expiring table has all its non-null columns, because the database may have expired the old row.
+    // Ignores the old row in a table whose rows expire. It may be gone, so the write must carry all non-null columns.
     const after = { ...pick(table, expires(table) ? {} : ((before ?? {}) as Cells)), ...cells };
     if ((table === 'task' || table === 'checkpoint') && (after.version as number) <= (before?.version ?? 0)) {
       this.#checker.report(`Q2: a server changed ${name} from an outdated copy`);

@@ -63,7 +63,7 @@ export class OrderChecker {
     else this.#stopsAtDead.delete(topic);
   }
 
-  /** If a lease on several tasks runs out, only the first one loses an attempt. The worker cannot have begun the others. */
+  /** Checks that an expired lease on several tasks costs only the first an attempt. The others had not begun. */
   #checkLapses(changes: readonly Change[]): void {
     const lapsed = changes.flatMap(({ table, before, after }) => {
       if (table !== 'task' || before?.status !== 'leased' || !this.#topics.has(before.topic)) return [];

@@ -24,7 +24,7 @@ interface Lease {
 /** A fault can delay a call by this much after the fault has ended, through back-offs and the queue of commits. */
 const AFTERMATH_MS = 2_000;
 const ULID_LENGTH = 26;
-/** The history lacks the calls for these topics. Their actors let leases run out on purpose, and check the result. */
+/** Whether a topic is exempt from these checks. The history lacks its lease calls, so each lease would look unseen. */
 const isUnrecorded = (topic: string): boolean => topic === BACKLOG_TOPIC || topic.startsWith(COMPARED_PREFIX);
 
 export class UnseenAttempts {
@@ -56,7 +56,7 @@ export class UnseenAttempts {
       .map(({ row }) => `attempts: a lease of ${nameOf(row)} for ${row.worker} ran out, but no worker has received it`);
   }
 
-  /** The leases that a new owner has ended within its grace period. Their workers had no chance to extend them. */
+  /** Reports leases that a new owner expired within `LEASE_GRACE_MS`, before their workers could extend them. */
   graceViolations(clockErrorMs: number): readonly string[] {
     return this.#ended.flatMap(({ row, next, owner, endedBy }) => {
       const last = endedBy === owner ? undefined : parseHistory(next.history).at(-1);
@@ -87,8 +87,8 @@ export class UnseenAttempts {
       Math.max(durableAt, row.leaseUntil! - epoch) + AFTERMATH_MS,
     ];
     if (owner.faultPeriods.during(from, to, ['process', 'database', 'link'])) return true;
-    // A call whose connection broke can still lease tasks until its wait is over. On a paused server, that wait ends only
-    // when the server resumes. If the call arrives during the pause, its wait begins only then.
+    // Looks for a call of this worker that lost its answer, or whose server had a fault. A lost call can lease tasks
+    // until its `waitMs` is over. A pause of the server postpones the start or the end of that wait.
     return calls.some(({ args, began, answer, server }) => {
       if (args.worker !== row.worker || began.at > to) return false;
       const faultPeriods = this.#servers.get(server)?.faultPeriods;
@@ -108,5 +108,5 @@ const isLeaseCall = (call: AnyCall): call is Call<'lease'> => call.kind === 'lea
 const hasLapsed = (leased: TaskRow, next: TaskRow): boolean =>
   next.changedAt >= leased.leaseUntil! && next.status !== 'cancelled' && endedAttempts(next) >= leased.attempt;
 
-/** One commit can end a lease and begin the next one. The row then counts that new attempt too. */
+/** Counts a task's ended attempts. If the row is leased again, `attempt` includes one that is still running. */
 const endedAttempts = ({ attempt, status }: TaskRow): number => attempt - Number(status === 'leased');

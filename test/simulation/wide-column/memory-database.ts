@@ -127,7 +127,7 @@ export class MemoryDatabase {
     };
     if (!mutations.every(holds)) return false;
     partition.ballot = Math.max(Math.floor(this.#now() * 1_000), partition.ballot + 1);
-    // A conditional put is an update, so it sets no row marker.
+    // `ttlS: 0` makes `#apply` omit the row marker. A conditional put is a CQL UPDATE, which sets none.
     for (const mutation of mutations) this.#apply(partition, { ttlS: 0, ...mutation } as Mutation, partition.ballot);
     return true;
   }
@@ -228,7 +228,7 @@ export class MemoryDatabase {
     }
   }
 
-  /** @param partitions the number of distinct partition keys. Rows of different tables can share one */
+  /** Enforces the batch limits. @param partitions the number of distinct partition keys, regardless of table */
   #checkSize(mutations: readonly ConditionalMutation[], partitions: number): void {
     let bytes = 0;
     for (const mutation of mutations) {
@@ -301,7 +301,7 @@ export function allOf(pages: Pages): readonly Cells[] {
   }
 }
 
-/** Text is stored as UTF-8, which has no half of a surrogate pair. */
+/** Replaces each lone surrogate with U+FFFD, as storing the text in UTF-8 does. */
 const asStored = (value: Value): Value =>
   typeof value === 'string' ? value.replace(/\p{Surrogate}/gu, '\ufffd') : value;
 

@@ -95,7 +95,7 @@ export class Partition {
   }
 
   put(key: Key, values: Cells, stamp: Omit<Cell, 'value'>): void {
-    // A deletion wins a tie.
+    // Drops the write if a tombstone covers it. With equal timestamps, the tombstone wins.
     if (this.tombstones.some((tombstone) => tombstone.time >= stamp.time && covers(tombstone, key))) return;
     let row = this.find(key);
     if (row === undefined) {

@@ -6,7 +6,7 @@ import type { Random } from '../random.ts';
 import type { Scenario } from '../scenario.ts';
 import type { ServerCode, Servers } from './servers.ts';
 
-/** Each check returns the violations that it has found. */
+/** A simulated database with its servers. Each `check…` method returns the violations that it has found. */
 export interface Deployment extends ServerCode {
   /** The rows that are durable. */
   readonly tables: MemoryTables;
@@ -24,7 +24,7 @@ export interface Deployment extends ServerCode {
   checkEnd(servers: Servers, random: Random): Promise<readonly string[]>;
   /** The violations that the deployment has seen during the run. */
   violations(calls: readonly AnyCall[]): readonly string[];
-  /** The leases that servers have taken from each other, and not passed on to a worker. */
+  /** The leases that an owner has stored, but no worker has received. */
   unseenLeases?(calls: readonly AnyCall[]): readonly UnseenLease[];
   unansweredRpcs?(): readonly UnansweredRpc[];
 }

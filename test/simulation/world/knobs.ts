@@ -109,7 +109,7 @@ export const SMALLEST_KNOBS: Partial<Knobs> = Object.fromEntries(
 
 const DEFAULTS = { ...KNOBS };
 
-/** Each seed sets a random share of the knobs to small values. So some runs use only defaults, and some use none. */
+/** Draws small values for a random share of the knobs, from none to all. The other knobs keep their defaults. */
 export function drawKnobs(random: Random): Partial<Knobs> {
   const share = random.pick([0, 0.3, 0.6, 1]);
   const drawn = Object.entries(SMALL).filter(() => random.chance(share));

@@ -59,7 +59,7 @@ export class ServerProcess {
     this.#loop = loop;
     this.#clock = clock;
     this.faultPeriods = new FaultPeriods(loop);
-    // A turn of the event loop takes time, so calls that arrive meanwhile join its commit.
+    // The delay of `soon`. It models one turn of the event loop, during which further calls can join a commit.
     const turnMs = random.pick([0.01, 0.1, 0.5]);
     const uptime = (): number => loop.now * (1 + clock.drift);
     const wall = (): number => EPOCH + uptime() + clock.ahead + this.#jumped;
@@ -75,7 +75,7 @@ export class ServerProcess {
       token: () => tokens.token(),
       ulid,
       timer: (ms: number, call: () => void, options?: { readonly mayBeEarly: boolean }) => {
-        // A real timer checks the clock each second. Without jumps, those checks would only cost time.
+        // A `mayBeEarly` timer fires within a second, as in production. To save steps, only while the clock may jump.
         const mayBeEarly = options?.mayBeEarly ?? false;
         const mayJump = clock.mayJump || loop.now < this.#wokeAt + CATCH_UP_MS;
         const limitMs = mayBeEarly && mayJump ? 1_000 : ms;
@@ -94,7 +94,7 @@ export class ServerProcess {
     return this.#pausedSteps !== null;
   }
 
-  /** Time stands still during a step. So a loop that spins until a deadline would hang the simulator. */
+  /** Throws after `MAX_CLOCK_READS` in one step. Time stands still in a step, so a busy wait would never end. */
   #failIfSpinning(): void {
     if (this.#clockReads.step !== this.#loop.steps) this.#clockReads = { step: this.#loop.steps, count: 0 };
     if (++this.#clockReads.count < MAX_CLOCK_READS) return;
@@ -123,7 +123,7 @@ export class ServerProcess {
     };
   }
 
-  /** A suspension postpones the timer, unless it may be early. */
+  /** Sets a timer for the production code. Unless `mayBeEarly` is set, a suspension of the machine postpones it. */
   #timer(ms: number, mayBeEarly: boolean, call: () => void): () => void {
     let isSet = true;
     const end = (): void => {
@@ -149,7 +149,7 @@ export class ServerProcess {
     };
   }
 
-  /** Runs a call in this process, outside the history. @returns null if the process ends first */
+  /** Runs a call in this process, without recording it for the checkers. @returns null if the process ends first */
   ask<T>(call: () => Promise<T>): Promise<T | null> {
     return new Promise((resolve, reject) => {
       if (!this.#alive) resolve(null);

@@ -13,7 +13,7 @@ import type { EventLoop } from './event-loop.ts';
 import type { Trace } from './faults.ts';
 import { EPOCH, ServerProcess } from './server-process.ts';
 
-/** When no fault occurs, all servers are ready, and have even shares, within this time. */
+/** When no fault occurs, all servers are ready, and the shards are spread evenly, within this time. */
 const HEALTHY_MS = 60_000;
 /** When no other fault occurs, each shard of a dead server has a new owner within this time (docs/promises.md). */
 export const FAILOVER_MS = 15_000;
@@ -80,7 +80,7 @@ export class Servers {
     return this.#all.every(({ alive, calls }) => !alive || calls === 0);
   }
 
-  /** The time until `freezeAll` ends. 0: it does not run. */
+  /** The time until `freezeAll` resumes the servers, or 0 if they are not frozen. */
   get frozenMs(): number {
     return Math.max(0, Math.ceil(this.#frozenUntil - this.#loop.now));
   }
@@ -183,7 +183,7 @@ export class Servers {
     this.#loop.after(this.#random.exponential(this.#context.scenario.restartMs), () => this.#boot());
   }
 
-  /** Calls a server, by default a random one, outside the history. Use it only after the faults have ended. */
+  /** Calls a server, by default a random one, without recording the call. Use it only after the faults have ended. */
   async direct<T>(
     invoke: (queue: ServerQueue) => Promise<T>,
     { process, queue } = this.pick(this.#random)!,
@@ -226,10 +226,10 @@ export class Servers {
     const note = (fields: object, message: string): void => {
       const error = 'err' in fields ? fields.err : undefined;
       this.#trace(() => `server ${process.id}: ${message} ${error instanceof Error ? error.message : ''}`);
-      // A repair would hide the bug that made it necessary.
+      // A repair by the completion scanner fails the seed, because only a bug makes a repair necessary.
       if ('repair' in fields) this.violations.push(`scanner: repaired ${JSON.stringify(fields)}`);
       if ('damage' in fields) this.violations.push(`quarantine: ${JSON.stringify(fields)}`);
-      // A server that wakes after a day finds its journal deleted, and cannot learn the outcome of its last commit.
+      // Expected in `days`: a server wakes to find its journal deleted, so the outcome of its last commit is unknown.
       if (error instanceof OutcomeUnknownError && this.#context.scenario.profile === 'days') return;
       if (error !== undefined && !isExpected(error)) this.#unexpected(error);
     };
@@ -269,7 +269,7 @@ export class Servers {
   ): Promise<Answer<Calls[K]['value']> | null> {
     await this.#loop.sleep(this.#random.exponential(0.3));
     const server = this.pick(this.#random);
-    // No server starts during a freeze, so polling would only use up the simulation's steps.
+    // Sleeps until the freeze ends. No server starts before then, so retries would only waste simulation steps.
     if (server === null && this.frozenMs > 0) await this.#loop.sleep(this.frozenMs);
     if (server === null) return null;
     const { process, queue } = server;

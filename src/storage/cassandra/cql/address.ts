@@ -194,7 +194,7 @@ function readTls(given: CassandraCredentials): ConnectionOptions | null {
   }
   const ca = readText('tlsCa', tlsCa)!;
   const own = tlsCert === undefined ? {} : { cert: readText('tlsCert', tlsCert)!, key: readText('tlsKey', tlsKey)! };
-  // Without `rejectUnauthorized`, the driver accepts any certificate.
+  // `tlsVerifyHost: false` skips only the name check. `rejectUnauthorized` makes the driver verify the certificate.
   const names = given.tlsVerifyHost === false ? { checkServerIdentity: () => undefined } : {};
   return { ca, ...own, rejectUnauthorized: true, ...names };
 }

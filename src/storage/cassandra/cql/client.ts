@@ -31,8 +31,8 @@ const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
 /**
- * Retries stop after this long. Only a frozen process or a suspended machine takes that long, and it may be fenced by
- * then. So the write fails, and `Journal.whileOpen` checks the fence before the next attempt.
+ * No retry starts later than this after the first attempt. Such a delay means that the process was paused, and peers
+ * may have fenced it. Failing the write makes `Journal.whileOpen` check for that.
  */
 const RETRY_WITHIN_MS = ATTEMPTS * CALL_MS;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */
@@ -65,7 +65,7 @@ export class CqlClient {
   readonly #inFlight = new Set<Promise<unknown>>();
   readonly #slots = new Semaphore(MAX_REQUESTS);
   #closing: Promise<void> | null = null;
-  /** The check after the latest change of the keyspace. */
+  /** The latest run of the `onAltered` check, after an `ALTER KEYSPACE`. Reads wait for it before they return. */
   #checking: Promise<void> = Promise.resolve();
   /** Why the client refuses all requests. Null: it has not halted. */
   #haltReason: string | null = null;

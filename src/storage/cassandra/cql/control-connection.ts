@@ -18,7 +18,7 @@ interface DriverHost {
 
 interface ControlConnection {
   readonly hosts: { get(endpoint: string): DriverHost | undefined };
-  /** The node that it is connected to. Null: there is none. */
+  /** The node at the other end of the control connection. Null: not connected. */
   readonly host: DriverHost | null;
   readonly _isShuttingDown: boolean;
   /** Stores what a node says about itself. @param isNew creates its `Host` */
@@ -71,7 +71,7 @@ export function keepHosts(client: Client): void {
     setLocalInfo(isNew && control.hosts.get(connection.endpoint) === undefined, isCurrent, connection, result);
   control._initializeConnection = async () => {
     await connect();
-    // Marks the node as up. Normally its pool does so on connecting, but the new connection has already filled it.
+    // Marks the node as up. Its pool does so only when it opens a connection, and `connect` has already supplied one.
     control.host?.setUp();
     // A shutdown that began during `connect` did not see this connection, so close it here.
     if (control._isShuttingDown) await control.host?.shutdown();

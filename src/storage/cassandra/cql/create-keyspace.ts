@@ -35,7 +35,7 @@ function factorsFor(client: CqlClient, { replication }: CassandraAddress): Reado
       throw invalid('replication', dc, 'one of the datacenters that are there', client.datacenters.join(' or '));
     }
     const available = nodes(dc);
-    // With local consistency, the client does not use the nodes of other datacenters.
+    // Checks only this server's datacenter, because with local consistency `client.hosts` lacks the nodes of others.
     if (dc === client.dc && count > available) {
       const message = `${count} copies need ${count} nodes, but ${dc} has only ${available}. Add nodes, or write replication=${available}`;
       throw refused('replication', message);

@@ -99,7 +99,7 @@ export function storeError(error: unknown, store: string): unknown {
   if (verdictOf(error) !== 'refused')
     return new StoreUnavailableError(`${store}: ${reasonOf(error)}`, { cause: error });
   if (code === CODES.invalid && /unconfigured table|keyspace .* does not exist|undefined column/i.test(message)) {
-    // The schema was complete at the start (`hasAllTables`), so this node may just be behind the others.
+    // Reports a temporary error: the schema was complete at start-up, so this node's schema may just be behind.
     return new StoreUnavailableError(`${store} lacks tables or columns: ${message}`, { cause: error });
   }
   return error;

@@ -13,7 +13,7 @@ import type { CassandraAddress } from './address.ts';
 import type { CqlClient, Row } from './client.ts';
 import { MORE_COPIES, queryEach } from './node-checks.ts';
 
-/** The interval of the periodic check. It finds a change whose event was lost with the driver's control connection. */
+/** How often to poll the replication, in case the driver has missed an `ALTER KEYSPACE` event. */
 const CHECK_MS = 1_000;
 
 /** The number of copies in each datacenter, sorted by its name. */
@@ -68,7 +68,7 @@ export async function guardReplication(client: CqlClient, address: CassandraAddr
   return atStart.get(client.dc) ?? 0;
 }
 
-/** Refuses an address with fewer copies than the keyspace has. A start before the repair ends could lose tasks. */
+/** Refuses an address with fewer copies than the keyspace has: the added copies may not be repaired yet. */
 function checkAddress(client: CqlClient, asked: CassandraAddress['replication'], found: Replication, log: StoreLog) {
   if (asked === null) return;
   const wanted = typeof asked === 'number' ? { ...Object.fromEntries(found), [client.dc]: asked } : asked;

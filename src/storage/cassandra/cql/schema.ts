@@ -28,7 +28,7 @@ export async function hasAllTables(client: CqlClient): Promise<boolean> {
   const found = new Set(rows.map((row) => `${row.table_name}.${row.column_name} ${row.type}`));
   const hasLastTable = tables.has(CQL_TABLES.at(-1)!.name);
   for (const { name, columns } of CQL_TABLES) {
-    // Another server may be creating the tables, or may have died while it did.
+    // Accepts a missing table while the schema is unfinished. Another server may be creating it, or have died midway.
     if (!tables.has(name) && !hasLastTable) continue;
     const missing = columns.find(([column, type]) => !found.has(`${name}.${column} ${type}`));
     if (missing === undefined) continue;

@@ -25,9 +25,9 @@ export class SimulatedCassandra {
   readonly clockErrors = [0, 0, 0];
   /** The servers that cannot reach the database. The key null stands for all servers. */
   readonly outages = new Map<ServerProcess | null, Outage>();
-  /** How requests for a partition without a quorum fail. They time out until the nodes notice that its replicas are gone. */
+  /** How requests fail for a partition without a quorum. `silent`: the nodes have not noticed the lost replicas yet. */
   noQuorum: Outage = 'refused';
-  /** These run just before a server sends a request. `proposal` has the mutations of a conditional write. */
+  /** Listeners that run just before a server sends a request. `proposal` has the mutations of a conditional write. */
   readonly beforeRequest = new Set<(sender: ServerProcess, proposal?: readonly ConditionalMutation[]) => void>();
   readonly #onApplied: Options['onApplied'];
   /** Conditional writes that Paxos has accepted but not committed. The next serial request finishes them. */

@@ -84,7 +84,7 @@ export class SimulatedConnection implements WideColumnDatabase {
       times: this.#cassandra.clocks(),
       readAt: monotonic(),
     }));
-    // Exact readings give all servers one clock, so that the checkers can compare their times without a tolerance.
+    // Without clock faults, reports a round trip of zero. All servers then agree on the time, and checks can be exact.
     const bounds = this.#cassandra.hasClockFaults
       ? { sentAt, answeredAt: monotonic() }
       : { sentAt: readAt, answeredAt: readAt };

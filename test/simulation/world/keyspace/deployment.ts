@@ -27,15 +27,15 @@ import { Nemesis } from './nemesis.ts';
 import { Network } from './network.ts';
 
 /**
- * The tombstone limit of a read, per row of its page size. It leaves room for null cells, and for both bounds of each
- * deleted range.
+ * How many tombstones a read may scan for each row of its page size. Healthy reads meet some too: one for each null
+ * cell, and two for each deleted range.
  */
 const TOMBSTONES_PER_ROW = 16;
 /** The tables have all durable rows within this time, when no fault occurs. */
 const WRITTEN_MS = 15_000;
 /** Rows that nothing needs are deleted within this time. It allows for two passes of the journal cleaner. */
 const GARBAGE_MS = 40_000;
-/** How far the servers' clocks may differ, on top of jumps that hit all nodes. One wrong node must have no effect. */
+/** How far the servers' clocks may differ. `checkRecovery` adds only the jumps that hit all database nodes at once. */
 const CLOCK_SPREAD_MS = 5_000;
 /** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
 const IDLE_TIMERS = 40;
@@ -126,7 +126,7 @@ export class KeyspaceDeployment implements Deployment {
 
   async checkEnd(servers: Servers, random: Random): Promise<readonly string[]> {
     const { loop, scenario } = this.#context;
-    // Dead letters outlive the retention of other tasks.
+    // Purges all topics, because their dead letters would outlive `RETENTION_MS` and count as leftovers.
     for (const topic of topicsOf(scenario)) await servers.direct((queue) => queue.purge(topic));
     const violations: string[] = [];
     // Each pass skips past one retention period. A skip of 25 days also lets Cassandra purge its tombstones.
@@ -136,7 +136,7 @@ export class KeyspaceDeployment implements Deployment {
       await loop.sleep(2_000);
     }
     this.compact();
-    // The next owner replays a journal that is weeks old.
+    // Sometimes kills a server, so that the next owner replays a journal that may be weeks old.
     if (random.chance(0.5)) servers.pick(random)?.process.exit('kill');
     await servers.untilHealthy();
     const queues = () => servers.running.map(({ queue }) => queue);
@@ -191,7 +191,8 @@ export class KeyspaceDeployment implements Deployment {
     const { data } = this.cassandra;
     const roots = data.rowsOf(wideTableOf('prefixCount')).filter(({ timersFrom }) => timersFrom !== null);
     const timersFrom = new Map(roots.map(({ shard, timersFrom }) => [shard, timersFrom as number]));
-    // Waiting for a slow journal cleaner takes too many steps. So does any wait while the timer reader walks short periods.
+    // Checks for old journals only if the cleaner runs often, and timer periods have their default length. With other
+    // knobs, waiting for the cleaner would take too many simulation steps.
     const { journalCleanerMs, timerPeriodMs } = this.#context.scenario.knobs;
     const isCleanerFast = journalCleanerMs !== undefined && timerPeriodMs === undefined;
     const kinds = {

@@ -15,7 +15,7 @@ import type { LinkFault, Network } from './network.ts';
 const LENGTHS_MS = [300, 3_000, 3_000, 10_000, 10_000, 45_000];
 /** A server must notice a cut link within this time. docs/cassandra.md says «about ten seconds». */
 const NOTICED_MS = 12_000;
-/** Within this time, servers must have withdrawn from a cut, so that the others serve all topics. */
+/** Within this time after a network cut, the cut-off servers must have given their shards to the others. */
 const WITHDRAWN_MS = 35_000;
 const MAX_SERVERS = 5;
 
@@ -26,7 +26,7 @@ export class Nemesis {
   readonly #context: DeploymentContext;
   readonly #cassandra: SimulatedCassandra;
   readonly #network: Network;
-  /** The kinds of faults that are active. A second fault of a kind would end the first one early. */
+  /** The kinds of faults that are active. `inject` skips them, because ending a second one would end the first too. */
   readonly #active = new Set<string>();
 
   constructor(context: DeploymentContext, cassandra: SimulatedCassandra, network: Network) {
@@ -98,13 +98,13 @@ export class Nemesis {
         }
         return;
       case 'lost answers':
-        // Not recorded in `FaultPeriods`: the caller can retry at once, so a lost answer excuses no unseen attempt.
+        // Not recorded in `FaultPeriods`, so checkers excuse no lost lease by it. The calling server can retry at once.
         this.#network.lostAnswers = random.pick([0.05, 0.3]);
         await loop.sleep(ms);
         this.#network.lostAnswers = 0;
         return;
       case 'database clock': {
-        // One wrong node must have no effect. If all nodes jump, the servers follow.
+        // Shifts the clock of one node, which servers must ignore, or of all nodes, which servers must follow.
         const nodes = random.chance(0.5) ? [random.int(1, 2)] : [0, 1, 2];
         const jumpMs = random.pick([-1, 1]) * random.pick(nodes.length === 1 ? [90_000] : [200, 1_500, 5_000, 60_000]);
         if (nodes.length > 1) this.commonJumpsMs.push(jumpMs);
@@ -140,7 +140,10 @@ export class Nemesis {
     }
   }
 
-  /** Freezes a server during a commit of new tasks, until the others have forgotten its journal and the message ids of its calls. */
+  /**
+   * Freezes a server while it commits new tasks. It resumes a day later, when the other servers may have deleted its
+   * journal, and the message ids of its calls have expired.
+   */
   async #freezeForADay({ servers, random }: Injection): Promise<void> {
     const { loop } = this.#context;
     const process = await this.#freezeAfter(commitsTasks, random.int(0, 2));
@@ -186,7 +189,7 @@ export class Nemesis {
     const { loop } = this.#context;
     const fault = random.pick<LinkFault>(['slow', 'overloaded', 'silent', 'silent', 'refused', 'refused']);
     const isCut = fault === 'silent' || fault === 'refused';
-    // Links that fail one after the other let the servers notice a cut at different times.
+    // Sometimes breaks the links one by one, so that the servers notice the cut at different times.
     const gapMs = random.pick([0, 0, ms / 10]);
     const wereReady = await Promise.all(
       links.map(async (link) => (await Promise.all(link.map(isReady))).every(Boolean)),
@@ -200,7 +203,7 @@ export class Nemesis {
     await loop.sleep(ms);
     for (const [index, link] of links.entries()) {
       const [from, to] = link;
-      // Other faults can delay heartbeats. A server then stops pinging that peer, and needs `NOTICED_MS` anew.
+      // Checks only links whose servers had no other fault. Late heartbeats stop the pings that detect a cut.
       const isOnlyFault = link.every(
         ({ process }) => !process.faultPeriods.during(startedAt, loop.now, ['process', 'database']),
       );
@@ -211,7 +214,7 @@ export class Nemesis {
         );
       }
     }
-    // Only this profile has no faults of processes. A slow database can delay any step.
+    // Demands a ready server only if no crash, pause or slow database can have delayed the recovery.
     const { profile, rates } = this.#context.scenario;
     const mustServe = profile === 'links' && rates.slow === 0 && isCut && ms > WITHDRAWN_MS;
     if (mustServe && !(await Promise.all(servers.running.map(isReady))).includes(true))

@@ -132,7 +132,7 @@ export class Network {
       signal.addEventListener('abort', exchange.reset);
       this.#carry(exchange, to, async () => {
         const call = { method, secret: peer.secret, readBody: async () => body, signal: closed.signal };
-        // A watch changes nothing, and outlives the lease call that began it. So it does not keep a server from being idle.
+        // `ready` bypasses `serve`, so that the server can count as idle. It is a long poll that changes nothing.
         const response = await (method === 'ready' ? respond(answers, call) : to.serve(() => respond(answers, call)));
         if (method !== 'ping')
           this.#trace(() => `server ${to.id}: answers ${from.id} ${method} ${body} → ${response.body}`);
@@ -148,7 +148,7 @@ export class Network {
     const { from, to } = exchange;
     const fault = this.#faults.get(linkOf(from, to));
     if (fault === 'silent') {
-      // A firewall may also forget the connection, and then the message never arrives.
+      // Retransmits most dropped messages later. The rest never arrive, as if a firewall had forgotten the connection.
       if (this.#random.chance(0.8)) this.#dropped.push(() => this.#retransmit(exchange, receiver, deliver));
       return;
     }
@@ -159,7 +159,7 @@ export class Network {
     this.#loop.after(ms, () => receiver.receive(deliver));
   }
 
-  /** Sends a dropped message again. If its caller has given up, TCP has backed off, and newer calls overtake the message. */
+  /** Resends a dropped message. If its caller has given up, a TCP back-off comes first, so newer calls overtake it. */
   #retransmit(exchange: Connected, receiver: ServerProcess, deliver: () => unknown): void {
     const carry = (): void => this.#carry(exchange, receiver, deliver);
     if (this.#exchanges.has(exchange)) carry();

@@ -103,8 +103,8 @@ export class SingleServerDeployment implements Deployment {
     const { segmentSize } = this.#scenario;
     store.isInstant = true;
     try {
-      // A query may load a parked topic just before its stored timer fires. A waiting worker then gets a task, and the
-      // copy is out of date. So the comparison is repeated, at most once for each topic.
+      // Repeats the comparison if a task changed meanwhile, which makes the copy stale. That can happen once per topic:
+      // a query loads an evicted topic with a due task, and a waiting worker leases that task.
       for (let repeats = this.#topics.length; ; repeats--) {
         const [copy, { taskCommits }] = [this.#database.copy(this.#topics), store];
         const differences = await compareWithRestart(queue, process, copy, segmentSize, this.#topics);
@@ -122,12 +122,12 @@ export class SingleServerDeployment implements Deployment {
     const { rates } = this.#faults;
     const isRestarting = random.chance(0.3);
     for (let round = 0; round < 6; round++) {
-      // The engine must retry refused deletions. Restarts must not delay them, even if they are more frequent than the retention.
+      // Refuses some store calls at first, and may restart the server. Neither may keep old tasks from being deleted.
       this.#faults.rates = round < 2 ? { ...rates, unavailable: 0.05 } : rates;
       if (isRestarting) servers.pick(random)?.process.exit('kill');
       await this.#loop.sleep(RETENTION_MS * 0.625);
     }
-    // A background job may have just loaded a topic, which is evicted after the next commit.
+    // Allows time for one more commit, which evicts any topic that a background job has just loaded.
     const violations = await this.#loop.until(COMMIT_MS, () => leftovers([this.#running!.queue], this.tables));
     await servers.stopAll();
     return violations;

@@ -26,7 +26,7 @@ const FAULT_FACTOR = 4;
 /** The number of commits between two sweeps for expired rows. */
 const SWEEP_EVERY = 20;
 
-/** On average, one in this many decisions with new rows is treated as a large write. */
+/** `writeAhead` treats one in this many writes of new rows as large, on average. */
 const AHEAD_EVERY = 20;
 
 interface Commit {
@@ -43,7 +43,7 @@ export class Database {
   readonly checker: CommitChecker;
   /** The store that opened the database last. The servers of all earlier stores are dead. */
   owner: SimulatedStore | null = null;
-  /** Delays each page of the completion scanner. Without it, the long wait for the retention would take most of a run. */
+  /** Delays each page of the completion scanner. `checkEnd` sets it, so that its long wait takes few steps. */
   walkDelayMs = 0;
 
   constructor(checker: CommitChecker) {
