@@ -179,7 +179,12 @@ async function enqueueLines(
     for await (const text of flushingWhenIdle(await linesOf(options.file ?? '-'), flush)) {
       line++;
       if (text.trim() === '') continue;
-      waiting.push({ line, task: { ...rest, payload: lineJson(Buffer.from(text, 'latin1'), line, totals) } });
+      try {
+        waiting.push({ line, task: { ...rest, payload: lineJson(Buffer.from(text, 'latin1'), line) } });
+      } catch (error) {
+        await flush();
+        throw error;
+      }
       bytes += text.length;
       if (waiting.length >= CALL_LINES || bytes >= CALL_BYTES) await flush();
     }
@@ -221,7 +226,7 @@ async function linesOf(path: string): Promise<AsyncIterable<string>> {
   return file.readLines({ encoding: 'latin1' });
 }
 
-function lineJson(bytes: Buffer, line: number, totals: { readonly enqueued: number }): JsonValue {
+function lineJson(bytes: Buffer, line: number): JsonValue {
   try {
     return parseJson(textOf(bytes));
   } catch (error) {
@@ -230,7 +235,7 @@ function lineJson(bytes: Buffer, line: number, totals: { readonly enqueued: numb
         ? `is refused. ${error.message}`
         : 'is not JSON; for example: {"to": "ada@example.org"}';
     throw new CommandError(
-      `line ${line}: ${show(bytes.toString())} ${fault}\nThe ${totals.enqueued} tasks that were sent before it stay in the queue.`,
+      `line ${line}: ${show(bytes.toString())} ${fault}\nAll earlier lines were sent. Correct this line, and resume from it.`,
     );
   }
 }

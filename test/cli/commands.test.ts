@@ -197,6 +197,7 @@ describe('the way of a task, against a running server', () => {
     expect(large.err).toMatch(/^line 2: payload-too-large: /);
     const broken = await ebbmark(['enqueue', 'lines', '--lines'], { input: '1\n{oops\n3\n' });
     expect(broken).toMatchObject(failed(1, /^line 2: "\{oops" is not JSON/));
+    expect((await server.get('/v1/topics/lines')).json.counts.ready).toBe(450 + 2 + 1);
   });
 });
 
