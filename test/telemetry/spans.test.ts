@@ -243,6 +243,20 @@ describe('over HTTP', () => {
     expect((await server.lease('t'))[0].metadata).toEqual({});
   });
 
+  test('a request whose connection breaks ends its span', async () => {
+    const spans = startSdk();
+    const server = await serverForTest({}, (app) => {
+      app.post(
+        '/v1/cut',
+        { schema: { hide: true }, config: { access: 'open' } },
+        ({ socket }) => void socket.destroy(),
+      );
+    });
+    await expect(server.post('/v1/cut')).rejects.toThrow();
+    const [cut] = await spans.until('POST /v1/cut');
+    expect(brief(cut!).attributes).toEqual({ 'http.request.method': 'POST', 'http.route': '/v1/cut' });
+  });
+
   test('a request that is refused ends its span; the server’s own fault is an error', async () => {
     const spans = startSdk();
     const server = await serverForTest({}, (app) => {
