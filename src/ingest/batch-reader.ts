@@ -20,7 +20,6 @@ type ReadContext<R> = Settings & { readonly reader: Reader<R> };
 type Result<R> = IteratorResult<Chunk<R>>;
 
 const NEXT_CHARACTERS = 4_096;
-const NEVER = new AbortController().signal;
 /** The abort reason for readers. It is shared, because creating an error for each input is slow. */
 const READ_CANCELLED = new Error('no more of this input is wanted');
 
@@ -28,7 +27,7 @@ const READ_CANCELLED = new Error('no more of this input is wanted');
 export class BatchReader<R> {
   readonly #context: ReadContext<R>;
   readonly #input: Input;
-  readonly #cancellation: AbortController | null;
+  readonly #cancellation = new AbortController();
   /** Aborts the wait for the next chunk when the worker stops. */
   readonly #stopping: AbortSignal;
   #iterator: AsyncIterator<Chunk<R>> | Iterator<Chunk<R>> | null = null;
@@ -47,9 +46,6 @@ export class BatchReader<R> {
     this.#input = input;
     this.#last = from;
     this.#stopping = stopping;
-    // Creates no AbortController if `read` declares no `signal` parameter. Creating one costs more than reading a short
-    // input.
-    this.#cancellation = context.reader.read.length === 2 ? null : new AbortController();
   }
 
   /** Reads a batch of at most `max` steps. After the first step, it waits at most `batch.ms` for more. Never rejects. */
@@ -96,7 +92,7 @@ export class BatchReader<R> {
 
   /** Ends the iteration, so that the reader can clean up. */
   async close(): Promise<void> {
-    this.#cancellation?.abort(READ_CANCELLED);
+    this.#cancellation.abort(READ_CANCELLED);
     try {
       await this.#iterator?.return?.();
     } catch {
@@ -105,7 +101,7 @@ export class BatchReader<R> {
   }
 
   #open(): AsyncIterator<Chunk<R>> | Iterator<Chunk<R>> {
-    const signal = this.#cancellation?.signal ?? NEVER;
+    const { signal } = this.#cancellation;
     const chunks = this.#context.reader.read(this.#input, this.#last, signal) as
       | AsyncIterable<Chunk<R>>
       | Iterable<Chunk<R>>;

@@ -476,14 +476,14 @@ test.each([() => {}, async () => false])('a filter that gives no answer acknowle
   expect(warnings).toEqual([expect.stringContaining('is not true or false')]);
 });
 
-test('a reader that passes on its arguments is cancelled', async () => {
+test('a reader whose signal has a default is cancelled', async () => {
   const { publish, run } = await startWorld();
   await publish('a');
   const signals: AbortSignal[] = [];
   const read: Reader<string> = {
-    read(...args) {
-      signals.push(args[2]);
-      return counting(1, never).read(...args);
+    read(input, from, signal = new AbortController().signal) {
+      signals.push(signal);
+      return counting(1, never).read(input, from, signal);
     },
   };
   const pipeline = run({ messages: named, read });
