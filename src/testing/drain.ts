@@ -2,7 +2,7 @@ import type { JsonValue, LeasedTask, Queue, QueueStatus } from '../api/queue.ts'
 import { type CheckedLease, checkLease } from '../api/validate.ts';
 import { AttemptEndedError } from '../client/attempt-errors.ts';
 import { refusalOf } from '../client/errors.ts';
-import { nackOf } from '../client/nack.ts';
+import { isError, nackOf } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
 import { LEASE_TASKS, WAIT_MS } from '../core/bounds.ts';
 import { QueueError } from '../core/errors.ts';
@@ -160,6 +160,7 @@ export class Drain {
       });
       // The cast is safe, because the ack below checks that the result is valid JSON.
       result = (await returned) as JsonValue | undefined;
+      if (isError(result)) throw result;
     } catch (error) {
       stopWatching();
       this.#errors.push(error);

@@ -32,6 +32,11 @@ describe('with a handler', () => {
     expect(queue.now).toBe(BEGINNING);
   });
 
+  test('a returned error fails the task, as it does in a worker', async ({ queue }) => {
+    await queue.enqueue('t', { payload: 1, maxAttempts: 1 });
+    expect(await queue.drain(() => new Error('no such address'))).toMatchObject({ succeeded: 0, deadLettered: 1 });
+  });
+
   test('what a handler throws is the reason of the nack, until the attempts run out', async () => {
     const queue = await started({ settings: { t: { maxAttempts: 3 } } });
     await queue.enqueue('t', [{ payload: 'bad', messageId: 'bad' }, { payload: 'good' }]);
