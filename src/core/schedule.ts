@@ -15,7 +15,7 @@ export interface ScheduleDefinition {
   readonly priority: number | null;
   readonly ttlMs: number | null;
   readonly maxAttempts: number | null;
-  /** The maximum lateness of a firing, in milliseconds. The schedule skips older firings, except the most recent one. */
+  /** The maximum lateness of a firing, in milliseconds. `dueFirings` says what happens to older ones. */
   readonly catchUpMs: number;
   /** 1 if the schedule is paused, otherwise 0. A resumed schedule does not catch up on the skipped firings. */
   readonly paused: number;

@@ -51,7 +51,7 @@ export const ScheduleInput = Strict(
     catchUpMs: Optional(
       Within(
         CATCH_UP_MS,
-        'After downtime, the schedule makes up for all runs that are late by at most this many milliseconds, and for the latest older run. The other runs count as missed. Default: 60,000.',
+        'After downtime, the schedule makes up for all runs that are late by at most this many milliseconds. If there are none, it makes up for the latest older run. The other runs count as missed. Default: 60,000.',
         CATCH_UP_MS.default,
       ),
     ),

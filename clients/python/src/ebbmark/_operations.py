@@ -784,8 +784,8 @@ class Operations(ABC):
             `tracestate` of the call, unless you set them here.
         max_attempts: After this many failed attempts the task becomes a dead letter. Default: the topic's
             `max_attempts`.
-        catch_up: After downtime, the schedule makes up for all runs that are late by at most this long, and for the
-            latest older run. The other runs count as missed. Default: 60,000 ms.
+        catch_up: After downtime, the schedule makes up for all runs that are late by at most this long. If there are
+            none, it makes up for the latest older run. The other runs count as missed. Default: 60,000 ms.
         paused: A paused schedule enqueues nothing. Absent: a paused schedule stays paused.
         if_updated_at: Changes the schedule only if it exists and still has this `updated_at`.
         """
