@@ -35,7 +35,10 @@ export class RecentWorkers {
     }
   }
 
-  /** Whether a lease call of the last minute asked for the topic: for all tiers, or a tier that passes `isUseful`. */
+  /**
+   * Whether a lease call asked for the topic in the last minute. A call with a priority filter counts only if one of
+   * its tiers passes `isUseful`.
+   */
   hasAsked(topic: string, isUseful: TierFilter, now: number): boolean {
     const isRecent = (selector: string) =>
       this.#askedAt.peek(selector)?.some((at, tier) => now - at < SEEN_MS && (tier === ANY_TIER || isUseful(tier)));

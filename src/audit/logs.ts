@@ -60,7 +60,8 @@ export async function checkLog(audit: Audit, stored: StoredLog): Promise<void> {
     faults.push(['wrong-ranges', `task ${tally.uncovered} is open, but outside the ranges ${log.openRanges}`]);
   faults.push(...markFaults(log), ...countFaults(log, tally.counts));
   const cursors = cursorsOf(log, tally);
-  // Raises an outdated checkpoint's `trimmed` to the first row, so that rows trimmed since then do not count as lost.
+  // An outdated checkpoint does not know of later trims. Raises its `trimmed` to the first stored id, so that the audit
+  // does not report trimmed rows as lost.
   if (isOutdated) cursors.trimmed = Math.max(cursors.trimmed, tally.first ?? 0);
   const gap = isOutdated ? await findGap(audit, { ...stored, log: { ...log, ...cursors } }) : tally.gap;
   if (gap !== null) {

@@ -111,7 +111,7 @@ async function checkHold(audit: Audit, task: DelayedRow, byId: MessageRow | null
   const [pointer] = own?.heldBy ? await store.read('message', [{ topic, key: uidKey(own.heldBy) }]) : [];
   const holder = pointer ? await taskAt(audit, pointer) : null;
   if (holder !== null && isLive(holder) && !isDead(holder)) return task;
-  // A purged task does not wait for ever, because the running purge will cancel it.
+  // Reports no fault if a running purge covers the task. The purge will cancel the task, which ends the wait.
   const [topicRow] = await store.read('topic', [{ topic }]);
   if (topicRow && isPurged(topicRow, task)) return task;
   audit.report('endless-hold', faultAt(task), 'the earlier task is unknown, or has ended', null);
@@ -120,7 +120,10 @@ async function checkHold(audit: Audit, task: DelayedRow, byId: MessageRow | null
   return audit.options.repair ? after : task;
 }
 
-/** Gives a task the pointers that it needs. It gets its message id back, unless a later or a live task has that id. */
+/**
+ * Repairs the `message` rows that point to a task. If its message id points to another task, that pointer changes only
+ * if the other task is older and no longer live.
+ */
 async function repoint(audit: Audit, task: AnyTask, { byUid, byId }: Pointers): Promise<void> {
   const { uid, messageId } = task;
   const ownsId = byId === null || byId.uid === uid || (byId.uid < uid && !isLive(await taskAt(audit, byId)));

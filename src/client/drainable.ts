@@ -145,8 +145,9 @@ export abstract class Drainable implements TwoPhase {
 
   /**
    * Whether the call may come from code that works on a task. A drain allows such calls, or the task would fail.
-   * `runningHandler` misses `for await` loops and callbacks of shared pools or emitters. So while the client drains,
-   * any running task counts too.
+   *
+   * `runningHandler` cannot detect calls from `for await` loops, or from callbacks of shared pools or emitters. So a
+   * draining client allows every call while any task is running.
    */
   #mayComeFromTask(): boolean {
     return runningHandler() !== null || (this.#parent.phase() === 'draining' && this.#parent.hasRunningTasks());

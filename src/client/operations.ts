@@ -146,7 +146,7 @@ export class Operations {
     const [index, waits] = name === 'task' ? ([2, 'waitMs'] as const) : ([1, 'timeoutMs'] as const);
     const options = (args[index] ?? {}) as { [N in typeof waits]?: number } & { signal?: AbortSignal };
     const forMs = options[waits] ?? (name === 'drained' ? Number.POSITIVE_INFINITY : 0);
-    // For a wait of 0 or an invalid one, the caller makes a plain call. The queue then refuses an invalid value.
+    // Skips polling unless the duration is positive. The caller then makes one plain call, which the queue validates.
     if (!(forMs > 0)) return null;
     const { controller, unlink } = abortedBy(this.#closing, options.signal);
     const { signal } = controller;

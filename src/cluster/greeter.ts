@@ -1,10 +1,11 @@
 /**
- * A greeting tests both directions of a link before a server joins: the joining server calls a peer, and that peer calls
- * back. A server may join when it has greeted all members. Until then it is a candidate.
+ * A greeting tests both directions of a link: a joining server calls a peer, and that peer calls back. A server may
+ * join when it has greeted all members. Until then it is a candidate.
  *
- * An unreachable server can become the only member, for example while the others restart. It must not lock them out. So a
- * server also joins if most servers, candidates included, reach it and have failed to greet the same members. These
- * members then find themselves in the minority, and withdraw. A member that reaches both sides prevents such a join.
+ * An unreachable member must not keep all other servers out, for example after they restart. So a candidate that fails
+ * to greet some members may still join if a majority agrees. A server agrees if it answers the greeting, and has failed
+ * to greet those members too. Both members and candidates count, but every reachable member must agree. After the join,
+ * the unreachable members are in the minority, and withdraw.
  */
 import type { Environment } from '../api/environment.ts';
 import { backoffMs } from '../core/backoff.ts';

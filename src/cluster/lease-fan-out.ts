@@ -199,8 +199,9 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // A server stops counting ready tasks at the tier that would fill the call. If its counts stop at this tier, its
-      // lower tiers are unknown. So the call returns its tasks, or asks for new counts if it has none.
+      // A server counts ready tasks from the highest tier down, and stops when it has enough for the call. If a server
+      // stopped at this tier, the counts below are incomplete. The call then returns the tasks leased so far. If there
+      // are no such tasks, it asks the servers to count the lower tiers.
       if (!cutOffAt.includes(tier)) continue;
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;

@@ -175,8 +175,10 @@ export class Router {
 
   /**
    * Retries a call while shards move.
-   * @param attempt returns null if a topic of the call has no owner. `mayHaveWritten`: an earlier attempt got no answer
-   * @throws QueueError `outcome-unknown` if the retries fail after a write got no answer. `UNWANTED`
+   * @param attempt tries the call once, or returns null if one of its topics has no owner. Its argument
+   *   `mayHaveWritten` is true if an earlier attempt sent a write and got no answer
+   * @throws QueueError `outcome-unknown` if the retries fail after a write got no answer
+   * @throws `UNWANTED` instead of retrying, if a long poll or bulk call was aborted with that reason
    */
   async untilOwned<T>(
     method: Method,

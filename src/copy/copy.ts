@@ -108,8 +108,9 @@ const unusable = ({ description }: AuditableStore, why: string): QueueError =>
   new QueueError('invalid-input', `${description} ${why}. Copy to a new file or keyspace; the command creates it.`);
 
 /**
- * The error for a target that has rows but no seal. Either the copy crashed after unsealing the finished target, or it
- * crashed before sealing the target, which a server has used since.
+ * The error for a target that has rows but no seal. A crash of an earlier run can cause this in two ways:
+ * - The run had finished and unsealed the target. The rows are the complete copy.
+ * - The run had not sealed the target yet. A server has written the rows since.
  */
 const mayBeComplete = ({ store }: Seal): QueueError =>
   new QueueError(

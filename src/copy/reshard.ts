@@ -20,8 +20,8 @@ export interface Converter<Row> {
 }
 
 /**
- * Gives each shard of the target a producer's merged receipt: the record of its latest enqueues, which detects retries
- * (Q6). A receipt does not name its topics, so the copy cannot tell which shard will get the retry.
+ * A receipt records a producer's latest enqueues, to detect retries (Q6). It names no topics, so the copy cannot tell
+ * which shard will get a retry. So this merges a producer's receipts, and gives the result to every target shard.
  */
 const receipts: Converter<ProducerRow> = {
   isUnchanged: ({ source, target }) => source.shards === target.shards,

@@ -98,7 +98,7 @@ export const KEY_TIME = {
   freeMs: 4,
   /** The penalty factor. A key's penalty grows by this multiple of the time by which a call exceeds `freeMs`. */
   pauseFactor: 200,
-  /** The scheduler pauses a key only above this penalty. The margin tolerates a few large calls. */
+  /** The penalty that a key may accumulate before the scheduler pauses it. This allows a few large calls. */
   creditMs: 20_000,
   longestPauseMs: 60_000,
   /** While a key is paused, each of its calls delays the next by this multiple of the call's duration. */

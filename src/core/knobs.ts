@@ -68,7 +68,7 @@ export const KNOBS = {
   readPoolBytes: 32 * MIB,
   /** How much the cache may grow while a read holds off evictions. Beyond that, it evicts, and the read restarts. */
   pinnedBytes: 64 * MIB,
-  /** How long a batch of topics waits for the load of a topic with many open tasks, before it skips that topic. */
+  /** A topic with many open tasks can load slowly. After this time, a batch of topics continues without it. */
   slowLoadMs: 1_000,
   /** The size of each `ReadBudget` pool for decoding payloads and results, in bytes after parsing. */
   decodingBytes: 16 * MIB,

@@ -83,8 +83,8 @@ export class DerivedState implements StateObserver {
 
   onTopicChanged(topic: Topic): void {
     this.#engine.leases.recharge(topic);
-    // If the decision has only updated index entries, the scheduler has nothing to do. The exception is a parked topic:
-    // the feeder may have read its old entries, so it must hear of the change.
+    // Skips the scheduler if the decision has only updated index entries. A parked topic always needs the update,
+    // because the feeder may have read the topic's old entries.
     if (topic.isParked || !this.#engine.indexEntries.isUpdating) this.#engine.scheduler.update(topic);
   }
 

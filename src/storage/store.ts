@@ -85,10 +85,10 @@ export interface Store extends Indexes {
   read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]>;
 
   /**
-   * Reads at most `limit` rows from a key on, in key order. The read stays within the key's log for `task`, and within
-   * its topic for other tables. Fewer than `limit` rows mean the end.
-   * @param endId the first task id that the caller does not need. It lets a driver stop skipping trimmed segments
-   * early. The result may still include later tasks
+   * Reads at most `limit` rows in key order, starting at `from`. The read stays within one log for `task`, and within
+   * one topic for other tables. A result with fewer than `limit` rows has reached the end of the range.
+   * @param endId a hint that the caller needs only task ids below this one. A driver may stop there instead of
+   *   searching further trimmed segments. The result may still include later tasks
    */
   readRange<T extends 'task' | 'delayed' | 'checkpoint'>(
     table: T,

@@ -84,8 +84,8 @@ export class Pool {
   }
 
   /**
-   * Runs a task. After an abort, it rejects only when the member has exited. A native call delays the exit of a thread,
-   * and the subscriber then reports the handler as hung.
+   * Runs a task. If the running task is aborted, the promise rejects only after its thread or process has exited. A
+   * thread cannot exit during a native call. The subscriber then reports the handler as hung.
    */
   run(request: Request, signal: AbortSignal | undefined): Promise<Reply> {
     return new Promise((resolve, reject) => {

@@ -221,8 +221,8 @@ async function mustHaveKey(queue: WithKeys, store: string, log: HttpLogger): Pro
 }
 
 /**
- * Fails the start of a loopback server that asks for no API keys by default, although its store has keys. A proxy in
- * front of that server would open the queue to everybody, and the server cannot detect a proxy.
+ * Refuses to start the server if its store has API keys that the server would ignore. By default, a loopback server
+ * requires no keys. A proxy, which the server cannot detect, would then open the queue to everybody.
  * @throws CommandError
  */
 async function mustHaveNoKey(queue: WithKeys, store: string, log: HttpLogger): Promise<void> {

@@ -145,8 +145,8 @@ function load(
 }
 
 /**
- * Serializes the payload of an invalid task, for its checksum. A retry may be valid after a change of settings, and
- * must get the same checksum. So this uses the same form as for a valid task.
+ * Serializes an invalid task's payload for the checksum, in the same form as a valid task's. If settings change, a
+ * retry of the task may be valid, and its checksum must still match.
  */
 function textOf({ payload }: TaskInput): Payload {
   try {

@@ -132,7 +132,7 @@ function requeueInPlace(state: State, row: TaskRow, patch: Partial<TaskRow>, due
 
 const FOLLOWER_REASON = 'a task before it came back';
 
-/** Whether `releaseFollowers` ended the last lease of a task, and not a report of its worker. */
+/** Whether the task's last lease was ended by `releaseFollowers` rather than by the worker. */
 export function wasReleasedAsFollower({ history }: TaskRow): boolean {
   const last = parseHistory(history).at(-1);
   return last?.outcome === 'released' && last.reason === FOLLOWER_REASON;

@@ -46,7 +46,8 @@ export class QueryCache {
 
   /**
    * Returns a query's cached result, or scans for it.
-   * @param only the prefixes below which `clearBelow` drops the result: those of the caller's API key. Null: all topics
+   * @param only the prefixes of the caller's API key, or null for all topics. `clearBelow` drops the result when its
+   *   argument overlaps these prefixes
    * @param countTopics counts the `Topic` objects that a result holds
    */
   async share<T>(

@@ -53,7 +53,7 @@ export class HistoryRecorder {
   #weights: ReadonlyMap<string, number> = new Map();
   /** Yesterday's busiest scopes, refreshed hourly. They are recorded even if quiet, so that trends can compare days. */
   #yesterday = { hour: Number.NaN, scopes: [] as readonly string[] };
-  /** The last draft of each ring that this server has stored. */
+  /** For each span of the charts, the last draft that this server has written to the table `history`. */
   readonly #drafts = new Map<HistorySpan, Draft>();
   /** The start and the counts of the last recorded interval. */
   #last = { at: Number.NEGATIVE_INFINITY, counts: '' };
@@ -134,7 +134,7 @@ export class HistoryRecorder {
     const recorded = [...new Set([...today, ...sums.filter(({ scope }) => this.#yesterday.scopes.includes(scope))])];
     const others = sums.filter((one) => !recorded.includes(one));
     const row = { ...keyOfStep(span, at), version: (stored?.version ?? 0) + 1, startsAt, endsAt };
-    // A pause in the recording counts as an outage only above `KEPT_MS`, because servers keep their events that long.
+    // Servers keep their events for `KEPT_MS`. Only a longer gap in the recording counts as an outage.
     const followsOutage =
       current === null
         ? at - Math.max(this.#last.at, this.#engine.idleUntil) > KEPT_MS

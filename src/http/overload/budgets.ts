@@ -239,7 +239,8 @@ export class Budgets {
         `The call has ${known + tasks} tasks, but the server handles at most ${limit} at once (EBBMARK_MAX_TASKS); send fewer tasks in one call`,
       );
     }
-    // An enqueue may exceed `most` if no other enqueue is running, and no lease call has recently lacked capacity.
+    // `most` limits the tasks of all running enqueues together. An enqueue that runs alone is exempt, unless a lease
+    // call has recently lacked capacity.
     const isShort = performance.now() - this.#shortAt < SHORT_MS;
     const most = isShort ? ENQUEUES_AT_LEAST : this.#maxEnqueued;
     const isCrowded = (isShort || this.#enqueued > known) && this.#enqueued + tasks > most;

@@ -1,4 +1,7 @@
-/** JSON whose records are not lines: values one after the other, or the elements of arrays. Only one record is in memory at a time. */
+/**
+ * Parses JSON in which line breaks do not delimit the records. A record is a top-level value, or an element of an
+ * array. Only one record is in memory at a time.
+ */
 import { invalid, show, textOfError } from '../../core/errors.ts';
 import { checkFields } from '../../core/fields.ts';
 import { BrokenSyntax, checkUtf8, type Format, unreadable } from './format.ts';

@@ -220,7 +220,7 @@ export async function readAvailableRevisions(
   if (!expectsStraggler) await within(connection.runtime, STRAGGLER_MS, together.catch(ignoreNoQuorum), undefined);
   if (found.size === names.length) return found;
   const separate = names.map((name) => read([name]));
-  // Waits for a first answer before `STRAGGLER_MS` starts, so that a generally slow database hides no journal.
+  // Starts the time-out only after the first answer. Otherwise a slow database could make all reads time out.
   await Promise.any([together, ...separate]).catch(() => together);
   if (found.size < names.length) await within(connection.runtime, STRAGGLER_MS, Promise.allSettled(separate), []);
   return found;

@@ -97,8 +97,8 @@ export class LargeContent {
     const checkFailures = (outcomes: readonly PromiseSettledResult<unknown>[]): void => {
       const failure = outcomes.find((outcome) => outcome.status === 'rejected');
       const failed = ahead.filter((_, index) => outcomes[index]!.status === 'rejected');
-      // Fails the call if its unwritten content does not fit into a journal record. Otherwise the record would wait for
-      // the tables, and delay the commits of all topics.
+      // Content whose write has failed can still go into the journal record. If it does not fit, the call fails.
+      // Continuing would make the record wait for the tables, and delay the commits of all topics.
       if (failure !== undefined && !fitIntoRecord([...inCommit, ...failed])) throw failure.reason;
     };
     return {

@@ -20,8 +20,8 @@ import { type CheckpointRow, isContentRef, type Table, type TaskRow } from '../t
 import type { RowChange, TableRows, Update } from './table-rows.ts';
 
 /**
- * The minimum number of checkpoints that a commit must update to use the journal. For commits with one checkpoint, the
- * journal was slower: a task took 20 µs instead of 18.
+ * A commit uses the journal only if it updates at least this many checkpoints. With one checkpoint per commit, a task
+ * took 20 µs with the journal, and 18 µs without it.
  */
 const RECORD_LOGS = 8;
 /** The number of consecutive task ids whose deferred updates are written together. Such a group fills a few pages. */
@@ -145,8 +145,9 @@ export class Journal {
   }
 
   /**
-   * The groups to write to their tables now. These are the oldest groups, while the deferred rows are too many, too
-   * large or too old. They also include each group with a row that `changes` writes directly.
+   * Yields the groups of deferred rows that must be written to their tables now:
+   * - The oldest groups, until the remaining rows are within the limits of number, size and age.
+   * - Each group in which `changes` writes a row directly.
    */
   *#due(changes: readonly RowChange[]): Generator<Group> {
     if (this.#groups.size === 0) return;

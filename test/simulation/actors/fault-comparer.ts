@@ -14,11 +14,13 @@ const HARMLESS_RPCS = ['ping', 'ready', 'refresh', 'greet', 'status', 'topic', '
 class UnknownState extends Error {}
 
 /**
- * An actor that compares the servers with the reference queue during the faults, beside all other actors.
+ * An actor that compares the servers with the reference queue, while faults and all other actors run.
  *
- * It repeats a refused call, and the reference applies it once. So a refusal that has changed a task shows as a
- * difference. After a call with an unknown outcome, the actor begins again with a new topic. It also does so before the
- * first deadline of a task, because faults delay timers. `comparer.ts` covers the deadlines.
+ * The actor retries a call that the servers refuse, but applies it to the reference only once. If a refused call has
+ * changed a task, the two queues differ.
+ *
+ * The actor restarts with a new topic after a call with an unknown outcome. It also restarts before any task's
+ * deadline, because faults delay timers. `comparer.ts` covers the deadlines.
  */
 export class FaultComparer extends Client<World> {
   readonly violations: string[] = [];

@@ -27,7 +27,8 @@ export class Inspector extends Client {
       await this.drained(name, 0);
       await this.cursors(name);
       const listed = await this.list(name, null);
-      // Looks up each unlisted task, and each with a message id. Reuse of a message id must not hide the older task.
+      // Looks up by id each task that the list lacks. Also looks up listed tasks that have a message id, to check that
+      // reusing a message id does not hide the older task.
       const seen = new Set(
         listed.kind === 'ok' ? listed.value.flatMap(({ id, messageId }) => (messageId === null ? id : [])) : [],
       );

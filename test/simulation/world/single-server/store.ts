@@ -43,7 +43,10 @@ export class Database {
   readonly checker: CommitChecker;
   /** The store that opened the database last. The servers of all earlier stores are dead. */
   owner: SimulatedStore | null = null;
-  /** Delays each page of the completion scanner. `checkEnd` sets it, so that its long wait takes few steps. */
+  /**
+   * The delay before each page that the completion scanner reads. `checkEnd` raises it, so that the scanner uses few
+   * simulation steps during a long wait.
+   */
   walkDelayMs = 0;
 
   constructor(checker: CommitChecker) {
