@@ -60,8 +60,8 @@ export async function checkLog(audit: Audit, stored: StoredLog): Promise<void> {
     faults.push(['wrong-ranges', `task ${tally.uncovered} is open, but outside the ranges ${log.openRanges}`]);
   faults.push(...markFaults(log), ...countFaults(log, tally.counts));
   const cursors = cursorsOf(log, tally);
-  // An outdated checkpoint does not know of later trims. Raises its `trimmed` to the first stored id, so that the audit
-  // does not report trimmed rows as lost.
+  // Treats all ids below the first stored row as trimmed if the checkpoint is outdated. The trimmer may have deleted
+  // those rows after the checkpoint was written, so they must not be reported as lost.
   if (isOutdated) cursors.trimmed = Math.max(cursors.trimmed, tally.first ?? 0);
   const gap = isOutdated ? await findGap(audit, { ...stored, log: { ...log, ...cursors } }) : tally.gap;
   if (gap !== null) {

@@ -36,7 +36,8 @@ export async function checkPointers(audit: Audit, tasks: readonly AnyTask[]): Pr
   const pointersOf = await readPointers(audit, tasks.filter(isLive));
   const checked: AnyTask[] = [];
   for (const task of tasks) {
-    // Also skips a dead letter past its retention, because its `message` rows expire even while no server runs.
+    // Skips settled tasks, and dead letters past their retention. Such a letter may lack its `message` rows without any
+    // fault, because these rows expire even while no server runs.
     const isOver = isSettled(task) || (isDead(task) && isPastRetention(task, audit.store.now()));
     const row = isOver || (isFound(task, pointersOf(task)) && !isHeld(task)) ? task : await checkSuspect(audit, task);
     if (row !== null) checked.push(row);
@@ -56,7 +57,10 @@ async function readPointers({ store }: Audit, tasks: readonly AnyTask[]): Promis
   });
 }
 
-/** Whether a task needs a `message` row under its uid: a move has set its `taskId`, or it has lost its message id. */
+/**
+ * Whether a task needs a `message` row under its uid. It does if it has moved (`taskId` is set), or if its message id
+ * now points to another task.
+ */
 const needsUid = (task: AnyTask, ownsId: boolean): boolean =>
   task.taskId !== null || (task.messageId !== null && !ownsId);
 

@@ -6,7 +6,7 @@ import { prefixesOf } from '../engine/state/prefixes.ts';
 import { type AuditableStore, scanRows } from '../storage/auditable-store.ts';
 import type { CheckpointRow, PrefixCountRow } from '../storage/tables.ts';
 
-/** The bytes of heap to allow for each prefix: about eight times its size. */
+/** The heap bytes to allow for each prefix. A prefix's sums need only about an eighth of this. */
 const HEAP_PER_PREFIX = 2_500;
 /** The maximum number of prefixes in memory. A store with more takes several passes over the checkpoints. */
 const MAX_PREFIXES = Math.min(500_000, getHeapStatistics().heap_size_limit / HEAP_PER_PREFIX);

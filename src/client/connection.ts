@@ -52,7 +52,8 @@ export class Connection {
     send: () => Promise<T>,
     { forMs, signal, backoffSignal = signal, isRepeatable = () => true }: RetryOptions,
   ): Promise<T> {
-    // At first, `until` limits the wait for a back-off that other calls began. This call's first failure resets it.
+    // `until` first limits how long this call waits for a back-off that other calls began. When this call first fails
+    // itself, `until` moves to `forMs` after that failure.
     let until = performance.now() + forMs;
     let hasFailed = false;
     let refusals = 0;

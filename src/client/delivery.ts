@@ -73,7 +73,10 @@ export class Delivery implements Task, LeaseListener {
    * so no other code would see the error.
    */
   onRefused: ((error: QueueError) => void) | null = null;
-  /** Why the last `fail`, `release` or `snooze` was refused. If set, the handler's return does not mean success. */
+  /**
+   * The error with which the queue refused the last `fail`, `release` or `snooze`. If the handler then returns, the
+   * runner fails the task instead of completing it.
+   */
   giveBackError: QueueError | null = null;
   /** When user code got the task, by `performance.now()`. Null: not yet. */
   #begunAt: number | null = null;
@@ -302,8 +305,8 @@ export class Delivery implements Task, LeaseListener {
     const saving = this.#host.settlements.progress(this.#lease.leaseId, position);
     // Lifts Node's limit of listeners, because each save in flight adds one to the signal.
     setMaxListeners(0, this.signal);
-    // Stops waiting when the attempt ends. Otherwise retries during an outage would make the handler count as hung.
-    // After a drain's abort it keeps waiting, because the lease is still valid.
+    // Stops waiting for `saving` when the attempt ends. During an outage, `saving` keeps retrying, so a handler that
+    // awaits it would count as hung. The abort `drained` is an exception, because the lease is still valid.
     const answer = await untilAborted(saving, this.signal).catch((error: unknown) => {
       if (!(error instanceof AttemptEndedError) || error.code === 'drained') return saving;
       throw new QueueError('lease-lost', error.message);

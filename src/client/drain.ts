@@ -124,8 +124,8 @@ export class Drain {
     this.#waiting.add(scope);
     const total = (pieces: Iterable<{ work(): number }>) => [...pieces].reduce((sum, piece) => sum + piece.work(), 0);
     return new Promise((resolve, reject) => {
-      // Delays the first check too. A handler that called `then` without awaiting can return meanwhile, and its
-      // callback then waits for the whole drain.
+      // Makes no check at once, because `drain().then(callback)` in a handler looks the same as `await drain()`. If the
+      // handler returns before the first check, `callback` correctly waits for the whole drain.
       const timer = setInterval(() => {
         if (scope.work() > 0 && total(this.#host.parts()) <= total(this.#waiting)) resolve();
       }, ABORT_GRACE_MS);

@@ -31,8 +31,8 @@ const TIMER_ERROR_MS = 2;
 /** When a prefetched task has waited this long for a handler, the fetcher releases the whole buffer. */
 const STALE_MS = 500;
 /**
- * How long prefetch-only calls may refill the buffer after a regular lease call. They cannot lease from topics with
- * limits. So the buffer must run empty now and then to cause a regular call, or those topics would starve (Q8).
+ * How long the fetcher keeps refilling the buffer after its last lease call for a taker. A refill only prefetches, and
+ * the queue never prefetches from topics with limits. So endless refills would starve those topics (Q8).
  */
 const REFILL_MS = 250;
 
@@ -41,8 +41,8 @@ const REFILL_MS = 250;
  */
 const BATCH_WAIT_SHARE = 0.1;
 /**
- * How long a batch waits beyond its `waitMs` for the answer to its last poll. A task that arrives later may have to be
- * released, although its lease has already counted against its topic's limit.
+ * How long a batch waits beyond its `waitMs` for a lease call that is still in flight. If the batch started first, the
+ * fetcher might have to release that call's tasks, which have already counted against their topic's limit.
  */
 const LAST_POLL_MS = 500;
 /** If downloading an answer uses more than this share of a task's lease or time-out, lease calls get smaller. */
@@ -89,7 +89,7 @@ export class Fetcher {
   readonly #limit = new AdaptiveLimit(LEASE_TASKS);
   #isAborted = false;
   #isLeasing = false;
-  /** The latest poll that was shortened to a batch's deadline. The batch waits for its answer. */
+  /** The latest lease call whose `waitMs` ends at a batch's deadline. `takeMany` waits for it; see `LAST_POLL_MS`. */
   #batchPoll = Promise.resolve();
   /** Whether the last lease call returned as many tasks as it asked for, which suggests that more are ready. */
   #hasMore = false;
@@ -160,7 +160,7 @@ export class Fetcher {
       return delivery === null ? [] : [delivery];
     }
     const takers = new Set<Taker>();
-    // Ignores a lease error here, because it also rejects `first`, in this call of `takeMany` or the next.
+    // Only `first` reports lease errors. If `first` has its task already, a lasting error fails the next `takeMany`.
     const others = Array.from(
       { length: size - 1 },
       () => this.takeBuffered() ?? this.takeNext(takers).catch(() => null),
@@ -265,7 +265,8 @@ export class Fetcher {
       const demand = this.#demand();
       if (demand === null) return;
       const call = this.#lease(demand);
-      // Lets batches wait for this poll, except on a `TestQueue`, whose polls time out only in virtual time.
+      // `demand.waitMs` is positive only for a poll that fills a batch. A batch must not wait for the poll of a
+      // `TestQueue` (which has `whenReady`), because that poll times out only when the test advances its clock.
       if (demand.waitMs && this.#context.backend.whenReady === undefined) this.#batchPoll = call;
     });
   }
@@ -283,8 +284,8 @@ export class Fetcher {
     const wait = leftMs < this.#settings.request.waitMs && { waitMs: leftMs };
     if (leftMs > 0) return { max, ...(max > takers && { ahead: max - takers }), ...wait };
     if (performance.now() - this.#servedTakersAt > REFILL_MS) return null;
-    // No taker waits, so this call only prefetches. It does not long-poll: that would delay the next regular call, and
-    // only regular calls can lease from topics with limits.
+    // No taker waits, so this call only prefetches. It uses `waitMs: 0`, because only one lease call runs at a time. A
+    // long poll would block the next taker's call, and only that call can lease from topics with limits.
     return this.#hasMore && room > target / 2 ? { max: room, ahead: room, waitMs: 0 } : null;
   }
 
@@ -360,8 +361,8 @@ export class Fetcher {
     const { backend } = this.#context;
     const request = { ...this.#settings.request, ...demand, ...(runsSuspect() && { runsSuspect: true }), signal };
     let tasks = await (backend instanceof HttpQueue ? backend.lease(request, onDownloaded) : backend.lease(request));
-    // On a `TestQueue`, keeps waiting instead of returning empty. The fetcher would then pause in real time, while the
-    // virtual clock runs far ahead.
+    // On a `TestQueue`, waits until a task is ready. After an empty answer, `#lease` would pause in real time, and the
+    // test's virtual clock would run far ahead meanwhile.
     while (tasks.length === 0 && request.waitMs > 0 && (await backend.whenReady?.(request)))
       tasks = await backend.lease(request);
     if (!this.#host.closing.aborted || tasks.length === 0) return tasks;
@@ -390,8 +391,8 @@ export class Fetcher {
   }
 
   /**
-   * Whether a task may wait in the buffer. The queue prefetches only suitable tasks. This check is for a task that was
-   * leased for a taker which has stopped waiting, for example because its batch has started.
+   * Whether a task may wait in the buffer. A task with a time-out or on its last attempt may not. The queue never
+   * prefetches such a task, but it can arrive for a taker that has just stopped waiting.
    */
   #mayBuffer({ maxRunMs, isLastAttempt }: Delivery): boolean {
     const hasRoom = this.#buffer.size < (this.#settings.prefetch ?? Number.POSITIVE_INFINITY);

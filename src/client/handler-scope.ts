@@ -5,8 +5,8 @@ export interface HandlerScope {
   /** The handler's subscriber. */
   readonly owner: { isWindingDown(): boolean };
   /**
-   * How many of the subscriber's operations in flight cannot end before the handler returns. 0: the handler has
-   * returned.
+   * Counts the work that this handler keeps open: 1 for itself, plus its tasks that have not ended. 0 once the handler
+   * has returned or counts as hung.
    */
   work(): number;
 }
@@ -50,7 +50,10 @@ export function noteResultWait<T>(topic: string, wait: Promise<T>): Promise<T> {
   return wait.finally(() => resultWaits.delete(entry));
 }
 
-/** The topics of the tasks whose results a handler waits for while its subscriber drains. */
+/**
+ * Returns the topics on which handlers of draining subscribers are awaiting `result()`. `Fetcher.takeAwaited` keeps
+ * leasing from these topics, so that the handlers can finish.
+ */
 export const topicsAwaitedByDrains = (): ReadonlySet<string> =>
   new Set(
     [...resultWaits].filter(({ scope }) => scope.work() > 0 && scope.owner.isWindingDown()).map(({ topic }) => topic),

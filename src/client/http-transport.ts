@@ -45,8 +45,8 @@ type SecureOptions = Pick<ConnectionOptions, 'secureContext'>;
 /** After a half-close, the server has this long to respond or to close the socket. */
 const HALF_CLOSE_MS = 5_000;
 /**
- * Behind a proxy, a long poll must be this old before the client cancels it by half-closing the socket. A proxy may
- * then drop an answer in transit, with its leased tasks. By this age, a queue with ready tasks has normally answered.
+ * Behind a proxy, the client cancels a long poll no sooner than this after sending it. Cancelling half-closes the
+ * socket, which can make the proxy drop an answer with leased tasks. The delay lets an immediate answer arrive first.
  */
 const PROXIED_POLL_MS = 1_000;
 /** The longest delay that `setTimeout` supports. With a longer delay, Node fires the timer at once. */
@@ -158,7 +158,8 @@ export class HttpTransport {
         else if (signal?.aborted) reject(signal.reason);
         else reject(this.#failure(error, mayHaveArrived(), request.reusedSocket));
       };
-      // Destroys the request. Without a socket it also calls `fail`, because Node would first wait for the tunnel.
+      // Destroys the request. A request that still waits for a proxy's tunnel has no socket. Node would report its
+      // error only after that wait, so `destroy` calls `fail` itself.
       const destroy = (error: Error): void => {
         request.destroy(error);
         if (request.socket === null) fail(error);

@@ -32,8 +32,9 @@ const SPARE_MS = 1_000;
  */
 const COVERED_LEASES = 10;
 /**
- * The client waits this many timer steps for an extension's answer, and then gives up the lease. It counts steps
- * instead of time, so that a blocked event loop uses only one step. `standby.ts` keeps the lease during the block.
+ * The client waits `leadMs` for an extension to succeed, and then gives up the lease. The wait is split into this many
+ * timer steps, so a blocked event loop costs only one step, however long the block lasts. Giving up after a block would
+ * be wrong, because `standby.ts` has extended the lease meanwhile.
  */
 const WAIT_STEPS = 20;
 
@@ -87,7 +88,7 @@ export interface LeaseListener {
   extensionFailed(error: unknown): void;
   /** The attempt has reached its time-out. The lease may still be valid. */
   timedOut(reason: AttemptEndedError): void;
-  /** The lease has run out on the worker's clock. The queue may have kept it during an outage. */
+  /** No extension succeeded in time. The lease may still be valid, because leases can survive the queue's outage. */
   leaseRanOut(reason: AttemptEndedError): void;
   leaseEnded(reason: AttemptEndedError): void;
 }
@@ -110,7 +111,10 @@ export class ActiveLease {
   #ownLimit: { readonly ms: number; readonly at: number } | null = null;
   #isKept = false;
 
-  /** @param askedAt when the lease call began. The first extension is timed from then, as the answer may be old */
+  /**
+   * @param askedAt when the lease call began. The first extension is timed from `askedAt`, because the lease already
+   *   runs while the answer is in transit
+   */
   constructor(
     extender: LeaseExtender,
     listener: LeaseListener,
@@ -149,8 +153,8 @@ export class ActiveLease {
   }
 
   /**
-   * Stops the standby (`standby.ts`) from extending this lease. `drop` leaves the standby active, because the lease
-   * must survive until the settlement arrives, which a blocked event loop can delay.
+   * Stops the standby (`standby.ts`) from extending this lease. `drop` does not do this, because it runs before the
+   * settlement is sent. If the event loop blocks in between, the standby must keep the lease alive.
    */
   uncover(): void {
     this.#extender.options.standby.delete(this.leaseId);

@@ -87,8 +87,8 @@ export class LeaseWatcher {
         for (const half of halvesOf(leaseIds)) void this.#poll(watch, half);
         return;
       }
-      // Pauses without reporting the error, because extensions also detect ended leases and report outages. Skips the
-      // pause after a connection error, so that the watch resumes as soon as the server is back.
+      // Pauses the watcher after an error. A ConnectionError causes no pause, so the watch resumes as soon as the
+      // server is back. No error is reported here, because `LeaseExtender` also detects ended leases and outages.
       if (this.#watch === watch && !(error instanceof ConnectionError))
         this.#pausedUntil = performance.now() + PAUSE_AFTER_ERROR_MS;
     }

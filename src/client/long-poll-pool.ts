@@ -77,7 +77,8 @@ export async function pollUntil<T>(
       let ms = Math.min(longestMs, leftMs());
       const send = () =>
         ask(Math.min(ms, leftMs())).catch((error: unknown) => {
-          // Retries with a poll that returns at once, so that a proxy that cuts long polls is not taken for an outage.
+          // Makes the retry a poll that returns at once. If a proxy cuts long polls, each long retry would fail too,
+          // and the client would report an outage although the server is up.
           if (error instanceof ConnectionError) ms = 0;
           throw error;
         });

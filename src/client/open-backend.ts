@@ -44,6 +44,7 @@ export function openBackend(
     const example = 'new Client(…), "http://127.0.0.1:8080", or await openQueue(…)';
     throw invalid('/queue', queue, 'a client, an address or an open queue', example);
   }
-  // The caller owns this queue, so nothing is closed. A remote queue gets a no-op, because null means embedded.
+  // Closes nothing, because the caller owns `backend`. An HttpQueue still gets an empty `close` function, because
+  // `close: null` marks an embedded queue.
   return { backend, close: backend instanceof HttpQueue ? () => {} : null };
 }

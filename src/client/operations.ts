@@ -146,7 +146,7 @@ export class Operations {
     const [index, waits] = name === 'task' ? ([2, 'waitMs'] as const) : ([1, 'timeoutMs'] as const);
     const options = (args[index] ?? {}) as { [N in typeof waits]?: number } & { signal?: AbortSignal };
     const forMs = options[waits] ?? (name === 'drained' ? Number.POSITIVE_INFINITY : 0);
-    // Skips polling unless the duration is positive. The caller then makes one plain call, which the queue validates.
+    // Leaves a zero or invalid duration, such as -1 or NaN, to one plain call. The queue then validates the value.
     if (!(forMs > 0)) return null;
     const { controller, unlink } = abortedBy(this.#closing, options.signal);
     const { signal } = controller;

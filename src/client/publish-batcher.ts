@@ -137,7 +137,8 @@ export class PublishBatcher {
       else this.#turns.push(backlog);
     }
     this.#startCalls();
-    // Resolves the callers in the next tick, after Node has written the requests that `#startCalls` has just begun.
+    // Resolves the publishes in the next tick, so that Node first sends the requests that `#startCalls` has begun. The
+    // server then works on those requests while the callers' code runs.
     process.nextTick(resolveAll, results);
   }
 
@@ -198,7 +199,8 @@ export class PublishBatcher {
   }
 
   /**
-   * Fails unsent tasks that are older than `retryMs`. In an outage, each batch would otherwise add its own `retryMs`.
+   * Fails unsent tasks that are older than `retryMs`. A topic's batches are sent one after another, and each retries
+   * for `retryMs`. So in an outage, the third batch would otherwise fail only after 3 × `retryMs`.
    */
   #rejectOverdue(error: unknown): void {
     const addedBefore = performance.now() - this.#context.retryMs;

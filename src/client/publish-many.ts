@@ -50,12 +50,14 @@ export async function publishAll<Task>(
       await options.onRefused(error, task);
     }
   };
-  // `controller` ends the wait for `tasks` after a failure or a close, because an idle stream may never yield again.
+  // Aborting `controller` stops the wait for `read()` after a failure or a close. Otherwise `publishAll` would hang if
+  // `tasks` is a stream that never yields again.
   const { controller, unlink } = abortedBy(closing);
   const ended = (): void => {
     underWay--;
     wake();
-    // Defers the abort by one turn. If `tasks` yields meanwhile, `read` leaves its loop and closes the iterator.
+    // After a failure, aborts once no publish is in flight. `setImmediate` first gives `read` a chance to leave its
+    // loop, which closes the iterator of `tasks`.
     if (underWay === 0 && failures.length > 0) setImmediate(() => isSourceClosing || controller.abort(failures[0]));
   };
   const failed = (error: unknown): void => {

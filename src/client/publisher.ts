@@ -143,7 +143,8 @@ export class Publisher<T = AnyTopics> extends Drainable {
   protected override releaseUnstarted(): void {}
 
   /**
-   * Publishes, in a span if tracing is on. `isNew` is false inside `publishMany`, which may continue during a drain.
+   * Publishes a task, in a span if tracing is on.
+   * @param isNew whether a drain may refuse the task. False for `publishMany`, which may continue during a drain
    */
   #traced(topic: string, payload: unknown, options: PublishOptions, isNew: boolean): Promise<TaskHandle> {
     const by = tracer();

@@ -63,7 +63,10 @@ class ThreadStandby implements Standby {
   readonly #leaseMs: number;
   readonly #closing: AbortSignal;
   readonly #onError: (error: unknown) => void;
-  /** The lease id, `from` and `until` of each unsent change. Node copies a flat list four times as fast as a Map of objects. */
+  /**
+   * The changes that the thread has not been sent yet, as `[leaseId, from, until, leaseId, …]`. Node copies a flat list
+   * to a thread four times as fast as a Map of objects.
+   */
   #changes: (string | number | null)[] = [];
   #port: MessagePort | null = null;
   #hasFailed = false;

@@ -37,7 +37,8 @@ export function admitSuspect(delivery: Delivery, leaseMs: number): boolean {
   const now = performance.now();
   const headStartMs = (other: Delivery): number => {
     if (other.isLastAttempt || delivery.isLastAttempt) return LAST_HEAD_START_MS;
-    // Separates two suspects only if both have lapsed repeatedly. Any task can lapse once through another's crash.
+    // Gives `other` a head start only if both tasks have lost a worker at least twice. One lapse proves little, because
+    // a crash hits every task of the worker.
     return other.lapses > 1 && delivery.lapses > 1 ? Math.min(leaseMs, HEAD_START_MS) : 0;
   };
   if (!runsSuspect() || [...admitted].every(([other, at]) => now - at >= headStartMs(other))) {
@@ -50,6 +51,9 @@ export function admitSuspect(delivery: Delivery, leaseMs: number): boolean {
   return false;
 }
 
-/** Resolves when the other suspects are back in the queue, so that this task may start. Null: it may start at once. */
+/**
+ * Returns a promise that a suspect must await before it starts, or null for other tasks. It resolves when the snoozed
+ * suspects are back in the queue. An earlier crash would cost each of them an attempt.
+ */
 export const clearanceOf = (delivery: Delivery): Promise<void> | null =>
   admitted.has(delivery) ? Promise.all(snoozes).then(() => {}) : null;

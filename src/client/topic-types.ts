@@ -36,7 +36,7 @@ type PrefixesOf<Name, Before extends string = ''> = Name extends `${infer Part}/
 /** What a subscriber can ask for: a defined topic, or a prefix of defined topics. */
 export type TopicSelector<T> = TopicName<T> | PrefixesOf<keyof T> | '*';
 
-/** The keys that are prefixes of a name. */
+/** The members of `Key` that are prefixes of the topic `N`. For example, `mail/*` covers `mail/welcome`. */
 type Covering<Key, N> = Key extends `${infer Prefix}*` ? (N extends `${Prefix}${string}` ? Key : never) : never;
 /** The longest prefixes among `Keys`: those that no other prefix in `Keys` extends. */
 type Longest<Keys, Key = Keys> = Key extends `${infer Prefix}*`
@@ -73,7 +73,10 @@ export type ParsedPayloadOf<T, N> = Output<Definition<T, N>>;
 /** The result of a topic's tasks. */
 export type ResultOf<T, N> = Result<Definition<T, N>>;
 
-/** The names and prefixes that a selector stands for: the keys below it, and itself if a definition applies to it. */
+/**
+ * The topics that a subscriber to `N` can get. For `mail/*`, these are the keys of `T` that begin with `mail/`. `N`
+ * itself is included if a key of `T` matches it.
+ */
 export type Selected<T, N> =
   | (N extends `${infer Prefix}*` ? Extract<keyof T, `${Prefix}${string}`> : never)
   | (N extends TopicName<T> ? N : never);

@@ -5,9 +5,10 @@ import { type Duration, parseDuration, parseRate, type Rate } from '../core/unit
 const TIMES = ['runAt', 'blockedUntil'] as const;
 
 /**
- * Options in which `…Ms` also takes a `Duration` such as `'5m'`, a time takes a Date, and `rate` takes `'100/m'`.
- * A `payload` may have any type, because no `interface` is assignable to `JsonValue`.
- * An optional field takes `undefined`, also under `exactOptionalPropertyTypes`.
+ * Widens the fields of `Options`:
+ * - `…Ms` also takes a `Duration` such as `'5m'`, the `TIMES` take a Date, and `rate` takes `'100/m'`.
+ * - `payload` takes any type, because TypeScript refuses a value of an `interface` type as a `JsonValue`.
+ * - An optional field takes `undefined`, even under `exactOptionalPropertyTypes`.
  */
 export type WithUnits<Options> = {
   [K in keyof Options]:

@@ -41,8 +41,8 @@ export class Greeter {
   #missed: readonly string[] = [];
   #missedAt = 0;
   /**
-   * The joins by majority since this server last greeted all members. `at` is the time of the latest join, and
-   * `notBefore` is the end of its back-off.
+   * Counts how often this server has joined although it could not greet all members. Greeting them all resets it. `at`
+   * is the time of the latest such join, and `notBefore` is the end of the back-off after it.
    */
   #majorityJoins = NO_JOINS;
 

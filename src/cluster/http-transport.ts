@@ -107,8 +107,8 @@ export class HttpTransport implements PeerTransport {
   }
 
   #logTlsFault(address: string, code: string): void {
-    // Takes a socket error from an https peer that has never answered for a rejection of this server's certificate.
-    // With TLS 1.3, the only sign of a rejection is a closed connection.
+    // With TLS 1.3, a peer rejects this server's certificate by just closing the connection. So a socket error counts
+    // as a rejection if the https peer has never answered.
     const isRefused = code === 'UND_ERR_SOCKET' && address.startsWith('https:') && !this.#admittedBy.has(address);
     if ((!isRefused && !TLS_FAULT.test(code)) || this.#loggedFaults.has(`${address} ${code}`)) return;
     this.#loggedFaults.add(`${address} ${code}`);

@@ -115,8 +115,8 @@ export class LeaseFanOut {
     try {
       return await this.#lease(request, selection, isStopped);
     } finally {
-      // Keeps the watches (long polls at peers) open after this call only if there are several owners. With one owner,
-      // an unused watch saves little, and the owner might wake it instead of a waiting worker.
+      // With several owners, keeps the watches (long polls at peers) open for the next call. With one owner, an open
+      // watch saves little. A new task could also wake that unused watch instead of a waiting worker.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -131,8 +131,9 @@ export class LeaseFanOut {
     const key = request.ahead === (request.max ?? 1) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
-      // If `trustsReports`, the call never asks a peer whose watch (long poll) shows no ready task. `precedesWait`
-      // enables this only with several owners, because only then do the watches stay open for the worker's next call.
+      // With `trustsReports`, the call skips each peer whose watch (long poll) shows no ready task. Without it, the
+      // call asks all peers once before it returns empty. `precedesWait` means that the worker's long poll follows this
+      // call. It counts only with several owners, because with one owner the watches close between the two calls.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
@@ -193,7 +194,8 @@ export class LeaseFanOut {
       const withTasks = sources.map((source, index) => (ready[index]![tier] ? source : null));
       for (const source of this.#rotate(round, withTasks)) {
         if (round.errors.has(source.name)) continue;
-        // Never leases from one server twice: it applies `maxPerTopic` per call, so the total could exceed the limit.
+        // With `maxPerTopic`, leases from each server only once. A server applies the limit to each call separately, so
+        // two calls could exceed it.
         if (request.maxPerTopic !== undefined && leasedFrom.has(source)) return;
         const before = round.tasks.length;
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
@@ -260,8 +262,11 @@ export class LeaseFanOut {
   }
 
   /**
-   * Releases tasks that a call cannot deliver, and restarts the rotation at a random source. The wasted leases count
-   * against their topics' limits, so in a fixed order their owner could be at its limit on each of its turns (Q8).
+   * Releases tasks that a call has leased but cannot deliver. Then picks a random server for the next call to ask
+   * first.
+   *
+   * A released lease still counts against its topic's rate limit. In a fixed order, this could use up the limit just
+   * before each turn of the topic's owner, and the topic would starve (Q8).
    */
   #release(round: Round, tasks: readonly LeasedTask[]): void {
     if (tasks.length === 0) return;

@@ -225,8 +225,9 @@ export class Membership {
   async #leave(): Promise<void> {
     const { keyspace, queue, members, store } = this.joined;
     members.stop();
-    // Aborts all RPCs if the engine is slow to stop. It may be waiting for a dead peer, and failure detection has
-    // already stopped. The abort also disables `notifyPeers`, but the peers find the free shards at their next poll.
+    // Aborts all RPCs if the engine is slow to stop. The engine may be waiting for a dead peer, and nothing detects
+    // dead peers after `members.stop()`. After an abort, `notifyPeers` below has no effect. The peers then find the
+    // free shards at their next poll.
     const cancel = this.env.timer(PEER_TIMEOUT_MS, () => {
       if (queue.isBusy) this.peers.close().catch(() => {});
     });

@@ -133,7 +133,10 @@ export class ClusterQueue extends RoutedQueue implements Queue {
 
   busiest: Queue['busiest'] = async () => this.#self.joined.queue.busiest();
 
-  /** Does an HTTP server's part in the cluster, for a program without one: answers peers, and ends revoked keys' leases. */
+  /**
+   * Starts a listener for the calls of peers, and a job that ends the leases of revoked API keys. An embedded queue
+   * needs both, because it has no HTTP server to do this work.
+   */
   async listen(host: string, port: number): Promise<void> {
     const { listenForPeers } = await import('./embedded-rpc-server.ts');
     const { url, close } = await listenForPeers(this.peers, host, port);

@@ -43,7 +43,10 @@ export class Watch {
   #reported = Number.POSITIVE_INFINITY;
   /** The peer's highest ready tier, if it had enough tasks to fill the last call with `order: 'priority'`. */
   #backlogTier: number | null = null;
-  /** A second watch, for the tiers above `#backlogTier`. It starts when `noteBacklog` gets the same tier twice. */
+  /**
+   * A second watch, which detects new tasks in tiers above `#backlogTier`. It starts when `noteBacklog` gets the same
+   * tier twice in a row.
+   */
   #above: Watch | null = null;
   #failures = 0;
   #cancelRepoll = (): void => {};

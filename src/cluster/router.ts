@@ -203,8 +203,9 @@ export class Router {
       }
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
-      // Measures `ownerWaitMs` from the first failure, so that a long poll's normal wait does not count. Restarts the
-      // measurement if the owners have changed, and a long poll or bulk call then ran for a while before it failed.
+      // Gives up `ownerWaitMs` after the first failure, so a long poll's normal wait does not count. A long poll or
+      // bulk call can live through several failovers. So if it ran for a while after the owners changed, its next
+      // failure begins a new `outage`.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };

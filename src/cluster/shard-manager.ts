@@ -46,9 +46,9 @@ export interface ShardManagerContext extends ShardMoverContext {
 }
 
 /**
- * A server cycles through `joining`, `joined`, `withdrawing` and `withdrawn`. It stores its address while `joining`,
- * and clears it while `withdrawing`. It stays in either state until the write succeeds, because a failed write may
- * still apply.
+ * A server cycles through `joining`, `joined`, `withdrawing` and `withdrawn`. While `joining`, it writes its address to
+ * the database. While `withdrawing`, it clears that address. After a failed write, the server keeps its state and
+ * retries, because the write may have applied anyway.
  */
 type JoinState = 'new' | 'joining' | 'joined' | 'withdrawing' | 'withdrawn';
 
@@ -74,8 +74,8 @@ export class ShardManager {
   /** When all shards last had a live owner, and this server had loaded its own. */
   #allOwnedAt: number;
   /**
-   * Since when some shard has had no live owner, or null. Unlike `#allOwnedAt`, it also counts the shards whose owner's
-   * journal is unreadable.
+   * When polls began to find a shard without a live owner. Null: all shards have one. It covers all shards, while
+   * `#allOwnedAt` covers only `#availableShards`.
    */
   #ownerlessSince: number | null = null;
   #cancelPoll = (): void => {};
@@ -242,9 +242,11 @@ export class ShardManager {
   }
 
   /**
-   * Whether most shards have a live owner, and the former owners of the rest are fenced. A failover sticks in this
-   * state if the tables refuse the replayed rows. The server then stays ready. Otherwise all servers would turn unready
-   * together, and the healthy shards would get no traffic.
+   * Whether a failover seems stuck: most shards have a live owner, and the former owners of the rest are fenced. This
+   * happens if the tables refuse the rows from a dead server's journal.
+   *
+   * This server then reports that it is ready. All servers see the same stuck shards, so otherwise none would be ready,
+   * and the healthy shards would get no traffic.
    */
   get #isFailoverStuck(): boolean {
     const { servers, shards } = this.#view;
@@ -327,7 +329,10 @@ export class ShardManager {
     void this.refresh();
   }
 
-  /** Whether this server must let another join first. If all servers have withdrawn, the first shard owner begins. */
+  /**
+   * Whether this server must wait for another server to rejoin. After all servers have withdrawn, `owners[0]` rejoins
+   * first.
+   */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;
     // Does not wait for an owner without a `candidate` address, such as a CLI command with `--store`: it never joins.

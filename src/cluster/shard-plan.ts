@@ -30,7 +30,8 @@ export function plan(
   const counts = new Map(owners.map((name) => [name, 0]));
   for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
   const leastLoaded = () => [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
-  // A withdrawn server skips this branch, so it can give its shards away even while a failover is stuck.
+  // Takes ownerless shards before giving any away. A server that is not in `owners`, for example after a network cut,
+  // skips this step. So it can give its shards away even while a failover is stuck.
   if (free.length > 0 && owners.includes(self)) {
     const mine: Shard[] = [];
     for (const shard of free) {

@@ -1,17 +1,19 @@
 /**
  * The write fence refuses a forwarded write that arrives after its caller has given up on it. TCP can deliver a request
- * minutes late. By then a retry may have succeeded, so a late purge would delete tasks that were enqueued after the purge.
+ * minutes late. For example, a purge times out, its retry succeeds, and new tasks arrive. The late first try would
+ * delete those tasks.
  *
- * Each call to a peer carries an epoch, which serves as a fencing token. When a write gets no answer, the caller begins a
- * new epoch, and makes it the *floor* of the write's API key. A peer refuses that key's writes of earlier epochs. It learns
- * the floor from the retry, or from the next ping. With one floor for all keys, a key that aborts its calls could starve
- * the writes of the others (Q10).
+ * Each call to a peer carries the caller's *epoch*, a counter that serves as a fencing token. When a write gets no
+ * answer, the caller raises its epoch. The new value becomes the *floor* of the write's API key: peers refuse that
+ * key's writes with a lower epoch. They learn the floor from the retry, or from the next ping. Each key has its own
+ * floor, so that a key that aborts its calls cannot starve the writes of other keys (Q10).
  *
- * If the retry goes to a new owner and the caller then ends, the former owner never learns the floor. So a write also
- * carries the peer's *term*, the highest row version of its shards. The peer refuses the write if a shard has returned since.
+ * A former owner never learns the floor if the retry goes to a new owner and the caller then exits. If the shard moved
+ * back, the former owner would accept the late write. So a write also carries the peer's *term*: the highest version of
+ * that peer's rows in the table `shard`. The peer refuses the write if it has regained a shard since that term.
  *
- * A write that arrived in time may still wait for a read when its retry arrives. The retry then waits for it. Otherwise the
- * first try could overwrite a later write.
+ * A first try may still be running at the peer when its retry arrives. The retry waits for the first try to end.
+ * Otherwise the first try could finish last, and overwrite a later write.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { LRUCache } from 'lru-cache';
@@ -62,7 +64,10 @@ export class WriteFence {
     return [this.#id, key, this.#epoch, [...floors, [ALL_KEYS, this.#commonFloor]]];
   }
 
-  /** Fences an unanswered write. Peers may also refuse its key's other writes in flight; the router retries those. */
+  /**
+   * Makes peers refuse an unanswered write if it arrives late, by raising its API key's lowest accepted epoch. Peers
+   * may then also refuse that key's other writes in flight. The router retries those.
+   */
   giveUp([, key, epoch]: Stamp): void {
     if (epoch >= (this.#floors.peek(key) ?? 0)) this.#floors.set(key, ++this.#epoch);
   }
@@ -78,8 +83,8 @@ export class WriteFence {
   }
 
   /**
-   * Runs a write that `receive` has admitted, after its earlier tries have ended.
-   * @param subject is deeply equal for all tries of a write
+   * Runs a write that `receive` has admitted. A retry first waits for earlier tries that are still running.
+   * @param subject identifies the write. All its tries must pass deeply equal values
    * @throws QueueError `not-owner` if the caller gives up on this try meanwhile
    */
   async run<T>([caller, key, epoch]: Stamp, subject: unknown, write: () => Promise<T>): Promise<T> {

@@ -36,7 +36,7 @@ interface TaskPage {
 }
 
 const PAGE_ROWS = 500;
-/** The number of logs whose first pages are read at once. Most logs are short, so this hides the latency of Cassandra. */
+/** The number of logs whose first pages are read at once. Most logs are short, so this hides Cassandra's latency. */
 const READ_AHEAD_LOGS = 16;
 
 export async function* logItems(route: Route, from: Position): AsyncGenerator<Item> {

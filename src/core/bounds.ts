@@ -84,8 +84,8 @@ export const KEY_DESCRIPTION_BYTES = 1024;
 export const KEY_PREFIXES = 100;
 export const KEY_RATE = { perSecond: { min: 1, max: 1_000_000 }, burst: { min: 1, max: 1_000_000 } } as const;
 /**
- * An API key may use this fraction of the capacity that other keys leave free in a budget. `confined` applies to keys
- * with prefixes.
+ * The fraction of a budget that one API key may use, after subtracting the usage of other keys. `confined` is for keys
+ * with prefixes: if other keys use 20 of 100, such a key may use 40.
  */
 export const KEY_SHARE = { confined: 1 / 2, allTopics: 3 / 4 } as const;
 /** The turns of the event loop from a request to its answer: one each to decide, to commit and to answer. */

@@ -22,7 +22,10 @@ export const KNOBS = {
   frontTasks: 1_000,
   /** A checkpoint stores at most this many ranges of open tasks. */
   openRanges: 64,
-  /** The minimum run of settled ids that splits a range of open tasks. Reading a shorter run is cheaper than one more query. */
+  /**
+   * A checkpoint stores the id ranges of its open tasks. A gap of at least this many settled tasks splits a range in
+   * two. Reading through a smaller gap is cheaper than one more query.
+   */
   openRangeGap: 100,
   /**
    * The maximum number of tasks in one topic that wait for a retry in their original rows. Further retries move to new
@@ -43,30 +46,39 @@ export const KNOBS = {
   indexPageTopics: 200,
   /** The number of prefixes whose reads from a remote store begin in one step. A lease call can name 8,000. */
   prefixesPerStep: 64,
-  /** How many parked topics each feed (`prefix-feed.ts`) may make ready after a lease call has found too few. */
+  /**
+   * When a lease call finds too few ready topics, each feed may make this many parked topics ready. A feed searches one
+   * prefix for parked topics (`prefix-feed.ts`).
+   */
   admittedTopics: 20,
-  /** The size of a feed's sample of newcomers: ready topics that have not had a turn yet. */
+  /** How many newly ready topics each feed remembers, to give them an early first turn (`newcomers.ts`). */
   newcomers: 50,
   /** The size of the feeder's cache of feeds. A feed searches one prefix for parked topics. */
   selections: 2_000,
   /** A topic's index entries are exact for this many commits after its load. Then they may be stale, to save writes. */
   exactCommits: 4,
-  /** If a topic is still busy this long after its stored timer has fired, the engine replaces that timer. */
+  /**
+   * The timer reader replaces a stored timer if its topic is still busy this long after the timer fired. The reader's
+   * stored position cannot advance past the old timer.
+   */
   timerRenewalMs: 15_000,
   /** The page size of `pagesOf` in a store with several shards. It is small, so calls during a failover wait less. */
   sharedPageRows: 100,
   /** The maximum size of the large rows in one step. A single row may exceed it. */
   stepBytes: 4 * MIB,
   /**
-   * The size above which a row counts as large. Checkpoints track only the sizes of large rows, because a full step of
-   * smaller rows takes less than 1 MB.
+   * A row above this size counts as large. A log's checkpoint records the size of its large rows, so that reads of the
+   * log fetch fewer rows. Smaller rows need no record: `stepRows` of them take less than 1 MB.
    */
   largeRowBytes: 4 * KIB,
   /**
    * The bytes that concurrent reads may reserve in one pool of `ReadBudget`. The decoding pools have their own limit.
    */
   readPoolBytes: 32 * MIB,
-  /** How much the cache may grow while a read holds off evictions. Beyond that, it evicts, and the read restarts. */
+  /**
+   * A read pins new rows in the cache, so that they are not evicted. If the cache grows by more than this meanwhile,
+   * the pin ends and the read restarts.
+   */
   pinnedBytes: 64 * MIB,
   /** A topic with many open tasks can load slowly. After this time, a batch of topics continues without it. */
   slowLoadMs: 1_000,
@@ -99,7 +111,10 @@ export const KNOBS = {
    * an open task holds up the completion cursor.
    */
   backoffInPlaceMs: 3_600_000,
-  /** A search of `ReadyTopics` drops topics whose shard has moved away. It returns early after about this many. */
+  /**
+   * Roughly how many topics of moved shards one `ReadyTopics.first` removes. It then returns the ready topics found so
+   * far.
+   */
   handedOverTopics: 4_000,
   /** The size of the feeder's cache that records, for each selection, whether parked or ready topics go next. */
   selectionBytes: 4 * MIB,
@@ -107,7 +122,10 @@ export const KNOBS = {
   prioritySteps: 4,
   /** A lease call stops waiting for parked topics after this many consecutive index reads have found none. */
   searchSteps: 8,
-  /** The table `round` caches the feeder's positions. Each shard has `roundSets` hash sets of `roundsPerSet` rows. */
+  /**
+   * The table `round` caches where each search for parked topics has stopped. In each shard, it is a hash table with
+   * `roundSets` buckets of `roundsPerSet` rows.
+   */
   roundSets: 1_000,
   roundsPerSet: 8,
   /** While a search for parked topics finds none, it stores its index position once in this many reads. */
@@ -130,7 +148,10 @@ export const KNOBS = {
   serviceBacklog: 1_000,
   /** The page size of the timer look-ahead, and the size of its sample of due timers. */
   lookaheadRows: 1_000,
-  /** The maximum number of topics that wait for services after the timer look-ahead has loaded them. */
+  /**
+   * The timer look-ahead loads topics whose timers are due. It keeps about this many loaded topics waiting for the
+   * services.
+   */
   lookaheadTopics: 50,
   /**
    * The completion scanner reads between the cursors of one log at most this often in a pass. So a long log cannot hold
@@ -167,8 +188,9 @@ export const KNOBS = {
   /** The time that one partition of the timer index covers. */
   timerPeriodMs: 3_600_000,
   /**
-   * One in this many deletions from the active index writes a marker row instead of a tombstone. The number is prime,
-   * so that all shards get markers.
+   * One in this many deletions from the active index writes a marker (an expiring row) instead of a tombstone. Markers
+   * count towards a read's row limit, so they bound the tombstones that one read scans. The number is prime, so that
+   * all shards get markers.
    */
   deletionsPerMarker: 127,
   /** The number of record slots in a journal. Kept low, so that a failover can read them all quickly. */

@@ -1,6 +1,7 @@
 /**
- * A local lease is held by a client of an embedded queue. A handler that blocks their shared event loop also delays the
- * lease's extension. The lease reaper could run first afterwards, so it spares leases whose extension is late.
+ * A local lease is held by a client in the same process as its embedded queue. If a handler blocks the event loop, the
+ * client cannot extend the lease in time. When the loop resumes, the lease reaper may run before the extension does. So
+ * the reaper skips a local lease while `isExtensionLate` is true.
  */
 
 /** The period during which a lease stays alive although its extension is late. In milliseconds since 1970. */

@@ -36,5 +36,8 @@ export function refusalOf(settings: TopicSettings, { tasks, bytes }: Waiting, si
 export const roomInShare = ({ limit, share }: { limit: number; share: number }, own: number, total: number): number =>
   Math.ceil((limit - (total - own)) * share) - own;
 
-/** Lowers the prefetch count (`ahead`) of a lease call whose `max` was lowered to `room`. Prefetched tasks are cut first. */
+/**
+ * Returns a lease call's prefetch count (`ahead`) after its `max` was lowered to `room`. Prefetched tasks are cut
+ * first: if `max` drops from 10 to 7, an `ahead` of 4 becomes 1.
+ */
 export const aheadWithin = (room: number, max: number, ahead: number): number => Math.max(0, ahead - (max - room));

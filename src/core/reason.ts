@@ -117,7 +117,8 @@ function placeIn(stack: string): string | null {
   // Rust frames match `JAVASCRIPT_FRAME` too, but are handled below with the other languages.
   if (frames.length > 0 && !frames[0]![1]!.endsWith('.rs'))
     return placeOf(frames.find(([, file]) => !LIBRARY.test(file!)) ?? frames[0]!);
-  // In other languages, the chosen frame may lie in an unknown library. A hash of all frames tells its callers apart.
+  // Appends a hash of all frames, because `OTHER_LIBRARY` knows only some libraries. Without the hash, errors from
+  // different callers of an unknown library would get the same place.
   const others = framesOf(OTHER_FRAME);
   const frame = others.find(({ input }) => !OTHER_LIBRARY.test(input)) ?? others[0];
   return frame ? `${placeOf(frame)} #${fnv1a(others.map(placeOf).join()).toString(36)}` : null;

@@ -167,10 +167,13 @@ export const isAhead = ({ firedUpTo }: Pick<ScheduleState, 'firedUpTo'>, now: nu
   firedUpTo > now + CLOCKS_DIFFER_MS;
 
 /**
- * The time after which the next firing of a schedule lies. Usually that is `firedUpTo`.
+ * Returns the time after which to look for a schedule's next firing. Usually that is `firedUpTo`.
  *
- * If `firedUpTo` lies in the future, either the clock was fast then, or it is slow now. So the schedule goes by the
- * clock, but keeps `firedUpTo` until it really fires. If the clock is corrected before that, no firing is repeated.
+ * If `firedUpTo` is well in the future, the search follows the current clock instead. The clock may have been fast at
+ * the last firing, and the schedule must not stall until `firedUpTo`.
+ *
+ * The clock may also be slow now. So the row keeps `firedUpTo` until the next firing. If the clock is corrected before
+ * then, no firing is repeated.
  */
 export function firesAfter(row: Pick<ScheduleState, 'firedUpTo' | 'nextAt'>, now: number): number {
   const { firedUpTo, nextAt } = row;

@@ -4,7 +4,7 @@ import { StoreUnavailableError } from '../storage/store.ts';
 
 /**
  * Returns a check that throws if the clock has jumped forward since this call. A command reads the time once, before it
- * loads rows. If that time was too early, as after a suspension, the command's tasks would expire or fall due early.
+ * loads rows. If the clock then jumps by an hour, a task with a delay of ten minutes would be due at once.
  */
 export function watchForJump(env: Pick<Environment, 'now' | 'monotonic'>): () => void {
   const offset = env.now() - env.monotonic();

@@ -33,9 +33,11 @@ export function decisionBytes({ changedRows, editedNames }: State): number {
 }
 
 /**
- * The bytes that the latest decision reserves in its commit for new content: a third of the content's length. The
- * commit must carry any content that could not be written ahead. The reserve caps that at about 3 million characters,
- * or 9 MB.
+ * The bytes that the latest decision reserves in its commit for new payloads, results and progress. If such content
+ * cannot be written ahead, the commit must carry it.
+ *
+ * The reserve is a third of the content's length. So a commit of 1 MiB is full at about 3 million characters. These
+ * take about 9 MB in the worst case, which is within the store's limit.
  */
 export function contentReserve({ changedRows }: State): number {
   let length = 0;

@@ -149,7 +149,8 @@ export class Engine {
   /** The timer for the next firing of each schedule. */
   readonly schedules: TimerQueue<string>;
   /**
-   * Keeps a schedule from changing while it fires. If its topic changed, a repeated firing would not be deduplicated.
+   * Keeps a schedule from changing while it fires. Message ids are unique only within a topic. So if the schedule got
+   * another topic, a repeated firing would enqueue its task a second time.
    */
   readonly scheduleLocks = new KeyedMutex();
   /** The prefix cleaner's timer for each prefix that has no settings left. */
@@ -429,8 +430,8 @@ export class Engine {
     const eviction = this.state.residents.handOver(isLost, KNOBS.evictionsPerTurn);
     const evictSome = (isFirstStep = false): void => {
       if (!eviction.next().done) this.env.soon(evictSome);
-      // Wakes all waiting lease calls when the eviction is done. A call looks at a limited number of topics. If those
-      // were all handed over, it has missed the ready topics behind them.
+      // Wakes all waiting lease calls when the eviction is done. A call examines only the first ready topics. If those
+      // all belonged to the lost shards, the call is waiting although other topics have tasks.
       else if (!isFirstStep) this.scheduler.waiters.wakeAll();
     };
     evictSome(true);
@@ -492,10 +493,11 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    // While commits fail, eviction gives up after `KNOBS.stepRows` topics that it cannot evict at once. Those topics
-    // pile up during an outage, because evicting them needs a commit.
+    // While commits fail, eviction stops after it has had to keep `KNOBS.stepRows` topics. Many topics cannot be
+    // evicted without a commit, and checking all of them each time would be slow.
     residents.evict(this.commits.inFlight, true, this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY);
-    // Eviction runs only after commits. If a pin has blocked eviction, the end of that pin starts another commit.
+    // A pin protects the rows of a running call from eviction. If memory is still over budget, this retries the
+    // eviction when the oldest pin ends. That takes a commit, because eviction runs only after commits.
     const pin = residents.isOverBudget ? residents.cache.oldestPin : undefined;
     if (pin !== undefined) pin.onEnd = () => void this.commits.join();
   }

@@ -140,7 +140,10 @@ export class GroupCommit {
     this.#send();
   }
 
-  /** Runs `flush` in a later callback, so that the caller's API key is not charged for sending others' changes. */
+  /**
+   * Runs `flush` in a later callback. A flush sends the changes of all calls, so its duration should not count against
+   * the server time of the caller's API key.
+   */
   flushSoon(): Promise<void> {
     return new Promise((resolve) => this.#env.soon(() => resolve(this.flush())));
   }

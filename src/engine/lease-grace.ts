@@ -12,8 +12,9 @@ import { dueTime } from './state/task-row.ts';
 
 const LEASE_GRACE_MS = 10_000;
 /**
- * Outages stop protecting a lease once commits have succeeded in this many separate seconds since it fell due. A slow
- * or flaky store would otherwise renew the grace for ever, and a dead worker would keep its task.
+ * Limits how long repeated outages can keep an overdue lease alive. Each second with a successful commit was a chance
+ * to extend the lease. After this many such seconds, further outages give that lease no grace. Otherwise a dead worker
+ * would keep its task for as long as the store is flaky.
  */
 const WORKING_SECONDS = 40;
 /**
@@ -41,8 +42,8 @@ export class LeaseGrace {
     },
   });
   /**
-   * For each topic, the time in the last entry that `#refusedAt` has evicted. It applies to the topic's leases that
-   * have no entry. So a flood of forged lease ids cannot end the grace of real leases by evicting their entries (Q10).
+   * The fallback for leases without an entry in `#refusedAt`: for each topic, the time in its last evicted entry.
+   * Reports with forged lease ids can push real leases out of `#refusedAt`. Those leases must keep their grace (Q10).
    */
   readonly #evictedAt = new LRUCache<string, number>(REFUSALS);
   /** The times of the last durable commits that were at least a second apart, the oldest first. */

@@ -98,8 +98,9 @@ export class Loader {
   }
 
   /**
-   * Selects the requests of a cache miss that `load` should get now. Slow loads are selected only when no other topic
-   * is missing, and never with other requests. So a call reserves no memory while it waits for them.
+   * Selects the requests of a cache miss to load next. If some wait for slow loads, the other requests go first, as
+   * long as they include a topic. Then the slow ones go alone, so that the call reserves no memory during its long
+   * wait.
    */
   nextRequests(requests: readonly LoadRequest[]): readonly LoadRequest[] {
     const slow = requests.filter((request) => this.awaitsSlowLoad(request));
@@ -400,8 +401,8 @@ export class Loader {
     }
     const rows = absent.size === 0 ? [] : await this.#readInSteps([...absent.values()]);
     const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
-    // A prefix that was resident when the read began was not read from the store, and may have been evicted since. Its
-    // old object is still current: had its sums changed, the cache pin would have kept it resident.
+    // Uses the objects in `resident` even if they were evicted during the read. They are still up to date, because the
+    // cache pin prevents the eviction of any prefix that changes during the read.
     return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
   }
 
@@ -463,7 +464,8 @@ export class Loader {
     };
     const readOrRetry = (page: { from: number; to: number }, index: number) =>
       read(page).catch((error: unknown) => {
-        // Retries only time-outs of later pages. Failing early loses little, and lets callers skip the topic at once.
+        // Retries a time-out once, except in the first `PARALLEL_PAGES` pages. A failure there wastes little work, and
+        // lets callers skip the unavailable topic at once.
         if (index < PARALLEL_PAGES || !(error instanceof PartitionTimeoutError)) throw error;
         return pause(this.#context, PAGE_RETRY_MS).then(() => read(page));
       });

@@ -155,7 +155,8 @@ export class EngineQueue extends QueueBase implements Queue {
   applyPrefix(row: PrefixRow): Promise<void> {
     return this.#run(async () => {
       await applyPrefix(this.#engine, row);
-      // Waits for a commit, which fails if another server has taken these shards, possibly with the old settings.
+      // Confirms by a commit that this server still owns its shards. If not, the call must fail, because the new owner
+      // may still have the old settings.
       await this.#engine.execute(() => null);
     });
   }
@@ -320,7 +321,10 @@ export class EngineQueue extends QueueBase implements Queue {
     await this.#engine.store.close();
   }
 
-  /** Runs an operation. Retries read-only ones on a local store, as a full disk fails all calls that share a commit. */
+  /**
+   * Runs an operation. On a local store, it retries a read-only operation after a `StoreUnavailableError`. A read waits
+   * for a shared commit, so on a full disk another call's write can make the read fail.
+   */
   async #invoke(name: QueueOperation, args: readonly unknown[]): Promise<unknown> {
     for (let attempt = 1; ; attempt++) {
       try {

@@ -15,11 +15,14 @@ export interface AuditableStore extends Store {
    * the checkpoints.
    */
   logsOfTasks(): AsyncIterable<LogOfTasks>;
-  /** Reads tasks of one segment. Absent: `readRange` finds all tasks of a log without its checkpoint. */
+  /**
+   * Reads tasks of one segment, even if the log's checkpoint is wrong or missing. A store omits this method if its
+   * `readRange` does not depend on the checkpoint.
+   */
   readSegment?(from: KeyOf<'task'>, limit: number): Promise<readonly Rows['task'][]>;
   /**
-   * Makes later reads return `LOST_CONTENT` for a missing payload or result. Absent: the store's reads never fail on
-   * one.
+   * Makes later reads return `LOST_CONTENT` for a missing payload or result, instead of throwing. A store omits this
+   * method if its reads never throw for missing content.
    */
   tolerateLostContent?(): void;
 }

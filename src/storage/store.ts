@@ -137,7 +137,10 @@ export interface Store extends Indexes {
 
 /** The write of one decision's large content. */
 export interface WriteAhead {
-  /** Settles when the write ends. A remote store rejects only if the unwritten content is too large for a commit. */
+  /**
+   * Settles when the write ends. If the write fails, a remote store puts the content into the commit instead. It then
+   * rejects only if the content is too large for a commit.
+   */
   readonly written: Promise<unknown>;
   /** Frees the content that no commit has used. Call it after `written` has settled. */
   release(): void;

@@ -386,7 +386,10 @@ export const isActive = ({
   delayed,
 }: Pick<CheckpointRow, 'nextId' | 'trimmed' | 'delayed'>): boolean => trimmed < nextId || delayed > 0;
 
-/** The reference to a value in the table `content`: `#BYTES+GROWTH` (see `contentGrowth`). No JSON begins with `#`. */
+/**
+ * Builds the text that a task's row holds in place of a value in the table `content`. Example: `#5000+120`, where 5000
+ * is `contentBytes`, and 120 is `contentGrowth`. No JSON begins with `#`.
+ */
 export const contentRef = (value: Content): string => `#${contentBytes(value)}+${parsingBytes(value)}`;
 export const isContentRef = (content: Content | null): boolean =>
   typeof content === 'string' && content.startsWith('#');
@@ -405,7 +408,7 @@ export const contentBytes = (content: Content | null): number =>
       ? Number.parseInt((content as string).slice(1), 10)
       : Buffer.byteLength(content);
 
-/** The memory that parsing adds to a value, or to the value behind a reference. */
+/** The extra bytes of memory that a value takes once it is parsed. It also accepts a `contentRef`. */
 export const contentGrowth = (content: Content | null): number =>
   isContentRef(content) ? Number((content as string).split('+')[1] ?? 0) : parsingBytes(content);
 

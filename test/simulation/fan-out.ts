@@ -17,8 +17,8 @@ export interface FanOut {
   /** The mean number of calls for a task, if workers wait at only two servers. Most tasks then cross servers. */
   readonly atTwo: number;
   /**
-   * How long a new task takes to reach the only waiting worker. The other servers still long-poll the owner for ready
-   * tasks, although their own workers have stopped waiting.
+   * How long a new task takes to reach the only waiting worker. Workers at all other servers have just stopped waiting.
+   * Those servers still have long polls open at the owner, but no worker to give the task to.
    */
   readonly pastBusyMs: number;
   /** The mean number of calls for a lease by priority and its ack, while each server has a backlog. */
@@ -45,7 +45,7 @@ async function measure(loop: EventLoop, servers: Servers): Promise<FanOut> {
       .flatMap(({ queue }) => CALLS.map((name) => queue.measures().peerCalls.get(name)?.seconds.count ?? 0))
       .reduce((sum, calls) => sum + calls);
 
-  /** Returns the mean number of peer calls per task. It ends before a long poll between servers needs renewing. */
+  /** Returns the mean number of calls between servers per task, with one worker at each of `withWorkers`. */
   const callsForTask = async (prefix: string, withWorkers: readonly Running[]): Promise<number> => {
     let onAcked = (): void => {};
     const work = async (server: Running): Promise<void> => {

@@ -35,7 +35,10 @@ const LONG_PAUSE_MS = 12_000;
 const WOKEN_MS = 1_500;
 /** The deadline for each call after faults have stopped, including long polls. */
 const CALL_TIMEOUT_MS = 60_000;
-/** The API keys that actors draw from; half get none. `limit` is out of reach, as checkers expect no refusals. */
+/**
+ * Each actor draws its API key from this list; `undefined` means no key. `limit` is so high that no key reaches its
+ * lease quota, because the checkers expect no such refusal.
+ */
 const API_KEYS = [undefined, undefined, ...['c', 'd'].map((id) => ({ id: id.repeat(12), share: 0.5, limit: 100_000 }))];
 
 export class Phases {
@@ -129,7 +132,8 @@ export class Phases {
     // The reference queue needs clocks that do not jump.
     if (scenario.jumpEveryMs === 0 && comparer.random.chance(0.3)) await comparer.run();
     const backlog = new Backlog('backlog', tenant.random.fork(), this.#world);
-    // Skips `Backlog` if timer periods are short. Reading weeks of them would take too many simulation steps.
+    // Skips `Backlog` if the run has shortened `timerPeriodMs`. `Backlog` lets weeks pass, and servers then read one
+    // partition of the timer index per period. That would take too many simulation steps.
     if (scenario.knobs.timerPeriodMs === undefined && backlog.random.chance(0.25)) await backlog.run(this.#deployment);
     this.violations.push(...tenant.violations, ...comparer.violations, ...faultComparer.violations);
     this.violations.push(...administrator.violations, ...(await this.#deployment.check()));

@@ -204,7 +204,8 @@ export function drawScenario(
   const rate = (on: boolean, mean: number): number => (on ? random.between(mean / 3, mean * 2) : 0);
   const delayMs = random.pick([0.3, 1, 3]);
   const isFlaky = has('unavailable') && random.chance(isShared ? 0.5 : 1);
-  // On SQLite, clock faults come with crashes, because a server's time can go back only across a restart.
+  // On SQLite, runs with clock faults also get crashes. A running server never lets its time go back, so only a restart
+  // can test that case.
   const hasCrashes = has('crashes') || hours || (has('clocks') && !isShared);
   const rates: FaultRates = {
     ...NO_FAULTS,
@@ -246,8 +247,8 @@ export function drawScenario(
     squatEveryMs: hours && !isShared ? 2_000 : 300,
     tasks: isShared ? random.int(60, 200) : random.int(100, 300),
     delayed: random.pick([0.14, 0.14, 0.5]),
-    // Stretches Cassandra runs, because a failover takes seconds. For the profile `hours`, only SQLite needs a large
-    // scale: on Cassandra, the hours pass while all servers are frozen.
+    // On Cassandra, slows the actors down, so that the load outlasts a failover of several seconds. On SQLite, slows
+    // them only for the profile `hours`. On Cassandra, that profile passes the hours by freezing all servers instead.
     timeScale: isShared
       ? random.pick(profile === 'calm' ? [1, 5] : [5, 15, 40])
       : hours

@@ -65,8 +65,8 @@ export async function setSchedule(
   const settings = await settingsOf(engine, topic);
   await engine.topicScan.checkedPause(topic);
   const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
-  // Calls `nextFirings` only to warm its cache for the answer. A rare pattern takes many milliseconds, and the time
-  // spent here is charged to the caller's API key.
+  // Computes the next firings now, so that `infoOf` finds them cached. A pattern that rarely fires takes many
+  // milliseconds, and at this point that time is charged to the caller's API key.
   nextFirings(given, env.now());
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   const change = (): ScheduleRow => {
@@ -288,7 +288,8 @@ function stateAfterChange(
 function taskOf(row: ScheduleRow, at: number): TaskInput {
   const own = firingMetadata(row.name, at);
   return {
-    // `JsonText` passes the stored JSON on unparsed, because the parsing time could be charged to no API key (Q10).
+    // `JsonText` avoids parsing the stored JSON. A firing has no caller, so no API key's budget would limit the time
+    // spent on parsing (Q10).
     payload: typeof row.payload === 'string' ? (new JsonText(row.payload) as never) : row.payload,
     messageId: firingId(row, at),
     metadata: { ...metadataOf(row), ...own },

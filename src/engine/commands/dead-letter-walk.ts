@@ -1,4 +1,4 @@
-/** The walk over dead letters that a redrive and a discard share. It works in steps, so that other calls run in between. */
+/** Walks over dead letters for a redrive or a discard. It works in steps, so that other calls run in between. */
 import { DEAD_TIER } from '../../core/bounds.ts';
 import { failureKind } from '../../core/reason.ts';
 import type { KeyOf, TaskRow } from '../../storage/tables.ts';
@@ -34,7 +34,7 @@ export async function walkDeadLetters(
   const isLetter = (task: TaskRow): boolean =>
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' && !isPastRetention(task, env.now());
   let changed = 0;
-  /** The common beginning of the names of the walked topics. */
+  /** The longest common start of the walked topics' names. Cached queries below it are cleared at the end. */
   let begin: string | undefined;
   const walk = async (topic: string): Promise<void> => {
     begin ??= topic;
@@ -61,8 +61,8 @@ export async function walkDeadLetters(
 }
 
 /**
- * Selects the dead letters with one kind of failure. A letter's kind never changes, so the result stays valid. It works
- * in time slices, because classifying one long stack trace can take 2 ms (Q10). It holds no rows during its pauses.
+ * Returns the keys of the dead letters whose `failureKind` is `reason`. It pauses after each `ROWS_SLICE_MS`, because
+ * classifying one long stack trace can take 2 ms (Q10). A letter's kind cannot change during a pause.
  */
 async function withReason(engine: Engine, page: readonly KeyOf<'task'>[], reason: string) {
   const { state, env, topicScan } = engine;

@@ -59,8 +59,9 @@ export interface Call {
 /** An upper bound for the time a server spends on retrying a call: the first try, a failover, and the second try. */
 const RETRY_SPAN_MS = 120_000;
 /**
- * How late a schedule's enqueue may reach the topic's owner: almost as long as the firing's message id is kept. The
- * span is long, because servers' clocks can differ by hours after the database's clock was set back.
+ * Replaces `RETRY_SPAN_MS` for the tasks of a schedule, whose message ids are kept for at least a day. The span is long
+ * because `checkRetry` compares the clocks of two servers. These can differ by hours after the database's clock was set
+ * back.
  */
 const FIRING_SPAN_MS = FIRING_WINDOW_MS - RETRY_SPAN_MS;
 
@@ -119,7 +120,8 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
   const message = messageId === null ? null : messageRow(engine, topic, messageId, task, now);
   const isKnown = message !== null && message.generation >= topic.generation;
   const isDebounced = task.onDuplicate === 'debounce' && isKnown;
-  // If the id's last task was waiting for a running task (see `HELD`), the new task must wait for that task too (Q6).
+  // `heldBy` is the uid of a running task with the same message id (see `HELD`). The new task inherits the wait for it,
+  // so that the two never run at once (Q6).
   let heldBy = isKnown ? message.heldBy : null;
   if (messageId !== null && message !== null && isDuplicate(message, messageId, task, topic, now)) {
     const known = {
@@ -258,8 +260,8 @@ function insert(
 function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDuplicate }: CheckedTask, now: number) {
   const key = { topic: topic.name, key: messageIdKey(messageId) };
   let row = state.get('message', key);
-  // A prefix's purge frees all message ids, but a task enqueued during the purge may survive it. Moves such a task's id
-  // to the current generation, so that the id stays taken (Q6).
+  // Keeps the message id taken if its task has survived a purge (Q6). A purge of a prefix first purges each topic, and
+  // then frees all ids by raising `generation`. A task enqueued in between survives, but has the old `generation`.
   if (
     row?.settledAt === null &&
     row.generation < topic.generation &&
@@ -268,8 +270,8 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     state.put('message', row, changed(row, { generation: topic.generation }));
     row = state.get('message', key);
   }
-  // If a purge has freed the message id, the new task will overwrite this row. So a task that the row holds back (see
-  // `HELD`) must be released first, or it would wait for ever.
+  // Ends the wait of a debounced task (see `HELD`) if a purge has freed its message id. The new task will overwrite
+  // `row.heldBy`, and nothing would end that wait afterwards.
   if (row?.heldBy != null && row.generation < topic.generation) {
     endHold(state, messageId, row, now);
     row = state.get('message', key);
@@ -317,7 +319,10 @@ export function checkRetry(firstTriedAt: number | undefined, now: number, spanMs
   throw new QueueError('outcome-unknown', 'A server has not confirmed the tasks in time. They may have run already.');
 }
 
-/** Refuses a retry if the dedup window is so short that the first try's task may have run and been forgotten. */
+/**
+ * Refuses a retried enqueue if the topic keeps message ids for less than `RETRY_SPAN_MS`. The first try's task may have
+ * run, and its id may have expired. The retry would then run the task twice.
+ */
 function assertWouldRemember(topic: Topic, messageId: string): void {
   const windowMs = dedupWindowOf(messageId, topic.settings);
   if (windowMs === null || windowMs >= RETRY_SPAN_MS) return;

@@ -61,7 +61,10 @@ interface Call {
   hasMetBlocked: boolean;
 }
 
-/** While more than this many bytes of leased rows wait to be parsed, a call takes only `BACKLOGGED_BYTES` (Q10). */
+/**
+ * Backpressure for leased rows that wait in memory to be parsed (Q10). Above this many bytes, the size limit of each
+ * lease call drops from `ANSWER_BYTES` to `BACKLOGGED_BYTES`.
+ */
 const MAX_GRANTED_BYTES = 4 * ANSWER_BYTES;
 const BACKLOGGED_BYTES = ANSWER_BYTES / 64;
 
@@ -105,8 +108,8 @@ export function lease(engine: Engine, asked: CheckedLease): readonly Grant[] | n
     state.undo.set(topic, 'leaseCalls', topic.leaseCalls + 1);
     if (worker !== null) state.undo.afterDecision(() => scheduler.workers.noteLease(worker, topic.name, call.now));
   }
-  // If the call was used up by ending purged or expired tasks, counts a round-robin turn for the last task's topic. The
-  // next run then reaches other topics.
+  // If the call has spent a whole step on ending purged or expired tasks, charges the last such topic one round-robin
+  // turn. Otherwise that topic would stay first, and block the others until all its stale tasks have ended.
   if (call.ended.length >= KNOBS.stepRows) feeder.countTurns(request, call.ended.at(-1)!, 1);
   state.undo.afterDecision(() => void feeder.fill(request));
   if (call.tasks.length > 0) return call.tasks;
@@ -136,7 +139,10 @@ function withinKeyShare(engine: Engine, request: CheckedLease): CheckedLease {
   );
 }
 
-/** Whether the caller's API key may keep one more topic in memory with a lease. */
+/**
+ * Whether the caller's API key may lease from one more topic. A lease keeps its topic in memory, and each key has only
+ * a share of that memory.
+ */
 const mayPinMore = ({ leases, memory }: Engine, { key }: CheckedLease): boolean =>
   key === undefined || memory.fitsKeyShare(key.share, leases.pinnedBytesOf(key.id), leases.pinnedBytes);
 
@@ -283,8 +289,8 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
         share.count++;
         share.allowed--;
         left--;
-        // In an ordered topic, stops after a task whose earlier lease ran out. The worker may release that task
-        // unstarted (`client/suspects.ts`), and later tasks must not overtake it.
+        // In an ordered topic, takes no more tasks after one whose earlier lease ran out. The worker may suspect that
+        // task of a crash, and release it unstarted (`client/suspects.ts`). Later tasks would then overtake it.
         if (topic.settings.ordered && lapsesOf(row.history) > 0) [share.allowed, left] = [0, 0];
       }
     }
@@ -328,8 +334,8 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // The scan cursor has skipped many settled tasks, so this ends the run to commit the new cursor. A cache miss would
-    // roll the cursor back, and the next run would need all skipped rows in the cache again.
+    // After skipping many settled tasks, makes `isFull(call)` true, so that the new scan cursor is committed. A cache
+    // miss would roll the cursor back, and the rerun would need all skipped rows in the cache again.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       return null;
@@ -344,8 +350,8 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
 }
 
 /**
- * Backs off from a topic whose log counts ready tasks, but has none to lease. At the front of the round robin, the
- * topic would starve the others. The rescuer later restores the retries that the log's retry queue has lost.
+ * Skips a topic for a while, because its log counts ready retries that are missing from the retry queue. Otherwise the
+ * topic would stay first in the round robin, and starve the others. The rescuer restores the missing retries later.
  */
 function skipUnleasableLog({ state, scheduler }: Engine, call: Call, log: Log): void {
   invariant(log.readyRetries > 0, log.toRow(), 'a task is counted as ready, but does not exist');
@@ -412,7 +418,7 @@ function logsInOrder(topic: Topic, tiers: ReadonlySet<number> | null): readonly 
   const { buckets, tierShare } = topic.settings;
   if (buckets !== null) {
     const first = topic.leaseCalls % buckets;
-    // Tiers above the buckets hold tasks from before the topic had buckets. They come last.
+    // A log with `tier >= buckets` holds tasks from before `buckets` got its current value. Such logs come last.
     const rank = ({ tier }: Log): number =>
       tier < buckets ? (tier - first + buckets) % buckets : TIERS - tier + buckets;
     return logs.sort((a, b) => rank(a) - rank(b));

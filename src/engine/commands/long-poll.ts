@@ -127,12 +127,12 @@ class LongPoll {
       quarantineDamaged(this.#engine.state, error);
       return this.#avoidUnavailable(error);
     }
-    // If the feeder's read has failed, throws its error now. This affects only a call that has found no task and would
-    // search again.
+    // The state is still `leasing` if the call has found no task, and would search again. If `feeder.fill` has failed,
+    // this throws its error instead.
     if (this.#state.name === 'leasing') await filling;
   }
 
-  /** Lets the next decision avoid rows that are unavailable. @throws the error, if there is no other topic or no time */
+  /** Lets the next decision avoid unavailable rows. @throws the error, if there is no other topic or no time */
   #avoidUnavailable(error: unknown): void {
     if (!(error instanceof PartitionUnavailableError)) throw error;
     const { names, prefixes } = this.#request;
@@ -285,8 +285,8 @@ export async function untilReady(
 }
 
 /**
- * Whether the feeder may still find tasks in a tier that `counts` lacks, and that `order: 'priority'` must serve first.
- * If so, answering now could make the peer lease from a lower tier (Q7).
+ * Whether the feeder is still searching a tier that has no count yet, but that `order: 'priority'` would serve. For
+ * example, tier 2 fills the request while tier 9 is being searched. An answer now would make the peer skip tier 9 (Q7).
  */
 function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: readonly number[]): boolean {
   if (request.order !== 'priority') return false;
@@ -306,13 +306,14 @@ function readyByTier(engine: Engine, request: CheckedLease): readonly number[] {
   let left = request.max;
   const allowances = new Map<Topic, number>();
   /**
-   * Counts a topic's ready tasks in a tier. With `order: 'priority'`, the count is capped at what the call may take, so
-   * that unleasable tasks do not fill `request.max` and hide the lower tiers (Q7).
+   * Counts a topic's ready tasks in a tier. With `order: 'priority'`, counts only as many as the topic's limits allow.
+   * Otherwise 100 ready tasks with a limit of 1 could use up `request.max`, and no lower tier would be counted (Q7).
    */
   const countIn = (topic: Topic, tier: number): number => {
     const ready = topic.settings.ordered ? topic.readyRows : topic.log(tier).ready;
     if (!isByTier) return ready;
-    // A blocked topic counts as one task, so that a lease call comes and removes it from the ready topics.
+    // Counts one task even if the topic's limits allow none. The peer then sends a lease call, which removes the
+    // blocked topic from `readyTopics`.
     const allowed = allowances.get(topic) ?? Math.max(1, allowedIn(engine, topic, request));
     allowances.set(topic, Math.max(0, allowed - ready));
     return Math.min(ready, allowed);

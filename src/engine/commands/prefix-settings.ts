@@ -22,7 +22,8 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
   for (let refreshedAt = 0; ; await refreshPrefixes(engine, silentLogger)) {
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
-      // Decides if all changes are known, or if a refresh has already failed to find them (the store has lost a row).
+      // Runs `decide` once this server knows all changes. If a refresh has not found them all, the store has lost a
+      // row. `decide` then runs anyway, or this loop would never end.
       return slots.changes >= changes || refreshedAt === changes ? { answer: decide() } : changes;
     });
     if (typeof outcome === 'object') return outcome.answer;
@@ -59,7 +60,8 @@ export function putSlot(engine: Engine, slot: number, columns: typeof FREE_SLOT)
   };
   put({ slot }, columns);
   put(PREFIXES_VERSION, FREE_SLOT);
-  // After a rollback, reapplies the former settings to the topics. The caller cannot, as it may have timed out by then.
+  // If this change is rolled back, reschedules the prefix's topics with the restored settings. This cannot be left to
+  // the caller, which may time out before the rollback.
   state.undo.record(() => env.soon(() => void reschedulePrefix(engine, prefix)));
 }
 
@@ -93,8 +95,8 @@ export async function refreshPrefixes(engine: Engine, log: QueueLogger): Promise
       await applyPrefix(engine, row);
     }
   }
-  // The version in the row `PREFIXES_VERSION` equals the sum of all other versions. If the sum is lower, a changed row
-  // has not reached the tables yet. The version is then not recorded, so that the next run reads again.
+  // Marks the refresh as complete only if it has seen all changes. `version` counts the changes made, and `changes`
+  // counts those in the rows just read. If a changed row has not reached the tables yet, the next refresh reads again.
   if (changes >= version) prefixes.refreshedVersion = version;
 }
 

@@ -71,8 +71,9 @@ export const checksumOf = (topic: string, messageId: unknown, payload: Payload):
   crc32(payload, crc32(`${topic}\n${String(messageId)}`));
 
 /**
- * Merges a producer's receipts from several shards into one that any shard can use. The last call may be stored in only
- * some shards. So a sequence number without an entry (a *gap*) may not be enqueued yet.
+ * Merges a producer's receipts from several shards into one that any shard can use. The result can have *gaps*, because
+ * the producer's last call may have reached only some shards. For example, with entries for 7 and 9, a retry must still
+ * enqueue task 8.
  * @param rows at least one
  */
 export function mergeReceipts(rows: readonly ProducerRow[]): Pick<ProducerRow, 'sequence' | 'keepUntil' | 'value'> {
@@ -148,8 +149,8 @@ export class Receipt {
 
   /** Replaces the stored receipt, if the call had new sequence numbers. */
   save(isStoreFull: boolean): void {
-    // Creates no new receipt if the store is full or all tasks were refused (Q10). A deduplicated task counts as
-    // accepted: its retry may come after the dedup window, when only the receipt can recognize it.
+    // Creates no new row if the store is full or all tasks were refused, so that refused calls take no space (Q10). A
+    // deduplicated task does get a receipt. Otherwise a retry after the dedup window would enqueue it.
     if (!this.#hasNewEntries || (this.#row === null && (isStoreFull || !this.#hasAccepted))) return;
     const last = this.#entries.at(-1)![0];
     this.#state.put('producer', this.#row, {
@@ -157,8 +158,8 @@ export class Receipt {
       version: (this.#row?.version ?? 0) + 1,
       sequence: Math.max(last, this.#highest),
       keepUntil: this.#now + RECEIPT_MS,
-      // Keeps the stored entries if the call has only added numbers that a merged receipt lacked (see `mergeReceipts`).
-      // Retries of the call's other tasks still need those entries.
+      // If the call has only filled gaps of a merged receipt (see `mergeReceipts`), keeps the stored entries too. They
+      // may belong to the same call of the producer, so a retry still needs them.
       value:
         last > this.#highest
           ? JSON.stringify(this.#entries)

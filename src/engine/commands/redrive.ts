@@ -93,7 +93,10 @@ function letterOf({ state, env }: Engine, name: string, id: string): Letter {
   }
 }
 
-/** Completes the advice "enqueue it …" for a settled task, whose message id may still deduplicate a plain enqueue. */
+/**
+ * Returns the end of the hint "enqueue it …". For a task with a message id, the hint names `onDuplicate: 'again'`,
+ * because a plain enqueue could be dropped as a duplicate.
+ */
 export const anew = ({ messageId }: Pick<AnyTask, 'messageId'>): string =>
   messageId === null ? 'anew' : 'anew (under the same message id only with onDuplicate "again")';
 

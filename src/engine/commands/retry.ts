@@ -18,8 +18,8 @@ import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
 /**
- * The most retries that an ordered topic normally has. Only tasks leased before it became ordered can exceed this.
- * Excess retries move to new rows, because each retry that stays in its original row takes memory (Q10).
+ * An ordered topic may keep at least this many retries in their original rows, which preserves their order. There is a
+ * limit because each such retry takes memory (Q10). Only leases from before the topic became ordered can exceed it.
  */
 const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
@@ -84,8 +84,8 @@ export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failur
   if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
     const history = historyWith(row, outcome === 'nack' ? { ...failure, outcome: 'dead' } : failure, now);
     deadLetter(state, row, { history, reason, ...change }, now, byWorker);
-    // Releases the later tasks of this lease call if a dead letter stops the topic, or if the worker has not reported.
-    // The worker may not have started them, so they must not lose an attempt.
+    // Releases the tasks that were leased together with `row` and follow it. With `stopAtDead`, they must not run.
+    // Without a report from the worker, they may never have started, so they must not lose an attempt.
     if (topic.settings.ordered && (topic.settings.stopAtDead || !byWorker))
       releaseFollowers(engine, topic, row, byWorker, now);
     return;
@@ -111,8 +111,8 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
-  // Whether the retries are too many and too far apart for the checkpoint's `openRanges`. If so, the task moves to a
-  // new row, so that a load of the topic need not read the settled tasks between the retries.
+  // A checkpoint lists its open tasks in at most `KNOBS.openRanges` ranges of ids. Many scattered retries would make
+  // the ranges include settled tasks, which each load of the topic must read. So such a retry moves to a new row.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;

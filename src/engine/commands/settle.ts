@@ -57,7 +57,10 @@ interface Item<K extends Kind = Kind> {
    */
   readonly receivedAt: number;
   readonly jitter: number;
-  /** Whether the report has a payload and the store was full. Checked once, because that payload may fill the store. */
+  /**
+   * Whether the store was full when the call arrived. Always false for a report without a payload. A later check could
+   * refuse the report because its own payload has just filled the store.
+   */
   readonly isStoreFull: boolean;
 }
 
@@ -97,8 +100,8 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   }
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>
     settleInSteps(engine, items, results).catch((error: unknown) => {
-      // After a store fault such as a full disk, keeps leases from running out for a while, as workers cannot extend
-      // them. On a remote store, the engine already does so after each refused commit.
+      // Gives leases a grace period after a store fault such as a full disk, because workers cannot extend them. On a
+      // remote store, the engine already does so after each refused commit.
       const isStoreFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
       if (!engine.commits.isRemote && isStoreFault && !isUnreadable(error)) engine.leaseGrace.afterOutage();
       return settleApart(engine, items, results, error).finally(() => {
@@ -132,11 +135,13 @@ async function settleInSteps(engine: Engine, items: readonly Item[], results: Re
 }
 
 /**
- * Applies the remaining reports in independent groups, after a row could not be read. Otherwise one such row would fail
- * all reports of the call, and finished tasks of healthy topics would run again. It refuses the groups that still fail.
+ * Answers the reports that are left after `settleInSteps` has failed with `error`.
  *
- * If a topic has changed its owner between two steps, it refuses just the remaining reports with `not-owner`. The
- * cluster must not retry the applied reports: they would get `lease-lost` if their tasks were leased again.
+ * If a row was unreadable, retries the reports in independent groups, and refuses only the groups that fail again.
+ * Otherwise one bad row would fail all acks of the call, and finished tasks would run again.
+ *
+ * If a topic has changed its owner between two steps, refuses the remaining reports with `not-owner`. Throwing would
+ * make the cluster repeat the applied reports too. Those would get `lease-lost` if their tasks were leased again.
  * @throws `error` if no report of the call could be applied. QueueError `outcome-unknown` if a later commit has failed
  */
 async function settleApart(engine: Engine, items: readonly Item[], results: Results, error: unknown): Promise<void> {
@@ -166,8 +171,8 @@ const isUnreadable = (error: unknown): boolean =>
   error instanceof TopicsUnavailableError || error instanceof StoreDamagedError;
 
 /**
- * The share of a step's bytes that is budgeted for each nack or release: 10 KiB. One report adds at most that much to a
- * task's attempt history, unless its texts need many JSON escapes.
+ * How much one nack or release can add to a task's attempt history, as a fraction of `KNOBS.stepBytes`: about 10 KiB.
+ * Only texts with many JSON escapes add more.
  */
 const HISTORY_SHARE = 1 / 400;
 
@@ -195,8 +200,8 @@ function replacedBytesOf(state: State, { token: { place }, input }: Item): numbe
 }
 
 /**
- * An upper bound for the bytes that the tasks of an item add to a step. In an ordered topic, a nack or a release may return all
- * leased tasks.
+ * Estimates the most bytes of task rows that one report can change. In an ordered topic, a nack or a release also
+ * releases the later tasks of its lease call. So the estimate then includes all leased tasks of the topic.
  * @param counted the ordered topics whose leased tasks the step already includes
  */
 function taskBytesOf(state: State, { kind, token: { place } }: Item, counted: Set<string>): number {
@@ -252,10 +257,11 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
 }
 
 /**
- * Whether a report on an ended lease asks for the state that the task already has. Such a report succeeds, so
- * settlements are idempotent.
+ * Whether a report on an ended lease has already taken effect, such as a second ack for a `done` task. Such a report
+ * succeeds, so a worker can safely repeat it.
  *
- * One exception: `releaseFollowers` ended the lease, and the report asks for a delay, a change or a dead letter.
+ * `releaseFollowers` only releases a task. After it, a report that asks for more has not taken effect: a delay, a new
+ * payload or priority, or a dead letter.
  */
 function isApplied({ kind, input }: Item, row: TaskRow): boolean {
   if (row.status === 'done') return kind === 'ack';

@@ -42,7 +42,10 @@ interface Interval {
 export class Activity {
   /** The oldest interval first. */
   #intervals: readonly Interval[] = [];
-  /** The end of the last reported interval. Events with an earlier time count at this time, so that none is missed. */
+  /**
+   * The end of the last interval that `recentEvents` has reported. An event with an earlier time is counted in a later
+   * interval, because the report of its own interval has already been sent.
+   */
   #reportedUntil = Number.NEGATIVE_INFINITY;
   /** The scopes that have a chart. */
   #charted: ReadonlySet<string> = new Set();
@@ -135,8 +138,8 @@ export class Activity {
 
   #intervalAt(time: number): Interval {
     const last = this.#intervals.at(-1);
-    // A slow call may pass a time from an earlier interval, and is counted in the latest one. A much earlier time means
-    // that the clock was set back, and starts a new interval.
+    // Counts a late event, such as one from a slow call, in the latest interval. But a `time` that is `KEPT_MS` or more
+    // behind means that the clock was set back. A new interval then starts at that time.
     const now = time > this.#reportedUntil - KEPT_MS ? Math.max(time, this.#reportedUntil) : time;
     if (last !== undefined && now < last.at + INTERVAL_MS && now > last.at - KEPT_MS) return last;
     const next: Interval = {

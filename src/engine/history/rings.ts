@@ -17,8 +17,9 @@ export const HEARTBEAT_MS = 300_000;
 export const TREND_MS = 7_200_000;
 
 /**
- * The length and number of the steps in each span. `olderMs` is extra time kept before the span, because a chart that
- * begins in an idle period takes its counts from an older row. In `1d`, it also covers yesterday's steps for trends.
+ * Each ring covers `steps` steps of `stepMs`, plus `olderMs` before them. Most idle steps have no row, so a chart that
+ * begins with one needs the counts of an older row. `1d` keeps `TREND_MS` more, because a trend compares the last two
+ * hours with the same hours yesterday.
  */
 export const RINGS: Readonly<Record<HistorySpan, Readonly<Record<'stepMs' | 'steps' | 'olderMs', number>>>> = {
   '5m': { stepMs: INTERVAL_MS, steps: 30, olderMs: HEARTBEAT_MS },
@@ -42,7 +43,7 @@ export const keyOfStep = (span: HistorySpan, at: number): KeyOf<'history'> => ({
 /** The events of one scope in one step, and its counts at the end. */
 export interface Sample extends ScopeEvents {
   readonly counts: TopicCounts;
-  /** Set if no server was recording just before this step. The time since the previous row is then unknown, not idle. */
+  /** Set if no server was recording just before this step. The time since the previous row is unknown, not idle. */
   readonly followsOutage?: true;
 }
 

@@ -27,8 +27,8 @@ export const countEvents = ({ enqueued, completed, failed, deadLettered, expired
 export const attemptsOf = ({ completed, failed }: ScopeEvents): number => completed + failed;
 
 /**
- * How busy a scope is: the tasks that arrive or the attempts that end, whichever are more, plus the seconds that they
- * ran. So a topic is no less busy when it gets slow.
+ * Scores how busy a scope is, by its throughput plus its run time in seconds. By throughput alone, a topic that gets
+ * slow could drop out of the busiest scopes.
  */
 export const loadOf = (events: ScopeEvents): number =>
   Math.max(events.enqueued, attemptsOf(events)) + totalMs(events.run) / 1_000;

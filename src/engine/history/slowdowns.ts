@@ -22,10 +22,10 @@ export interface Comparison {
 }
 
 /**
- * Returns at most one slowdown of each measure.
- * @param latest a small recent sample, which shows a large slowdown early
- * @param longer a larger sample, which also shows a slowdown of only some tasks. It counts only while `latest` may be
- * slow too, so a topic that has recovered is not reported
+ * Returns at most one slowdown of the run time, and one of the waiting time.
+ * @param latest a small sample of the newest attempts. It shows a large slowdown early
+ * @param longer a larger sample, which can show that only some tasks are slow. Its slowdown is ignored if `latest` is
+ * clearly fast, because the scope has then recovered
  */
 export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Slowdown[] {
   return (['runMs', 'waitMs'] as const).flatMap((measure) => {
@@ -38,8 +38,8 @@ export function slowdownsOf(latest: Comparison, longer: Comparison): readonly Sl
         const above = (ms: number): number => Math.max(least.factor * ms, ms + least.ms);
         const slowMs = above(before.ms);
         const isSlow = Math.min(now.atLeast, estimate(latest.recent[name], rank)?.atMost ?? 0) >= slowMs;
-        // Yesterday's percentile is uncertain too, so today's must clearly exceed its upper bound, `before.atMost`. A
-        // significant z-test is accepted instead, because one outlier can inflate that bound.
+        // Rules out chance in either of two ways: today's confidence interval lies well above yesterday's, or the
+        // z-test is significant. The z-test is needed because one outlier yesterday can make `before.atMost` huge.
         if (isSlow && (now.atLeast >= above(before.atMost) || zScore(recent[name], yesterday[name], slowMs) >= Z_SCORE))
           return { measure, percentile: rank, recentMs: now.ms, yesterdayMs: before.ms };
       }

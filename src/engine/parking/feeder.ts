@@ -120,7 +120,8 @@ export class Feeder {
     if (feeds.length === 0) return named.length === 0 ? ready : [...ready, ...named].sort(byLastLease).slice(0, count);
     const inLine = this.#frontOfLines(feeds, selection, count);
     const name = [...feeds.map((feed) => feed.name), ...(selection.names ?? [])].join('\n');
-    // Starts a new counter at a hash. From 0, a worker that always names new topics would always get the same order.
+    // The counter for a new list of topic names starts at a hash. If it started at 0, a worker that names different
+    // topics in each call would always get the parked topics first.
     const call = this.#calls.get(name) ?? (selection.names?.length ? fnv1a(name) : 0);
     state.undo.afterDecision(() => this.#calls.set(name, call + 1));
     if (ready.length + named.length < count) this.noteShortage(selection);
@@ -130,7 +131,10 @@ export class Feeder {
     return interleave(call % 2 === 0 ? [parked, ready] : [ready, parked], count);
   }
 
-  /** Lets more parked topics become ready (`admits`), after a call found too few ready ones. Call it in a decision. */
+  /**
+   * Notes that a lease call has found too few ready topics. Each of its feeds may then unpark `KNOBS.admittedTopics`
+   * topics early (see `admits`). Call it inside the decision.
+   */
   noteShortage(selection: Selection): void {
     const { state, shards } = this.#engine;
     if (shards.areAllLoaded) return;
@@ -187,9 +191,10 @@ export class Feeder {
   }
 
   /**
-   * Moves a small or busy parked topic to the ready topics when it gets a new task. A topic that has even one ready
-   * task is parked when it is loaded, for example after a restart. Without this, all its new tasks would wait for the
-   * feed too. Call it inside the decision.
+   * Unparks a topic that gets a new task, if the topic is small or busy (`SMALL_TOPIC`). Call it inside the decision.
+   *
+   * One old ready task is enough to park a topic when it is loaded. Without this method, all new tasks of that topic
+   * would wait until a feed reaches it.
    */
   onEnqueued(topic: Topic): void {
     const { state, scheduler } = this.#engine;
@@ -213,7 +218,7 @@ export class Feeder {
   /** Whether a feed has finished its search without finding this log's ready tasks. Used to detect lost wake-ups. */
   hasPassedOver(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>, shard: number): boolean {
     if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
-    // Counts as missed, because no feed searches a shard whose active topics should all be in memory.
+    // No feed searches a shard in `shards.loaded`, so no feed will find this log.
     if (this.#engine.shards.loaded.has(shard)) return true;
     return [...this.#feeds.of(topic)].some(
       (feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic),
@@ -221,8 +226,9 @@ export class Feeder {
   }
 
   /**
-   * Resets a request's feeds, after a lease call has failed to read a feed's stored position in some shard. A reset
-   * feed queues no topics of a shard until it has read that position, so lease calls avoid the unavailable shard.
+   * Empties the lines of a request's feeds, and makes the feeds resume at their stored positions. Call it when a lease
+   * call cannot read such a position. The feeds then queue no topics of that shard until the position is readable, so
+   * lease calls go on with the other shards.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;

@@ -24,8 +24,8 @@ import type { TimerReader } from './timer-reader.ts';
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * Evicting a topic loses `Log.expiries`, so the task expirer must later read all its ready tasks again. The topic is
- * therefore evicted only if the time until its next expiry is at least this value times its number of ready tasks.
+ * Keeps a topic resident if a task expires soon: within this time for each ready task of the log, so within 10 s for
+ * 1,000 tasks. Eviction would lose `Log.expiries`, and the task expirer would have to read all those tasks again.
  */
 const EXPIRY_MS_PER_TASK = 10;
 
@@ -46,7 +46,7 @@ export function laneOf(log: Counts, isOrdered: boolean): number | null {
   return isOrdered && log.tier < TIERS ? ORDERED_TIER : log.tier;
 }
 
-/** Whether readers of the active index skip a lane, because the shard's root prefix does not list it. */
+/** Whether a lane is missing from `lanes`, the bit set in a shard's root prefix. Index readers skip such a lane. */
 export const skipsLane = ({ lanes }: { readonly lanes: number }, lane: number | null): boolean =>
   lane !== null && (lanes & (1 << lane)) === 0;
 
@@ -177,11 +177,10 @@ export class IndexEntries {
   }
 
   /**
-   * The next time at which a log has work that no call triggers. A log with leases is always due now, so that a new
-   * owner of the shard loads it at once and knows all leases.
-   * @param includesLimits whether the end of a rate limit or cooldown counts as work. This matters for an evicted
-   * topic, which nothing else would load at that time. After a failover, the feeder loads all topics with ready tasks
-   * anyway
+   * The next time at which a log needs background work, such as expiry or trimming. A log with leases is always due
+   * now, so that a new owner of the shard loads it at once and knows all leases.
+   * @param includesLimits whether the end of a rate limit or cooldown counts too. An evicted topic needs that timer,
+   * because nothing else would load the topic when it can be leased again
    */
   #dueAt(log: Log, now: number, includesLimits: boolean): number {
     const { topic, tier } = log;

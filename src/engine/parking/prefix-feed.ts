@@ -19,16 +19,17 @@ import { readPosition, storePosition } from './round-positions.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /**
- * A round skips topics that entered the index more than this long after its start, provided that another round follows.
- * Otherwise new topics with ascending names could prolong a round for ever.
+ * A topic is too new for a round if it entered the index more than this long after the round began. If another round
+ * will follow (`isStale`), the topic is left to that round. Otherwise a stream of new topics with ascending names could
+ * keep the round from ever ending.
  */
 const LISTED_LATER_MS = 10_000;
 /** How many newly ready topics (`newcomers.ts`) a step may add to `Feed.line`, as a share of the topics it loads. */
 const NEWCOMER_SHARE = 0.1;
 
 /**
- * The initial `servedAt`. `#resume` adds the time of the stored position to it. The sum stays negative, so turns under
- * a former owner sort before all turns on this server.
+ * The initial `Feed.servedAt`. A feed that resumes from a stored position gets `LONG_AGO + storedAt`, which is still
+ * negative. So resumed feeds keep their order, and go before all feeds that have had a turn on this server.
  */
 const LONG_AGO = Number.MIN_SAFE_INTEGER;
 
@@ -76,7 +77,7 @@ export class Feed {
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
   /** Whether the last step read an index page whose topics were all too new for this round (`LISTED_LATER_MS`). */
   #isSkipping = false;
-  /** Whether `#readPage` found a leasable topic when it last loaded some topics of a skipped page. */
+  /** Whether topics that are too new for this round seem leasable, judging by the last few that `#readPage` loaded. */
   #areSkippedLeasable = true;
   /** How many newcomers may still join the line in this step. */
   #newcomerRoom = 0;
@@ -103,8 +104,9 @@ export class Feed {
   }
 
   /**
-   * Whether the feed is likely to find more topics soon. Its search must be unfinished. Also, `emptySteps` must be
-   * below `steps`, or the feed must be passing leasable topics that its next round will find.
+   * Whether an unfinished search is likely to find more topics soon. That holds in two cases:
+   * - Fewer than `steps` steps in a row have found nothing.
+   * - The round is skipping leasable topics as too new. The next round will find them.
    */
   isPromising(steps: number): boolean {
     return (this.emptySteps < steps || (this.#isSkipping && this.#areSkippedLeasable)) && !this.isComplete;
@@ -209,8 +211,8 @@ export class Feed {
       this.#advance(round, next);
     };
     const decide = (topics: readonly Topic[]): void => {
-      // The position is usually stored at a topic's first turn. If the feed finds no topics, it is stored here
-      // every few steps. Otherwise each restart would scan the same fruitless range again.
+      // Stores the position every few steps while the feed finds nothing, so that a restart need not scan that range
+      // again. Usually `countTurns` stores the position, but only when a topic is leased.
       const isLongStretch =
         this.line.size === 0 && this.emptySteps % KNOBS.stepsPerPosition === KNOBS.stepsPerPosition - 1;
       if (isLongStretch && engine.owns('round', { shard })) this.#storePosition(shard, round.from, round.startedAt);

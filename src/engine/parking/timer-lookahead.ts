@@ -121,8 +121,9 @@ export class TimerLookahead {
 }
 
 /**
- * Returns the position after all timers with the same time and common prefix as two entries. Skipping to it passes a
- * million simultaneous timers in a few pages. Null: the entries differ in their time, or share no prefix.
+ * Returns the position at which to skip a run of simultaneous timers below one prefix. If `crawl/a` and `crawl/b` are
+ * both due at noon, the position lies after all timers of `crawl/*` at noon.
+ * @returns null if the two timers differ in their time, or share no prefix
  */
 function afterCommonPrefix(first: TimerEntry, last: TimerEntry): TimerEntry | null {
   const prefix = commonPrefixOf(first.topic, last.topic);

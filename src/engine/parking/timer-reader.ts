@@ -20,8 +20,8 @@ import type { ParkingContext } from './context.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /**
- * The pause before the reader retries timers whose topics failed to load. It is `share` of the oldest such timer's age,
- * because a retry rereads all timers since then.
+ * The pause before the reader retries a timer whose topic failed to load. The pause is `share` of the timer's age, so
+ * 10 s for a timer that was due 100 s ago. An older timer costs more, because a retry rereads all later due timers.
  */
 const RETURN = { leastMs: 1_000, share: 0.1, mostMs: 60_000 };
 
@@ -46,10 +46,7 @@ interface ShardTimers {
   readonly fired: Set<Topic>;
   /** Whether due timers were still unread after the last page. */
   isBehind: boolean;
-  /**
-   * Whether `#storePosition` should try to advance the stored position: timers have fired since its last try, or
-   * `fired` was not yet empty then.
-   */
+  /** Whether the stored position may be out of date, because timers have fired that it has not passed yet. */
   hasProgress: boolean;
   /** When the position was last stored, in monotonic time. */
   storedAt: number;
@@ -220,8 +217,8 @@ export class TimerReader {
   }
 
   /**
-   * Stores the position, but never beyond the oldest fired timer. Then renews the timers that fired at least
-   * `KNOBS.timerRenewalMs` ago, so that they no longer hold the position back.
+   * Stores the position at which reading resumes after a crash. That position cannot pass a fired timer that is still
+   * in the index. So this also has timers rewritten once they are `KNOBS.timerRenewalMs` old.
    */
   async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
     const { state, env, commits, indexEntries } = this.#engine;

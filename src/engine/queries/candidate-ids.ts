@@ -20,7 +20,8 @@ export function candidatesOf({ leases }: Engine, log: Log, state: TaskState | un
   const from = (low: number, ids: readonly number[] = []) => ({ open: Float64Array.from(ids).sort(), low, high });
   if (state !== 'ready' && state !== 'delayed' && state !== 'leased')
     return from(state === 'dead' ? completionCursor : trimmed);
-  // Takes all ids from the completion cursor on if the topic is evicted or quarantined, as `leases` may be wrong then.
+  // An evicted or quarantined topic may have wrong entries in `leases`. So every id from the completion cursor on is a
+  // candidate.
   if (open === null || topic.group === null || topic.damage !== null) return from(completionCursor);
   if (state === 'ready') return from(scanCursor, open.retryIds);
   const ids = [...open].filter((id) => leases.isLeased(log, id) === (state === 'leased'));

@@ -17,7 +17,10 @@ import { maxRunMsOf } from '../state/task-row.ts';
 import type { Topic } from '../state/topic.ts';
 import { EXPIRED_REASON, find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 
-/** While tenants are active, a task with more `decodedBytes` than this lets other calls run before it is parsed. */
+/**
+ * `describeTask` yields to other calls before it parses a task with more `decodedBytes` than this. It does so only
+ * while `env.isTenantActive()`.
+ */
 const OWN_STEP_BYTES = 512 * 1024;
 
 /** Returns a task by its id. @throws QueueError `task-not-found` */

@@ -11,7 +11,7 @@ import { withTopics } from '../parking/with-topics.ts';
 import { sumOf } from './merge-answers.ts';
 import { readSums } from './topic-info.ts';
 
-/** A history ends with its last recorded interval. If that is older than this, steps without values are appended. */
+/** A chart ends at most this long before now. If the recording lags further behind, the last steps have no values. */
 const LATE_MS = 120_000;
 
 interface Step {
@@ -27,7 +27,10 @@ export interface Ring {
   readonly knownUntil: number;
 }
 
-/** Caches a scan that serves all tenants. It starts in `env.soon`, so that its time is charged to no API key. */
+/**
+ * Runs a scan once for all tenants, and caches the result. `env.soon` starts the scan outside the current call.
+ * Otherwise the first caller's API key would be charged for all of the query time.
+ */
 export const sharedByAll = <T>({ queryCache, env }: Engine, name: string, scan: () => Promise<T>): Promise<T> =>
   queryCache.share(name, () => new Promise<T>((resolve) => env.soon(() => resolve(scan()))));
 

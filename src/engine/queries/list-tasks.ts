@@ -76,7 +76,7 @@ export async function listTasks(engine: Engine, name: string, request: ListReque
   if (!LIST_ORDERS.includes(order)) throw invalid('/order', order, `one of ${LIST_ORDERS.join(', ')}`, 'newest');
   const limit = optionalInteger(request.limit, '/limit', 1, PAGE_TASKS) ?? 100;
   const start = readCursor(request.after);
-  // `execute` also waits until all earlier changes are in the store. That matters, because the list bypasses the cache.
+  // `execute` waits until all earlier changes are in the store. `readPage` bypasses the cache, and would miss them.
   const topic = await engine.execute(() => existingTopic(engine, name));
   const { tasks, after } = await readPage(engine, topic, { ...request, limit }, KNOBS.listRows, start);
   return after === undefined ? { tasks } : { tasks, after };
@@ -336,8 +336,8 @@ function readerOf(engine: Engine, log: Log, order: ListRequest['order'], state: 
   const read: Reader['read'] = async (at, count) => {
     let to = (lastBefore(candidates, Number(at)) ?? -1) + 1;
     while (isHole(to - 1)) to -= ((to - 1) % size) + 1;
-    // Limits the range to what one read returns. `readTasks` cuts off the end of a longer range, and that end has the
-    // newest tasks.
+    // Raises `from` until the range fits into one read. Of a longer range, `readTasks` returns only the oldest tasks,
+    // so the list would skip the newest.
     const from = Math.max(low, to - Math.min(count, rowsWithinBytes(log, Math.max(low, to - count))));
     return { rows: (await between(from, to)).rows.toReversed(), next: from > low ? String(from) : null };
   };

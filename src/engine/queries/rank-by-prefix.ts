@@ -99,8 +99,8 @@ async function sumUpRange(
   if (child.topics > 0) children.add(child, child.topics);
   const exact = async (sampled: TopicPrefix): Promise<TopicPrefix> => {
     if (isWhole) return sampled;
-    // If the child prefix is wider than `begin`, the API key's own prefix, only `begin` is summed up. The key must not
-    // see the other topics.
+    // Sums up the narrower of `sampled.prefix` and `begin`. For example, an API key for `crawl/a/` must not see the
+    // sums of all of `crawl/`.
     const stored = await storedSums(engine, sampled.prefix.startsWith(begin) ? sampled.prefix : begin);
     if (stored === null) return { ...sampled, isLowerBound: true };
     const { topics, ...counts } = stored;

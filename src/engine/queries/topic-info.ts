@@ -64,7 +64,8 @@ export async function readSums({ state, store, owns }: Engine, name: string): Pr
   const keys = prefixes.in(name).filter((key) => owns('prefixCount', key));
   const resident = keys.map((key) => prefixes.find(key));
   const absent = keys.filter((_, index) => resident[index] === undefined);
-  // Pins the cache, so that a prefix that is loaded and changed during the read is not evicted.
+  // Pins the cache during the read. Otherwise a prefix could be loaded, changed and evicted meanwhile, and `rowOf`
+  // would return its outdated row from `stored`.
   const stored = absent.length === 0 ? [] : await store.read('prefixCount', absent).finally(residents.cache.pin().end);
   // If a prefix was evicted during the read, its old object in `resident` still has the latest sums.
   const rowOf = (key: (typeof keys)[number], index: number) =>

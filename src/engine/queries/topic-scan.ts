@@ -16,8 +16,8 @@ import { TopK } from '../util/top-k.ts';
 /** The number of topics in one slice. That is usually 0.02 to 2 ms of work. A slice also ends after `maxMs`. */
 const SLICE = { min: 50, max: 5_000, maxMs: 3 };
 /**
- * Sizes the next slice: this many topics for each millisecond of other work since the last slice. So a scan takes about
- * a tenth of a busy server's time.
+ * A slice grows with the time that other work took since the last slice: after 4 ms, it has 1,000 topics. So a scan
+ * takes about a tenth of a busy server's time.
  */
 const TOPICS_PER_BUSY_MS = 250;
 /** How long a read may examine rows without a pause. */
@@ -94,8 +94,8 @@ export class TopicScan {
   }
 
   /**
-   * Yields between two steps of a long read. Only one paused read resumes in each slice of the step scheduler. So concurrent
-   * long reads delay other calls no more than a single read does.
+   * Yields between two steps of a long read. Only one paused read resumes in each slice of the step scheduler.
+   * So concurrent long reads delay other calls no more than a single read does.
    * @param name the topic or prefix that the read is for. It identifies the tenant, because tenants take turns
    * @returns how long other work ran during this pause, in milliseconds
    */

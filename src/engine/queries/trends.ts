@@ -19,8 +19,9 @@ const DAY_MS = 24 * HOUR_MS;
  */
 const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
- * The size of the sample that the latest work is compared with, normally the same steps of yesterday. If they have
- * fewer than `attempts` attempts, the nearest hours are used instead, up to `withinMs` beyond the closest one.
+ * The size of the baseline, the earlier sample that a trend compares with.
+ * - `attempts`: if `sameSteps` finds fewer attempts, `nearestHours` collects whole hours until it has this many
+ * - `withinMs`: how much farther than the nearest hour with attempts `nearestHours` may search
  */
 const EARLIER = { attempts: 20, withinMs: 12 * HOUR_MS };
 
@@ -30,7 +31,7 @@ type Step = Sample & { readonly startsAt: number; readonly weight?: number };
 /** The sum of some steps of a scope. `from` and `to` are the starts of the first step and of the last. */
 type Work = ScopeEvents & { readonly from: number; readonly to: number };
 
-/** A scope's latest work. Its `steps` are compared with the same steps of yesterday. If absent, whole hours are. */
+/** A scope's latest work. `sameSteps` looks up its `steps` a day earlier. Without `steps`, `nearestHours` is used. */
 type LatestWork = Work & { readonly steps?: readonly Step[] };
 
 /** Computes the trends. A nightly job's latest work can be a day old, and a weekly job's earlier work a week old. */
@@ -59,8 +60,8 @@ async function trendsOf(engine: Engine, day: Ring, week: Ring): Promise<Trends> 
   const pastSteps = await byScope(day, (step) => step.startsAt < todayFrom && hasRuns(step));
   const pastHours = await byScope(week, (step) => step.startsAt < todayFrom && hasRuns(step));
   const latest = [...today.values()].flatMap((steps) => latestWork(steps, lastEnded, LATEST.attempts) ?? []);
-  // A scope may have no history, because its recording began only when it got slow. It is then compared with the
-  // nearest prefix that has one.
+  // A newcomer is a scope without runs recorded before today, for example because it was too quiet. `trendOf` compares
+  // a newcomer with its longest prefix in `pastHours`.
   const newcomers = latest.filter(({ scope }) => !pastHours.has(scope));
   const nearestFirst = [...pastHours.keys()].filter(isPrefix).sort((a, b) => b.length - a.length);
   const trendOf = (recent: LatestWork): readonly Trend[] => {
@@ -89,7 +90,8 @@ const hasRuns = ({ run }: ScopeEvents): boolean => run.length > 0;
  * @param enough the number of attempts after which older steps do not count
  */
 function latestWork(all: readonly Step[], lastEnded: number, enough: number): LatestWork | undefined {
-  // Ignores the unfinished step, which one batch could dominate, unless no recent finished step has attempts.
+  // Leaves out the current step, because it has only partly passed and one batch could dominate it. The current step
+  // counts only if no other step within `LATEST.withinMs` has attempts.
   const ended = all.filter(({ startsAt }) => startsAt <= lastEnded);
   const steps = ended.some((step) => hasRuns(step) && step.startsAt > lastEnded - LATEST.withinMs) ? ended : all;
   const newestFirst = steps.toSorted((a, b) => b.startsAt - a.startsAt);
@@ -100,8 +102,9 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   let attempts = 0;
   for (const step of newestFirst) {
     if (attempts >= enough || step.startsAt <= lastRunAt - LATEST.withinMs) break;
-    // Weights the oldest step down to the attempts still needed, or its many fast attempts would hide later slow ones.
-    // If no task is ready or leased, the job has finished. All steps then count in full, as it often ends slowly.
+    // Scales down the oldest step, so that its many fast attempts cannot hide later slow ones. If 10 attempts are still
+    // needed and the step has 1,000, its weight is 0.01.
+    // A finished job (no ready or leased task) is not scaled, or its often slow last tasks would look like a slowdown.
     const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (enough - attempts) / attemptsOf(step)) : 1;
     latest.push({ ...step, weight });
     attempts += attemptsOf(step);
@@ -109,14 +112,15 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   const work = workOf(latest);
   if (ready + leased > 0 || lastRunAt >= stepOf('7d', lastEnded))
     return work.from > lastEnded - LATEST.withinMs ? { ...work, steps: latest } : work;
-  // A job's start varies from day to day, so a finished job is compared in whole hours. Otherwise its last steps today
-  // would be compared with its whole run yesterday.
+  // The job has finished, so it is compared with whole hours of yesterday, when it may have started at another minute.
+  // Today's sample is extended to whole hours too. Otherwise the end of a job would be compared with a whole job.
   return workOf(steps.filter(({ startsAt }) => startsAt >= stepOf('7d', work.from)));
 }
 
 /**
- * Sums up the steps that lie one day before those of `recent`, with the same weights. So a batch that runs each hour is
- * in both sums or in neither. Undefined: they have too few attempts.
+ * Sums up the steps exactly one day before `recent.steps`, with the same weights. Both samples then cover the same
+ * minutes, so an hourly batch is in both or in neither.
+ * @returns undefined if those steps have fewer than `EARLIER.attempts` attempts
  */
 function sameSteps(past: readonly Step[], recent: LatestWork): Work | undefined {
   const same = past.flatMap((step) => {
@@ -126,7 +130,10 @@ function sameSteps(past: readonly Step[], recent: LatestWork): Work | undefined 
   return same.reduce((sum, step) => sum + attemptsOf(step), 0) < EARLIER.attempts ? undefined : workOf(same);
 }
 
-/** Sums up the hours of one scope that are nearest to the time of `recent` yesterday. @param hours at least one, each with attempts */
+/**
+ * Takes the period of `recent` one day earlier, and sums up the `hours` in or nearest to that period (see `EARLIER`).
+ * @param hours the past hours in which one scope had attempts. Must not be empty
+ */
 function nearestHours(hours: readonly Step[], recent: Work): Work {
   const [from, to] = [stepOf('7d', recent.from - DAY_MS), stepOf('7d', recent.to - DAY_MS)];
   const distanceOf = ({ startsAt }: Step): number => Math.max(0, from - startsAt, startsAt - to);

@@ -26,7 +26,7 @@ export async function waitForTask(
     const found = state.topic(checkTopic(name));
     return isSettledState(stateOf(found, find(state, found, id, env.now()), env.now()));
   };
-  // Waits for a commit only if the task is unsettled. For a settled task, `getTask` below waits for one.
+  // `check` need not wait for a commit once the task is settled, because `getTask` below waits for one anyway.
   const check = () => engine.execute(isSettled, (settled) => !settled);
   // Calls `getTask` only after the wait. A parsed task held during the wait would use memory outside any budget (Q10).
   await events.until(name, [String(id).slice(0, ULID_LENGTH)], ms, signal, check, Boolean);

@@ -45,7 +45,8 @@ export async function watchLeases(
       watched.push({ ...token, text });
     else unknown.push({ leaseId: text, ...LOST });
   }
-  // Answers through `execute`, whose commit proves that no other server has taken the topics over.
+  // Waits for a commit before it reports leases as lost. The commit fails if another server has taken over the topics,
+  // and the leases may be valid there.
   if (unknown.length > 0) return engine.execute(() => ({ ended: unknown }));
   const read = () =>
     engine.execute(

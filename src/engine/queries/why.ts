@@ -173,7 +173,10 @@ function aheadInLog(
   return (open?.firstRetry === task.id ? 0 : retries - 1) + (isBehindHead ? ready - retries : 0);
 }
 
-/** Counts the ready tasks of the topic that workers may get before this task. @param isBlocked whether a limit holds the topic back, so that more workers would not help */
+/**
+ * Returns a blocker that says how many ready tasks of the topic workers may get before this task.
+ * @param isBlocked whether a limit holds the topic back, so that more workers would not help
+ */
 function positionBlockers(state: State, topic: Topic, task: AnyTask, isBlocked: boolean): readonly Blocker[] {
   if (isDelayed(task)) return [];
   const { ordered, buckets, tierShare } = topic.settings;

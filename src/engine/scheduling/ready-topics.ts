@@ -34,7 +34,10 @@ const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(to
 
 const rankIn = (topic: Topic, tree: number): number => Math.max(topic.rank, topic.find(tree % TIERS)?.rank ?? 0);
 
-/** Returns a topic's logs in `tiers`. Null: the topic is served as a whole, as `tiers` excludes no ready task. */
+/**
+ * Returns the logs that count the turn of a lease call for `tiers`. Null: the whole topic counts the turn, because the
+ * topic is ordered or has no ready tasks outside `tiers`.
+ */
 function logsWithin({ logs, settings }: Topic, tiers: Selection['tiers']): readonly Log[] | null {
   if (tiers === null || settings.ordered) return null;
   const excludesAny = logs.some(({ tier, ready }) => tier < TIERS && ready > 0 && !tiers.has(tier));

@@ -236,8 +236,8 @@ export class Scheduler {
     let waitingAt = Number.POSITIVE_INFINITY;
     for (const { open, wakeAt, expiries, scanCursor, nextId } of logs) {
       if (open !== null) openAt = Math.min(openAt, open.nextAt);
-      // The expirer checks all blocks in `expiries` each time it runs. So for a log with `expiries`, the time is
-      // rounded up to a tick, which allows at most one run per tick.
+      // Rounds `wakeAt` up to a tick if the log has `expiries`, so that the task expirer runs at most once per tick.
+      // Each run is costly, because it checks all blocks in `expiries`.
       if (wakeAt !== null && scanCursor < nextId)
         waitingAt = Math.min(waitingAt, expiries === null ? wakeAt : nextTick(wakeAt));
     }

@@ -18,8 +18,8 @@ import { KNOBS } from '../../core/knobs.ts';
 import { nextTurn, type Runtime, restAfter } from '../../core/runtime.ts';
 
 /**
- * How long steps may run before ordinary calls get the event loop. `besideTenants` applies while a tenant is active. On
- * a busy server, it grows to half the time that calls took since the last slice, up to `max`.
+ * How long steps may run before ordinary calls get the event loop: `besideTenants` while a tenant is active, otherwise
+ * `usual`. On a busy server, a slice grows to half the time that calls took since the last slice, up to `max`.
  */
 const SLICE_MS = { besideTenants: 1, usual: 20, max: 50 };
 
@@ -43,15 +43,18 @@ export class StepScheduler {
     return this.#env.isTenantActive?.() ? SLICE_MS.besideTenants : SLICE_MS.usual;
   }
 
-  /** The row limit of a step. It shrinks while a tenant is active, unless steps cost round trips to a remote store. */
+  /**
+   * The row limit of a step. While a tenant is active, steps are a quarter of the size, so that its calls wait less. On
+   * a remote store they keep their full size, because each step costs a round trip.
+   */
   get rows(): number {
     return !this.#isRemote && this.#env.isTenantActive?.() ? Math.ceil(KNOBS.stepRows / 4) : KNOBS.stepRows;
   }
 
   /**
    * Waits until the next step may run.
-   * @param name the topic that the step works for. Omit it while holding a pool that tenants share. The step would
-   * otherwise wait behind its own tenant's steps, and make all other tenants wait for the pool
+   * @param name the topic that the step works for. Omit it if the step holds a resource that tenants share, such as
+   * reserved memory. The step then skips its tenant's queue, so other tenants get the resource sooner
    */
   turn(name = ''): Promise<void> {
     this.#add();
@@ -81,7 +84,8 @@ export class StepScheduler {
     for (let callsMs = 0; this.#waiting > 0; ) {
       const begunAt = env.monotonic();
       await this.#slice(Math.min(SLICE_MS.max, Math.max(this.sliceMs, callsMs / 2)));
-      // Waits two turns for the slice's commit and answers. Counted in `callsMs`, they would lengthen the next slice.
+      // Lets the slice's commit and answers run first, which takes two turns of the event loop. Otherwise `callsMs`
+      // would include their time, and the next slice would grow as if the server were busy with calls.
       if (env.isTenantActive?.()) await nextTurn(env).then(() => nextTurn(env));
       callsMs = await restAfter(env, Math.max(TURNS_OF_A_CALL, env.monotonic() - begunAt));
     }

@@ -8,7 +8,10 @@ import { QueueError } from '../../core/errors.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { KNOBS } from '../../core/knobs.ts';
 
-/** The size of the window, and the estimate for a step, as shares of one journal record. */
+/**
+ * Fractions of `KNOBS.recordBytes`. `window`: the bytes that all unconfirmed steps may write together. `step`: the
+ * bytes that a step reserves before its real size is known.
+ */
 const SHARE_OF_RECORD = { window: 1 / 2, step: 1 / 16 };
 
 /** The hooks through which `Engine.execute` lets the window pace the runs of one decision. */
@@ -53,7 +56,8 @@ export class WriteWindow {
       // Fails at once during an outage. Otherwise each batch of waiting steps would wait for its own time-out.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
-    // The empty name has its own queue, so a step that holds shared memory does not wait behind its tenant's steps.
+    // A step that holds shared memory waits under the name '', which has its own queue. Behind its tenant's other
+    // steps, it would keep that memory from all other tenants for longer.
     const beforeRerun = (holdsPool: boolean) => this.#engine.steps.resume().then(() => reserve(holdsPool ? '' : topic));
     try {
       await reserve(topic);

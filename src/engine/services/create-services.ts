@@ -28,8 +28,8 @@ import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
 
 /**
- * The share of the memory for topics that topics with unavailable rows may take while they wait for a service. They
- * have this limit of their own, and do not count towards `KNOBS.serviceBacklog`.
+ * An *isolated* topic waits for a service because its rows are unavailable (see `IsolatingJob`). Such topics may fill
+ * this share of the topic cache before the timer reader pauses. They do not count towards `KNOBS.serviceBacklog`.
  */
 const ISOLATED_SHARE = 1 / 2;
 const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];

@@ -13,7 +13,7 @@ import { end, move, tierIn } from '../state/transitions.ts';
  */
 export async function promoteDelayed(engine: Engine, topic: string): Promise<boolean> {
   const { runs } = engine.scheduler;
-  // If a tenant has called lately, lets other calls run before reading the page (Q10).
+  // While a tenant (an API key with prefixes) is active, lets waiting calls run before each page (Q10).
   if (engine.env.isTenantActive?.()) await engine.steps.turn(topic);
   if (!engine.state.topics.has(topic)) return false;
   const run = runs.get(topic) ?? { nextAt: Number.POSITIVE_INFINITY, cursor: null };
@@ -52,7 +52,8 @@ async function promotePage(engine: Engine, topic: string, run: DelayedRun): Prom
       else move(state, row, { tier: tierIn(state.topic(topic), row.priority) }, {}, now);
     });
     const unread = left[due.length] ?? (log.delayed > 0 ? page.next : null);
-    // Runs again soon after cancelling a purged task. That may release a task that waited for it (see `HELD`).
+    // Runs again soon if a purged task was cancelled above. A debounced task may have waited for that task (see
+    // `HELD`), and may be due now.
     const releasedAt =
       due.some(({ era }) => era < log.topic.era) && log.delayed > 0 ? now + 1 : Number.POSITIVE_INFINITY;
     const next = Math.min(unread?.dueAt ?? Number.POSITIVE_INFINITY, run.nextAt, releasedAt);

@@ -25,7 +25,7 @@ const INCUMBENT = 1.5;
  */
 const LAG_MS = 500;
 
-/** The next version of the `history` row that covers the current time in one span of the charts. */
+/** A new version of a `history` row, before it is written. Each chart span, such as `5m` or `7d`, has its own. */
 interface Draft {
   readonly row: Omit<HistoryRow, 'value'>;
   readonly recorded: readonly ScopeEvents[];
@@ -112,7 +112,8 @@ export class HistoryRecorder {
   }
 
   /**
-   * Returns a ring's current row with one more interval added. Null: a former owner has already recorded the interval.
+   * Adds the `events` of the interval that starts at `at` to the current `history` row of `span`, as a draft.
+   * @returns null if a former owner has already recorded the interval
    */
   #draft(span: HistorySpan, stored: HistoryRow | null, at: number, events: readonly ScopeEvents[]): Draft | null {
     const [startsAt, endsAt] = [stepOf(span, at), at + INTERVAL_MS];
@@ -134,7 +135,8 @@ export class HistoryRecorder {
     const recorded = [...new Set([...today, ...sums.filter(({ scope }) => this.#yesterday.scopes.includes(scope))])];
     const others = sums.filter((one) => !recorded.includes(one));
     const row = { ...keyOfStep(span, at), version: (stored?.version ?? 0) + 1, startsAt, endsAt };
-    // Servers keep their events for `KEPT_MS`. Only a longer gap in the recording counts as an outage.
+    // A gap in the recording is an outage only if it exceeds `KEPT_MS`. Servers keep their events that long, so a
+    // shorter gap can still be filled.
     const followsOutage =
       current === null
         ? at - Math.max(this.#last.at, this.#engine.idleUntil) > KEPT_MS

@@ -26,7 +26,8 @@ export async function indexSymptoms(
   const flagged = suspects.filter(({ isUnindexed }) => isUnindexed);
   const unindexed = flagged.length === 0 ? [] : await store.checkpoints.unindexed(flagged);
   const absent = suspects.filter(({ topic }) => !state.topics.has(topic));
-  // Pins the cache, so that a topic that is loaded and changed during the reads is not evicted.
+  // Pins the cache during the reads. If a call loads and changes a topic meanwhile, the checkpoint read here is stale.
+  // The pin keeps that topic in `state.topics`, so the check below skips it.
   const stored = absent.length === 0 ? [] : await readLogs(engine, absent).finally(state.residents.cache.pin().end);
   const outdated = stored.filter((one) => isOutdated(engine, one)).map(({ log }) => log.topic);
   await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
@@ -35,8 +36,8 @@ export async function indexSymptoms(
     if (isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
     return !settings.paused && isMissedByFeeder(engine, { log, settings }) ? wakeUpSymptomOf(engine, log) : [];
   });
-  // The rescuer repairs a symptom only if its evidence is the same in two checks. So this passes the values of the
-  // index entries as evidence, instead of the version, which keeps changing in a busy log.
+  // Uses the index columns as the evidence for an unindexed log. The rescuer repairs only if two checks find the same
+  // evidence. `log.version` would not work, because it keeps changing in a busy log.
   return [...symptoms, ...unindexed.map((log) => symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]))];
 }
 
@@ -46,8 +47,8 @@ interface StoredLog {
 }
 
 /**
- * Reads the suspects' active checkpoints with their inherited settings. It adds a topic's own settings only if
- * `isOutdated` or `isMissedByFeeder` holds.
+ * Reads the suspects' active checkpoints, each with the settings that its topic inherits from prefixes. To save reads,
+ * it fetches a topic's own settings only if the log looks faulty without them.
  */
 async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<readonly StoredLog[]> {
   const { state, store } = engine;
@@ -64,8 +65,9 @@ async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<reado
 }
 
 /**
- * Whether a checkpoint is outdated for a harmless reason, so that correcting it does not count as a repair. Either the
- * clock was ahead, or a new owner loaded the topic before it learned of a prefix's new `ordered` setting.
+ * Whether a checkpoint needs a correction that is no sign of a bug, and so does not count as a repair:
+ * - Its `trimMarks` lie in the future, because the clock was ahead.
+ * - Its `lane` is wrong, because a new owner loaded the topic before it learned of a prefix's new `ordered` setting.
  */
 const isOutdated = ({ env }: Engine, { log, settings }: StoredLog): boolean =>
   areMarksAhead(log.trimMarks, env.now()) ||
@@ -92,8 +94,8 @@ function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): bo
 }
 
 /**
- * Whether a limit, such as a cooldown, may hold the log back until its timer fires. A timer that lies further ahead
- * than the longest limit does not count, because it must be for an expiry or the retention.
+ * Whether the log may be waiting for a limit, such as a cooldown, that ends at `log.timerAt`. For example, a cooldown
+ * of one minute explains a timer in 30 seconds. It does not explain a timer in a day, which is for expiry or retention.
  */
 function mayAwaitTimer({ log, settings }: StoredLog, now: number): boolean {
   const { ordered, blockedUntil, minIntervalMs, cooldownMs, rate } = settings;

@@ -13,7 +13,7 @@ import { changed, dueTime, endsAtTimeOut } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
 
-/** How long the reaper postpones an overdue lease if the worker has reported in time, and that call is still running. */
+/** How long the reaper postpones an overdue lease whose report arrived in time, but is still being processed. */
 const PENDING_REPORT_MS = 500;
 /**
  * How long the reaper waits after `maxRunMs` for the worker to report the time-out itself. An unreported time-out looks
@@ -22,7 +22,8 @@ const PENDING_REPORT_MS = 500;
 const TIME_OUT_REPORT_MS = 500;
 
 /**
- * Handles one step of the overdue open tasks of a topic. It sorts them by id, which ordered topics need.
+ * Calls `handleDeadline` for a batch of a topic's overdue open tasks. The tasks of each log go in the order of their
+ * ids, as ordered topics require.
  * @returns whether more may be overdue
  */
 export async function reapLeases(engine: Engine, name: string): Promise<boolean> {

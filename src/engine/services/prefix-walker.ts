@@ -12,8 +12,9 @@ import { activeNames } from '../parking/active-names.ts';
 import { withTopics } from '../parking/with-topics.ts';
 
 /**
- * Corrects one page of topics, in all shards of this server whose walk is not finished.
- * @returns whether more may follow
+ * Corrects the index entries of the next page of topics below `prefix`. It covers only this server's shards, and skips
+ * the shards whose walk is finished.
+ * @returns whether more pages may follow
  */
 export async function walkPrefix(engine: Engine, prefix: string): Promise<boolean> {
   const { state, indexEntries, commits } = engine;

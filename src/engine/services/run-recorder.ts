@@ -1,5 +1,5 @@
 /**
- * The run recorder copies the outcomes of a schedule's last runs into the schedule's row. A topic deletes a settled task
+ * The run recorder copies the outcomes of a schedule's last runs into its row. A topic deletes a settled task
  * after an hour by default, but an operator looks at a nightly schedule in the morning.
  *
  * It polls, because another server may own the topic. It makes one call at a time, however many schedules exist (Q10).

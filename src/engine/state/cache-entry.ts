@@ -23,8 +23,8 @@ export interface CacheEntry {
   /** Whether the cache has dropped the entry. The list of dirty entries may still contain it. */
   isEvicted: boolean;
   /**
-   * The cache's write count when the row was last loaded, written or sent to the store. The row cannot be evicted while
-   * a pin exists whose `Pin.writes` is at most this number.
+   * When the row was last loaded, written or sent to the store, as a value of the counter `RowCache.#writes`. A pin
+   * protects the row from eviction if `sequence >= pin.writes`.
    */
   sequence: number;
   /** The estimated memory of the row. */

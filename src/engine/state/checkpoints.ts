@@ -101,8 +101,8 @@ export function trackSize(
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // Raises `readySince` to the arrival time of the oldest waiting task when that task leaves; all others came later.
-  // Moves and expiries do not raise it, so that a log that no worker serves still shows as stuck.
+  // The task at the scan cursor is the oldest that waits for its first lease. So when it changes, `readySince` rises to
+  // its `changedAt`. Moves and expiries are excluded, because a log that no worker serves must still show as stuck.
   else if (
     before?.id === draft.scanCursor &&
     isUntouched(before) &&
@@ -132,8 +132,8 @@ function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRo
   if (log.expiries === null) return;
   const block = blockOf(row.id);
   const known = log.expiries.timeOf(block);
-  // If the task now expires sooner, always lowers its block's time. The task expirer may have just read the old row,
-  // and it rereads a block whose time has changed meanwhile.
+  // If the task now expires sooner, lowers the block's time by at least 1 ms. The task expirer may be halfway through
+  // the block, and have read the old expiry. The changed time makes it read the block again.
   const isShortened = before !== null && at < (dueTime(before) ?? Number.POSITIVE_INFINITY);
   if (at < known || isShortened) log.expiries.set(block, Math.min(at, known - 1), state.undo);
 }

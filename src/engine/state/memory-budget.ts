@@ -30,8 +30,8 @@ const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
  */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /**
- * The multiples of the topic budget above which loads of topics are refused while eviction cannot make room. The loads
- * of background jobs (`skippable`) stop first, which leaves room for the loads of calls (`needed`).
+ * Memory is overfull when topics take these multiples of their budget. If commits fail too, the engine refuses to load
+ * more topics. Background jobs (`skippable`) are refused first, which leaves room for calls (`needed`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /** The memory of a schedule's timer and name. */

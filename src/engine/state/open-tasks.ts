@@ -39,8 +39,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Whether `#retries` is mostly outdated entries, and one of them has this id. `track` then adds no second entry.
-   * Otherwise a retry that is delayed again and again would grow the queue without a bound (Q10).
+   * Whether `#retries` already has this id, and has over twice as many entries as there are open tasks. `track` then
+   * adds no entry. Otherwise a retry that is delayed again and again would add one each time, without a bound (Q10).
    */
   #hasSurplusEntry(id: number): boolean {
     const entries = this.#retries?.data ?? [];
@@ -125,7 +125,8 @@ export class OpenTasks extends Deadlines {
    * again
    */
   ranges({ completionCursor, scanCursor }: Pick<CheckpointRow, 'completionCursor' | 'scanCursor'>): string | null {
-    // Estimates the settled tasks that the scan cursor has passed. `#deletions` misses those that were never leased.
+    // `#deletions` misses tasks that ended without a lease, such as cancelled ones. So `passed` is a second estimate of
+    // the settled tasks: the ids that the scan cursor has passed since `#rangesEnd`, minus the open tasks.
     const passed = scanCursor - Math.max(completionCursor, this.#rangesEnd) - this.size;
     if (Math.max(this.#deletions, passed) < Math.max(this.size, KNOBS.openRangeGap) / 4) return null;
     [this.#deletions, this.#rangesEnd] = [0, scanCursor];

@@ -18,7 +18,10 @@ export class PendingReports {
   readonly #calls = new Set<Call>();
   readonly #isExtensionLate: (leaseId: string) => boolean;
 
-  /** @param isExtensionLate see `Environment`. A lease for which it returns true counts as having a pending report */
+  /**
+   * @param isExtensionLate whether a blocked event loop keeps a worker in this process from extending a lease. `has`
+   * treats that as a pending report, so the lease does not run out
+   */
   constructor(isExtensionLate: (leaseId: string) => boolean) {
     this.#isExtensionLate = isExtensionLate;
   }

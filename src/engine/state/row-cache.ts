@@ -125,8 +125,8 @@ export class RowCache {
   }
 
   /**
-   * Marks the rows that a rollback has restored as clean, and takes them off the dirty list. The rollback added them in
-   * reverse order. If they stayed, a later commit would list its changes in that order.
+   * After a rollback, takes the restored rows off `#dirty`. The rollback has added them there, newest change first. If
+   * they stayed and were changed again, the next commit would list them in that reverse order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

@@ -22,7 +22,10 @@ import { type UndoEntries, UndoLog } from './undo-log.ts';
 export type RowChange = Extract<Change, { readonly table: CachedTable }> & {
   /** Null: the row belongs to no topic. */
   readonly topic: Topic | null;
-  /** `CacheEntry.stored` and `Residents.handovers` at the time of the change. A rollback needs both. */
+  /**
+   * `CacheEntry.stored` and `Residents.handovers` at the time of the change. A rollback restores `stored`. If
+   * `handovers` has changed, the rollback first checks that this server still owns the row.
+   */
   readonly stored: Rows[CachedTable] | null;
   readonly handovers: number;
 };
@@ -316,9 +319,8 @@ function runChecked<A>(decide: () => A, { snapshots, topics }: Decision): A {
 }
 
 /**
- * Undoes the changes to a log or prefix.
- * @param stored the logs and prefixes that the next commit will write, from which to remove `target`. Null: the commit
- * must still write `target`, because an earlier decision has changed it too
+ * Undoes one decision's changes to a log or prefix, and removes it from `stored`, so that no commit writes it.
+ * @param stored null if an earlier decision has changed `target` too. The next commit must then still write it
  */
 function restoreSnapshot(target: Log | Prefix, before: Snapshot['before'], stored: StoredRows | null): void {
   target.restore(before as never);

@@ -89,7 +89,10 @@ export function decodeContent(task: Task) {
   }
 }
 
-/** Content that is still in the store counts as at least this multiple of its size, which limits concurrent reads. */
+/**
+ * `decodedBytes` counts large content that is not loaded yet as at least this multiple of its size. Each call then
+ * reserves more of the read budget, so fewer reads run at once.
+ */
 const UNREAD_FACTOR = 20;
 
 const decodedBytesOf = (content: Content | null): number =>

@@ -29,10 +29,7 @@ export const isOpen = (row: TaskRow): boolean =>
 export const isRetry = (row: TaskRow | null): row is TaskRow =>
   row?.status === 'ready' && row.leasedAt !== null && row.dueAt === null;
 
-/**
- * Whether the change ends a lease with a failed attempt. A release is not a failure, and is recognized by its lower
- * `attempt`.
- */
+/** Whether the change ends a lease with a failed attempt. A release lowers `attempt`, so it does not count. */
 export const isFailure = (before: TaskRow, after: TaskRow): boolean =>
   before.status === 'leased' &&
   (after.status === 'ready' || after.status === 'moved') &&

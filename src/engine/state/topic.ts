@@ -71,7 +71,10 @@ export class Log {
    * `trimmed`.
    */
   readonly holes: ReadonlySet<number> | null = null;
-  /** The log's own `Topic.turnsTaken` and `Topic.rank`. They change when a call leases from only some ready tiers. */
+  /**
+   * Like `Topic.turnsTaken` and `Topic.rank`, for lease calls that exclude some ready tiers. Such a call sends only
+   * the logs of its own tiers to the back of the round robin, so that it cannot starve the other tiers.
+   */
   readonly turnsTaken: number = 0;
   rank = 0;
   /** The cached tasks by id. `RowCache` owns this map. */
@@ -390,8 +393,8 @@ export class Topic {
     // The store does not keep the token bucket of the rate limit. So this assumes that the last lease emptied the
     // bucket, which keeps the topic within its rate.
     const limits = { lastLeaseAt, lastSettledAt, tokens: 0, refilledAt: lastLeaseAt };
-    // Caches the result. Otherwise each call would move a future time to the new «now», and a wait that counts from
-    // that time would never end.
+    // Caches `limits`, because `last` turns a future time into the current time. If each call did that again,
+    // `lastLeaseAt` would keep moving, and the wait for the next lease would not get shorter.
     Object.assign(this, { limits });
     return limits;
   }

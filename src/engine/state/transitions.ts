@@ -114,9 +114,8 @@ export function move(
     state.put('delayed', task, row);
     return row;
   }
-  // A `UID.PLACE` id names the old row, so after the move it works only if it is stored in `taskId`. Two kinds of task
-  // need that: a task without a message id, which has no other id, and a task that was leased, because log messages
-  // about failed attempts show this id.
+  // Saves the `UID.PLACE` id in `taskId`, so that the id still works when the place has changed. A task without a
+  // message id has no other id. A task that was leased needs it too, because log lines about failed attempts show it.
   const isNamedByPlace = task.messageId === null || task.leasedAt !== null;
   const taskId = isNamedByPlace ? placeIdOf(task) : task.taskId;
   const content = { ...task, reason: null, keepUntil: null, taskId, ...patch, changedAt: now };
@@ -227,14 +226,15 @@ export function pointByUid(state: State, task: AnyTask, settledAt: number | null
 function settlePointers(state: State, task: AnyTask, now: number): void {
   const { settings } = state.topic(task.topic);
   invariant(task.keepUntil !== null, task, 'a settled task has no retention');
-  // A dead letter expires at `keepUntil`, and callers can then still read it for `retentionMs`. Its pointers must last
-  // until then.
+  // Pointers must last as long as callers can read the task. A dead letter (status `ready`) expires at
+  // `task.keepUntil`, and stays readable for another `retentionMs`.
   const foundUntil = task.keepUntil + (task.status === 'ready' ? settings.retentionMs : 0);
   for (const pointer of pointersOf(state, task)) {
-    // For a former dead letter, the dedup window has already begun, and does not restart.
+    // Keeps the `settledAt` from when the task became a dead letter, so that the dedup window does not restart.
     const settledAt = pointer.settledAt ?? now;
     const windowMs = task.messageId === null || isByUid(pointer) ? 0 : dedupWindowOf(task.messageId, settings);
-    // A pointer with `heldBy` gets no expiry before `endHold`, because it records that an earlier task still runs.
+    // A pointer with `heldBy` must not expire: it records that an earlier task with this message id has not ended.
+    // `endHold` sets the expiry later.
     const keepUntil = windowMs === null || pointer.heldBy !== null ? null : Math.max(settledAt + windowMs, foundUntil);
     state.put('message', pointer, changed(pointer, { settledAt, keepUntil }));
   }
@@ -248,7 +248,10 @@ function releaseHeld(state: State, ended: AnyTask, now: number): void {
   if (message?.heldBy === ended.uid) endHold(state, ended.messageId, message, now);
 }
 
-/** An upper bound for the size of the task that waits for this task to end (see `HELD`). 0: none, or a small one. */
+/**
+ * An upper bound for the size of the held task (see `HELD`) that is released when this task ends.
+ * @returns 0 if no task is held, or if the held task is small
+ */
 export function heldBytes(state: State, { topic, uid, messageId }: AnyTask): number {
   if (messageId === null || state.get('message', { topic, key: messageIdKey(messageId) })?.heldBy !== uid) return 0;
   return state.topic(topic).find(DELAYED_TIER)?.largeBytesAt(0) ?? 0;

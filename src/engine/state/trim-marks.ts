@@ -7,7 +7,7 @@
 export interface TrimMark {
   /** The start of the mark's window. Tasks that are settled in the same time window share one mark. */
   readonly at: number;
-  /** All of the mark's tasks were settled at most this long after `at`, whatever the retention is set to later. */
+  /** The length of the window. All of the mark's tasks were settled by `at + spanMs`. */
   readonly spanMs: number;
   /** The completion cursor at the end of the window. */
   readonly to: number;

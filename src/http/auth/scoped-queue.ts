@@ -53,7 +53,8 @@ const NO_LEASE = '';
 const PARALLEL_PREFIX_CHANGES = 16;
 
 /**
- * Whether the call, given a prefix, stores settings. These have a quota, as every server holds them in memory (Q10).
+ * Whether a call on a prefix such as `crawl/*` stores settings for that prefix. Each API key has a quota of such
+ * settings, because every server holds them in memory (Q10).
  */
 const storesSettings = (name: QueueOperation, [, options]: readonly unknown[]): boolean =>
   ['configure', 'pause', 'resume'].includes(name) ||
@@ -98,7 +99,8 @@ export class ScopedQueue extends QueueBase implements TopicQueue {
             this.checkPrefixQuota(topic).then(() => invoke(this.#queue, name, args)),
           );
         if (mayUse(this.#prefixes, checkTopics(topic))) return invoke(this.#queue, name, args);
-        // Refuses `drained` for a prefix wider than the key's. Asking `NOWHERE` would overlook the key's own tasks.
+        // Refuses `drained` for a prefix wider than the key's, such as `a/*` for a key limited to `a/b/`. The call on
+        // `NOWHERE` below would answer "drained" even while `a/b/` has tasks.
         if (name === 'drained' && isPrefix(topic) && narrowPrefix(this.#prefixes, topic.slice(0, -1)).length > 0)
           throw outsidePrefixes('topics', this.#prefixes);
         const answer = await invoke(this.#queue, name, args.with(0, NOWHERE));

@@ -51,8 +51,8 @@ export class Leasing {
   ): Promise<readonly LeasedTask[]> {
     const tasks = await this.#lease(reply, caller, request, signal);
     if (!runsSuspect) return tasks;
-    // The worker runs a task that may crash it. So the server holds back tasks that one more crash would dead-letter.
-    // The worker cannot be relied on to snooze them, because it often freezes before it dies.
+    // Snoozes the tasks that one more crash would dead-letter. `runsSuspect` means that the worker runs a task that may
+    // crash it. The server cannot leave the snooze to the worker, which often freezes before it dies.
     const atRisk = tasks.filter(isAtRisk);
     if (atRisk.length > 0) this.#release(caller.queue, atRisk, SUSPECT_SNOOZE_MS);
     return tasks.filter((task) => !isAtRisk(task));

@@ -50,7 +50,8 @@ export class Presence {
     // Hijacks the reply to bypass the time limit for answers.
     const { raw } = reply.hijack();
     raw.writeHead(200, reply.type('application/json').getHeaders() as OutgoingHttpHeaders);
-    // Skips a heartbeat while earlier bytes are unsent. Otherwise a pipelined response would buffer heartbeats without limit.
+    // Skips a heartbeat while earlier bytes are unsent. With HTTP pipelining, this response can be stuck behind an
+    // earlier one, and heartbeats would pile up in memory.
     const heartbeat = setInterval(() => raw.writableLength === 0 && raw.write('\n'), HEARTBEAT_MS);
     raw.write('\n');
     this.#present.push(entryOf(account, worker));

@@ -39,7 +39,8 @@ export class DepartedServers {
       ...[...this.#last.addresses].map((address) => ({ address, lastSeenAt: this.#last.at })),
       ...this.gone,
     ];
-    // Forgets one departed server, the latest first, for each new address. A replacement often has another address.
+    // Treats each new address as the replacement of the most recently departed server, and forgets that server.
+    // Matching by address alone would not do, because a replacement often has another address.
     const newcomers = [...addresses].filter((address) => known.every((one) => one.address !== address)).length;
     this.#gone = known.filter(({ address }) => !addresses.has(address)).slice(newcomers, newcomers + MAX_KEPT);
     this.#last = { at: Date.now(), addresses };

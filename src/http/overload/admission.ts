@@ -25,15 +25,16 @@ interface AdmissionContext {
   readonly keyScheduler: KeyScheduler;
 }
 
-/** The maximum body size of an urgent call. A settle or presence call of this size runs even while its key is paused. */
+/** A settle or presence call with a body up to this size is *urgent*: it runs even while its API key is paused. */
 const URGENT_BYTES = 64 * 1024;
 /** Parsing a body may take this much memory without a reservation. So a full budget still admits normal settlements. */
 const FREE_PARSING_BYTES = 64 * 1024;
 /** The extra memory to reserve for each JSON field. In the worst case, V8 makes a hidden class for each one. */
 const FIELD_BYTES = 100;
 /**
- * The size up to which the answer to a write is always sent, even if memory is short: `bytes + factor × body size`. If
- * the answer exceeds the key's share of memory, the limit is `bytesOverShare` plus the request's `#ownRest`.
+ * When memory is short, the server may drop the answer to a write, but only above this size:
+ * - `bytes + factor × body size`, if the answer fits into the API key's share of memory;
+ * - otherwise `bytesOverShare`, plus the memory that the request already holds in the pool `rest`.
  */
 const FREE_ANSWER = { bytes: 128 * 1024, factor: 8, bytesOverShare: 4 * 1024 };
 /** A long poll reserves `bytes` of memory for each topic or lease that it watches, unless it watches at most `free`. */
@@ -139,7 +140,8 @@ export class Admission {
   }
 
   /**
-   * Runs a call within its API key's concurrency limit for `kind`. A call that had to wait needs a new time slice.
+   * Runs `call` within its API key's concurrency limit for `kind`. After waiting for a free slot, the call goes through
+   * the key scheduler again, because its first time slice is over.
    * @throws QueueError `busy` if the key was paused meanwhile, `unauthenticated` if it was revoked
    */
   async runInSlot<T>(kind: SlotKind, call: () => Promise<T>): Promise<T> {
@@ -207,8 +209,8 @@ export class Admission {
   }
 
   /**
-   * Adds the body's size, plus a fixed amount for each task, to the key's uncommitted bytes until the handler has
-   * finished. `key-scheduler.ts` limits those bytes.
+   * Adds the estimated size of this write to the key's `uncommittedBytes`, until the handler has finished. The key
+   * scheduler limits that sum, because one key's large commits would delay those of other keys.
    */
   writes(tasks: number): void {
     this.#setUncommitted(this.#bodyBytes + tasks * KEY_TIME.taskBytes);

@@ -32,7 +32,10 @@ export interface BudgetUsage {
 const INPUT_OF_MEMORY = 3 / 4;
 const ANSWERS_OF_REST = 3 / 4;
 const ENQUEUES_OF_TASKS = 1 / 4;
-/** The cap on tasks being enqueued while enqueues are throttled (`SHORT_MS`). The normal cap is never lower. */
+/**
+ * The most tasks that all running enqueues may hold while lease calls lack capacity (see `SHORT_MS`). It is also the
+ * minimum of `#maxEnqueued`, the limit at other times.
+ */
 const ENQUEUES_AT_LEAST = 16;
 
 /**
@@ -168,8 +171,8 @@ export class Budgets {
   // ── memory ────────────────────────────────────────────────────────────────────────────────────────────────────
 
   /**
-   * Caps an estimate of memory at the share that a key has of an empty pool. `fitsShare` lets a key's only request pass,
-   * so without this cap, one request could hold the whole pool for as long as it stays open (Q10).
+   * Caps `bytes`, so that one request reserves at most its API key's share of `pool`. `fitsShare` is not enough,
+   * because it admits a key's only request at any size. That request could then hold the whole pool (Q10).
    * @param own how much of the pool the request has reserved already
    */
   withinShare({ share }: Account, pool: MemoryPool, bytes: number, own: number): number {
@@ -216,7 +219,10 @@ export class Budgets {
     return this.#enqueued + this.#awaited + this.#reserved + this.#leasedCount() - this.#returning;
   }
 
-  /** The task budget minus the leased tasks. Keys' shares apply to this rest, as the engine limits their leases. */
+  /**
+   * The task budget minus the leased tasks. An API key's share is a fraction of this number. Leased tasks are left out,
+   * because the engine already limits the leases of each key.
+   */
   get #unleased(): number {
     return this.limits.tasks - this.#leasedCount();
   }
@@ -239,8 +245,8 @@ export class Budgets {
         `The call has ${known + tasks} tasks, but the server handles at most ${limit} at once (EBBMARK_MAX_TASKS); send fewer tasks in one call`,
       );
     }
-    // `most` limits the tasks of all running enqueues together. An enqueue that runs alone is exempt, unless a lease
-    // call has recently lacked capacity.
+    // Limits the tasks of all running enqueues to `most`, to leave capacity for lease calls. An enqueue that runs alone
+    // may exceed `most`, unless a lease call has recently lacked capacity (`isShort`).
     const isShort = performance.now() - this.#shortAt < SHORT_MS;
     const most = isShort ? ENQUEUES_AT_LEAST : this.#maxEnqueued;
     const isCrowded = (isShort || this.#enqueued > known) && this.#enqueued + tasks > most;
@@ -302,7 +308,8 @@ export class Budgets {
   async returning(leases: number, release: () => Promise<unknown>): Promise<void> {
     const held = this.#leasedCount();
     const released = release();
-    // `release()` may have lowered `#leasedCount` already. Counts only the other leases, so none is subtracted twice.
+    // `pending` is the number of these leases that `#leasedCount` still includes. `release()` may have removed some
+    // synchronously, and `#tasks` must not subtract those twice.
     const pending = Math.max(0, leases - (held - this.#leasedCount()));
     this.#returning += pending;
     await released.finally(() => {

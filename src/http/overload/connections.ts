@@ -88,7 +88,8 @@ export class Connections {
       this.#release(connection);
       return null;
     }
-    // Counts the connection if it is uncounted. That includes a peer's connection which a proxy reuses for a client.
+    // A caller without a key needs a connection within the limit. `isCounted` is false for a guest, and for a peer's
+    // connection that a proxy now reuses for a client.
     if (caller.key === null) return connection.isCounted || this.#count(connection) ? null : this.#full();
     if (caller === connection.account) return null;
     if (!connection.isCounted && !this.#promote(connection)) return this.#full();
@@ -108,7 +109,7 @@ export class Connections {
   #promote(guest: Connection): boolean {
     if (this.#count(guest)) return true;
     const [oldest] = this.#anonymous;
-    // If the server requires no keys, ordinary clients are anonymous, and must not be evicted.
+    // Evicts no connection if the server requires no keys (`share === 1`). Ordinary clients are then anonymous too.
     if (oldest === undefined || this.#budgets.accounts.anonymous.share === 1) return false;
     this.#evict(oldest);
     return this.#count(guest);

@@ -1,20 +1,23 @@
 /**
- * The key scheduler shares the time of the event loop among API keys (Q10). A call waits for a time slice of its key before
- * the server reads its body, and again before the server parses it.
+ * The key scheduler shares the time of the event loop among API keys (Q10). A call waits for a time slice of its key
+ * before the server reads its body, and again before the server parses it.
  *
- * - **Round robin.** In each round of the event loop, each key runs calls for one slice. So a flood delays mostly its own key.
- *   After a slice, a tenant with a backlog skips `TURNS_OF_A_CALL` rounds, so that another tenant's call can finish.
- * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. After such a stall, the scheduler pauses the
- *   calling key. This applies only to a key with prefixes, and only while another tenant is active.
- * - **Pacing.** During a pause, the server still runs the key's urgent calls and refuses its other calls. Both cost
- *   time. So urgent and other calls wait in separate lanes, and after each call its lane rests in proportion to the
- *   cost.
- * - **Window.** Commits run in order, so a key's large writes would delay all later calls on a slow store. While another
- *   tenant is active, a key with prefixes waits for its commits once they exceed a window of bytes. Each lane has its own
- *   window, so enqueues never hold back the calls that keep leases alive.
+ * A *tenant* is a key that is limited to prefixes. Two such keys are different tenants if they share no topic.
  *
- * A server without keys has no tenants, so its calls queue only when a turn of the event loop has used up a slice. Node
- * accepts one connection in each turn. So long turns could delay a health check's connection for a minute.
+ * - **Round robin.** In each round of the event loop, each key runs calls for one slice. So a flood delays mostly its
+ *   own key. After a slice, a tenant with a backlog skips `TURNS_OF_A_CALL` rounds, so that another tenant's call can
+ *   finish.
+ * - **Pauses.** The server cannot interrupt a call, so a long call stalls all keys. The scheduler pauses a tenant that
+ *   causes too many stalls while another tenant is active.
+ * - **Pacing.** A paused key may still make *urgent* calls, which keep leases alive. Its other calls are refused. Even
+ *   a refusal costs time. So each kind of call waits in its own queue, a *lane*. After each call, the lane rests for a
+ *   multiple of the time that the call took.
+ * - **Window.** Commits run in order, so a key's large writes would delay all later calls on a slow store. While
+ *   another tenant is active, a tenant's calls wait once it has `KEY_TIME.windowBytes` uncommitted. Each lane counts
+ *   its own bytes, so enqueues never hold back urgent calls.
+ *
+ * A server without keys queues calls only to keep each turn of the event loop short. Node accepts one connection in
+ * each turn, so long turns could delay a health check's connection for a minute.
  */
 
 import { systemTimers, whenOver } from '../../api/environment.ts';
@@ -37,8 +40,9 @@ const EVENT_LOOP = { soon: setImmediate, monotonic: () => performance.now() };
 
 /**
  * The queues of a key's calls, in the order in which they are served:
- * - `begun`  has the further steps of a call, such as the parsing of a large body. They are never held back or refused.
- * - `urgent` has the calls that keep leases alive. They run even while their key is paused.
+ * - `begun`: the next steps of running calls, such as the parsing of a large body. They are never held back or refused.
+ * - `urgent`: calls that keep leases alive. They run even while their key is paused.
+ * - `normal`: all other calls. They are refused while their key is paused.
  */
 const LANES = ['begun', 'urgent', 'normal'] as const;
 type LaneName = (typeof LANES)[number];
@@ -60,9 +64,12 @@ interface Lane {
 
 interface KeyState extends Readonly<Record<LaneName, Lane>> {
   lastCallAt: number;
-  /** The number of rounds that the key must still skip. */
+  /** The number of scheduler rounds that the key must still skip, so that another tenant's call can finish. */
   skips: number;
-  /** When the key's penalty for blocking the event loop ends. The key is paused while more than `creditMs` is left. */
+  /**
+   * When the key's penalty ends. `#charge` postpones this time when the key blocks the event loop. The key is paused
+   * while `paidAt` is more than `KEY_TIME.creditMs` in the future.
+   */
   paidAt: number;
 }
 
@@ -149,7 +156,10 @@ export class KeyScheduler {
     }
   }
 
-  /** Fails a running query if its key is paused. Spares the key's only query, so that even a costly one can finish. */
+  /**
+   * Throws `busy` if the key is paused and runs several queries. A single query may go on. Otherwise a query that is
+   * costly enough to pause its own key could never finish.
+   */
   #checkQuery(account: Account): void {
     if (account.queries > 1) this.refuseIfPaused(account);
   }
@@ -174,7 +184,10 @@ export class KeyScheduler {
     });
   }
 
-  /** Caps a lease call's `max` while another tenant is active, because no time slice limits a long poll's leasing. */
+  /**
+   * Caps a lease call's `max` while another tenant is active. A long poll leases its tasks when they arrive, outside
+   * its key's time slices. So only this cap limits how long the leasing blocks the event loop.
+   */
   leaseSize(account: Account, max: number): number {
     return max > KEY_TIME.leaseTasks && this.#isOtherTenantActive(account, performance.now())
       ? KEY_TIME.leaseTasks
@@ -242,7 +255,7 @@ export class KeyScheduler {
     if (this.#isRunning) return;
     this.#isRunning = true;
     clearTimeout(this.#tick);
-    // Without API keys, a call queues only if the event loop is busy. Yields first, so Node can accept connections.
+    // Yields first, so that Node can accept connections. Without API keys, a queued call means a busy event loop.
     if (!this.#requiresKeys) await restAfter(EVENT_LOOP, ALONE_SLICE_MS);
     for (let hasServed = true; hasServed && this.#backlogged.size > 0; ) {
       await nextTurn(EVENT_LOOP);
@@ -287,7 +300,8 @@ export class KeyScheduler {
     const costMs = await this.#chargeUntilWait(account, () => call.begin(isRefused ? pausedError(pauseMs) : null));
     if (isPaused) {
       const restMs = (costMs + call.bytes / KEY_TIME.bytesPerMs) * KEY_TIME.restFactor;
-      // Backdates the rest period by up to one tick. Otherwise the timer would limit the lane to one call per tick.
+      // Counts `restMs` from the end of the previous rest, at most `TICK_MS` ago. The scheduler may wake only once per
+      // tick. Counted from now, even a rest of 1 ms would allow only one call per tick.
       lane.restsUntil = Math.max(lane.restsUntil, begunAt - TICK_MS) + Math.min(restMs, KEY_TIME.longestRestMs);
     }
     return true;

@@ -19,7 +19,7 @@ const LARGE_OR_LONG: ReadonlySet<string> = new Set([
   ...['enqueue', 'enqueueMany', 'ready'],
   ...Object.entries(OPERATIONS).flatMap(([name, row]) => ('waits' in row ? name : [])),
 ]);
-/** The calls of peers that change nothing. */
+/** The names of the read-only operations. */
 const READS: ReadonlySet<string> = new Set(
   Object.entries(OPERATIONS).flatMap(([name, row]) => (row.writes ? [] : name)),
 );

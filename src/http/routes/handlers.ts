@@ -101,8 +101,8 @@ function keyHandlers(
   keys: Keyring | null,
 ): HandlersOf<'me' | 'createKey' | 'listKeys' | 'revokeKey'> {
   /**
-   * Returns the keyring. A server that requires no keys refuses the call, because anyone could create a key that stays
-   * valid once keys are required.
+   * Returns the keyring, or throws `forbidden` if the server requires no keys. On such a server, anyone could otherwise
+   * create a key, and keep access after the operator turns keys on.
    */
   const keyring = (): Keyring => {
     if (keys !== null) return keys;

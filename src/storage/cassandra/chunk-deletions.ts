@@ -28,7 +28,7 @@ export function chunkDeletions(entry: Entry, after: Row | null, time: number): r
       : [{ kind: 'gone', table, cells: keyOf(table, key), time: time - 1 }];
   }
   return replaced.map((column) => {
-    // The deletion is timestamped just before the chunks of the new value, so those and all later chunks survive it.
+    // Dates the deletion 1 µs before the new value's chunks. Cassandra then deletes only the older chunks.
     const sparedFrom = chunksOf(entry, column, task[column])?.time ?? time;
     return { kind: 'replaced', table, cells: { ...keyOf(table, key), column }, time: sparedFrom - 1 };
   });

@@ -42,7 +42,6 @@ export class DatabaseClock {
   /** The progress of the recovery from a suspension. Null: there is none. */
   #recovery: 'needed' | 'running' | 'ending' | null = null;
 
-  /** @param read reads the nodes' clocks */
   constructor(
     read: () => Promise<readonly ClockReading[]>,
     runtime: Pick<Runtime, 'monotonic' | 'wall' | 'timer'>,
@@ -84,15 +83,16 @@ export class DatabaseClock {
   }
 
   /**
-   * Whether the times that `now` has returned since the last `vouch` can be trusted. False after a possible suspension,
-   * which starts a sync in the background. Also false while a measurement shows that this clock is behind.
+   * Whether `now` has been reliable since the last call of `vouch`. Returns false in two cases:
+   * - The machine may have been suspended. `vouch` then starts `sync` in the background.
+   * - A measurement shows that this clock is behind the database's clock.
    */
   vouch(): boolean {
     this.#noteSuspension();
     const isBehind = this.#outliers.some((offset) => offset > this.#offset!);
     if (isBehind) this.#recovery ??= 'ending';
     const recovery = this.#recovery;
-    // The first call after the recovery still returns false, because `now` may have returned stale times before it.
+    // Ends the recovery, but returns false once more. The caller may still hold a stale time from `now`.
     if (recovery === 'ending' && !isBehind) this.#recovery = null;
     if (recovery === 'needed') void this.#recover();
     return recovery === null;
@@ -121,8 +121,9 @@ export class DatabaseClock {
   async measure(): Promise<void> {
     const readings = await this.#read();
     if (readings.length === 0) throw new StoreUnavailableError('no node of the database is up');
-    // Clamps the known offset to each reading's bounds. Before the first measurement, this yields the lower bound. Too
-    // low is the safe error: the clock can jump forward later, but cannot go back.
+    // Each reading gives a range for the offset, from `theirs - answeredAt` to `theirs - sentAt`. Picks the value in
+    // that range that is closest to the current offset. The first measurement picks the lowest value, because the clock
+    // can jump forward later, but cannot go back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;
     const offsets = readings
       .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))

@@ -63,7 +63,10 @@ export class IndexTables {
   readonly #breaker: ReadBreaker;
   readonly #reads: ReadScheduler;
   readonly #shards: number;
-  /** One writer for each shard. A writer batches simultaneous writes by partition, and returns each batch's promise. */
+  /**
+   * One writer for each shard. A writer collects simultaneous mutations, and sends one batch for each partition. It
+   * returns a map from the partition to the promise of its batch.
+   */
   readonly #writers: readonly ((mutation: Mutation) => Promise<ReadonlyMap<string, Promise<void>>>)[];
 
   constructor({ database, runtime }: Connection, reads: ReadScheduler, breaker: ReadBreaker, shards: number) {
@@ -81,8 +84,8 @@ export class IndexTables {
       this.#breaker.readRange({ ...query, columns: ['topic', 'listedAt'] }),
     );
     const { entries, next } = activePage(rows as unknown as readonly ActiveEntry[], limit);
-    // If the page ends with a deletion marker, reports that topic as active anyway. The topic may have a live entry in
-    // a later tier, which the next page would skip.
+    // If a full page ends with a deletion marker, reports that topic as active anyway. The limit may have cut off a
+    // live entry for another tier of the topic. The next page begins after the topic, so it would miss that entry.
     const cut = next !== null && entries.at(-1)!.listedAt === MARKER ? [{ ...entries.at(-1)!, listedAt: 0 }] : [];
     return { entries: [...entries.filter(({ listedAt }) => listedAt !== MARKER), ...cut], next };
   }
@@ -132,11 +135,12 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
   const { shard, topic, timerAt, period } = cells as Required<Record<'shard' | 'timerAt' | 'period', number>> & Cells;
   switch (kind) {
     case 'listed':
-      // With `ttlS: 0`, the row exists only through its cell. So the row disappears when a later deletion marker in
-      // that cell expires.
+      // `ttlS: 0` means no expiry, and selects UPDATE instead of INSERT (`cql/statements.ts`). An inserted row would
+      // stay as a bare key after a later deletion marker has expired.
       return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
-      // A hash picks the few deletions that write a marker. It includes the time, so no topic name can avoid markers.
+      // About one in `KNOBS.deletionsPerMarker` deletions writes a marker, chosen by a hash. The hash includes `time`,
+      // because otherwise most topics would never get a marker.
       if (bucketOf(`${time}${topic}`, KNOBS.deletionsPerMarker) > 0)
         return { kind: 'delete', table: ACTIVE, key: cells, time };
       return { kind: 'put', table: ACTIVE, cells: { ...cells, listedAt: MARKER }, time, ttlS: GRACE_S };

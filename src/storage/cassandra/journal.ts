@@ -20,7 +20,10 @@ import type { Cells, Connection } from './wide-column.ts';
 import { JOURNAL } from './wide-tables.ts';
 
 const HEADER = -1;
-/** How long a server assumes its journal is still open after a check. Far below the tombstones' grace period. */
+/**
+ * How long `whileOpen` allows writes after the journal was last seen open. It must be far below `GRACE_S`: once
+ * tombstones are purged, a fenced server's write could restore deleted rows.
+ */
 const TRUSTED_MS = 3_600_000;
 /**
  * A new journal expires after this long, unless it gets a commit. This cleans up after a server that dies before it
@@ -28,8 +31,8 @@ const TRUSTED_MS = 3_600_000;
  */
 const UNUSED_TTL_S = 86_400;
 /**
- * How long a read of several journals waits for the slowest one. A poll can wait twice, and must still end before the
- * failure detector considers this server's own heartbeat overdue.
+ * How long `readAvailableRevisions` waits for a slow journal. It can wait twice: for the combined query, then for the
+ * separate queries. Both waits must end before the failure detector considers this server's heartbeat overdue.
  */
 const STRAGGLER_MS = 1_500;
 const FENCED = 'another server has taken the shards of this one';
@@ -199,9 +202,10 @@ export async function readRevisions(
 }
 
 /**
- * Reads the revision of each named journal, or null for a closed one. It leaves out a journal that lacks a quorum, or that
- * answers much later than the others. Otherwise one partition would hide the heartbeats of all servers.
- * @param expectsStraggler true if the last read left a journal out. This read then does not wait for the combined query
+ * Reads the revision of each named journal, or null for a closed journal. It tries one query for all journals, and
+ * falls back to one query for each. It omits slow or unavailable journals, so that one bad partition cannot hide the
+ * heartbeats of all servers.
+ * @param expectsStraggler true if the last call omitted a journal. The separate queries then start at once
  */
 export async function readAvailableRevisions(
   connection: Connection,
@@ -252,7 +256,7 @@ export async function readJournal(
 /** How many bytes of records a failover reads at a time. A whole journal can take hundreds of megabytes (Q10). */
 export const replayPartBytes = (): number => KNOBS.unwrittenBytes / 4;
 
-/** Reads one part of the records of a closed journal, and removes their slots from `unread`. */
+/** Reads about `replayPartBytes` of records from a closed journal, and removes their slots from `unread`. */
 export async function readRecords({ database }: Connection, name: string, unread: number[]): Promise<readonly Write[]> {
   const records: (readonly Write[])[] = [];
   for (let bytes = 0; unread.length > 0 && bytes < replayPartBytes(); ) {

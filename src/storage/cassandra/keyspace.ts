@@ -15,7 +15,6 @@ export interface Keyspace extends Connection {
   readonly clock: DatabaseClock;
   readonly reader: TableReader;
   readonly indexes: IndexTables;
-  /** The number of shards. */
   readonly shards: number;
   readonly migration: Migration;
   close(): Promise<void>;

@@ -147,8 +147,8 @@ export class LargeContent {
   }
 
   /**
-   * Keeps later commits from using the chunks that were written ahead so far. Call it before a shard moves, because the
-   * next owner may delete those chunks, and then return the shard.
+   * Forgets the chunks that were written ahead for moving shards. Call it before the move. The next owner may delete
+   * those chunks. If the shard then came back, a commit here could refer to missing chunks.
    */
   invalidateAhead(isMoving: (table: Table, key: object) => boolean): void {
     for (const [cell, { table, task }] of this.#ahead) if (isMoving(table, task)) this.#ahead.delete(cell);

@@ -49,9 +49,11 @@ export async function agreeOnFormat(connection: Connection, format: Format): Pro
 }
 
 /**
- * Refuses a keyspace restored from a snapshot with a different number of shards, whose indexes would hide most topics.
- * `meta` cannot show this mismatch, because its newer row wins over the restored row. So the table `shard` also stores
- * the number in a row's key. After such a restore, it has two of these rows.
+ * Refuses a keyspace that was restored from a snapshot with a different number of shards. Most topics would be indexed
+ * under the wrong shard, so servers would not find them.
+ *
+ * The table `meta` cannot show this, because its newer row wins over the restored row. So the table `shard` has a row
+ * with the number in its key. Restoring 16 shards into a keyspace with 32 leaves two rows, 16 and 32.
  */
 async function checkOneCount(connection: Connection, shards: number): Promise<void> {
   const { database } = connection;

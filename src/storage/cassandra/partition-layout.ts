@@ -107,7 +107,7 @@ export const orderOf = (table: Table, key: object): Cells =>
 export const primaryKeyOf = (table: Table, key: object): Cells =>
   Object.assign(placeOf(table, key), orderOf(table, key));
 
-/** A row's partition key as a string, without the table. The segment or bucket comes first, so no two keys collide. */
+/** A row's partition key as a string, without the table. Example: `3/mail` for segment 3 of the topic `mail`. */
 export const partitionName = (table: Table, key: object): string => {
   const { partition } = layoutOf(table);
   const [first, second] = partition as [string, string?];

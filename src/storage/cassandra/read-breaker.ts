@@ -20,7 +20,8 @@ type Read = () => Promise<readonly Cells[]>;
 interface OpenBreaker {
   readonly error: PartitionTimeoutError;
   /**
-   * The read that tests the partition. Each refused read replaces it, so one heavy query cannot keep the breaker open.
+   * The read that tests whether the partition answers again. It is always the latest refused read. Repeating the first
+   * read could keep the breaker open for ever, if that query is just too heavy.
    */
   probe: Read;
   /** When a read last asked for the partition, by the monotonic clock. */

@@ -26,14 +26,14 @@ const MAX_RECORD_BYTES = 12 * 1024 * 1024;
 /** How long an oversized record waits for writes to the tables, before its commits fail. */
 const TABLES_MS = 10_000;
 /**
- * The minimum idle time-out for chunk writes. If no write succeeds for that long, the journal record carries the
- * remaining content, provided that it fits.
+ * The batcher stops waiting for chunk writes if none succeeds for this long (longer if the journal is slow too). The
+ * unwritten content then goes into the journal record, if it fits.
  */
 const CHUNKS_MS = 500;
 const RETRY = { backoffMs: 50, maxBackoffMs: 1_000 };
 /**
- * Waits this many event-loop turns before the next record, so that a worker's next call can join it: two turns to
- * lease, two to commit.
+ * The number of event-loop turns that the batcher waits between records. A worker that has just got its answer needs
+ * two turns to lease again, and two to commit. The wait lets that commit join the next record.
  */
 const TURNS_BETWEEN_RECORDS = 4;
 

@@ -39,8 +39,9 @@ export const isIndexWrite = (write: Write): write is IndexWrite =>
   (INDEX_KINDS as readonly string[]).includes(write.kind);
 
 /**
- * Returns a row's key and its changed columns. An expiring row gets all columns, because a TTL covers only the columns
- * of one write. So does a row of settings: a lost write could leave it incomplete, and no server would start.
+ * Returns a row's key and its changed columns. Two kinds of rows also get their unchanged columns:
+ * - Expiring rows, because a TTL applies only to the columns in the write.
+ * - Settings (`prefix`, `topic`). A lost write could otherwise leave the row incomplete, and no server would start.
  * @param before null: the row is new
  */
 export function difference(table: Table, before: Row | null, after: Row): Cells {
@@ -51,8 +52,8 @@ export function difference(table: Table, before: Row | null, after: Row): Cells 
   for (const column of Object.keys(columnsOf(table))) {
     const value = now[column]!;
     const known = old === null ? null : old[column]!;
-    // Skips unchanged columns, except in the key or in a whole row. Always skips an unchanged null, because writing
-    // a null creates a tombstone.
+    // Skips an unchanged column, unless it is a key column or `isWhole` is set. Always skips an unchanged null, because
+    // writing a null creates a tombstone.
     if (value === known && (value === null || (!isWhole && !(key as readonly string[]).includes(column)))) continue;
     cells[column] = value !== null && isContent(table, column) ? contentText(value as string) : value;
   }

@@ -23,7 +23,10 @@ export interface Chunks {
 export interface Entry {
   readonly partition: Partition;
   readonly table: Table;
-  /** The row's key, usually the latest row object itself. An older object would keep uncounted content in memory. */
+  /**
+   * An object with the row's key columns, usually `latest` itself. An older version of the row would keep its payload
+   * in memory, and the buffer's size would not include that payload.
+   */
   key: object;
   latest: Row | null;
   durable: Row | null;
@@ -130,8 +133,8 @@ export function addWrites(writes: Write[], entry: Entry, before: Row | null, aft
 export const deletionName = (cells: Cells): string => JSON.stringify(cells);
 
 /**
- * The row's written state, without the columns whose chunks are about to be deleted. Those columns then count as
- * changed, so a value that was replaced and then restored is written again.
+ * Returns `written` without the columns whose chunks are about to be deleted, so that the next write includes them.
+ * Example: a payload changes from A to B and back to A. It looks unchanged, but the old chunks of A will be gone.
  */
 function afterDeletions(
   { partition: { chunkDeletions }, table, key, durable }: Entry,
@@ -160,8 +163,8 @@ export function unwrittenOf({ entries, trims, chunkDeletions, writing }: Partiti
 }
 
 /**
- * Extends a trimmed range to the start of its segment, if the log has no rows before the range's end. The new tombstone
- * then covers the earlier ones, so the partition keeps one tombstone for each log.
+ * Extends each range at the front of a log back to the start of its segment. Example: after ids 0 to 99 are trimmed,
+ * 100 to 199 becomes 0 to 199. The new tombstone covers the old one, so tombstones do not pile up.
  */
 export function extendToSegmentStart(
   ranges: readonly TrimmedRange[],

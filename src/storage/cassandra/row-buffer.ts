@@ -151,7 +151,8 @@ export class RowBuffer {
     for (const partitions of [this.#dirty, this.#writing]) {
       for (const [partition, first] of partitions) if (first <= overwritten) moved.add(partition);
     }
-    // Copies into the new record all that the tables may lack, including the write in flight, which may still fail.
+    // The new record overwrites the record that holds unwritten changes of `moved`, so it repeats those changes. That
+    // includes writes in flight, which may still fail.
     for (const partition of moved) {
       for (const write of [...(partition.writing?.writes ?? []), ...unwrittenOf(partition).writes]) writes.push(write);
     }
@@ -188,8 +189,8 @@ export class RowBuffer {
       }
       this.#markDirty(partition, record);
     }
-    // Also evicts from the partitions whose changes this record has repeated. Eviction normally follows a successful
-    // write, so added and then deleted rows would pile up while a partition's writes fail (Q10).
+    // Also evicts from the `moved` partitions, whose writes may be failing. Eviction normally runs after a successful
+    // write. Without one, the entries of rows that were created and deleted again would pile up (Q10).
     for (const partition of moved) this.#evictable.push({ since: this.#lastRead, partition });
     this.#evict();
   }
@@ -272,8 +273,8 @@ export class RowBuffer {
       const { partition } = this.#evictable.shift()!;
       const { entries, trims, writing } = partition;
       for (const [name, entry] of entries) {
-        // Keeps only the rows of the write in flight, not its whole partition: a busy partition is always being
-        // written.
+        // Keeps a row that is being written. The other rows of its partition may be evicted meanwhile, because a busy
+        // partition always has a write in flight.
         if (writing?.states.has(entry)) continue;
         if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit || entry.missedBy >= oldest)
           continue;

@@ -39,7 +39,7 @@ export interface Server {
   readonly name: string;
   /** The URL at which peers call the server. Null: the server has not announced one. */
   readonly address: string | null;
-  /** The URL of a server that has failed to join, or has withdrawn. Only joining servers call it. */
+  /** The server's URL after it has failed to join, or has withdrawn. Peers use it only while they try to join. */
   readonly candidate: string | null;
   /** Peers must send this secret to the server. */
   readonly secret: string;
@@ -112,7 +112,7 @@ export class ShardTable {
     return this.#releases.get(shard) ?? 0;
   }
 
-  /** Whether a released shard has returned to this server with a row version above `since`. */
+  /** Whether this server has released a shard, and has become its owner again after the timestamp `since`. */
   hasRegainedAfter(since: number): boolean {
     return [...this.#releases.keys()].some((shard) => (this.#owned.get(shard) ?? 0) > since);
   }
@@ -160,8 +160,8 @@ export class ShardTable {
     }
     await prepare?.();
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
-    // Stores the revision that `advancePast` has raised, so that a server that later takes these shards from this one
-    // writes with higher timestamps.
+    // Commits, to store the raised timestamp as the journal's revision. The next owner starts above that revision, so
+    // its writes win over those of all former owners.
     await this.#commit();
     const since = await this.#setOwner(this.#journal.name, shards);
     if (since === null) return [];
@@ -170,10 +170,14 @@ export class ShardTable {
   }
 
   /**
-   * Raises `since` by one, so that a late `give` of the fenced owner fails. Otherwise the recipient would serve a
-   * half-replayed shard, with row states that the write-behind has skipped. Timestamps are even, so an odd `since` is
-   * fenced already. An owner commits before each `give`, so a `since` above its last revision needs no change either.
-   * @returns the new rows of the shards, or none if one of them has changed
+   * Raises each shard's `since` by one before the replay, so that a delayed `give` of the former owner fails. Otherwise
+   * the recipient of that `give` would serve the shard during the replay, and could read outdated rows.
+   *
+   * It skips a shard in two cases:
+   * - `since` is odd. Timestamps are even, so a server has raised it already.
+   * - `since` is above `revision`. The owner has not committed since it got the shard, and each `give` follows a
+   *   commit.
+   * @returns the new rows of the shards, or none if another server has changed one of them
    */
   async #fenceHandOvers(shards: readonly Shard[], revision: number): Promise<readonly Shard[]> {
     const unfenced = new Set(shards.filter(({ since }) => since! <= revision && since! % 2 === 0));
@@ -208,9 +212,10 @@ export class ShardTable {
   }
 
   /**
-   * Reads and writes the records in parts. Most journals have a single part. The next part waits for free memory (Q10),
-   * not for earlier writes. So a shard whose writes hang delays the others only if its rows use up that memory.
-   * @returns the replay of each shard, as soon as the last part has begun
+   * Starts to copy a journal's records to the tables. It reads about `replayPartBytes` at a time, to bound memory
+   * (Q10). The next read waits only for free memory. So a shard whose writes hang delays other shards only if its rows
+   * fill that memory.
+   * @returns a promise for each shard's replay, as soon as all records are read
    */
   async #startReplays(shards: readonly Shard[], slots: readonly number[]): Promise<readonly Promise<void>[]> {
     const memory = new FairSemaphore(replayPartBytes());
@@ -219,7 +224,7 @@ export class ShardTable {
     const sinceOf = new Map(shards.map(({ shard, since }) => [shard, since]));
     const append = (index: number, writes: readonly Write[]): void => {
       const bytes = writes.reduce((sum, write) => sum + bytesOfWrite(write), 0);
-      // A negative release takes the bytes without waiting. These writes are in memory already.
+      // Counts `bytes` as used, even above the limit. Waiting in `reserve` would not help: `writes` is already loaded.
       memory.release(-bytes);
       replays[index] = replays[index]!.then(() => this.#writer.writeAll(writes));
       void replays[index].catch(() => failed.add(index)).then(() => memory.release(bytes));
@@ -257,7 +262,7 @@ export class ShardTable {
       if (since === undefined) return [];
       this.#owned.delete(shard);
       this.#releases.set(shard, this.releasesOf(shard) + 1);
-      // `accept` must ignore the row until its `since` changes.
+      // The shard's row still names this server, so `accept` would otherwise take the shard back.
       this.#given.set(shard, since);
       return [{ shard, owner: this.#journal.name, since }];
     });
@@ -317,7 +322,8 @@ export class ShardTable {
     mutations.push({ kind: 'put', table: SHARD, cells: { ...MARKER, owner: this.name, since } });
     const wasApplied = async (): Promise<boolean> => {
       const found = await this.#read(true);
-      // Checks all rows, because another server may have fenced some of them, with the same `since`.
+      // Checks every row. A peer's `#fenceHandOvers` writes the same values as this server's, but perhaps to fewer
+      // shards. So one matching row does not prove that this batch was applied.
       return shards.every(
         (one) => found[one.shard]!.owner === owner && found[one.shard]!.since === (sinceOf?.(one) ?? since),
       );

@@ -300,7 +300,8 @@ export class CassandraStore implements AuditableStore {
     this.#large.writeAhead(changes, () => this.#journal.nextTime());
 
   /**
-   * Checks that no copy has sealed the keyspace. The tables suffice, because a copy flushes its seal before it starts.
+   * Checks that `ebbmark copy` has not sealed the keyspace. It reads no journal, because a copy flushes its seal to the
+   * table `seal` before it starts.
    * @throws StoreSealedError
    */
   assertUnsealed(): Promise<void> {

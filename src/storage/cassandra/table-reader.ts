@@ -140,7 +140,7 @@ export class TableReader {
     const rows: Row[] = [];
     // Topics and checkpoints share one wide table, and differ in their tier.
     const isOwn = ({ tier }: Cells): boolean => !isOfTopic(table) || (tier === SETTINGS_TIER) === (table === 'topic');
-    // The caller chose `limit` to suit the row size. So only pages of small rows (topics, checkpoints) may exceed it.
+    // Fetches at most `limit` rows per page, because rows can be large. Topics and checkpoints are always small.
     const pageRows = isOfTopic(table) ? KNOBS.scanRows : Math.min(limit, KNOBS.scanRows);
     for await (const page of this.#pages(wideTableOf(table), after && primaryKeyOf(table, after), pageRows)) {
       for (const row of page) if (isOwn(row) && !isPlaceholder(row)) rows.push(rowOf(table, row));
@@ -195,7 +195,8 @@ export class TableReader {
 
   #readTopics(topics: readonly string[]): Promise<readonly Cells[]> {
     const query = { table: wideTableOf('checkpoint'), key: { topic: [...new Set(topics)], segment: 0 } };
-    // Queues the read under the topics' common prefix, so that it does not wait behind a single tenant's backlog.
+    // Queues the read under the topics' common prefix, because they may belong to several tenants. Under one topic's
+    // name, all of them would wait behind the other reads of that topic's tenant.
     return this.#reads.run(topics.reduce(commonPrefixOf), () => this.#breaker.read(query));
   }
 }

@@ -30,7 +30,7 @@ const SHARED = { bytes: 5 * 1024, partitions: 10 };
 const EXPIRY_SLACK_S = 60;
 /** The minimum TTL. A row that expired sooner would count as a tombstone until `gc_grace_seconds` had passed. */
 const MIN_TTL_S = GRACE_S + EXPIRY_SLACK_S;
-/** The latest expiry that Cassandra can store in its compatible format, in seconds since 1970. */
+/** The latest expiry that Cassandra can store in 32 bits (January 2038), in seconds since 1970. */
 const LAST_EXPIRY_S = 2 ** 31 - 2;
 /** `writeAll` gives up after this many attempts in a row that wrote nothing of a partition. */
 const FRUITLESS_ATTEMPTS = 2;
@@ -56,7 +56,10 @@ export class TableWriter {
   /** Writes in a request shared with other partitions. False: the shared request failed, so retry these rows alone. */
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<boolean>;
 
-  /** @param journal row writes fail once it is closed. Index writes go on, because a stale entry only costs a read */
+  /**
+   * @param journal fences row writes (`Journal.whileOpen`). Index writes are not fenced, because a stale index entry
+   * only causes a needless read
+   */
   constructor({ database, runtime, indexes, clock, shards }: Keyspace, journal: Journal) {
     this.#send = (mutations) => journal.whileOpen(() => database.write(mutations));
     this.#indexes = indexes;
@@ -157,7 +160,8 @@ export class TableWriter {
     const partitions = groupBy(writes, (write) =>
       write.kind === 'trimmed' ? partitionName('task', idOf(write.range)) : partitionName(write.table, write.cells),
     );
-    // Bounds memory, since a journal can name 100,000 partitions (Q10). A limit per shard isolates stalled shards.
+    // Limits concurrent writes, because each takes `WRITE_BYTES`, and a journal can name 100,000 partitions (Q10). Each
+    // shard has its own share of the limit, so a stalled shard cannot block the others.
     const concurrency = Math.ceil(KNOBS.unwrittenBytes / WRITE_BYTES / this.#shards);
     const progress = { at: this.#monotonic() };
     await pMap(partitions.values(), (some) => this.#writeWhileProgressing(new Set(some), progress), { concurrency });
@@ -183,7 +187,8 @@ export class TableWriter {
       const key = placeOf('task', idOf(write.range));
       return [
         { kind: 'delete', table: wideTableOf('task'), key, range: { from, to }, time },
-        // One placeholder at id -1 stands for the whole range. It bounds the tombstones that a scan of the table reads.
+        // Writes one placeholder, at id -1, for the whole range. It counts towards a scan's limit, so one page cannot
+        // run through the tombstones of countless empty segments.
         placeholder('task', { ...key, id: -1 }, time),
       ];
     }

@@ -47,8 +47,8 @@ export class TokenRangeWalk implements CheckpointWalk {
   }
 
   /**
-   * Whether the index tables should already have a checkpoint's entries. That is so if its buffered states (written,
-   * durable, latest) all have the same entries.
+   * Whether the index tables should already have a checkpoint's entries. False while the row buffer holds an unwritten
+   * change of those entries.
    */
   #isWritten(row: CheckpointRow): boolean {
     const entry = this.#buffer.entry('checkpoint', row);

@@ -129,7 +129,8 @@ export class WriteBehind {
       if (only !== undefined && partition !== only) continue;
       // Starts no more writes once the running and the failing writes fill the memory budget. A later tick continues.
       if (only === undefined && this.#healthyWrites * WRITE_BYTES + this.stalledBytes > maxRetainedBytes()) return;
-      // Stops on a rejection: retries end only after `stop`, or when the connection or the journal is closed.
+      // `#writeWithRetries` rejects only after `stop`, or when the connection or the journal is closed. All of these
+      // are final, so the service stops.
       this.#buffer.write(partition, (writes) => this.#writeWithRetries(partition, writes)).catch(() => this.stop());
     }
   }

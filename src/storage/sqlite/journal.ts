@@ -26,7 +26,7 @@ import type { RowChange, TableRows, Update } from './table-rows.ts';
 const RECORD_LOGS = 8;
 /** The number of consecutive task ids whose deferred updates are written together. Such a group fills a few pages. */
 const NEIGHBOURS = 64;
-/** The maximum number of deferred rows. With 2,000 topics, each page write then covers seven tasks. */
+/** The maximum number of deferred rows. With 2,000 topics, each topic can defer its checkpoint and seven tasks. */
 const MAX_ROWS = 16_000;
 /** The maximum size of the content of deferred rows. Even a small update holds its row's payload in memory (Q10). */
 const MAX_CONTENT = 16 * 1024 * 1024;
@@ -253,8 +253,10 @@ function canWait({ table, before, after }: RowChange): boolean {
 }
 
 /**
- * Whether a change of content can be deferred to the journal. Binary content cannot, because a record is JSON. A reference to the
- * table `content` cannot either, because a trim reads the reference from the task table.
+ * Whether a change of content can be deferred to the journal. Two kinds of change cannot:
+ * - The new value is binary, because a record is JSON.
+ * - The old or new value refers to the table `content`. A trim looks up such references in the task table, to delete
+ *   the content.
  */
 const fits = (before: unknown, after: unknown): boolean =>
   after === before || !(after instanceof Uint8Array || isContentRef(before as string) || isContentRef(after as string));

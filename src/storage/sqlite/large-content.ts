@@ -113,7 +113,7 @@ export class LargeContent {
 
   /** Deletes pre-written chunks that no commit will refer to. */
   async sweep(): Promise<void> {
-    // No commit can refer to content that has left `#ahead`, so the list stays valid across the awaits.
+    // Lists the unused chunks once. They stay unused during the awaits, because a commit uses only names in `#ahead`.
     const names = this.#loose.all().filter((name) => !this.#ahead.has(name));
     for (const name of names) await this.#writes.whenIdle(() => this.#deletePieces(name));
   }

@@ -117,8 +117,8 @@ function inspectFile(file: string): { readonly contentsChecked: boolean; readonl
     checkReadOnly(file);
   } catch (error) {
     if (!hadShm) rmSync(`${file}-shm`, { force: true });
-    // A full disk has no room for the `-shm` file of a read-only connection. The exclusive connection needs none, so it
-    // does the check.
+    // Tolerates a failure to create the `-shm` file, as on a full disk. Only the read-only connection needs that file.
+    // `contentsChecked: false` leaves the check to the exclusive connection.
     if (!sqliteCode((error as Error).cause)?.startsWith('SQLITE_IOERR_SHM')) throw error;
     const fault = walFault(`${file}-wal`);
     if (fault !== null) throw damaged(file, fault);

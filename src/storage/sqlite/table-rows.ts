@@ -238,8 +238,8 @@ export class TableRows<T extends Table> {
     const set = columns.map((column) => `${sqlName(column)} = ?`);
     if (this.#table === 'task') set.push('spare = NULL');
     const isOne = this.#table === 'task' ? 'topic = ? AND tier = ? AND id >= ? AND id < ?' : this.#isKey();
-    // With OR FAIL, SQLite skips the statement journal. The store needs none, because it rolls back the whole
-    // transaction after an error.
+    // OR FAIL saves SQLite the work of keeping undo data for this statement. After an error, the store rolls back the
+    // whole transaction anyway.
     return this.#db.prepare(
       `UPDATE OR FAIL ${sqlName(this.#table)} SET ${set.join(', ')} WHERE ${isOne} AND version = ?`,
     );

@@ -84,8 +84,8 @@ function faultOf(
       if (hasLaterTransaction && isCommit) laterCommits++;
     } else if (hasCurrentSalt && isStored(computed)) onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, isCommit);
     else bad = number;
-    // A wrong checksum counts as damage, except right after a commit frame, where an old transaction's frame may
-    // remain.
+    // A frame with a wrong checksum counts as torn, unless it directly follows a commit frame. There it may be an
+    // intact leftover of an older transaction.
     const isTorn = !isStored(computed) && !previous.isCommit;
     previous = { stored: [frame.getUint32(16), frame.getUint32(20)], isCommit, isTorn };
   }

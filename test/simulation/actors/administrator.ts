@@ -99,8 +99,8 @@ export class Administrator extends Client<World> {
   }
 
   /**
-   * Changes settings of `*` without affecting any task. A new `retentionMs` makes servers walk the prefix's topics, but
-   * each topic overrides that setting.
+   * Changes settings of `*`. Some calls change `retentionMs`, to exercise the job that visits all topics of a prefix.
+   * No task is affected, because each topic has its own `retentionMs`.
    */
   #setPrefix() {
     const token = this.world.nextToken();

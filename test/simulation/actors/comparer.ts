@@ -11,11 +11,11 @@ const LATE_MS = 1_000;
 const GAP_MS = 5;
 
 /**
- * An actor that compares the servers with the reference queue. It runs alone, after the faults have ended, and may kill
- * a server between two calls.
+ * An actor that makes the same calls on the servers and on the reference queue, and compares the answers. It runs
+ * alone, after the faults have ended, and may kill a server between two calls.
  *
- * A call takes time, so the reference knows each deadline only roughly. The actor therefore waits in whole units, and all
- * its calls together take less than one unit. So each deadline falls into a wait, and never into a call.
+ * No deadline, such as the end of a lease, may pass during a call: the reference could not predict the answer. So all
+ * durations and waits are multiples of `UNIT_MS`, and all calls together take less than `UNIT_MS`.
  */
 export class Comparer extends Client<World> {
   readonly violations: string[] = [];

@@ -20,7 +20,10 @@ export class Hoarder extends Client {
     }
   }
 
-  /** Leases up to 100 tasks. Each call adds a new topic and prefix, so servers cannot share work between calls. */
+  /**
+   * Leases up to 100 tasks. Each call also asks for a made-up topic and a made-up prefix. So the calls differ in
+   * `topics`, and servers cannot share work between them.
+   */
   #hoard(): Promise<unknown> {
     const { random, world } = this;
     return this.lease({

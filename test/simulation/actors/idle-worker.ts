@@ -32,7 +32,10 @@ export class IdleWorker extends Client<World> {
       : [`liveness: a worker that has waited through the faults sleeps beside a task of ${this.#topic}`];
   }
 
-  /** Enqueues the task. Retries `store-full` for `WOKEN_MS` if the row buffer is small: faults may have filled it. */
+  /**
+   * Enqueues the task. If the run has lowered the knob `unwrittenBytes`, retries on `store-full` for up to `WOKEN_MS`.
+   * Such a small row buffer may still be full of rows that the server could not write during the faults.
+   */
   async #enqueue(): Promise<unknown> {
     const { servers, loop, scenario } = this.world;
     const fullUntil = loop.now + (scenario.knobs.unwrittenBytes === undefined ? 0 : WOKEN_MS);

@@ -50,7 +50,7 @@ export class ScheduleKeeper extends Client<World> {
 
   #set() {
     const { name, topic, pattern } = this.#plan;
-    // The maximum `catchUpMs` exceeds each outage of this run, so the schedule may skip no firing.
+    // With the maximum `catchUpMs`, the schedule must make up for each firing that it missed during an outage.
     const input = { topic, pattern, payload: { version: this.#version++ }, catchUpMs: CATCH_UP_MS.max };
     return this.call('setSchedule', { name, input }, (queue) => queue.setSchedule(name, input));
   }

@@ -13,7 +13,7 @@ const SETTINGS_MS = 5_000;
 const SEEN_MS = 15_000;
 /** A retention longer than any run. No settled task is deleted until `run` shortens the retention. */
 const LONG_RETENTION_MS = 300 * 86_400_000;
-/** The lease quota: of 8 leases in total, an API key may hold half of those that other keys do not hold. */
+/** The lease quota: a key may hold `share` of the leases that other keys leave. Of 8, one key gets 4, the next 2. */
 const KEY = { share: 0.5, limit: 8 };
 const [HOSTILE, HONEST] = ['aaaaaaaaaaaa', 'bbbbbbbbbbbb'];
 
@@ -59,7 +59,7 @@ export class Tenant extends Client<World> {
     const leaseAll = async (id: string): Promise<number> => {
       const key = { ...KEY, id };
       const before = ack.length;
-      // Retries until the owner gives tasks or `busy`. A server that does not know the new owner yet returns none.
+      // Retries while the answer is empty. After a failover, a server returns no tasks until it knows the new owner.
       await this.#expect("the owner's answer", true, async (queue) => {
         const tasks = await (queue.onBehalfOf?.(key) ?? queue)
           .lease({ topics: [topic], max: 100, key })
@@ -91,8 +91,8 @@ export class Tenant extends Client<World> {
   /** `order: 'priority'` gives the most urgent task first, whichever server has it. */
   async #leaseByPriority(): Promise<void> {
     await this.#configure({ ordered: false });
-    // Avoids priority 5 if index pages are small. Earlier tasks have left stale index entries there, and a lease's
-    // bounded search (docs/promises.md) could end before it gets past them.
+    // Avoids priority 5 if `indexPageTopics` is small. Earlier tasks have left stale index entries at that priority. A
+    // lease reads only a limited number of entries (docs/promises.md), so it could miss a task behind the stale ones.
     const isSearchShort = this.world.scenario.knobs.indexPageTopics !== undefined;
     const priorities = [0, 1, 2, 3, 4, 5, 6, 7].filter((priority) => priority !== 5 || !isSearchShort);
     const tasks = this.#topics.map((topic, index) => ({ topic, payload: 5, priority: priorities[index]! }));
@@ -139,7 +139,7 @@ export class Tenant extends Client<World> {
     });
     await this.#expect('findTasks', idsOf(dead), async (queue) => {
       const { tasks, isComplete } = await queue.findTasks(request);
-      // An incomplete answer may lack dead letters. Adding `dead` makes only unexpected tasks fail the check.
+      // If `isComplete` is false, dead letters may be missing, so this fills them in. Extra tasks still fail the check.
       return isComplete ? idsOf(tasks) : [...new Set(idsOf([...tasks, ...dead]))];
     });
     await this.#expect(
@@ -164,7 +164,7 @@ export class Tenant extends Client<World> {
   async #mayKill(): Promise<void> {
     if (!this.random.chance(0.15)) return;
     const { servers } = this.world;
-    // The pause lets the kill hit a background job in the middle of its work.
+    // Sleeps briefly, so that the crash can interrupt a background job that the last call has started.
     await this.sleep(this.random.exponential(10));
     await servers.crash(this.random);
   }

@@ -113,7 +113,8 @@ function firstCauseAt(facts: Facts, task: TaskFacts): number {
     for (const call of facts.calls('lease'))
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
   }
-  // A lease can also get lost between servers, without a sign in any call. So a lapsed last attempt counts too.
+  // If the task died because its last lease ran out, adds the time of that expiry. The lease may have been lost between
+  // two servers, so the clients' calls above need not show it.
   const lastAttempt = task.seen.find(({ info }) => info?.state === 'dead')?.info?.attempts.at(-1);
   if (!facts.history.calm && facts.history.servers > 1 && lastAttempt?.outcome === 'lapsed')
     times.push(lastAttempt.endedAt! - facts.history.epoch - facts.history.clockErrorMs);

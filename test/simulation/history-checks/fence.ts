@@ -32,7 +32,7 @@ export function oneLease(facts: Facts): readonly string[] {
 function mayBeOver(facts: Facts, earlier: Delivery, later: Delivery): boolean {
   if (mayBeRecalled(facts, earlier)) return true;
   if (earliestExpiry(earlier) <= later.claimedAt) return true;
-  // With clock skew, a lease can expire early. So the exact check applies only if one clock has timed both calls.
+  // Allows the lease to expire `clockErrorMs` early, because the later lease may come from a clock that is ahead.
   const isOneClock = facts.history.servers === 1 && earlier.call.server === later.call.server;
   if (!isOneClock && facts.history.clockErrorMs > 0) {
     if (earliestExpiry(earlier) - facts.history.clockErrorMs <= later.claimedAt) return true;
@@ -64,7 +64,10 @@ export function fenced(facts: Facts): readonly string[] {
   return violations;
 }
 
-/** Once a server has reported a lease as ended or lost, it never accepts a first settlement of that lease. */
+/**
+ * After a server has reported a lease as ended or lost, an ack, nack or release of that lease must fail. Only the retry
+ * of an earlier settlement may still succeed.
+ */
 export function lostForGood(facts: Facts): readonly string[] {
   const reports = [
     ...facts
@@ -128,5 +131,8 @@ function settledOnce(task: TaskFacts): readonly string[] {
   return violations;
 }
 
-/** Names how a lease ended. Nack and release are one ending, as the server accepts either as a repeat of the other. */
+/**
+ * Names how a lease ended. Nack and release share a name, because one lease may succeed with both: the server takes the
+ * second call for a retry of the first.
+ */
 const endingOf = ({ kind }: Settlement): string => (kind === 'ack' ? 'ack' : 'nack or release');

@@ -24,7 +24,8 @@ function valuesOf<K extends keyof TopicSettings>(
   prefix?: string,
 ): readonly TopicSettings[K][] {
   let values: TopicSettings[K][] = [facts.settings(topic)[key]];
-  // The values of earlier calls, each with the latest time at which it may take effect and overwrite a newer one.
+  // The values of the `configure` calls so far. Each may take effect as late as `until`, so a slow call can overwrite
+  // the value of a call that began after it.
   const pending: { readonly value: TopicSettings[K]; readonly until: number }[] = [];
   for (const call of facts.calls('configure')) {
     const { patch } = call.args;
@@ -196,8 +197,8 @@ const settlementsOf = (facts: Facts, deliveries: readonly Delivery[]): readonly 
   });
 
 /**
- * Whether a plain nack or release may have found its lease already ended. In an ordered topic, returning one task also
- * releases the later tasks of the same lease call.
+ * Whether the server may have released `delivery` before this nack or release arrived. Example: one call leases A and B
+ * from an ordered topic. A nack of A also releases B, so a later nack of B starts no cooldown.
  */
 function mayFindReleased(
   deliveries: readonly Delivery[],

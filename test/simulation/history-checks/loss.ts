@@ -66,7 +66,8 @@ function mayHave(facts: Facts, attempt: EnqueueAttempt, id: string): boolean {
         attempt.call.began.clock + (attempt.sent.input.delayMs ?? Number.POSITIVE_INFINITY)
       )
         return true;
-      // A deduplicated enqueue supplied the payload only if it replaced the task, or if an unanswered try created it.
+      // The answer named an existing task. That task has this enqueue's payload in two cases: the enqueue replaced the
+      // task, or another try of the same enqueue created the task and lost its answer.
       return (
         attempt.id === id &&
         (replaces(attempt.sent) ||
@@ -181,7 +182,7 @@ function earliestExpiry(facts: Facts, { payload }: TaskInfo): number {
 const wasAcceptedBefore = ({ attempts }: TaskFacts, later: AnyCall): boolean =>
   attempts.some(({ outcome, call }) => outcome === 'accepted' && isBefore(call, later));
 
-/** Whether a purge may have cancelled the task. It uses clocks only if the order of enqueue and purge is unknown. */
+/** Whether a purge may have cancelled the task. Compares clocks only if the calls do not show which came first. */
 const wasPurged = (facts: Facts, task: TaskFacts, info: TaskInfo): boolean =>
   facts
     .calls('purge')

@@ -44,15 +44,18 @@ export class CommitChecker {
       if (leases > HOARDED_LEASES) this.report(`Q10: a hostile key holds ${leases} leases in ${topic}`);
     for (const row of trimmed) {
       if (isLive(row)) this.report(`Q1: ${nameOf(row)} was deleted while ${row.status}`);
-      // Skips a task that was settled by a clock far ahead. Its retention counts from the clock's correction, so it may
-      // be deleted before `keepUntil`.
+      // Skips a row whose `changedAt` is in the future: the clock was ahead, and has been corrected since. The server
+      // counts that row's retention from the correction, so it may delete the row before `keepUntil`.
       else if (row.changedAt > now + this.#clockErrorMs()) continue;
       else if (this.#keepUntil(row) > now + this.#clockErrorMs())
         this.report(`Q1: ${nameOf(row)} was deleted ${this.#keepUntil(row) - now} ms before its retention was over`);
     }
   }
 
-  /** Returns when a settled row may be deleted: at `keepUntil`, or sooner by its parent prefix's latest retention. */
+  /**
+   * Returns when a settled row may be deleted. That is `keepUntil`, or earlier if the topic's prefix now has a shorter
+   * `retentionMs`.
+   */
   #keepUntil({ topic, keepUntil, changedAt }: TaskRow): number {
     const retentionMs = this.#retentions.get(topic.replace(/\/[^/]*$/, '/*')) ?? Number.POSITIVE_INFINITY;
     return keepUntil === null ? Number.POSITIVE_INFINITY : Math.min(keepUntil, changedAt + retentionMs);

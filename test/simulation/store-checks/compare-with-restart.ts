@@ -50,7 +50,8 @@ async function askAll(queue: EngineQueue, topics: readonly string[]): Promise<Re
     await ask('topic', () => queue.topic(topic));
     await ask('cursors', async () => {
       const { priorities } = await queue.cursors(topic);
-      // Omits `segments`, which a restart may change: checkpoints do not record deletions above the completion cursor.
+      // Omits `segments`, which may differ after a restart. Checkpoints do not record deletions above the completion
+      // cursor, so the fresh server does not know of them.
       return priorities.map(({ segments: _, ...cursors }) => cursors);
     });
     for (const [id, task] of await tasksOf(queue, topic)) answers[`task ${id}`] = task;

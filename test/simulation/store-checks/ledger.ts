@@ -145,7 +145,8 @@ export class Ledger {
     if (time <= (this.#times.get(name) ?? 0)) this.#checker.report(`Q1: a write of ${name} is not newer than the last`);
     this.#times.set(name, time);
     if (kind === 'gone') return before === null ? [] : [{ table, before, after: null } as Change];
-    // Ignores the old row in a table whose rows expire. It may be gone, so the write must carry all non-null columns.
+    // Merges the write into the old row, except in tables whose rows expire. There, Cassandra may have dropped the old
+    // row already, so the write itself must carry all non-null columns.
     const after = { ...pick(table, expires(table) ? {} : ((before ?? {}) as Cells)), ...cells };
     if ((table === 'task' || table === 'checkpoint') && (after.version as number) <= (before?.version ?? 0)) {
       this.#checker.report(`Q2: a server changed ${name} from an outdated copy`);
@@ -174,6 +175,9 @@ function pick(table: Table, cells: Cells): Cells {
   return row;
 }
 
-/** Whether a wide row is a row of this table. Placeholders and the chunks of large content are not. */
+/**
+ * Whether a Cassandra row belongs to `table`. Placeholders (`version` 0) and chunks of large content (`part`) belong to
+ * no table. Rows at `SETTINGS_TIER` belong to `topic`.
+ */
 const isRowOf = (table: Table, { version, tier, part }: Cells): boolean =>
   version !== 0 && !part && (tier === SETTINGS_TIER) === (table === 'topic');

@@ -63,7 +63,10 @@ export class OrderChecker {
     else this.#stopsAtDead.delete(topic);
   }
 
-  /** Checks that an expired lease on several tasks costs only the first an attempt. The others had not begun. */
+  /**
+   * Checks that only the first task loses an attempt when a lease on several tasks expires. A worker handles the tasks
+   * of an ordered topic one by one, so it had not begun the others.
+   */
   #checkLapses(changes: readonly Change[]): void {
     const lapsed = changes.flatMap(({ table, before, after }) => {
       if (table !== 'task' || before?.status !== 'leased' || !this.#topics.has(before.topic)) return [];

@@ -24,7 +24,10 @@ interface Lease {
 /** A fault can delay a call by this much after the fault has ended, through back-offs and the queue of commits. */
 const AFTERMATH_MS = 2_000;
 const ULID_LENGTH = 26;
-/** Whether a topic is exempt from these checks. The history lacks its lease calls, so each lease would look unseen. */
+/**
+ * True for the topics of `Backlog` and `FaultComparer`, which these checks skip. Those actors record no `lease` calls
+ * in the history, so all their leases would look unseen.
+ */
 const isUnrecorded = (topic: string): boolean => topic === BACKLOG_TOPIC || topic.startsWith(COMPARED_PREFIX);
 
 export class UnseenAttempts {
@@ -104,7 +107,7 @@ export class UnseenAttempts {
 
 const isLeaseCall = (call: AnyCall): call is Call<'lease'> => call.kind === 'lease';
 
-/** Whether a lease has ended by running out. A release, a purge or a cancel costs the task nothing. */
+/** Whether the lease in `leased` ran out, and so cost the task an attempt. False for a release, purge or cancel. */
 const hasLapsed = (leased: TaskRow, next: TaskRow): boolean =>
   next.changedAt >= leased.leaseUntil! && next.status !== 'cancelled' && endedAttempts(next) >= leased.attempt;
 

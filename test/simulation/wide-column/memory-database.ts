@@ -127,7 +127,7 @@ export class MemoryDatabase {
     };
     if (!mutations.every(holds)) return false;
     partition.ballot = Math.max(Math.floor(this.#now() * 1_000), partition.ballot + 1);
-    // `ttlS: 0` makes `#apply` omit the row marker. A conditional put is a CQL UPDATE, which sets none.
+    // A conditional put is a CQL UPDATE, which writes no `ROW_MARKER`. `ttlS: 0` makes `#apply` omit the marker.
     for (const mutation of mutations) this.#apply(partition, { ttlS: 0, ...mutation } as Mutation, partition.ballot);
     return true;
   }

@@ -102,7 +102,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   fencedKeys: [1],
 };
 
-/** The first, and mostly smallest, value of each knob. */
+/** Each knob with its first value in `SMALL`, which is usually the smallest. */
 export const SMALLEST_KNOBS: Partial<Knobs> = Object.fromEntries(
   Object.entries(SMALL).map(([name, [first]]) => [name, first]),
 );

@@ -75,7 +75,8 @@ export class ServerProcess {
       token: () => tokens.token(),
       ulid,
       timer: (ms: number, call: () => void, options?: { readonly mayBeEarly: boolean }) => {
-        // A `mayBeEarly` timer fires within a second, as in production. To save steps, only while the clock may jump.
+        // Caps a `mayBeEarly` timer at one second, as production does, so that its caller notices a clock jump. Omits
+        // the cap while the clock cannot jump, to save simulation steps.
         const mayBeEarly = options?.mayBeEarly ?? false;
         const mayJump = clock.mayJump || loop.now < this.#wokeAt + CATCH_UP_MS;
         const limitMs = mayBeEarly && mayJump ? 1_000 : ms;

@@ -97,7 +97,7 @@ export class Servers {
     this.#boot();
   }
 
-  /** Creates a process without a server. */
+  /** Creates a process with a random clock error. It does not start the queue in that process. */
   spawn(): ServerProcess {
     const { aheadMs, drift, jumpEveryMs, keyspaceFaults, store } = this.#context.scenario;
     const sign = (): number => this.#random.pick([-1, 0, 1]);

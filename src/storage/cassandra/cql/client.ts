@@ -31,8 +31,9 @@ const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
 /**
- * No retry starts later than this after the first attempt. Such a delay means that the process was paused, and peers
- * may have fenced it. Failing the write makes `Journal.whileOpen` check for that.
+ * Retries must start within this time after the first attempt. A longer delay means that the process was paused, and
+ * peers may have fenced this server. The write then fails, so `Journal.whileOpen` checks the journal before the next
+ * write.
  */
 const RETRY_WITHIN_MS = ATTEMPTS * CALL_MS;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */

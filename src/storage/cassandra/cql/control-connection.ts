@@ -71,7 +71,8 @@ export function keepHosts(client: Client): void {
     setLocalInfo(isNew && control.hosts.get(connection.endpoint) === undefined, isCurrent, connection, result);
   control._initializeConnection = async () => {
     await connect();
-    // Marks the node as up. Its pool does so only when it opens a connection, and `connect` has already supplied one.
+    // Marks the node as up. Normally the node's pool does that when it opens a connection. Here the pool opens none,
+    // because `connect` has given it one.
     control.host?.setUp();
     // A shutdown that began during `connect` did not see this connection, so close it here.
     if (control._isShuttingDown) await control.host?.shutdown();

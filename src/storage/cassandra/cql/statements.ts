@@ -76,7 +76,8 @@ export class Statements {
     const { table, time } = mutation;
     if (mutation.kind === 'delete') return this.#delete(mutation, ' USING TIMESTAMP ?', [time]);
     const { cells, ttlS } = mutation;
-    // Expiring rows use UPDATE. After an INSERT, the expired key would count as a tombstone for another grace period.
+    // Uses UPDATE for a row with a TTL. INSERT would put the TTL on the primary key too, and Cassandra would count the
+    // expired key as a tombstone for another `gc_grace_seconds`.
     if (ttlS !== undefined) return this.#update(table, cells, ' USING TIMESTAMP ? AND TTL ?', [time, ttlS]);
     // One statement serves all subsets of the columns, because an undefined value leaves its cell unchanged.
     return { query: this.#insert(table), params: [...table.columns.map(([name]) => cells[name]), time] };

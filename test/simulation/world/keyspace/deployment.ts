@@ -35,7 +35,10 @@ const TOMBSTONES_PER_ROW = 16;
 const WRITTEN_MS = 15_000;
 /** Rows that nothing needs are deleted within this time. It allows for two passes of the journal cleaner. */
 const GARBAGE_MS = 40_000;
-/** How far the servers' clocks may differ. `checkRecovery` adds only the jumps that hit all database nodes at once. */
+/**
+ * How far the servers' clocks may differ. `checkRecovery` allows more if the clocks of all database nodes have jumped,
+ * because servers follow such a jump.
+ */
 const CLOCK_SPREAD_MS = 5_000;
 /** The timers that an idle server may have: its periodic jobs, requests in flight, and a ping of each peer. */
 const IDLE_TIMERS = 40;
@@ -129,7 +132,7 @@ export class KeyspaceDeployment implements Deployment {
     // Purges all topics, because their dead letters would outlive `RETENTION_MS` and count as leftovers.
     for (const topic of topicsOf(scenario)) await servers.direct((queue) => queue.purge(topic));
     const violations: string[] = [];
-    // Each pass skips past one retention period. A skip of 25 days also lets Cassandra purge its tombstones.
+    // Each freeze outlasts `RETENTION_MS`. A freeze of 25 days also lets Cassandra purge its tombstones.
     for (const ms of [3 * RETENTION_MS, 3 * RETENTION_MS, random.pick([1, 25]) * DAY_MS]) {
       violations.push(...(await this.#compareTables()));
       await servers.freezeAll(ms);
@@ -216,8 +219,8 @@ export class KeyspaceDeployment implements Deployment {
     const compare = () => this.#ledger.differences(this.cassandra.data, this.cassandra.now());
     let left = await loop.until(WRITTEN_MS, compare);
     if (left.length === 0) return [];
-    // Idle servers commit too, so there may be no moment at which all rows agree. Then each row that still differs must
-    // agree after the next write-behind.
+    // Forgives each row in `left` that matches the ledger at least once within `WRITE_BEHIND_MS`. Even idle servers
+    // commit, so at any moment some row may still be on its way to the tables.
     await loop.until(WRITE_BEHIND_MS, () => {
       const subjects = new Set(compare().map(({ subject }) => subject));
       left = left.filter(({ subject }) => subjects.has(subject));

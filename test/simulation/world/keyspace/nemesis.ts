@@ -26,7 +26,10 @@ export class Nemesis {
   readonly #context: DeploymentContext;
   readonly #cassandra: SimulatedCassandra;
   readonly #network: Network;
-  /** The kinds of faults that are active. `inject` skips them, because ending a second one would end the first too. */
+  /**
+   * The kinds of faults in progress. `inject` runs only one fault of a kind at a time. If two outages overlapped, for
+   * example, the end of one would end both.
+   */
   readonly #active = new Set<string>();
 
   constructor(context: DeploymentContext, cassandra: SimulatedCassandra, network: Network) {
@@ -98,7 +101,8 @@ export class Nemesis {
         }
         return;
       case 'lost answers':
-        // Not recorded in `FaultPeriods`, so checkers excuse no lost lease by it. The calling server can retry at once.
+        // Adds no entry to `FaultPeriods`, so a lease that this fault loses is still a violation. The link works, so
+        // the calling server can repeat its call at once.
         this.#network.lostAnswers = random.pick([0.05, 0.3]);
         await loop.sleep(ms);
         this.#network.lostAnswers = 0;
@@ -203,7 +207,8 @@ export class Nemesis {
     await loop.sleep(ms);
     for (const [index, link] of links.entries()) {
       const [from, to] = link;
-      // Checks only links whose servers had no other fault. Late heartbeats stop the pings that detect a cut.
+      // Skips the check if either server also had a process or database fault. Such a fault delays heartbeats. Late
+      // heartbeats stop the pings between the servers, and only pings detect a cut.
       const isOnlyFault = link.every(
         ({ process }) => !process.faultPeriods.during(startedAt, loop.now, ['process', 'database']),
       );

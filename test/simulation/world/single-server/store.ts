@@ -203,7 +203,10 @@ export class SimulatedStore implements Store {
     });
   }
 
-  /** Randomly treats a new row as large. The engine then rolls the decision back, and repeats it after a store call. */
+  /**
+   * Pretends at random that a new row has a large payload, which must be written before the commit. This tests that the
+   * engine rolls the decision back, waits for `written`, and decides again.
+   */
   readonly writeAhead = (changes: readonly Change[]) => {
     const isNew = ({ table, before }: Change): boolean =>
       before === null && ['task', 'delayed', 'content'].includes(table);
