@@ -20,7 +20,7 @@ from ._errors import EbbmarkError, count_in, invalid
 from ._json import Duration, encode_fields, milliseconds, seconds
 from ._key import check_key, key_from_environment
 from ._lease import Lease
-from ._lease_keeper import MOST_TASKS, LeaseTimes
+from ._lease_extender import MOST_TASKS, LeaseTimes
 from ._leasing import LeaseOptions, Leasing
 from ._publishing import id_of
 from ._task import LocalSettler, Task

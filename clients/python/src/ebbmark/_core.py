@@ -128,7 +128,7 @@ class Core:
             places.append((item.kind, len(texts)))
             texts.append(item.text)
         # A settlement that is repeated is answered as the first one was.
-        # The store may fail only for some topics. Their keepers retry them, so that the batcher's calls stay free.
+        # The store may fail only for some topics. Their extenders retry them, so that the batcher's calls stay free.
         answer = await self.settle(lists, self.settle_for, lambda error: not is_of_store(error))
         return [answer[kind][at] for kind, at in places]
 

@@ -20,7 +20,7 @@ from ._errors import (
 )
 from ._json import encode_fields
 from ._lease import Lease as Lease
-from ._lease_keeper import MOST_TASKS, LeaseKeeper, LeaseTimes
+from ._lease_extender import MOST_TASKS, LeaseExtender, LeaseTimes
 from ._lease_limit import LeaseLimit
 from ._link import pause_after, rest
 from ._log import log
@@ -57,7 +57,7 @@ class LeaseOptions(NamedTuple):
     return_after_ms: int | None
 
 
-class Leasing(LeaseKeeper):
+class Leasing(LeaseExtender):
     """As many tasks are leased as callers wait for one, and up to `prefetch` more, by one call after the other.
 
     A taker is the future of a waiting caller. A task that arrives for a caller that has gone is given back at once.

@@ -27,7 +27,7 @@ _FROM_KEY = "idempotency-key:"
 
 
 class Settler(Protocol):
-    """The way from a task to the keeper of its lease, which may be in the parent process."""
+    """The way from a task to the extender of its lease, which may be in the parent process."""
 
     signal: AbortSignal
 

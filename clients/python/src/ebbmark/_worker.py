@@ -16,7 +16,7 @@ from ._errors import AttemptEndedError, count_in
 from ._forks import reset_sigterm_in_forks
 from ._json import Duration, seconds
 from ._lease import Lease
-from ._lease_keeper import MOST_TASKS
+from ._lease_extender import MOST_TASKS
 from ._leasing import Leasing, take_batch
 from ._log import log
 from ._task import BaseTask

@@ -55,7 +55,7 @@ class _Settlement(NamedTuple):
     is_awaited: bool = True
 
 
-class LeaseKeeper:
+class LeaseExtender:
     """A lease is open, then settled, then over. It goes from open to over if the server has ended it.
 
     `abort` ends an attempt that the handler has not ended. A refused settlement makes the lease open again.
