@@ -6,6 +6,7 @@
 import TinyQueue from 'tinyqueue';
 import type { Environment } from '../../api/environment.ts';
 import { KNOBS } from '../../core/knobs.ts';
+import { isOverdue } from '../scanner-messages.ts';
 
 interface Timer<K> {
   readonly at: number;
@@ -15,7 +16,7 @@ interface Timer<K> {
 const byTime = <K>(a: Timer<K>, b: Timer<K>): number => a.at - b.at;
 
 /** The part of a timer queue that the completion scanner checks. */
-export type SystemTimer = Pick<TimerQueue<unknown>, 'dueSystemTimer' | 'rearm'>;
+export type SystemTimer = Pick<TimerQueue<unknown>, 'overdueSystemTimer' | 'rearm'>;
 
 export class TimerQueue<K> {
   readonly #env: Pick<Environment, 'now' | 'timer'>;
@@ -49,9 +50,9 @@ export class TimerQueue<K> {
     return this.#timers.get(key);
   }
 
-  /** Identifies the system timer, if it should have fired by now. Null: it is not due. */
-  get dueSystemTimer(): object | null {
-    return this.#armedAt <= this.#env.now() ? this.#cancel : null;
+  /** Identifies the system timer, if it is overdue. On a busy server, some timer is nearly always just due. */
+  get overdueSystemTimer(): object | null {
+    return isOverdue(this.#armedAt, this.#env.now()) ? this.#cancel : null;
   }
 
   /** Replaces the system timer, in case it was lost. */

@@ -43,7 +43,7 @@ export class CompletionScanner implements Service {
   /** The time of the failure, for each slice of the checkpoint table whose latest page could not be scanned. */
   readonly #failedAt = new Map<number, number>();
 
-  /** @param rescue passes each suspect to the owner of its topic */
+  /** @param rescue passes each suspect to the owner of its topic. Without suspects, it checks this server's system timers */
   constructor(
     context: ServiceContext,
     options: ScannerOptions,
@@ -97,6 +97,8 @@ export class CompletionScanner implements Service {
     await this.#spend(rows.length);
     const suspects = await this.#suspectsAmong(rows.filter(isActive));
     if (suspects.length > 0) await this.#rescue(suspects);
+    // Schedules need their system timer even if no log is active, so each server also examines itself.
+    if (next === null) await this.#rescue([]);
 
     const position = {
       ...{ afterTopic: next ?? '', startedAt },

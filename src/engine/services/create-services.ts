@@ -10,6 +10,7 @@ import { quarantineDamaged } from '../damaged-topics.ts';
 import type { Engine } from '../engine.ts';
 import { INTERVAL_MS } from '../history/activity.ts';
 import { TimerLookahead } from '../parking/timer-lookahead.ts';
+import type { Suspect } from '../scanner-messages.ts';
 import { isDamageError } from '../state/state.ts';
 import { TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
 import { CompletionScanner } from './completion-scanner.ts';
@@ -116,7 +117,8 @@ export function createServices(context: ServiceContext) {
     scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);
-  const rescue = env.cluster?.rescue ?? ((suspects) => run(() => rescuer.rescue(suspects)));
+  const rescue = (suspects: readonly Suspect[]) =>
+    suspects.length > 0 && env.cluster ? env.cluster.rescue(suspects) : run(() => rescuer.rescue(suspects));
   const recorder = new HistoryRecorder(context);
   const periodic = {
     historyRecorder: env.recordsHistory ? every(INTERVAL_MS, 'record the history', () => recorder.step()) : null,

@@ -106,9 +106,9 @@ export class Rescuer {
   /** Finds overdue system timers. `rescue` restarts them all after any repair, so `repair` here only checks again. */
   #systemTimerSymptoms(): readonly Symptom[] {
     return Object.entries(this.#context.engine.systemTimers).flatMap(([name, queue]): readonly Symptom[] => {
-      const timer = queue.dueSystemTimer;
+      const timer = queue.overdueSystemTimer;
       if (timer === null) return [];
-      const repair = (): boolean => queue.dueSystemTimer === timer;
+      const repair = (): boolean => queue.overdueSystemTimer === timer;
       return [{ kind: 'timers', topic: '*', what: `the system timer «${name}»`, evidence: [timer], repair }];
     });
   }

@@ -384,11 +384,10 @@ test('the scanner replaces a lost system timer that would end the back-off of a 
   expect((await queue.cursors('t/0')).scanner.repairs).toEqual({ ...NO_REPAIRS, timers: 1 });
 });
 
-test('the scanner replaces the lost system timer of the schedules', async () => {
+test('the scanner replaces the lost system timer of the schedules, although no log is active', async () => {
   const server = new Server();
   const timer = vi.fn(server.clock.environment.timer);
   const queue = await server.start({ scanner: SCANNER, timer });
-  await queue.enqueue('t/0', { payload: 1 });
   timer.mockReturnValueOnce(() => {});
   await queue.setSchedule('tick', { topic: 'ticks', pattern: '*/5 * * * * *', payload: 1 });
   await server.pass(30_000);
