@@ -15,6 +15,7 @@ import {
 } from '../api/operations/index.ts';
 import type { QueueMethods, TaskInfo } from '../api/queue.ts';
 import { QueueError } from '../core/errors.ts';
+import { asLiteral } from '../core/fields.ts';
 import { Semaphore } from '../core/semaphore.ts';
 import { abortedBy } from './abort.ts';
 import { copyOptions } from './content.ts';
@@ -111,7 +112,7 @@ export class Operations {
     if (!(name in backend) || (operation.route === 'server' && !this.#isRemote))
       throw new QueueError('unsupported', `${name} needs a server; give the client an address instead of a queue`);
     const args = given
-      .map((arg) => withoutUnits(arg as object))
+      .map((arg) => withoutUnits(asLiteral(arg) as object))
       .map((arg) => (operation.writes ? copyOptions(arg) : arg));
     const repeatable = !operation.writes || operation.repeatable;
     const isSafe = typeof repeatable === 'boolean' ? repeatable : repeatable(...(args as never[]));

@@ -1,7 +1,7 @@
 import { SpanKind } from '@opentelemetry/api';
 import type { TaskInfo, TaskInput, TaskPayload } from '../api/queue.ts';
 import { type ErrorCode, invalid, QueueError } from '../core/errors.ts';
-import { checkFields, definedFields, TASK_FIELDS } from '../core/fields.ts';
+import { asLiteral, checkFields, definedFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 import { integer } from '../core/numbers.ts';
 import type { Duration } from '../core/units.ts';
@@ -123,7 +123,7 @@ export class Publisher<T = AnyTopics> extends Drainable {
     options: PublishManyOptions<TaskToPublish<T>> = {},
   ): Promise<PublishCounts> {
     const publish = async (task: TaskToPublish<T>) => {
-      const { topic, payload, ...rest } = (task ?? {}) as TaskToPublish;
+      const { topic, payload, ...rest } = asLiteral(task ?? {}) as TaskToPublish;
       return this.#traced(topic, payload, rest, false);
     };
     const run = async (): Promise<PublishCounts> => {
@@ -157,11 +157,12 @@ export class Publisher<T = AnyTopics> extends Drainable {
     );
   }
 
-  async #publish(topic: string, payload: unknown, options: PublishOptions, isNew: boolean): Promise<TaskHandle> {
+  async #publish(topic: string, payload: unknown, given: PublishOptions, isNew: boolean): Promise<TaskHandle> {
     if (isNew || this.isClosed) this.checkOpen();
     this.beginWork();
     try {
       const { topics } = this.#context;
+      const options = asLiteral(given);
       checkFields(options, '', 'the options of a publish', OPTIONS, '{"priority": 9}');
       topics.check(topic);
       if (topic.endsWith('*')) throw invalid('/topic', topic, 'the name of one topic', '"mail/welcome"');

@@ -44,3 +44,21 @@ export function hasOnly(value: object, known: ReadonlySet<string>): boolean {
 /** Copies an object without its undefined fields. An optional field of a request may be absent, but not undefined. */
 export const definedFields = <T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as never;
+
+/** Whether a value is an object literal or an instance of a user's class. Arrays, errors and other built-in types are not. */
+export const isRecord = (value: unknown): value is Record<string, unknown> =>
+  typeof value === 'object' && Object.prototype.toString.call(value) === '[object Object]';
+
+/**
+ * Converts an instance of a class to an object literal, and returns other values as they are. A spread or JSON would
+ * silently drop the instance's getters and inherited fields, such as a computed `messageId`.
+ */
+export function asLiteral<T>(value: T): T {
+  if (!isRecord(value) || Object.getPrototypeOf(value) === Object.prototype) return value;
+  const literal: Record<string, unknown> = { ...value };
+  for (let parent = Object.getPrototypeOf(value); parent !== null; parent = Object.getPrototypeOf(parent)) {
+    for (const [name, { get, enumerable }] of Object.entries(Object.getOwnPropertyDescriptors(parent)))
+      if ((get !== undefined || enumerable) && name !== '__proto__') literal[name] = value[name];
+  }
+  return literal as T;
+}

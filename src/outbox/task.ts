@@ -5,7 +5,7 @@ import { type WithUnits, withoutUnits } from '../client/with-units.ts';
 import { MAX_PAYLOAD_BYTES } from '../core/bounds.ts';
 import { checkDue } from '../core/due.ts';
 import { invalid, QueueError } from '../core/errors.ts';
-import { checkFields, TASK_FIELDS } from '../core/fields.ts';
+import { asLiteral, checkFields, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 import { findInexactNumber, fitsFloat } from '../core/json-numbers.ts';
 import { checkTopic } from '../core/names.ts';
@@ -38,7 +38,8 @@ const OPTIONS: ReadonlySet<string> = new Set([...TASK_FIELDS].filter((field) => 
  *
  * @throws QueueError `topic-invalid`, `invalid-input`, `payload-too-large`
  */
-export function taskText(topic: string, payload: TaskPayload, options: OutboxOptions = {}): string {
+export function taskText(topic: string, payload: TaskPayload, given: OutboxOptions = {}): string {
+  const options = asLiteral(given);
   checkTopic(topic);
   checkFields(options, '', 'the options of a publish', OPTIONS, '{"priority": 9}');
   checkRepeatable(options);

@@ -4,6 +4,7 @@
  */
 import { createTraceState, isSpanContextValid, type SpanContext } from '@opentelemetry/api';
 import { METADATA_BYTES } from '../core/bounds.ts';
+import { asLiteral } from '../core/fields.ts';
 
 export type Metadata = Readonly<Record<string, string>>;
 
@@ -64,7 +65,7 @@ export function carrying<T extends { readonly metadata?: Metadata | undefined }>
     const { metadata = {} } = task;
     const isObject = typeof metadata === 'object' && metadata !== null && !Array.isArray(metadata);
     if (!isObject || TRACEPARENT in metadata || TRACESTATE in metadata) return task;
-    const all = { ...metadata, ...context };
-    return Buffer.byteLength(JSON.stringify(all)) > METADATA_BYTES ? task : { ...task, metadata: all };
+    const all = { ...asLiteral(metadata), ...context };
+    return Buffer.byteLength(JSON.stringify(all)) > METADATA_BYTES ? task : { ...asLiteral(task), metadata: all };
   });
 }

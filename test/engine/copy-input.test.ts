@@ -1,6 +1,7 @@
 /** An embedded caller may change its objects as soon as a call has begun. */
 import { describe, expect, test } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
+import { Client } from '../../src/client/index.ts';
 import { inCalmCluster } from '../simulation/world/calm-cluster.ts';
 import { testQueue } from '../support/queue.ts';
 
@@ -14,6 +15,39 @@ const inFailover = (use: Use) =>
   });
 /** These topics have different owners. */
 const TOPICS = ['a', 'b'];
+
+class Trace {
+  step = 'first';
+}
+
+class Order {
+  readonly #priority = 7;
+  readonly metadata = new Trace() as { step: string };
+  readonly payload: { id: number };
+
+  constructor(id: number) {
+    this.payload = { id };
+  }
+
+  get messageId(): string {
+    return `order-${this.payload.id}`;
+  }
+
+  get priority(): number {
+    return this.#priority;
+  }
+}
+
+const storedOrders = (...ids: number[]) =>
+  ids.map((id) => ({ payload: { id }, messageId: `order-${id}`, priority: 7, metadata: { step: 'first' } }));
+
+test('the client publishes the getters of a class', async () => {
+  const { queue } = await testQueue();
+  const client = new Client(queue);
+  await client.publisher().publishMany([Object.assign(new Order(1), { topic: 'a' })]);
+  client.close();
+  expect((await queue.tasks('a')).tasks).toMatchObject(storedOrders(1));
+});
 
 describe.each([
   ['on one server', onOneServer],
@@ -38,6 +72,17 @@ describe.each([
       expect(tasks.toSorted((a, b) => Number(a.messageId) - Number(b.messageId))).toMatchObject(
         [1, 2, 3].map((page) => structuredClone(forPage(page))),
       );
+    }),
+  );
+
+  test.each(TOPICS)('instances of a class keep the values of their getters in %s', (topic) =>
+    run(async (queue) => {
+      const orders = [new Order(1), new Order(2)];
+      const call = queue.enqueue(topic, orders);
+      for (const { metadata } of orders) metadata.step = 'second';
+      await call;
+      await queue.enqueueMany([Object.assign(new Order(3), { topic })]);
+      expect((await queue.tasks(topic)).tasks).toMatchObject(storedOrders(1, 2, 3));
     }),
   );
 

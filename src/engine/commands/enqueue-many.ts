@@ -108,8 +108,8 @@ export async function enqueueMany(
 function itemOf(task: TopicTask, index: number, position: number, shards: number): Item | QueueError {
   try {
     const topic = checkTopic(task?.topic, `/tasks/${position}/topic`);
-    const { topic: _, ...input } = task;
-    return { topic, shard: shardOf(topic, shards), input: copyInput(input), position, index, checked: null };
+    const { topic: _, ...input } = copyInput(task);
+    return { topic, shard: shardOf(topic, shards), input, position, index, checked: null };
   } catch (error) {
     if (error instanceof QueueError) return error;
     throw error;
