@@ -439,8 +439,14 @@ export class Engine {
 
   /** The system timer of each timer queue, by the queue's name. */
   get systemTimers(): Readonly<Record<string, SystemTimer>> {
-    const { scheduler, schedules, emptyPrefixes, timerReader } = this;
-    return { ...scheduler.systemTimers, schedules, emptyPrefixes, timerReader: timerReader.systemTimer };
+    const { scheduler, schedules, emptyPrefixes, timerReader, feeder } = this;
+    return {
+      ...scheduler.systemTimers,
+      schedules,
+      emptyPrefixes,
+      timerReader: timerReader.systemTimer,
+      feeder: feeder.retryTimer,
+    };
   }
 
   /** Ends all waiting lease calls, and cancels all timers. */

@@ -16,6 +16,7 @@ import { ALL_TIERS, TIERS } from '../../core/bounds.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { fnv1a, shardOf } from '../../core/message-keys.ts';
 import { allowsPrefetch, type Selection } from '../scheduling/ready-topics.ts';
+import { TimerQueue } from '../scheduling/timer-queue.ts';
 import { CacheMiss, forAll } from '../state/cache-miss.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import type { ParkingContext } from './context.ts';
@@ -45,10 +46,12 @@ export class Feeder {
     sizeCalculation: (_, name) => 100 + name.length,
   });
   #turns = 0;
-  #cancelRetry: (() => void) | null = null;
+  readonly retryTimer: TimerQueue<'all'>;
 
   constructor(engine: ParkingContext, onFailure: (error: unknown) => void) {
     this.#engine = engine;
+    const { monotonic, timer } = engine.env;
+    this.retryTimer = new TimerQueue({ now: monotonic, timer }, () => engine.scheduler.waiters.wakeAll());
     this.#onFailure = onFailure;
   }
 
@@ -263,7 +266,7 @@ export class Feeder {
   }
 
   stop(): void {
-    this.#cancelRetry?.();
+    this.retryTimer.stop();
   }
 
   /** The feeds that select a topic, and do not have it in their line. */
@@ -321,10 +324,7 @@ export class Feeder {
     feed.stepping.then(goOn, (error: unknown) => {
       if (scheduler.waiters.isStopped) return;
       this.#onFailure(error);
-      this.#cancelRetry ??= env.timer(RETRY_MS, () => {
-        this.#cancelRetry = null;
-        scheduler.waiters.wakeAll();
-      });
+      this.retryTimer.set('all', env.monotonic() + RETRY_MS);
     });
     return feed.stepping;
   }

@@ -3,6 +3,7 @@
  * key keeps its slot during its back-off. In one queue, a few hundred such keys would hold up all healthy ones.
  */
 import type { QueueLogger } from '../../api/logger.ts';
+import type { SystemTimer } from '../scheduling/timer-queue.ts';
 import { type Job, type JobEnvironment, KeyedJob } from './keyed-job.ts';
 import type { Service } from './service.ts';
 
@@ -33,6 +34,10 @@ export class IsolatingJob implements Service {
   /** The number of isolated keys that wait for a slot. */
   get isolatedBacklog(): number {
     return this.#isolated.backlog;
+  }
+
+  get retryTimers(): readonly SystemTimer[] {
+    return [...this.#healthy.retryTimers, ...this.#isolated.retryTimers];
   }
 
   has(key: string): boolean {

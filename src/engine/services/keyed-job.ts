@@ -10,6 +10,7 @@ import type { Environment } from '../../api/environment.ts';
 import type { QueueLogger } from '../../api/logger.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { FairLine } from '../../core/fair-line.ts';
+import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Service } from './service.ts';
 
 const BACKOFF = { backoffMs: 500, maxBackoffMs: 4_000 };
@@ -46,8 +47,8 @@ export class KeyedJob implements Service {
   readonly #running = new Map<string, boolean>();
   /** How often each key has failed in a row. */
   readonly #failures = new Map<string, number>();
-  /** The cancel functions of the running back-off timers. */
-  readonly #timers = new Set<() => void>();
+  /** The keys in their back-off. Only the timer marks such a key, so the completion scanner notices if it is lost. */
+  readonly #retries: TimerQueue<string>;
   #isScheduled = false;
   #state: 'new' | 'started' | 'stopped' = 'new';
 
@@ -55,6 +56,11 @@ export class KeyedJob implements Service {
     this.#job = job;
     this.#env = env;
     this.#warn = warn;
+    this.#retries = new TimerQueue({ now: env.monotonic, timer: env.timer }, this.add);
+  }
+
+  get retryTimers(): readonly SystemTimer[] {
+    return [this.#retries];
   }
 
   start(): void {
@@ -69,14 +75,14 @@ export class KeyedJob implements Service {
 
   /** Whether a key is queued, running, or in its back-off. */
   has(key: string): boolean {
-    return this.#waiting.has(key) || this.#running.has(key);
+    return this.#waiting.has(key) || this.#running.has(key) || this.#retries.has(key);
   }
 
   readonly add = (keys: readonly string[]): void => {
     if (this.#state === 'stopped') return;
     for (const key of keys) {
       if (this.#running.has(key)) this.#running.set(key, true);
-      else if (!this.#waiting.has(key)) {
+      else if (!this.has(key)) {
         this.#waiting.add(key);
         this.#line.add(key, key);
       }
@@ -87,12 +93,16 @@ export class KeyedJob implements Service {
   stop(): void {
     this.#state = 'stopped';
     this.#waiting.clear();
-    for (const cancel of this.#timers) cancel();
+    this.#retries.stop();
+  }
+
+  get #hasFreeSlot(): boolean {
+    return this.#running.size + this.#retries.size < this.#job.concurrency;
   }
 
   #schedule(): void {
     if (this.#state !== 'started') return;
-    if (this.#isScheduled || this.#waiting.size === 0 || this.#running.size >= this.#job.concurrency) return;
+    if (this.#isScheduled || this.#waiting.size === 0 || !this.#hasFreeSlot) return;
     this.#isScheduled = true;
     this.#env.soon(() => {
       this.#isScheduled = false;
@@ -104,7 +114,7 @@ export class KeyedJob implements Service {
   /** Starts waiting keys until the slots are full or `START_MS` has passed. The step scheduler paces their work. */
   #startSome(): void {
     const until = this.#env.monotonic() + START_MS;
-    while (this.#waiting.size > 0 && this.#running.size < this.#job.concurrency) {
+    while (this.#waiting.size > 0 && this.#hasFreeSlot) {
       const key = this.#line.take();
       this.#waiting.delete(key);
       this.#running.set(key, false);
@@ -130,10 +140,7 @@ export class KeyedJob implements Service {
     this.#warn({ err: error, key }, `failed to ${this.#job.action}; will retry`);
     const failures = (this.#failures.get(key) ?? 0) + 1;
     this.#failures.set(key, failures);
-    const cancel = this.#env.timer(backoffMs(failures, BACKOFF, NO_JITTER), () => {
-      this.#timers.delete(cancel);
-      this.#end(key, true);
-    });
-    this.#timers.add(cancel);
+    this.#running.delete(key);
+    this.#retries.set(key, this.#env.monotonic() + backoffMs(failures, BACKOFF, NO_JITTER));
   }
 }

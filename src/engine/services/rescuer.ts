@@ -11,6 +11,7 @@ import { DELAYED_TIER, type KeyOf, shardOfRow, type TaskRow } from '../../storag
 import { SCANNER_WORKING_SECONDS } from '../lease-grace.ts';
 import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
 import { isBeforeWakeUp, isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
+import type { SystemTimer } from '../scheduling/timer-queue.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
 import { inSteps } from '../state/steps.ts';
 import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
@@ -30,7 +31,7 @@ const CONFIRM_MS = 3_000;
 type Jobs = Readonly<
   Record<
     'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'purgeFinisher' | 'timerReader',
-    Pick<KeyedJob, 'add' | 'has'>
+    Pick<KeyedJob, 'add' | 'has' | 'retryTimers'>
   >
 >;
 
@@ -53,7 +54,7 @@ export class Rescuer {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
       if ((await Promise.resolve(repair()).catch(this.#skipUnavailable)) === false) continue;
       // Restarts the system timer behind each timer queue, because losing one may have caused this fault.
-      for (const timer of Object.values(engine.systemTimers)) timer.rearm();
+      for (const [, timer] of this.#systemTimers) timer.rearm();
       warn({ topic, repair: kind, what }, 'repaired a fault that the completion scanner found; please report this bug');
       await countRepair(engine, kind).catch(this.#skipUnavailable);
     }
@@ -103,9 +104,17 @@ export class Rescuer {
     return symptoms;
   }
 
+  /** The system timers of the engine, and those with which services retry failed steps. */
+  get #systemTimers(): readonly (readonly [name: string, timer: SystemTimer])[] {
+    const retries = Object.entries(this.#jobs).flatMap(([name, { retryTimers }]) =>
+      retryTimers.map((timer, at) => [`${name}/${at}`, timer] as const),
+    );
+    return [...Object.entries(this.#context.engine.systemTimers), ...retries];
+  }
+
   /** Finds overdue system timers. `rescue` restarts them all after any repair, so `repair` here only checks again. */
   #systemTimerSymptoms(): readonly Symptom[] {
-    return Object.entries(this.#context.engine.systemTimers).flatMap(([name, queue]): readonly Symptom[] => {
+    return this.#systemTimers.flatMap(([name, queue]): readonly Symptom[] => {
       const timer = queue.overdueSystemTimer;
       if (timer === null) return [];
       const repair = (): boolean => queue.overdueSystemTimer === timer;

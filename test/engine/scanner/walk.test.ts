@@ -426,3 +426,21 @@ test('a repair does not offer a topic that was evicted during an earlier repair'
   expect(offer.mock.calls.map(([{ name }]) => name)).toEqual(['a']);
   expect(await queue.lease({ max: 2 })).toHaveLength(2);
 });
+
+test.each(['timer', 'system timer'])('the scanner replaces the lost %s for the retry of a service', async (kind) => {
+  const server = new Server();
+  const timer = vi.fn(server.clock.environment.timer);
+  const queue = await server.start({ scanner: SCANNER, timer });
+  await queue.enqueue('t/0', { payload: 1, delayMs: 1_000 });
+  server.store.isFailing = true;
+  const set = vi.spyOn(TimerQueue.prototype, 'set');
+  if (kind === 'timer') set.mockReturnValue();
+  else timer.mockImplementation((ms, call) => (ms === 500 ? () => {} : server.clock.environment.timer(ms, call)));
+  await server.pass(2_000);
+  timer.mockReset();
+  set.mockRestore();
+  server.store.isFailing = false;
+  await server.pass(30_000);
+  expect(await queue.lease()).toHaveLength(1);
+  expect((await queue.cursors('t/0')).scanner.repairs).toEqual({ ...NO_REPAIRS, timers: 1 });
+});
