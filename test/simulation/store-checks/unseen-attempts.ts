@@ -74,7 +74,7 @@ export class UnseenAttempts {
   /** The leases that no worker has received, whether they ran out or a server has released them. */
   leases(calls: readonly AnyCall[]): readonly UnseenLease[] {
     const unseen = this.#unseen(calls.filter(isLeaseCall));
-    return unseen.map(({ row, endedAt }) => ({ uid: row.uid, from: row.leasedAt! - EPOCH, to: endedAt }));
+    return unseen.map(({ row, epoch, endedAt }) => ({ uid: row.uid, from: row.leasedAt! - epoch, to: endedAt }));
   }
 
   #unseen(calls: readonly Call<'lease'>[]) {
