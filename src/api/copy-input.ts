@@ -12,7 +12,7 @@ const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'posit
 const DEPTH = 3;
 
 /** Copies one input, or each input of a list. Invalid values stay as they are, so that validation can name them. */
-export const copyInput = <I>(input: I): I => (Array.isArray(input) ? (input.map(copyOne) as I) : copyOne(input));
+export const copyInput = <I>(input: I): I => (Array.isArray(input) ? ([...input].map(copyOne) as I) : copyOne(input));
 
 function copyOne<I>(input: I): I {
   if (!isRecord(input)) return input;

@@ -20,7 +20,7 @@ import {
 } from '../core/bounds.ts';
 import { checkDue } from '../core/due.ts';
 import { type ErrorCode, invalid, QueueError, show } from '../core/errors.ts';
-import { checkFields, TASK_FIELDS } from '../core/fields.ts';
+import { checkFields, isRecord, TASK_FIELDS } from '../core/fields.ts';
 import { jsonText, type Payload } from '../core/json.ts';
 import { checkSelector, isWellFormed, topicNameFault, utf8Bytes } from '../core/names.ts';
 import { integer, optionalInteger } from '../core/numbers.ts';
@@ -142,7 +142,7 @@ const refused = (path: string, message: string, code: ErrorCode = 'invalid-input
 function encodeMetadata(value: unknown, path: string): string | null {
   if (value === undefined || value === null) return null;
   const example = '{"traceparent": "00-…"}';
-  if (typeof value !== 'object' || Array.isArray(value)) throw invalid(path, value, 'an object of strings', example);
+  if (!isRecord(value)) throw invalid(path, value, 'an object of strings', example);
   for (const [name, text] of Object.entries(value)) {
     if (typeof text !== 'string') throw invalid(`${path}/${name}`, text, 'a string', example);
   }

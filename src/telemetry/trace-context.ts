@@ -4,7 +4,7 @@
  */
 import { createTraceState, isSpanContextValid, type SpanContext } from '@opentelemetry/api';
 import { METADATA_BYTES } from '../core/bounds.ts';
-import { asLiteral } from '../core/fields.ts';
+import { asLiteral, isRecord } from '../core/fields.ts';
 
 export type Metadata = Readonly<Record<string, string>>;
 
@@ -63,8 +63,7 @@ export function carrying<T extends { readonly metadata?: Metadata | undefined }>
   return tasks.map((task) => {
     if (typeof task !== 'object' || task === null) return task;
     const { metadata = {} } = task;
-    const isObject = typeof metadata === 'object' && metadata !== null && !Array.isArray(metadata);
-    if (!isObject || TRACEPARENT in metadata || TRACESTATE in metadata) return task;
+    if (!isRecord(metadata) || TRACEPARENT in metadata || TRACESTATE in metadata) return task;
     const all = { ...asLiteral(metadata), ...context };
     return Buffer.byteLength(JSON.stringify(all)) > METADATA_BYTES ? task : { ...asLiteral(task), metadata: all };
   });

@@ -86,6 +86,15 @@ describe.each([
     }),
   );
 
+  test('a misplaced option, a Map and a hole in a list are refused', () =>
+    run(async (queue) => {
+      const [misplaced, refusal] = [{ delayMs: 5_000 } as never, { code: 'invalid-input' }];
+      await expect(queue.enqueue('a', { payload: 1 }, misplaced)).rejects.toMatchObject(refusal);
+      await expect(queue.enqueueMany([{ topic: 'a', payload: 1 }], misplaced)).rejects.toMatchObject(refusal);
+      await expect(queue.enqueue('a', { payload: 1, metadata: new Map() as never })).rejects.toMatchObject(refusal);
+      expect(await queue.enqueue('a', Array(1))).toMatchObject([refusal]);
+    }));
+
   test.each(TOPICS)('a schedule and the settings of %s keep their values', (topic) =>
     run(async (queue) => {
       const [payload, rate] = [Uint8Array.of(1), { tasks: 1, perMs: 1_000, burst: 1 }];

@@ -2,11 +2,13 @@
  * Enqueues tasks into many topics. If the caller names a producer, the call is idempotent: each shard stores its
  * results in a receipt (see `receipts.ts`).
  */
+
 import { copyInput } from '../../api/copy-input.ts';
 import { checkTaskList, refusal } from '../../api/enqueue-parts.ts';
 import type { EnqueueManyOptions, EnqueueResult, TaskInput, TopicTask } from '../../api/queue.ts';
 import { MESSAGE_ID_BYTES } from '../../core/bounds.ts';
 import { QueueError } from '../../core/errors.ts';
+import { checkFields } from '../../core/fields.ts';
 import { jsonText, type Payload } from '../../core/json.ts';
 import { messageIdKey, shardOf } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
@@ -35,12 +37,16 @@ interface Item {
 
 type Answer = ReturnType<Receipt['once']>;
 
+const OPTIONS = new Set<keyof EnqueueManyOptions>(['producer', 'tenant', 'positions', 'firstTriedAt']);
+
 export async function enqueueMany(
   engine: Engine,
   tasks: readonly TopicTask[],
-  { producer, tenant, positions, firstTriedAt }: EnqueueManyOptions,
+  options: EnqueueManyOptions,
 ): Promise<readonly EnqueueResult[]> {
   checkTaskList(tasks);
+  checkFields(options, '', 'the options of enqueueMany', OPTIONS, 'put it into each task');
+  const { producer, tenant, positions, firstTriedAt } = options;
   const { state, store, env } = engine;
   const name = producer === undefined ? null : receiptName(producer, tenant);
   const results = new Array<EnqueueResult>(tasks.length);

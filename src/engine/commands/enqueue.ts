@@ -9,6 +9,7 @@ import type { EnqueueOptions, EnqueueResult, TaskInput } from '../../api/queue.t
 import { type CheckedTask, checkCount, checkTask } from '../../api/validate.ts';
 import { ENQUEUE_TASKS, FIRING_WINDOW_MS } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
+import { checkFields } from '../../core/fields.ts';
 import { KNOBS } from '../../core/knobs.ts';
 import { dedupWindowOf, keyIn, messageIdFromKey, messageIdKey } from '../../core/message-keys.ts';
 import { checkTopic } from '../../core/names.ts';
@@ -64,6 +65,7 @@ const RETRY_SPAN_MS = 120_000;
  * back.
  */
 const FIRING_SPAN_MS = FIRING_WINDOW_MS - RETRY_SPAN_MS;
+const OPTIONS: ReadonlySet<string> = new Set<keyof EnqueueOptions>(['idempotencyKey', 'firstTriedAt']);
 
 export async function enqueue(
   engine: Engine,
@@ -73,6 +75,7 @@ export async function enqueue(
 ): Promise<readonly EnqueueResult[]> {
   checkTopic(name);
   checkCount(inputs, '/tasks', ENQUEUE_TASKS, '[{"payload": 1}]');
+  checkFields(options, '', 'the options of enqueue', OPTIONS, 'put it into the task: {"payload": 1, "delayMs": 5000}');
   const key = checkIdempotencyKey(options.idempotencyKey);
   const { state, env } = engine;
   // The time and the uids must not change when the decision reruns. A large payload is written between two runs, under
