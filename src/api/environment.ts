@@ -70,7 +70,7 @@ const IDS_PER_MS = 32 ** COUNT_DIGITS;
 const POOL_BYTES = 8192;
 /** The maximum delay of Node's 32-bit timers. A longer timer fires early, and the caller must set it again. */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
-/** The maximum delay of a timer with `mayBeEarly`. Its caller therefore checks the clock at least this often. */
+/** A timer with `mayBeEarly` fires after at most this delay, so that its caller can check the clock again. */
 const CHECK_CLOCK_MS = 1_000;
 /** `steadyClock` follows a jump of the wall clock when it has lasted this long. */
 const JUMP_LASTS_MS = 10_000;

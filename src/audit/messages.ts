@@ -79,7 +79,8 @@ async function checkSuspect(audit: Audit, task: AnyTask): Promise<AnyTask | null
   const pointers = (await readPointers(audit, [task]))(task);
   const { byUid, byId } = pointers;
   if (!isFound(task, pointers)) {
-    // Looks for a second row of the task: where its pointers lead, and at the earlier place named in its `taskId`.
+    // Looks for a duplicate row in three places. The task's `message` rows name two, and its `taskId` names the place
+    // where it was enqueued.
     for (const place of [byUid?.place, byId?.place, task.taskId?.slice(task.uid.length + 1)]) {
       const other = place === undefined || place === placeOf(task) ? null : await taskAt(audit, { ...task, place });
       if (other !== null && other.status !== 'moved') return dropDuplicate(audit, task, other);
@@ -108,7 +109,7 @@ async function dropDuplicate(audit: Audit, task: AnyTask, other: AnyTask): Promi
   return after;
 }
 
-/** Checks that the earlier task for which a held task waits is still live. If it is not, a repair ends the wait. */
+/** A held task waits for an earlier task. Checks that the earlier task is live; if not, a repair ends the wait. */
 async function checkHold(audit: Audit, task: DelayedRow, byId: MessageRow | null): Promise<DelayedRow> {
   const [{ store }, { topic }] = [audit, task];
   const own = byId?.uid === task.uid ? byId : null;

@@ -399,7 +399,7 @@ export class Fetcher {
     return hasRoom && maxRunMs === null && !isLastAttempt;
   }
 
-  /** When the oldest prefetched task has waited too long, and must be released. Infinity: the buffer is empty. */
+  /** The time at which the oldest prefetched task must be released. Infinity: the buffer is empty. */
   get #staleAt(): number {
     const [arrivedAt] = this.#buffer.values();
     return (arrivedAt ?? Number.POSITIVE_INFINITY) + (this.#configuredPrefetch?.staleMs ?? STALE_MS);

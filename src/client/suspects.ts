@@ -10,7 +10,7 @@ import type { Delivery } from './delivery.ts';
 
 /** A suspect that must wait is snoozed for one to two times this many milliseconds. */
 const SNOOZE_MS = 1_000;
-/** The longest head start, during which a running suspect keeps others from starting. A shorter `leaseMs` caps it. */
+/** The normal head start of a suspect lasts this long, or `leaseMs` if that is shorter. */
 const HEAD_START_MS = 30_000;
 /** The head start if the running or the new suspect is on its last attempt, which one more crash would dead-letter. */
 const LAST_HEAD_START_MS = 3_600_000;

@@ -3,9 +3,12 @@
  * join when it has greeted all members. Until then it is a candidate.
  *
  * An unreachable member must not keep all other servers out, for example after they restart. So a candidate that fails
- * to greet some members may still join if a majority agrees. A server agrees if it answers the greeting, and has failed
- * to greet those members too. Both members and candidates count, but every reachable member must agree. After the join,
- * the unreachable members are in the minority, and withdraw.
+ * to greet some members holds a vote. A peer votes yes if it answers the greeting, and has failed to greet the same
+ * members. To join, the candidate needs a yes from:
+ * - every member that it has greeted, and
+ * - a majority of all members and candidates, counting itself.
+ *
+ * After the join, the unreachable members are in the minority, and withdraw.
  */
 import type { Environment } from '../api/environment.ts';
 import { backoffMs } from '../core/backoff.ts';

@@ -97,9 +97,9 @@ export class HttpTransport implements PeerTransport {
       headersTimeout: 0,
       bodyTimeout: 0,
     };
-    // Long polls get an unbounded pool, because in a bounded one the long polls of one API key would block those of all
-    // others. Their number is still limited: each ends with a client's request, and this server limits those requests.
-    // Only the watches of up to `KNOBS.idleSelections` idle selections outlive their requests (`ready-task-watch.ts`).
+    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. This
+    // server limits client requests, and a long poll normally ends with its request. The exception is
+    // `ready-task-watch.ts`: it keeps polling for at most `KNOBS.idleSelections` topic selections without a request.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
     this.#pools.set(name, byMethod.set(key, pool));

@@ -1,6 +1,6 @@
 /**
- * Converts the rows of a table whose key has a shard, for a target with its own number of shards. The rows of one
- * producer or prefix are merged one by one, so memory does not grow with the number of shards.
+ * Resharding adapts rows that are stored per shard to the target's number of shards. The rows of a producer or prefix
+ * are merged one at a time, so memory does not grow with the number of shards.
  */
 import { emptySums } from '../audit/prefix-sums.ts';
 import { mergeReceipts } from '../engine/commands/receipts.ts';

@@ -55,7 +55,7 @@ export const KNOBS = {
   newcomers: 50,
   /** The size of the feeder's cache of feeds. A feed searches one prefix for parked topics. */
   selections: 2_000,
-  /** A topic's index entries are exact for this many commits after its load. Then they may be stale, to save writes. */
+  /** How many commits keep a newly loaded topic's index entries exact. Later commits may skip index writes. */
   exactCommits: 4,
   /**
    * The timer reader replaces a stored timer if its topic is still busy this long after the timer fired. The reader's

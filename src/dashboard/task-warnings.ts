@@ -53,7 +53,7 @@ const RISKS = {
     kind: 'ordered topic',
     warning: (topics) => `This breaks the order of ${topics}: later tasks may have run already.`,
   },
-  // Warns despite `stopAtDead`, because a task may have become a dead letter before that setting was turned on.
+  // `stopAtDead` normally keeps the order. But later tasks may have passed a dead letter before the setting was on.
   mayRunLate: {
     applies: ({ settings }) => settings.ordered && settings.stopAtDead,
     kind: null,

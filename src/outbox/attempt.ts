@@ -27,7 +27,10 @@ export class GivenBack extends Error {
   }
 }
 
-/** Runs a handler. @throws GivenBack, the handler's error or the signal's reason, if the transaction must not commit */
+/**
+ * Runs a handler, and throws if its transaction must roll back.
+ * @throws GivenBack, the handler's error, or the abort reason of the task's signal
+ */
 export async function attempt<K extends object, R>(task: K, handler: (task: K) => R): Promise<Awaited<R>> {
   let givenBack = null as GivenBack | null;
   const answer = await handler(

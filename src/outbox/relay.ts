@@ -184,7 +184,7 @@ export class Relay {
     return items;
   }
 
-  /** Makes one enqueue call. Returns null if the queue refused the whole call, and smaller calls may succeed. */
+  /** Makes one enqueue call. Null: the queue refused the whole batch, but may accept it in smaller parts. */
   async #enqueue(topic: string, items: readonly Item[]): Promise<readonly EnqueueResult[] | null> {
     const tasks = items.map(({ task }) => task);
     // Stopping the relay aborts only the back-off. A running call may store its tasks, whose rows must then be deleted.

@@ -11,8 +11,8 @@ import { afterName, compareNames } from '../core/names.ts';
 import { type CheckpointRow, DELAYED_TIER } from './tables.ts';
 
 /**
- * A lane is a section of the active index. Lanes 0 to 11 hold the logs with waiting tasks, by their tier. This lane
- * holds the other active logs.
+ * The lane for active logs without waiting tasks. A lane is a section of the active index. A log with waiting tasks is
+ * in one of the lanes 0 to 11, usually that of its tier (`laneOf`).
  */
 export const OTHER_LANE = DELAYED_TIER + 1;
 
@@ -73,7 +73,7 @@ export function timerPage(entries: readonly TimerEntry[], limit: number): TimerP
   return { entries, next: last === undefined ? null : { timerAt: last.timerAt, topic: afterName(last.topic) } };
 }
 
-/** Merges pages that begin at the same name. The result ends where the earliest-ending page does. */
+/** Merges pages that begin at the same name. Stops at the lowest `next`, because later entries may be missing. */
 export function mergeActivePages(pages: readonly ActivePage[]): ActivePage {
   const [next = null] = pages.flatMap((page) => page.next ?? []).sort(compareNames);
   const sorted = pages

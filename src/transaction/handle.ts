@@ -18,7 +18,8 @@ export function intercepted<T extends object>(
   intercept: (method: string | symbol, args: readonly unknown[], call: Method) => unknown,
   fields?: object,
 ): T {
-  // With `fields`, proxies a child object of `target`, because a Proxy cannot override its target's constant fields.
+  // A Proxy cannot override its target's constant fields. So to apply `fields`, it wraps an empty object that inherits
+  // from `target`.
   const proxy: T = new Proxy(fields === undefined ? target : Object.create(target), {
     get(_, name) {
       const member: unknown = Reflect.get(fields && Object.hasOwn(fields, name) ? fields : target, name);
@@ -50,7 +51,8 @@ const CONTROL = /(?:^|;)\s*(?:BEGIN|START|COMMIT|ABORT|PREPARE\s+TRANSACTION|ROL
 
 function controlsTransaction(sql: string): boolean {
   if (!CONTROL_WORD.test(sql)) return false;
-  // PostgreSQL nests comments, so a `*/` can remain after stripping. Treats it as a statement separator.
+  // PostgreSQL allows nested comments, but `NO_KEYWORDS` stops at the first `*/`. Replaces each leftover `*/` with `;`,
+  // because a statement may begin after it.
   const code = sql.replace(NO_KEYWORDS, ' ').replaceAll('*/', ';');
   // END is a synonym of COMMIT, except at the end of a trigger or a function.
   return CONTROL.test(code) || (/(?:^|;)\s*END\b/i.test(code) && !BODY.test(code));

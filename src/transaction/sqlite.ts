@@ -45,8 +45,8 @@ export async function serialized<R>(database: SqliteDatabase, call: () => R | Pr
 }
 
 /**
- * Runs a transaction with user code, after all earlier calls and pending promise callbacks. Those callbacks could
- * otherwise write into the transaction, and lose their writes in its rollback.
+ * Runs user code in a transaction. It first lets earlier calls and pending promise callbacks finish. Otherwise an
+ * unrelated callback could write inside the transaction, and a rollback would undo that write.
  */
 export const isolatedTransaction = <R>(database: SqliteDatabase, work: () => R | Promise<R>): Promise<R> =>
   serialized(database, () => setImmediate().then(() => transaction(database, work)));

@@ -85,7 +85,7 @@ describe.each([1, 2])('while server %d fails over', (victim) => {
       await loop.sleep(20_000);
       running[victim]!.process.exit('kill');
       await loop.sleep(FAILOVER_MS);
-      // The wait in the killed process never ends.
+      // Allows three pending waits: one on each live server, and the killed server's wait, which never ends.
       expect(until.mock.settledResults.filter(({ type }) => type === 'incomplete').length).toBeLessThanOrEqual(3);
       expect(await waiting).toBe(false);
       expect(loop.now - startedAt).toBeLessThan(41_000);

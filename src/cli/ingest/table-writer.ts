@@ -72,8 +72,8 @@ async function sqliteTable(path: string, layout: Layout): Promise<Table<Database
 const NUMBER = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?$/;
 
 /**
- * Column types that are meant for numbers. SQLite also turns numeric text into a number for unknown types, such as
- * STRING or UUID. For those, `sqliteValue` refuses text that this would change, such as `007`.
+ * Matches column types that are meant for numbers, where `007` may become 7. SQLite makes the same conversion for
+ * unknown types, such as STRING or UUID. In those columns, `sqliteValue` refuses text that the conversion would alter.
  */
 const NUMBER_TYPE =
   /\b(?:(?:U|TINY|SMALL|MEDIUM|BIG)?INT(?:EGER)?|REAL|FLOAT|DOUBLE|NUM(?:ERIC|BER)?|DEC(?:IMAL)?|BOOL(?:EAN)?|MONEY)\d*\b/i;

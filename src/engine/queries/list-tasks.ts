@@ -139,7 +139,8 @@ async function fill(engine: Engine, page: Page, reader: Reader, from: string): P
   const isFiltered = page.reason !== undefined || page.text !== '';
   for (let at: string | null = from; at !== null; ) {
     if (page.readRows >= page.maxRows || page.readBytes >= KNOBS.queryBytes) return at;
-    // If other lists wait for memory, ends the page after one read of this log. So a long search cannot block them.
+    // Ends the page early if other list calls are waiting for memory, so that a long search cannot block them. The
+    // first read of this log is exempt.
     if (at !== from && engine.loader.budget.pages.hasWaiters) return at;
     if (at !== from) await engine.steps.turn();
     // Without a filter, `limit` rows usually fill the page. If many rows did not match, the next read is larger.

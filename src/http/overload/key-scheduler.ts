@@ -300,8 +300,8 @@ export class KeyScheduler {
     const costMs = await this.#chargeUntilWait(account, () => call.begin(isRefused ? pausedError(pauseMs) : null));
     if (isPaused) {
       const restMs = (costMs + call.bytes / KEY_TIME.bytesPerMs) * KEY_TIME.restFactor;
-      // Counts `restMs` from the end of the previous rest, at most `TICK_MS` ago. The scheduler may wake only once per
-      // tick. Counted from now, even a rest of 1 ms would allow only one call per tick.
+      // Backdates this rest to the end of the previous one, but by at most `TICK_MS`. The scheduler may wake only once
+      // per tick. So without backdating, even a rest of 1 ms would limit the lane to one call per tick.
       lane.restsUntil = Math.max(lane.restsUntil, begunAt - TICK_MS) + Math.min(restMs, KEY_TIME.longestRestMs);
     }
     return true;

@@ -52,7 +52,7 @@ export class BadRecord extends Error {}
  */
 export class BrokenSyntax extends Error {}
 
-/** Adds to a syntax error's text that the bad record includes the whole rest of the file. */
+/** Appends a note to a syntax error: the bad record extends to the end of the file. */
 export const withRest = (reason: string): string =>
   `${reason}; the next record cannot be found, so this one includes the rest of the file`;
 

@@ -76,8 +76,8 @@ function values<R>(parse: (bytes: Buffer) => R): Framing<R> {
 type Expected = '{' | 'a name' | ':' | 'a value' | ', or }' | '[' | 'a record or ]' | 'a record' | ', or ]';
 
 /**
- * Frames the elements of arrays, and checks the JSON around them. A stored position is just after a record, or at the
- * end of the file. So a resumed reader expects `, or ]`.
+ * Splits JSON arrays into records, and checks the syntax around the records. A reader resumes only just after a record,
+ * or at the end of the file. So it first expects a comma or a closing bracket.
  */
 class Elements<R> implements Framing<R> {
   readonly #scanner = new Scanner();

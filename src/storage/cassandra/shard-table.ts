@@ -170,13 +170,13 @@ export class ShardTable {
   }
 
   /**
-   * Raises each shard's `since` by one before the replay, so that a delayed `give` of the former owner fails. Otherwise
-   * the recipient of that `give` would serve the shard during the replay, and could read outdated rows.
+   * Fences the former owner's hand-overs before its journal is replayed. It adds one to each shard's row version
+   * (`since`), so that a delayed `give` fails. Otherwise the recipient could serve outdated rows during the replay.
    *
-   * It skips a shard in two cases:
-   * - `since` is odd. Timestamps are even, so a server has raised it already.
-   * - `since` is above `revision`. The owner has not committed since it got the shard, and each `give` follows a
-   *   commit.
+   * A shard needs no fence in two cases:
+   * - It is fenced already: `since` is odd, and ordinary versions are even.
+   * - No `give` can be pending: `since` is above the journal's `revision`. An owner commits before each `give`, and
+   *   this owner has not committed since it got the shard.
    * @returns the new rows of the shards, or none if another server has changed one of them
    */
   async #fenceHandOvers(shards: readonly Shard[], revision: number): Promise<readonly Shard[]> {

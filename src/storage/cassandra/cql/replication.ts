@@ -68,7 +68,10 @@ export async function guardReplication(client: CqlClient, address: CassandraAddr
   return atStart.get(client.dc) ?? 0;
 }
 
-/** Refuses an address with fewer copies than the keyspace has: the added copies may not be repaired yet. */
+/**
+ * Throws if the keyspace has more replicas than the store's address specifies. The extra replicas may be new, and lack
+ * data until `nodetool repair` has run.
+ */
 function checkAddress(client: CqlClient, asked: CassandraAddress['replication'], found: Replication, log: StoreLog) {
   if (asked === null) return;
   const wanted = typeof asked === 'number' ? { ...Object.fromEntries(found), [client.dc]: asked } : asked;

@@ -219,8 +219,8 @@ export class KeyspaceDeployment implements Deployment {
     const compare = () => this.#ledger.differences(this.cassandra.data, this.cassandra.now());
     let left = await loop.until(WRITTEN_MS, compare);
     if (left.length === 0) return [];
-    // Forgives each row in `left` that matches the ledger at least once within `WRITE_BEHIND_MS`. Even idle servers
-    // commit, so at any moment some row may still be on its way to the tables.
+    // Reports only rows that differ from the ledger throughout `WRITE_BEHIND_MS`. A brief difference is normal: even
+    // idle servers commit, and the tables get those rows later.
     await loop.until(WRITE_BEHIND_MS, () => {
       const subjects = new Set(compare().map(({ subject }) => subject));
       left = left.filter(({ subject }) => subjects.has(subject));
