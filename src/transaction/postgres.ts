@@ -45,9 +45,9 @@ const SETTINGS = `SELECT current_setting('server_encoding') AS encoding, quote_l
 const CONNECT_MS = 30_000;
 /** The SQLSTATE of a write on a standby. */
 const READ_ONLY = '25006';
-/** A statement that fails, and so aborts the transaction up to its latest savepoint. */
+/** A statement that always fails. It is used to abort a transaction on purpose. */
 const ABORT = 'SELECT 1 / 0';
-/** The SQLSTATE of each statement after a failed one. */
+/** The SQLSTATE with which PostgreSQL refuses statements in an aborted transaction. */
 const ABORTED = '25P02';
 
 const ignoredError = (): Error => new Error('a statement failed, and the function ignored its error');
@@ -64,7 +64,7 @@ export class Postgres<C extends PostgresClient> {
     this.#isolation = isolation === undefined ? '' : `ISOLATION LEVEL ${isolation}`;
     // Ignores errors of idle connections, which the pool replaces. Without a listener, they would end the process.
     if (pool.listenerCount('error') === 0) pool.on('error', () => {});
-    // Gives the pool a connect time-out. Only the pool can cancel hanging attempts, which would fill all its slots.
+    // Gives the pool a connect time-out. Without it, attempts to reach a silent server would fill the pool for ever.
     if (pool.options !== undefined) pool.options.connectionTimeoutMillis ||= CONNECT_MS;
   }
 
@@ -189,8 +189,8 @@ async function lend<C extends PostgresClient, A>(
     running++;
     answer.then(onSettled, (error: unknown) => {
       onSettled();
-      // Discards the connection if a named statement has failed inside pg (only server errors have a `severity`).
-      // After a failed conversion of a value, pg's cache of prepared statements is wrong.
+      // If pg fails to convert a value of a named statement, its cache of prepared statements becomes wrong. So this
+      // discards the connection. Such an error has no `severity`, unlike the errors of the server.
       if (config?.name !== undefined && Object(error).severity === undefined) checkout.isSpoiled = true;
     });
     if (typeof callback !== 'function') return answer;
@@ -209,8 +209,7 @@ async function lend<C extends PostgresClient, A>(
   });
   try {
     const answer = await work(handle);
-    // Refuses to commit while statements still run. The handle is about to end and would refuse any follow-up
-    // statements, so only a part of the work would be stored.
+    // A running statement means that the user's code lacks an `await`. A commit now could store half of its work.
     if (running > 0) throw new Error('the function returned before its statements had ended; await each of them');
     isLent = false;
     // Checks deferred constraints now. COMMIT has no statement time-out, so it could wait for a lock for ever.

@@ -17,7 +17,7 @@ export interface SqliteDatabase {
   prepare(sql: string): SqliteStatement;
 }
 
-/** The latest unfinished call on each database file, or on a connection without a file. */
+/** The latest unfinished call on each database. The key is its path, or its connection if it is in memory. */
 const lastCalls = new Map<string | SqliteDatabase, Promise<unknown>>();
 const files = new WeakMap<SqliteDatabase, string>();
 
@@ -174,8 +174,8 @@ export function lend<D extends SqliteDatabase, A>(
   if (typeof (answer as PromiseLike<A> | null | undefined)?.then !== 'function') return end(answer as A);
   return within(timeoutMs, 'the transaction on SQLite', answer as PromiseLike<A>).then(end, async (error: unknown) => {
     takeBack();
-    // Lets pending promise callbacks run before the rollback. They may use statements that bypass the handle, and after
-    // the rollback those writes would be committed.
+    // Delays the rollback until pending promise callbacks have run. The rollback then also undoes their writes, even
+    // those that bypass the handle.
     await new Promise((resolve) => process.nextTick(resolve));
     throw error;
   });
