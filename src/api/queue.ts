@@ -84,8 +84,8 @@ export interface LeaseRequest extends LeaseOptions {
   /** The caller's API key, set by the HTTP server. The key may hold its `share` of the server's `limit` of leases. */
   readonly key?: KeyShare & { readonly limit: number };
   /**
-   * Whether a long poll follows if this call finds no task. The call then need not ask every server. The HTTP server
-   * sets it.
+   * Set by the HTTP server if it will start a long poll when this call finds no task. This call may then skip peers
+   * that report no ready tasks.
    */
   readonly precedesWait?: boolean;
   /** Ends the wait. The call then returns no tasks. */

@@ -41,7 +41,11 @@ export function runningHandler(): HandlerScope | null {
   return scope !== undefined && scope.work() > 0 ? scope : null;
 }
 
-/** Notes that the caller waits for the result of a task of this topic, if the caller is a handler. @returns `wait` */
+/**
+ * Records that the calling handler awaits a task's result from `topic`, until `wait` ends. Outside a handler, it
+ * records nothing.
+ * @returns a promise with the outcome of `wait`
+ */
 export function noteResultWait<T>(topic: string, wait: Promise<T>): Promise<T> {
   const scope = runningHandler();
   if (scope === null) return wait;

@@ -97,9 +97,9 @@ export class HttpTransport implements PeerTransport {
       headersTimeout: 0,
       bodyTimeout: 0,
     };
-    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. This
-    // server limits client requests, and a long poll normally ends with its request. The exception is
-    // `ready-task-watch.ts`: it keeps polling for at most `KNOBS.idleSelections` topic selections without a request.
+    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. Their
+    // number is still limited: a long poll normally ends with its client request, and this server limits those
+    // requests. Only `ready-task-watch.ts` polls without a request, for at most `KNOBS.idleSelections` selections.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
     this.#pools.set(name, byMethod.set(key, pool));

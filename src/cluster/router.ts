@@ -105,13 +105,13 @@ export class Router {
   }
 
   /**
-   * Runs a bulk call once for each shard. If an owner fails, only its shards are retried. Otherwise each retry would redrive,
-   * discard or purge at the healthy owners again.
-   * @param next returns the arguments for the next owner, or null to stop. `isPartial`: an owner failed on a quarantined
-   * topic, so `answers` omits that owner's changes
-   * @param order `parallel` suits only a repeatable call whose arguments do not depend on earlier answers
-   * @throws QueueError `topic-damaged`, after the other owners have had their turn. `outcome-unknown` if the call fails
-   * after an owner has made changes
+   * Runs a bulk call once for each shard. If an owner fails, the router retries only that owner's shards. So healthy
+   * owners do not repeat a redrive, discard or purge.
+   * @param next returns the arguments for the next owner, or null to stop. `isPartial` is true if an owner has failed
+   * on a quarantined topic. `answers` then omits that owner's changes
+   * @param order use `parallel` only for a repeatable call whose arguments do not depend on earlier answers
+   * @throws QueueError `topic-damaged` if an owner fails on a quarantined topic. The other owners run the call first
+   * @throws QueueError `outcome-unknown` if the call fails after an owner has made changes
    */
   async eachShard<M extends Method>(
     method: M,

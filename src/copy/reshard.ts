@@ -32,7 +32,10 @@ const receipts: Converter<ProducerRow> = {
   spread: (merged, { target }) => Array.from({ length: target.shards }, (_, shard) => ({ ...merged, shard })),
 };
 
-/** Keeps only the count of completed tasks, in shard 0. The copy later recomputes the others from the checkpoints. */
+/**
+ * Sums a prefix's counts of completed tasks (latest generation only) into one row in shard 0. The copy later recomputes
+ * the other counts from the checkpoints.
+ */
 const counts: Converter<PrefixCountRow> = {
   isUnchanged: () => false,
   merge(earlier, { prefix, done, generation }) {

@@ -118,7 +118,7 @@ function faultOfObject(value: object): Fault | null {
 /** A payload as the store has it: JSON text or bytes. */
 export type Payload = string | Uint8Array;
 
-/** The memory that JSON.parse takes for an array or object, and for each further item, beside the characters of the text. */
+/** The estimated overhead of `JSON.parse` in bytes: per array or object, per further item, and per integer key. */
 const PARSED_BYTES = { container: 64, item: 24, integerKey: 320 };
 /** Matches an integer key such as `"34"`, also if escaped. It is costly, because V8 allocates that many array slots. */
 const INTEGER_KEY = /"(?:\d|\\u003\d){1,10}"\s*:/g;

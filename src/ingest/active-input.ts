@@ -38,7 +38,10 @@ export interface ActiveInput<R = unknown> {
   readonly input: Input;
   /** The messages and calls that asked for the input, including redeliveries. */
   readonly requesters: Set<Requester>;
-  /** A time, on the database's clock, at which the queue still held a message for this input. See `Move.since`. */
+  /**
+   * A database timestamp at which the input's message was still in the queue. The sink uses it to tell a new input from
+   * a finished input whose row was pruned. See `Move.since`.
+   */
   since: number;
   /** The state of the input, as the worker last saw it. */
   standing: Readable;

@@ -121,8 +121,8 @@ export class Relay {
     const rows = await this.#database.waiting(this.#passTasks.value, skipped);
     const readMs = performance.now() - startedAt;
     await this.#relay(rows);
-    // Schedules the retry of blocked topics only after a pass that blocks no further topic. With earlier retries,
-    // thousands of full topics could take up every pass, and starve the other topics.
+    // Starts the retry timer of the blocked topics once a pass adds no topic to them. If the timer started earlier,
+    // retries of thousands of full topics could fill every pass, and starve the other topics.
     if (skipped.length > 0 && this.#blocked.size === skipped.length) {
       this.#unblockAt = Math.min(this.#unblockAt, performance.now() + RETRY_MS);
     }

@@ -59,8 +59,8 @@ export interface Sending<T> {
   /** Whether the caller passed a list. */
   readonly isBatch: boolean;
   /**
-   * The span's kind is PRODUCER if any task lacks a trace context. Otherwise it is this value: CLIENT in a client,
-   * INTERNAL in the queue.
+   * The span's kind if every task already has a trace context: CLIENT in a client, INTERNAL in the queue. If any task
+   * lacks a context, the kind is PRODUCER.
    */
   readonly kindOtherwise: SpanKind;
 }

@@ -16,7 +16,10 @@ const MAX_FACTOR = 100;
  * history, and use that of an enclosing prefix.
  */
 const SHOWN = { own: 6, borrowed: 3 };
-/** If the baseline precedes the latest measurement by more than this, the row shows the baseline's age. */
+/**
+ * A baseline counts as yesterday's if it is at most this much older than the latest measurement. For an older baseline,
+ * the row shows its age.
+ */
 const YESTERDAY_MS = 36 * 3_600_000;
 /** If the latest measurement is older than this, the row shows its age. */
 const RECENT_MS = 1_800_000;

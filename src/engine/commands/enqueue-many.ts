@@ -78,8 +78,7 @@ export async function enqueueMany(
     return enqueueOne(engine, call, task, position);
   };
   const decideStep = (step: readonly Item[], earlier: readonly Answer[]): readonly Answer[] => {
-    // The items of this step and of all earlier ones. Each step replaces the receipts, so it must record the earlier
-    // results again.
+    // Each step overwrites the producer's receipts. So the new receipts must cover the items of all earlier steps too.
     const covered = items.slice(0, earlier.length + step.length);
     const receipts = load(engine, covered, faults, name, now);
     const fullTopics = new Set<string>();

@@ -187,8 +187,8 @@ export class Feed {
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
     const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
-    // If the whole page is too new for this round, moves up to `room` of its topics straight to the ready topics.
-    // Skipping such pages can take minutes, and workers would be idle meanwhile.
+    // A stale round skips topics that are too new (`LISTED_LATER_MS`). Skipping whole pages can leave workers idle for
+    // minutes. So if `line` is empty, the feed admits up to `room` topics of such a page to the ready topics.
     const skipsAll = earlier.length === 0 && selected.length > 0;
     const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
     this.room -= admitted.length;

@@ -60,8 +60,8 @@ export class Retention {
   /** Returns the trim marks of a log that was just loaded. */
   storedMarks(log: Log, now: number): readonly TrimMark[] {
     const text = log.trimMarks ?? (log.completionCursor > log.trimmed ? `[${now},0]` : null);
-    // Closes the last mark if its window is over. Otherwise `mark` would shift that window at the next settlement, and
-    // its tasks would be kept too long.
+    // Closes the last trim mark if its time window has ended. Otherwise the next settlement would move the open mark
+    // forward in time, and delay the deletion of its tasks.
     return text === null ? NO_MARKS : this.#closed(log, parseMarks(text, log.completionCursor, now), now);
   }
 

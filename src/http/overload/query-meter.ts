@@ -24,7 +24,10 @@ export interface Payer {
 
 interface Meter {
   readonly payer: Payer;
-  /** Set when the query ends. It stops charges for background loops that the query began, which inherit this meter. */
+  /**
+   * Whether the query has ended. A background loop that the query started inherits this meter, but its work is not
+   * charged after that.
+   */
   isOver: boolean;
   /** The time of the running burst. Null: there is none. */
   elapsedMs: number | null;

@@ -84,7 +84,10 @@ export interface Draft {
   readonly upTo: number;
   readonly states: ReadonlyMap<Entry, Row | null>;
   readonly trims: readonly (readonly [Partition, Trim])[];
-  /** Partitions whose unwritten changes this record repeats, because it overwrites the journal record that held them. */
+  /**
+   * The partitions that have unwritten changes in the journal record that this draft overwrites. The draft repeats
+   * those changes, so that they are not lost.
+   */
   readonly moved: ReadonlySet<Partition>;
   readonly chunkDeletions: readonly (readonly [Partition, Deletion])[];
   readonly writes: readonly Write[];

@@ -107,7 +107,10 @@ export class ShardTable {
     return this.#journal.name;
   }
 
-  /** How often this server has released a shard. It reveals a shard that has left and returned. */
+  /**
+   * Counts this server's releases of a shard. Callers compare two counts to detect a release, even if the server has
+   * regained the shard since.
+   */
   releasesOf(shard: number): number {
     return this.#releases.get(shard) ?? 0;
   }

@@ -100,7 +100,8 @@ export class TableWriter {
   ): Promise<void> {
     const batches = batchesOf(writes);
     if (batches.length !== 1 || isRetry) {
-      // A large partition uses up to half of the slots. Sequential batches would take seconds, and delay a failover.
+      // Writes a large partition's batches concurrently, with up to half of the concurrency limit. Sequential writes
+      // would take seconds, and delay a failover.
       const concurrency = Math.ceil(KNOBS.concurrentBatches / 2);
       await pMap(batches, ({ rows }) => this.#writeBatch(rows, isRetry).then(() => onWritten(rows)), { concurrency });
       return;

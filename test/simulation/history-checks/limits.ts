@@ -108,7 +108,8 @@ function maxElapsed({ history }: Facts, since: AnyCall, at: number, delivery: De
   // Add a millisecond, because the API rounds times to whole milliseconds.
   if (history.clockErrorMs === 0) return delivery.claimedAt - at + 1;
   if (since.server !== delivery.call.server) return null;
-  // Clocks that differ can put two events into the wrong order, so the bound spans both calls.
+  // With clock skew, either event may have come first. So the bound runs from the earlier start of the two calls to
+  // their later end.
   const calls = [since, delivery.call];
   const spanMs = Math.max(...calls.map(({ ended }) => ended!.at)) - Math.min(...calls.map(({ began }) => began.at));
   return spanMs * (1 + MAX_DRIFT);
