@@ -31,6 +31,7 @@ import { bytesConverter } from '../api/schemas/bytes.ts';
 import { traitsOf } from '../api/schemas/schema.ts';
 import { BULK_MS } from '../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, invalid, QueueError } from '../core/errors.ts';
+import { asLiteral } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 import { isWellFormed } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
@@ -129,10 +130,8 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
    * Leases tasks. If the signal aborts, the call still returns the tasks that the server has already leased.
    * @param onDownloaded receives how long the answer took to download. The leases already run during that time
    */
-  async lease(
-    { signal, ...request }: LeaseRequest = {},
-    onDownloaded?: (ms: number) => void,
-  ): Promise<readonly LeasedTask[]> {
+  async lease(given: LeaseRequest = {}, onDownloaded?: (ms: number) => void): Promise<readonly LeasedTask[]> {
+    const { signal, ...request } = asLiteral(given);
     const route = ROUTES.lease;
     const timeoutMs = this.#timeoutMs + (request.waitMs ?? 0);
     const call = { ...route.encode([request]), timeoutMs, signal, onDownloaded };
@@ -266,7 +265,7 @@ function routeOf(name: HttpOperation) {
       const search = new URLSearchParams();
       const inBody: Record<string, unknown> = {};
       // Unknown options are sent too, so that the server refuses a misspelt one.
-      for (const [field, value] of Object.entries(optionsOf(args))) {
+      for (const [field, value] of Object.entries(asLiteral(optionsOf(args)))) {
         if (value === undefined || (field === 'signal' && takesSignal(operation))) continue;
         // Refuses NaN and Infinity. JSON would turn them into null, which tells the server to remove a limit.
         if (typeof value === 'number' && !Number.isFinite(value))

@@ -49,16 +49,34 @@ export const definedFields = <T extends object>(fields: T): { [K in keyof T]?: E
 export const isRecord = (value: unknown): value is Record<string, unknown> =>
   typeof value === 'object' && Object.prototype.toString.call(value) === '[object Object]';
 
+/** The fields of a task, a schedule or a report that hold a user's JSON or bytes. */
+export const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'position']);
+/** How deep `asLiteral` copies. The limit covers the metadata of each task in a request, and stops at cycles. */
+const DEPTH = 4;
+
 /**
- * Converts an instance of a class to an object literal, and returns other values as they are. A spread or JSON would
- * silently drop the instance's getters and inherited fields, such as a computed `messageId`.
+ * Copies a call's input, and converts each instance of a class to an object literal. A spread or JSON would silently
+ * drop the instance's getters and inherited fields, such as a computed `messageId`.
+ *
+ * `CONTENT_FIELDS`, signals, and nested objects with a `toJSON` method stay as they are.
  */
-export function asLiteral<T>(value: T): T {
-  if (!isRecord(value) || Object.getPrototypeOf(value) === Object.prototype) return value;
-  const literal: Record<string, unknown> = { ...value };
+export function asLiteral<T>(value: T, depth = DEPTH): T {
+  if (typeof value !== 'object' || depth === 0) return value;
+  if (Array.isArray(value)) return value.map((item) => asLiteral(item, depth - 1)) as T;
+  if (!isRecord(value) || (depth < DEPTH && typeof value.toJSON === 'function')) return value;
+  const literal = allFieldsOf(value);
+  for (const field in literal)
+    if (!CONTENT_FIELDS.has(field) && field !== 'signal') literal[field] = asLiteral(literal[field], depth - 1);
+  return literal as T;
+}
+
+/** Returns an object's own fields, its inherited fields, and the values of its getters. */
+function allFieldsOf(value: Record<string, unknown>): Record<string, unknown> {
+  const fields = { ...value };
+  if (Object.getPrototypeOf(value) === Object.prototype) return fields;
   for (let parent = Object.getPrototypeOf(value); parent !== null; parent = Object.getPrototypeOf(parent)) {
     for (const [name, { get, enumerable }] of Object.entries(Object.getOwnPropertyDescriptors(parent)))
-      if ((get !== undefined || enumerable) && name !== '__proto__') literal[name] = value[name];
+      if ((get !== undefined || enumerable) && name !== '__proto__') fields[name] = value[name];
   }
-  return literal as T;
+  return fields;
 }

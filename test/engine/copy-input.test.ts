@@ -1,7 +1,8 @@
 /** An embedded caller may change its objects as soon as a call has begun. */
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
-import { Client } from '../../src/client/index.ts';
+import { Client, HttpQueue } from '../../src/client/index.ts';
+import { serverForTest } from '../http/support/server.ts';
 import { inCalmCluster } from '../simulation/world/calm-cluster.ts';
 import { testQueue } from '../support/queue.ts';
 
@@ -17,7 +18,15 @@ const inFailover = (use: Use) =>
 const TOPICS = ['a', 'b'];
 
 class Trace {
-  step = 'first';
+  #step = 'first';
+
+  get step(): string {
+    return this.#step;
+  }
+
+  set step(step: string) {
+    this.#step = step;
+  }
 }
 
 class Order {
@@ -47,6 +56,15 @@ test('the client publishes the getters of a class', async () => {
   await client.publisher().publishMany([Object.assign(new Order(1), { topic: 'a' })]);
   client.close();
   expect((await queue.tasks('a')).tasks).toMatchObject(storedOrders(1));
+});
+
+test('the HTTP client sends the getters of a class', async () => {
+  const queue = new HttpQueue((await serverForTest()).url);
+  onTestFinished(() => queue.close());
+  await queue.enqueue('a', [new Order(1), new Order(1), new Order(2)]);
+  expect((await queue.tasks('a')).tasks).toMatchObject(storedOrders(1, 2));
+  expect((await queue.tasks('a', Object.create({ limit: 1 }))).tasks).toHaveLength(1);
+  expect(await queue.lease(Object.create({ topics: ['b'] }))).toEqual([]);
 });
 
 describe.each([
