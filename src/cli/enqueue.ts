@@ -162,10 +162,12 @@ async function enqueueLines(
     const sent = waiting;
     waiting = [];
     bytes = 0;
-    const results = await queue.enqueue(
-      topic,
-      sent.map(({ task }) => task),
-    );
+    const tasks = sent.map(({ task }) => task);
+    const results = await queue.enqueue(topic, tasks).catch((error: unknown) => {
+      if (!options.json)
+        note(`Failed to send lines ${sent[0]!.line} to ${sent.at(-1)!.line}. All earlier lines were sent.`);
+      throw error;
+    });
     for (const [at, result] of results.entries()) {
       if (result.id !== null) totals[result.deduplicated ? 'deduplicated' : 'enqueued']++;
       else if (++totals.refused <= MAX_LISTED_REFUSALS)

@@ -198,6 +198,8 @@ describe('the way of a task, against a running server', () => {
     const broken = await ebbmark(['enqueue', 'lines', '--lines'], { input: '1\n{oops\n3\n' });
     expect(broken).toMatchObject(failed(1, /^line 2: "\{oops" is not JSON/));
     expect((await server.get('/v1/topics/lines')).json.counts.ready).toBe(450 + 2 + 1);
+    const infinite = await ebbmark(['enqueue', 'lines', '--lines'], { input: '\n1e999\n' });
+    expect(infinite).toMatchObject(failed(1, /^Failed to send lines 2 to 2/));
   });
 });
 
