@@ -15,7 +15,7 @@ import type { Stores } from '../support/stores.ts';
 const START_MS = 11_000;
 
 export async function scanner(stores: Stores, { quick, rounds, progress }: BenchOptions): Promise<readonly Row[]> {
-  const [topics, roundMs] = quick ? [1_000, 500] : [100_000, 10_000];
+  const [topics, roundMs] = quick ? [1_000, 3_000] : [100_000, 10_000];
   const store = stores.fresh();
   progress(`scanner: filling ${topics} topics`);
   const producer = await openBuiltQueue(store);
@@ -24,7 +24,7 @@ export async function scanner(stores: Stores, { quick, rounds, progress }: Bench
 
   // Reopens the queue, so that the topics are not in memory. The scanner then has the most to read.
   const queue = await openBuiltQueue(store);
-  await sleep(quick ? 0 : START_MS);
+  await sleep(START_MS);
   const shares: number[] = [];
   for (let round = 1; round <= rounds; round++) {
     progress(`scanner, round ${round}/${rounds}`);
@@ -33,6 +33,8 @@ export async function scanner(stores: Stores, { quick, rounds, progress }: Bench
     const { user, system } = process.cpuUsage(before);
     shares.push(((user + system) / 1000 / roundMs) * 100);
   }
+  const { scannedRows } = queue.status();
   await queue.stop();
+  if (scannedRows === 0) throw new Error('the scanner has read no row, so its cost was not measured');
   return [valueRow('scanner', 'processor time of an idle queue', median(shares), '% of a core', atMost(2))];
 }
