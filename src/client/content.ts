@@ -1,5 +1,6 @@
 /** Copies the values that a caller passes. The client sends them later, and the caller may change them meanwhile. */
 import type { TaskPayload } from '../api/queue.ts';
+import { isRecord } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 
 /**
@@ -16,7 +17,7 @@ export function copyContent(value: unknown, path: string): { readonly value: Tas
 
 /** Copies each field of an object of options. @throws QueueError `invalid-input`, also for NaN, which JSON would turn into null */
 export function copyOptions(options: unknown): unknown {
-  if (typeof options !== 'object' || options === null || Array.isArray(options)) return options;
+  if (!isRecord(options)) return options;
   const fields = Object.entries(options).filter(([, value]) => value !== undefined);
   const copyOf = (name: string, value: unknown) =>
     name === 'signal' && value instanceof AbortSignal ? value : copyContent(value, `/${name}`).value;

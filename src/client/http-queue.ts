@@ -31,7 +31,7 @@ import { bytesConverter } from '../api/schemas/bytes.ts';
 import { traitsOf } from '../api/schemas/schema.ts';
 import { BULK_MS } from '../core/bounds.ts';
 import { ERROR_CODES, type ErrorCode, type InputIssue, invalid, QueueError } from '../core/errors.ts';
-import { asLiteral } from '../core/fields.ts';
+import { asLiteral, checkFields } from '../core/fields.ts';
 import { jsonText } from '../core/json.ts';
 import { isWellFormed } from '../core/names.ts';
 import { optionalInteger } from '../core/numbers.ts';
@@ -103,17 +103,20 @@ export class HttpQueue extends classWith<Methods, Derived>(DERIVED) implements Q
     tasks: readonly TaskInput[],
     options: EnqueueOptions = {},
   ): Promise<readonly EnqueueResult[]> {
+    checkFields(options, '', 'the options of enqueue', new Set(['idempotencyKey']), 'put it into the task');
     const headers = options.idempotencyKey === undefined ? {} : { 'idempotency-key': options.idempotencyKey };
     try {
       return (await this.#call('enqueue', [topic, { tasks }], { headers })).tasks as readonly EnqueueResult[];
     } catch (error) {
       const results = error instanceof QueueError ? refusedTasks(error.issues) : [];
-      if (results.length !== tasks.length) throw error;
+      if (results.length === 0 || results.length !== tasks.length) throw error;
       return results;
     }
   }
 
-  async enqueueMany(tasks: readonly TopicTask[], { producer }: EnqueueManyOptions = {}) {
+  async enqueueMany(tasks: readonly TopicTask[], options: EnqueueManyOptions = {}) {
+    checkFields(options, '', 'the options of enqueueMany', new Set(['producer']), 'put it into each task');
+    const { producer } = options;
     return (await this.#call('enqueueMany', [{ tasks, producer }])).tasks as readonly EnqueueResult[];
   }
 

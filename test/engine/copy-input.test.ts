@@ -128,3 +128,17 @@ describe.each([
     }),
   );
 });
+
+test('over HTTP, misplaced options are refused, and a missing await does not pass for no options', async () => {
+  const { url } = await serverForTest();
+  const [http, client] = [new HttpQueue(url), new Client(url)];
+  onTestFinished(async () => void (await Promise.all([http.close(), client.close()])));
+  const [misplaced, unawaited] = [{ delayMs: 5_000 } as never, Promise.resolve({ limit: 1 }) as never];
+  for (const call of [
+    () => http.enqueue('a', [{ payload: 1 }], misplaced),
+    () => http.enqueueMany([{ topic: 'a', payload: 1 }], misplaced),
+    () => http.redrive('a', unawaited),
+    () => client.redrive('a', unawaited),
+  ])
+    await expect(call()).rejects.toMatchObject({ code: 'invalid-input' });
+});
