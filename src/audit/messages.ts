@@ -36,8 +36,8 @@ export async function checkPointers(audit: Audit, tasks: readonly AnyTask[]): Pr
   const pointersOf = await readPointers(audit, tasks.filter(isLive));
   const checked: AnyTask[] = [];
   for (const task of tasks) {
-    // Skips settled tasks, and dead letters past their retention. Such a letter may lack its `message` rows without any
-    // fault, because these rows expire even while no server runs.
+    // Skips settled tasks, and dead letters past their retention. The `message` rows of such a dead letter may have
+    // expired while no server ran, so their absence is no fault.
     const isOver = isSettled(task) || (isDead(task) && isPastRetention(task, audit.store.now()));
     const row = isOver || (isFound(task, pointersOf(task)) && !isHeld(task)) ? task : await checkSuspect(audit, task);
     if (row !== null) checked.push(row);
@@ -149,7 +149,7 @@ async function point(audit: Audit, key: string, before: MessageRow | null, task:
   await audit.repair({ table: 'message', before, after });
 }
 
-/** The generation of a task's topic, as in `Topic.generation`. Null: the task was purged, so its id may be free. */
+/** The generation of a task's topic (`Topic.generation`). Null: the topic was purged after the task's enqueue. */
 async function generationOf(audit: Audit, { topic, era }: AnyTask): Promise<number | null> {
   const [row] = await audit.store.read('topic', [{ topic }]);
   if (row && era < row.era) return null;

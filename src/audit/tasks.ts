@@ -76,8 +76,8 @@ export async function purgedAmong(audit: Audit, tasks: readonly AnyTask[]): Prom
 }
 
 /**
- * Checks that a leased or retried task has all its lease columns, without which a server quarantines the topic. A
- * repair fills them in, so that the lease runs out and the task returns.
+ * Checks that a leased or retried task has all its lease columns. A missing column would quarantine the topic. A repair
+ * fills in the columns, so that the lease runs out and the task becomes ready again.
  * @returns the task as the repair leaves it
  */
 export async function checkLease(audit: Audit, log: CheckpointRow, task: TaskRow): Promise<TaskRow> {

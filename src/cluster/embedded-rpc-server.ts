@@ -1,7 +1,4 @@
-/**
- * A minimal HTTP server for calls from peers. An embedded queue needs it, because it has no HTTP
- * API.
- */
+/** A minimal HTTP server for calls from peers. An embedded queue needs it, because it has no HTTP API. */
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';

@@ -1,12 +1,13 @@
 /**
- * The failure detector decides which servers are alive. A heartbeat is a commit, which raises the revision of the server's
- * journal. The detector presumes a peer dead in three cases:
+ * The failure detector decides which servers are alive. A heartbeat is a commit, which raises the revision of the
+ * server's journal. The detector presumes a peer dead in three cases:
  *
  * - Its journal is closed.
  * - Its revision has not changed for `DEAD_MS`, by this server's monotonic clock.
  * - Its last heartbeat is older than `REFUSED_MS`, and its address refuses connections.
  *
- * A wrong verdict costs time but no task, because a failover first fences the peer (`storage/cassandra/shard-table.ts`).
+ * A wrong verdict costs time but no task, because a failover first fences the peer
+ * (`storage/cassandra/shard-table.ts`).
  */
 import type { Environment } from '../api/environment.ts';
 import type { KeyShare } from '../api/queue.ts';
@@ -17,7 +18,7 @@ import { PEER_TIMEOUT_MS, type Peers, PeerUnreachableError } from './peer-client
 
 const DEAD_MS = 6_000;
 const REFUSED_MS = 2_500;
-/** The time-out of the ping that tests whether a peer refuses connections. Kept short, because the shard poll waits for it. */
+/** The time-out of the ping that tests for refused connections. It is short, because the shard poll waits for it. */
 const PROBE_MS = 50;
 /** The upper limit of `leaseTimeoutMs`. It allows for two commits and some reads on a very slow store. */
 const MAX_LEASE_TIMEOUT_MS = 8_000;
@@ -34,7 +35,7 @@ interface PeerState {
   isRefusing: boolean;
   /** The peer did not answer pings at the time of its last heartbeat. */
   isUnreachable: boolean;
-  /** The ids of the API keys whose lease calls have timed out since the peer's last heartbeat. Null stands for no key. */
+  /** The ids of the API keys whose lease calls have timed out since the peer's last heartbeat. Null: no key. */
   readonly suspectedBy: Set<string | null>;
   /** The latency of the slowest recent lease call that returned tasks or failed, and when that call ended. */
   leaseLatencyMs: number;

@@ -16,12 +16,12 @@ import type { Server } from '../storage/cassandra/shard-table.ts';
 import type { LinkMonitor } from './link-monitor.ts';
 import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './peer-client.ts';
 
-/** The names of the members that the greeted peer cannot work with. Null: it failed to call back. */
+/** A peer's reply to a greeting: the members that the peer itself failed to greet. Null: its call back failed. */
 type Reply = readonly string[] | null;
 
 /**
- * How long this server tells joining peers about a member that it failed to greet: about two attempts to join. If the
- * link to that member is cut, there is no time limit.
+ * How long replies to greetings list the members in `#missed`: about two attempts to join. A member stays listed beyond
+ * that while its link is cut.
  */
 const MISSED_MS = 30_000;
 /**

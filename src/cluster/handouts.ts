@@ -20,7 +20,7 @@ export class Handouts {
     this.#release = release;
   }
 
-  /** Records the leases given to a peer's call. @returns the tasks, or none if the peer has already abandoned the call */
+  /** Records the leases given to a peer's call. @returns the tasks, or none if the peer has abandoned the call */
   add(callId: string, tasks: readonly LeasedTask[]): readonly LeasedTask[] {
     if (tasks.length === 0) return tasks;
     const leaseIds = tasks.map(({ leaseId }) => leaseId);

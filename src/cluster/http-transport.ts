@@ -1,8 +1,8 @@
 /**
  * The HTTP transport carries RPCs to peers, over HTTP or HTTPS.
  *
- * Each method has its own connection pool at each peer. So a flood of one method delays no other method, and never a ping.
- * API keys get shares of each pool (`pool-shares.ts`).
+ * Each method has its own connection pool at each peer. So a flood of one method delays no other method, and never a
+ * ping. API keys get shares of each pool (`pool-shares.ts`).
  */
 import { Agent, buildConnector, type Dispatcher } from 'undici';
 import type { QueueLogger } from '../api/logger.ts';
@@ -97,9 +97,8 @@ export class HttpTransport implements PeerTransport {
       headersTimeout: 0,
       bodyTimeout: 0,
     };
-    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. Their
-    // number is still limited: a long poll normally ends with its client request, and this server limits those
-    // requests. Only `ready-task-watch.ts` polls without a request, for at most `KNOBS.idleSelections` selections.
+    // Long polls get an unbounded pool, because one API key could fill a bounded pool and block all other keys. The
+    // limit on client requests already caps their number, and `KNOBS.idleSelections` caps the idle watches.
     const isLongPoll = isPeerMethod(method) && PEER_METHODS[method].waits !== undefined;
     const pool = isLongPoll ? unboundedPool(origin, options) : boundedPool(options);
     this.#pools.set(name, byMethod.set(key, pool));

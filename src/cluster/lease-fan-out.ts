@@ -1,7 +1,7 @@
 /**
- * The lease fan-out collects tasks from the owners of the requested topics. Each call begins at the next owner, so workers
- * drain all owners evenly. If no owner has a task, the call watches them all, and leases again when one reports a ready task.
- * A call that may wait skips the owners that report no task (`ready-task-watch.ts`).
+ * The lease fan-out collects tasks from the owners of the requested topics. Each call begins at the next owner, so
+ * workers drain all owners evenly. If no owner has a task, the call watches them all, and leases again when one reports
+ * a ready task. A call that may wait skips the owners that report no task (`ready-task-watch.ts`).
  *
  * If an owner fails or hangs, the call returns the tasks that it has already leased from others. Failing the call would
  * cost those tasks an attempt that no worker saw.
@@ -83,8 +83,8 @@ export class LeaseFanOut {
   /** Each function wakes one waiting call. */
   readonly #waiting = new Set<() => void>();
   /**
-   * For each selection (a request's topics and priorities), the index of the source to ask first. With one shared
-   * counter, two alternating selections could each begin at the same source every time.
+   * The index of the server to ask first, for each selection (a request's topics and priorities). One shared index
+   * would be unfair: with two servers and calls A, B, A, B, selection A would always begin at the same server.
    */
   readonly #rotations = new LRUCache<string, number>({
     maxSize: KNOBS.rotationBytes,
@@ -115,8 +115,8 @@ export class LeaseFanOut {
     try {
       return await this.#lease(request, selection, isStopped);
     } finally {
-      // With several owners, keeps the watches (long polls at peers) open for the next call. With one owner, an open
-      // watch saves little. A new task could also wake that unused watch instead of a waiting worker.
+      // Keeps the watches (long polls at peers) open if there are several owners, so the next call can skip empty ones.
+      // With one owner that saves little, and a new task could wake the unused watch instead of a waiting worker.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -126,14 +126,14 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
-    // Prefetch-only calls rotate through the owners under a separate key. They may not lease every kind of task, so
-    // they must not use up an owner's turn for normal calls.
+    // Calls that only prefetch (`ahead` equals `max`) get their own entry in `#rotations`. Some tasks cannot be
+    // prefetched. With a shared entry, these calls could use up all turns of the server that has such tasks.
     const key = request.ahead === (request.max ?? 1) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
-      // With `trustsReports`, the call skips each peer whose watch (long poll) shows no ready task. Without it, the
-      // call asks all peers once before it returns empty. `precedesWait` means that the worker's long poll follows this
-      // call. It counts only with several owners, because with one owner the watches close between the two calls.
+      // `trustsReports`: the call may return empty without asking the peers whose watches show no ready task. That is
+      // safe if the call waits long enough for a late report, or a long poll follows it (`precedesWait`). With one
+      // owner, `precedesWait` is ignored, because the watch closes between the two calls.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
@@ -201,9 +201,9 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // A server counts ready tasks from the highest tier down, and stops when it has enough for the call. If a server
-      // stopped at this tier, the counts below are incomplete. The call then returns the tasks leased so far. If there
-      // are no such tasks, it asks the servers to count the lower tiers.
+      // A server counts from the highest tier down, and stops at `max` tasks. Below that tier (`cutOffAt`), its counts
+      // are unknown, so going on could break the priority order. Returns the tasks leased so far, or counts the lower
+      // tiers if there are none.
       if (!cutOffAt.includes(tier)) continue;
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
@@ -262,11 +262,10 @@ export class LeaseFanOut {
   }
 
   /**
-   * Releases tasks that a call has leased but cannot deliver. Then picks a random server for the next call to ask
-   * first.
+   * Releases tasks that a call has leased but cannot deliver, and makes the next call begin at a random server.
    *
-   * A released lease still counts against its topic's rate limit. In a fixed order, this could use up the limit just
-   * before each turn of the topic's owner, and the topic would starve (Q8).
+   * A fixed order could starve a rate-limited topic (Q8). One call asks the topic's owner second, and has to release
+   * the tasks. They still use up the rate limit. So the next call, which asks that owner first, gets none of them.
    */
   #release(round: Round, tasks: readonly LeasedTask[]): void {
     if (tasks.length === 0) return;
@@ -297,7 +296,7 @@ export class LeaseFanOut {
   }
 }
 
-/** Counts a source's ready tasks by tier. A known backlog saves the RPC, and counts as enough to fill the call. */
+/** Counts a source's ready tasks by tier. If `backlogTier` is known, skips the RPC and assumes `max` tasks there. */
 const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly number[]> =>
   source.backlogTier == null
     ? source.readyNow(request)
@@ -336,6 +335,6 @@ function unlessQuiet(source: Source, watch: Watch): Source | null {
   return { ...source, lease, readyNow, backlogTier: watch.backlogTier };
 }
 
-/** Serializes a task, to measure it. Binary values stay raw, because the engine does not count them as base64 either. */
+/** Serializes a task to measure its size. Binary values count as raw bytes, not base64, as in the engine. */
 const partsOf = ({ payload, progress, ...rest }: LeasedTask): readonly Payload[] =>
   [payload, progress, rest].map((value) => (value instanceof Uint8Array ? value : JSON.stringify(value)));

@@ -1,12 +1,12 @@
 /**
- * A link is the connection between this server and a peer. A peer can send heartbeats to the database while its link is cut.
- * So the link monitor pings each live peer.
+ * A link is the connection between this server and a peer. Heartbeats go to the database, so they cannot reveal a cut
+ * link. The link monitor therefore pings each live peer.
  *
- * A link counts as cut if either direction fails. The answer to a ping says whether the peer's own pings to the caller fail.
- * So a server behind a firewall learns that its peers cannot reach it.
+ * A link counts as cut if either direction fails. The answer to a ping says whether the peer can reach the caller. So a
+ * server behind a firewall learns that its peers cannot reach it.
  *
- * A slow link is not cut: a late answer to a ping, and the answer to any other RPC, show that it works. Otherwise overloaded
- * servers would withdraw in turn, and the moves of their shards would keep up the overload.
+ * A slow link does not count as cut: any answer to any RPC, even a late one, shows that it works. Otherwise overloaded
+ * servers would give their shards away, and moving the shards would add to the overload.
  */
 import { type Environment, within } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
@@ -61,7 +61,7 @@ export class LinkMonitor {
     for (const [name, { isUnreachable }] of this.#links) {
       if (peers.some((peer) => peer.name === name)) continue;
       this.#links.delete(name);
-      // Aborts the RPCs that still wait for this peer. `#ping` will no longer detect the cut and abort them.
+      // Aborts the pending RPCs to this peer. Normally `#ping` does that, but a dropped link gets no more pings.
       if (isUnreachable) this.#peers.disconnect(name);
     }
     for (const peer of peers.filter(({ name }) => !this.#links.has(name))) {
@@ -91,7 +91,8 @@ export class LinkMonitor {
   }
 
   /**
-   * Whether this server reaches less than half of all servers. In a tie, the half with the lowest server name is the majority.
+   * Whether this server reaches less than half of all servers. In a tie, the half with the lowest server name is the
+   * majority.
    */
   get isInMinority(): boolean {
     const names = [this.#self, ...this.#links.keys()].sort();
@@ -100,8 +101,9 @@ export class LinkMonitor {
   }
 
   /**
-   * Whether this server must give its shards away, so that the others can reach all owners. That is so in a minority.
-   * If a cut leaves both of its servers in a majority, the higher-named server withdraws after `STALEMATE_MS`.
+   * Whether this server must give its shards away, so that the remaining owners can all reach each other. It must if it
+   * is in a minority, or after a stalemate of `STALEMATE_MS`.
+   * A stalemate: A and B cannot reach each other, but both reach C. B withdraws, because its name sorts after A's.
    */
   get mustWithdraw(): boolean {
     const yields = ({ peer, isCut, workedAt }: Link): boolean =>

@@ -1,8 +1,9 @@
 /**
  * A connection pool for the long polls to one peer. Each running call has a connection of its own.
  *
- * Undici's own pool reconnects at once when a call is aborted, although no call needs the new connection. Many aborted long polls
- * would thus fill the peer's limit of connections. This pool destroys the connection of an aborted call instead.
+ * Undici's own pool reconnects at once when a call is aborted, although no call needs the new connection. Many aborted
+ * long polls would thus fill the peer's limit of connections. This pool destroys the connection of an aborted call
+ * instead.
  */
 import { Client, type Dispatcher } from 'undici';
 
@@ -20,7 +21,7 @@ export class LongPollConnections {
     this.#options = options;
   }
 
-  /** Lends a connection to one call. The signal destroys the connection, so the call must not pass it to undici. */
+  /** Lends a connection to `call`. An abort destroys the connection here, so do not also pass `signal` to undici. */
   async use<T>(signal: AbortSignal, call: (connection: Dispatcher) => Promise<T>): Promise<T> {
     signal.throwIfAborted();
     const client = this.#idle.pop() ?? new Client(this.#origin, this.#options);

@@ -170,8 +170,7 @@ export class Membership {
 
   /** Replaces the session after a peer has fenced this server. */
   async #rejoin(members: ShardManager): Promise<void> {
-    // Ignores a manager that is not the current session's. If it is still starting, its next heartbeat calls this
-    // again.
+    // Acts only for the current session. If `members` is still starting, its next heartbeat calls `#rejoin` again.
     if (members !== this.session?.members || this.isStopped) return;
     const { keyspace, queue } = this.session;
     this.#isRejoining = true;

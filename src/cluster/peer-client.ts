@@ -10,7 +10,7 @@ import { WriteFence } from './write-fence.ts';
 /** The time-out of an RPC that needs no long work or wait. */
 export const PEER_TIMEOUT_MS = 2_000;
 
-/** The time-out of an RPC that tests a peer. It is long, so that an overloaded peer does not pass for an unreachable one. */
+/** The time-out of an RPC that tests a peer. It is long, so that an overloaded peer does not seem unreachable. */
 export const SLOW_PEER_MS = 6_000;
 
 /** An answer above this size waits for its API key's turn on the CPU before it is parsed (Q10). */

@@ -7,7 +7,7 @@
  */
 import { faultOfTag, JsonText } from '../core/json.ts';
 
-/** A value that JSON cannot hold, sent beside the JSON: its path in the message, its type name, and its content as text. */
+/** A value that JSON cannot hold: its path in the message, its type name, and its content as text. */
 type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
 
 /**
@@ -39,7 +39,7 @@ export function toWire(value: unknown): Uint8Array {
   const extras: Extra[] = [];
   const path: (string | number)[] = [];
   const ancestors = new Set<unknown>();
-  /** Moves values that JSON cannot hold to `extras`, and leaves null. It copies only the arrays and objects that contain one. */
+  /** Moves values that JSON cannot hold to `extras`, and leaves null. Copies only the arrays and objects it changes. */
   const strip = (value: unknown): unknown => {
     if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
       return value;

@@ -1,6 +1,6 @@
 /**
- * The operations on a prefix such as `crawl/*`, in a cluster. The topics of a prefix are spread over all servers, and the owner
- * of shard 0 stores the prefix's settings. So each of these operations combines several calls.
+ * The operations on a prefix such as `crawl/*`, in a cluster. The topics of a prefix are spread over all servers, and
+ * the owner of shard 0 stores the prefix's settings. So each of these operations combines several calls.
  */
 import type { Implementations, NamesWith } from '../api/operations/index.ts';
 import type { RedriveRequest, RedriveResult, SettingsPatch, TopicInfo } from '../api/queue.ts';

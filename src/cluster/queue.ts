@@ -1,6 +1,6 @@
 /**
- * The queue on a Cassandra keyspace that several servers share. Each topic belongs to one server, its owner. This class joins
- * the parts of one server, and answers the calls about that server. `routed-queue.ts` has the calls about topics.
+ * The queue on a Cassandra keyspace that several servers share. Each topic belongs to one server, its owner. This class
+ * joins the parts of one server, and answers the calls about that server. `routed-queue.ts` has the calls about topics.
  */
 
 import { Keyring } from '../api/keys.ts';
@@ -72,8 +72,8 @@ export class ClusterQueue extends RoutedQueue implements Queue {
   }
 
   /**
-   * Sends the completion scanner's findings to the owners of their logs, for repair. If a shard lacks an owner, or moves
-   * meanwhile, the next pass finds them again.
+   * Sends the completion scanner's findings to the owners of their logs, for repair. A finding is dropped if its shard
+   * has no owner or moves. The scanner's next pass finds it again.
    */
   readonly rescue = (suspects: readonly Suspect[]) => {
     const { members, store } = this.#self.joined;

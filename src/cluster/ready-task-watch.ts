@@ -71,7 +71,10 @@ export class Watch {
     return tier !== null && (this.#above?.isQuiet || this.#tiersAbove(tier).length === 0) ? tier : null;
   }
 
-  /** Records the peer's highest ready tier. @param tier null: that tier cannot fill a call */
+  /**
+   * Records the peer's highest ready tier. If the tier is unchanged, watches the higher tiers for new tasks.
+   * @param tier null: that tier is unknown, or has too few tasks to fill a lease call
+   */
   noteBacklog(tier: number | null): void {
     if (tier !== this.#backlogTier) {
       this.#above?.close();
@@ -80,7 +83,7 @@ export class Watch {
     }
     const priorities = tier === null ? [] : this.#tiersAbove(tier);
     if (priorities.length === 0 || this.#closing.signal.aborted) return;
-    // `isInUse: false` keeps this long poll from repeating. After it ends, the next lease call restarts it here.
+    // `isInUse: false` stops `#above` from renewing its long poll. Only a later `noteBacklog` renews it.
     this.#above ??= new Watch(
       this.#env,
       { filter: { ...this.#selection.filter, priorities }, isInUse: false },
@@ -100,10 +103,7 @@ export class Watch {
     return () => this.#wakes.delete(wake);
   }
 
-  /**
-   * Counts the tasks that a call has leased from the peer. If the peer probably has none left, the next long poll
-   * begins.
-   */
+  /** Subtracts leased tasks from `#reported`. Starts the next long poll if the peer probably has none left. */
   noteLeased(tasks: number): void {
     this.#reported -= tasks;
     if (tasks === 0 || this.#reported <= 0) void this.#poll();

@@ -1,6 +1,6 @@
 /**
- * A routed queue takes the calls of one API key to the owners of their topics. The column `route` in the table of operations
- * says which owners answer a call, and `router.ts` reaches them.
+ * A routed queue takes the calls of one API key to the owners of their topics. The column `route` in the table of
+ * operations says which owners answer a call, and `router.ts` reaches them.
  */
 import { copyInput } from '../api/copy-input.ts';
 import { invoke, OPERATIONS, type QueueOperation } from '../api/operations/index.ts';
@@ -127,8 +127,8 @@ export class RoutedQueue extends QueueBase implements TaskFlow {
 
   async lease(request: LeaseRequest = {}): Promise<readonly LeasedTask[]> {
     const tasks = await traceLease(() => this.#leasing.lease(copyInput(request), () => this.#self.isStopped));
-    // Releases the tasks if the caller has aborted. A stopping server returns them instead: it has aborted the call
-    // itself, so the worker is still connected, and a release is no longer possible.
+    // Releases the tasks if the worker has aborted the call. During shutdown, the abort comes from this server, and the
+    // worker is still connected. The worker then gets the tasks, because a stopping server cannot release them.
     if (tasks.length > 0 && request.signal?.aborted && !this.#self.isStopped) {
       await this.releaseUndelivered(tasks.map(({ leaseId }) => leaseId));
       return [];

@@ -1,6 +1,6 @@
 /**
- * The router takes a call to the owner of its topic: to the local engine, or to a peer. If the owner fails or the topic moves,
- * the router waits for the next owner and repeats the call. `peer-handler.ts` is the receiving side.
+ * The router takes a call to the owner of its topic: to the local engine, or to a peer. If the owner fails or the topic
+ * moves, the router waits for the next owner and repeats the call. `peer-handler.ts` is the receiving side.
  */
 
 import { pause, whenOver, within } from '../api/environment.ts';
@@ -90,8 +90,8 @@ export class Router {
       const [left, signal] = swapSignal(method, afterWaiting(method, args, env.monotonic() - startedAt), ending.signal);
       const removeListener = whenOver(env, null, signal, () => ending.abort());
       const calls = members.owners.map((owner) => this.#shareOf(owner, method, left as ArgsOf<M>, null));
-      // If one call fails, aborts the others and waits for them. A leftover long poll would escape the request limits
-      // (Q10), and a leftover write could apply after its retry.
+      // If one call fails, aborts the others and waits for them to end. Otherwise a long poll would keep running
+      // without counting against the request limits (Q10), and a write could apply after its own retry.
       const all = await Promise.all(calls).finally(() => {
         removeListener();
         ending.abort();
@@ -203,9 +203,9 @@ export class Router {
       }
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
-      // Gives up `ownerWaitMs` after the first failure, so a long poll's normal wait does not count. A long poll or
-      // bulk call can live through several failovers. So if it ran for a while after the owners changed, its next
-      // failure begins a new `outage`.
+      // Gives up when one `outage` has lasted `ownerWaitMs`, counted from its first failure. A long poll or bulk call
+      // can meet several failovers, and each needs the full wait. So `outage` restarts if the owners changed and the
+      // attempt then ran longer than `PEER_TIMEOUT_MS`.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };
@@ -261,7 +261,7 @@ export class Router {
     return send(args.with(signalAt, { ...options, [waits]: 0 }));
   }
 
-  /** Sends one RPC and records its duration. Fails at once if the link is cut. @param label names the call in the metrics */
+  /** Sends one RPC and records its duration under `label`. Fails at once if the link is cut. */
   async #send(
     peer: Peer,
     method: string,
@@ -308,7 +308,7 @@ export class Router {
     };
   }
 
-  /** Calls a peer with a short time-out. Later lease calls skip a peer that times out, so that it cannot delay workers. */
+  /** Calls a peer with a short time-out. After a time-out, lease calls skip the peer, so it cannot delay workers. */
   async #callOrSuspect<A>(owner: Peer, method: 'lease' | 'ready', args: readonly unknown[]): Promise<readonly A[]> {
     const { env, joined } = this.#self;
     const { detector } = joined.members;
@@ -347,7 +347,7 @@ export class Router {
     }
   }
 
-  /** Runs a lease call. Returns no tasks instead of an error if the owner is stopping, unreachable or no longer the owner. */
+  /** Runs a lease call. Returns no tasks if the server is stopping, unreachable or no longer the owner. */
   async unlessMoved(lease: () => Promise<readonly LeasedTask[]>): Promise<readonly LeasedTask[]> {
     try {
       return await lease();

@@ -1,13 +1,13 @@
 /**
- * The shard manager decides which shards this server owns. The cluster has no leader: once a second, each server polls the shard
- * table and the heartbeats, and acts on them.
+ * The shard manager decides which shards this server owns. The cluster has no leader: once a second, each server polls
+ * the shard table and the heartbeats, and acts on them.
  *
  * - **Join.** Only a server that its peers can call may own shards. So a new server asks each peer to call it, and then
  *   announces its address (`greeter.ts`).
  * - **Failover.** The live servers take the shards of a server that the failure detector presumes dead.
  * - **Rebalancing.** A server with more than an even share gives shards away (`shard-plan.ts`).
- * - **Withdrawal.** After a cut between live servers, each server in the minority withdraws its address. It then gives all its
- *   shards away through the database, and tries to join again.
+ * - **Withdrawal.** After a cut between live servers, each server in the minority withdraws its address. It then gives
+ *   all its shards away through the database, and tries to join again.
  *
  * The poll never waits for these jobs. A job may hang on a dead peer, and only a later poll can detect that death.
  */
@@ -323,8 +323,7 @@ export class ShardManager {
     this.#state = 'joining';
     await store.shardTable.announce(this.#address, this.secret);
     this.#state = 'joined';
-    // Resets readiness, because a shard's owner may have died during the join. The server is ready once each shard has a
-    // live owner.
+    // Reports not ready until each shard has a live owner again, because an owner may have died during the join.
     this.#wasComplete = false;
     void this.refresh();
   }

@@ -1,6 +1,6 @@
 /**
- * The shard mover carries out a shard plan: it takes shards from dead servers, gives shards to live ones, and loads the topics
- * of the shards that this server gets. `storage/cassandra/shard-table.ts` describes the steps in the database.
+ * The shard mover carries out a shard plan: it takes shards from dead servers, gives shards to live ones, and loads the
+ * topics of the shards that this server gets. `storage/cassandra/shard-table.ts` describes the steps in the database.
  */
 import { type Environment, pause } from '../api/environment.ts';
 import type { QueueLogger } from '../api/logger.ts';
@@ -73,7 +73,8 @@ export class ShardMover {
       for (const shards of take) await this.#take(shards).catch((error: unknown) => errors.push(error));
       if (errors.length > 0) throw errors.at(-1);
       for (const [recipient, shards] of give) {
-        // Gives nothing away during a load: `leave` discards all reads in flight, so the loading topics would never be served.
+        // Gives no shard away while another is loading. `leave` discards all reads in flight, including those of the
+        // load. The loading topics would then never be served.
         if (this.isLoading) return false;
         const released = leave(() => store.shardTable.release(shards));
         if (released.length === 0) continue;

@@ -12,9 +12,8 @@ export interface Plan {
 }
 
 /**
- * Assigns each ownerless shard to the server with the fewest shards. So a server that has already taken its share
- * leaves the rest to slower servers. When all shards have an owner, a server with more than an even share gives some
- * away.
+ * Plans which shards `self` takes or gives away. Each ownerless shard goes to the server with the fewest shards. Once
+ * all shards have an owner, a server with more than an even share gives some away.
  * @param alive the live servers, including this one
  * @param mayGive whether this server can give a shard away now
  */

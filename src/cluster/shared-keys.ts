@@ -1,10 +1,9 @@
 /**
- * The store of API keys in a cluster. A server reads the keys from the owner of shard 0, and from the tables if that
- * owner is slow. A revocation succeeds only when the tables have it. So a server that is cut off from its peers still
- * learns of each revocation.
+ * The store of API keys in a cluster. A server reads the keys from the owner of shard 0, or from the tables if that
+ * owner is slow. A revocation succeeds only when the tables have it, so that it also reaches a cut-off server.
  *
- * The write-behind can write the row `KEYS_VERSION` before the row of the changed key. So a revocation waits for both
- * rows, and a read from the tables is marked as provisional.
+ * The tables can briefly show the new `KEYS_VERSION` with a key's old row. So a revocation waits for both rows. And
+ * keys read from the tables are marked `isProvisional`, which makes the next refresh read them again.
  */
 
 import { within } from '../api/environment.ts';

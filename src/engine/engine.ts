@@ -381,8 +381,9 @@ export class Engine {
   }
 
   /**
-   * Like `resumableStep`, for a decision that ends up to `count` tasks. If the decision is too large, it retries with
-   * fewer. The size is unknown in advance: ending a small task can release a large debounced one (see `HELD`).
+   * Like `resumableStep`, for a decision that ends up to `count` tasks. If the decision is too large, retries with
+   * fewer tasks. The size is unknown in advance: ending a small task also releases any debounced task that waits for it
+   * (`HELD`), and that task may be large.
    */
   shrinkingStep<A>(topic: string, count: number, decide: (count: number) => A): Promise<A> {
     return withShrinking(Math.min(count, this.steps.rows), (fewer, maxBytes) =>
@@ -499,8 +500,8 @@ export class Engine {
       this.scheduler.waiters.wakeAll();
     }
     const { residents } = this.state;
-    // While commits fail, eviction stops after it has had to keep `KNOBS.stepRows` topics. Many topics cannot be
-    // evicted without a commit, and checking all of them each time would be slow.
+    // While commits fail, gives up after finding `KNOBS.stepRows` topics that cannot be evicted. Many topics need a
+    // commit before their eviction, and checking all of them each time would be slow.
     residents.evict(this.commits.inFlight, true, this.commits.isFailing ? KNOBS.stepRows : Number.POSITIVE_INFINITY);
     // A pin protects the rows of a running call from eviction. If memory is still over budget, this retries the
     // eviction when the oldest pin ends. That takes a commit, because eviction runs only after commits.

@@ -1,6 +1,6 @@
 /**
- * The lease grace is a period in which no lease runs out. Workers cannot extend their leases during an outage of the store,
- * a restart or a failover, so they get time to do it afterwards.
+ * The lease grace is a period in which no lease runs out. Workers cannot extend their leases during an outage of the
+ * store, a restart or a failover, so they get time to do it afterwards.
  */
 
 import { LRUCache } from 'lru-cache';
@@ -18,8 +18,8 @@ const LEASE_GRACE_MS = 10_000;
  */
 const WORKING_SECONDS = 40;
 /**
- * `WORKING_SECONDS` for the completion scanner. It is higher, so that the lease reaper gets to an overdue lease first.
- * The reaper's timer may not fire until the last grace period ends.
+ * `WORKING_SECONDS` for the completion scanner. The lease reaper may sleep until the last grace period ends. So the
+ * scanner waits longer, or it would report a lease as stalled before the reaper has had its chance.
  */
 export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
 /** The size limit of each of the caches `#refusedAt` and `#evictedAt`. */
@@ -42,8 +42,8 @@ export class LeaseGrace {
     },
   });
   /**
-   * The fallback for leases without an entry in `#refusedAt`: for each topic, the time in its last evicted entry.
-   * Reports with forged lease ids can push real leases out of `#refusedAt`. Those leases must keep their grace (Q10).
+   * For each topic, the time in the entry that `#refusedAt` has evicted last. A lease without its own entry uses this
+   * time. Otherwise a flood of reports with forged lease ids could evict real leases, and end their grace (Q10).
    */
   readonly #evictedAt = new LRUCache<string, number>(REFUSALS);
   /** The times of the last durable commits that were at least a second apart, the oldest first. */

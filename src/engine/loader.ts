@@ -98,9 +98,10 @@ export class Loader {
   }
 
   /**
-   * Selects the requests of a cache miss to load next. If some wait for slow loads, the other requests go first, as
-   * long as they include a topic. Then the slow ones go alone, so that the call reserves no memory during its long
-   * wait.
+   * Selects the requests of a cache miss to load next:
+   * - If no request waits for a slow load: all requests.
+   * - Otherwise, if another topic is missing too: all requests except the slow ones.
+   * - Otherwise: only the slow ones, so that the call reserves no memory for other rows during its long wait.
    */
   nextRequests(requests: readonly LoadRequest[]): readonly LoadRequest[] {
     const slow = requests.filter((request) => this.awaitsSlowLoad(request));
@@ -157,8 +158,8 @@ export class Loader {
   }
 
   /**
-   * Reads one step of a topic's delayed tasks into the cache, and returns their keys. `next` starts the following page, and
-   * is null at the end.
+   * Reads one step of a topic's delayed tasks into the cache, and returns their keys. `next` starts the following page,
+   * and is null at the end.
    */
   async readDelayedKeys(log: Log, from: KeyOf<'delayed'>) {
     const { state, steps } = this.#context;
@@ -339,8 +340,8 @@ export class Loader {
   }
 
   /**
-   * Finishes the load of a topic with many open tasks. It reads them without a cache pin, because a topic cannot change
-   * until it is resident.
+   * Reads a topic's many open tasks, and then makes the topic resident. The tasks cannot go stale during this long
+   * read, because decisions change only resident topics. So the read needs no cache pin.
    * @returns false if shards have moved meanwhile
    */
   async #loadSlowly(topic: StoredTopic): Promise<boolean> {
@@ -412,8 +413,8 @@ export class Loader {
     const size = store.shards > 1 ? KNOBS.prefixesPerStep : keys.length;
     const rows: (PrefixCountRow | null)[] = [];
     while (rows.length < keys.length) {
-      // Waits for a turn under the name `/TENANT`, which has its own queue. A load blocks eviction, so it must not wait
-      // behind the tenant's other steps.
+      // The leading slash gives the load its own queue: `/crawl` instead of `crawl`. A running load blocks eviction, so
+      // it must not wait behind the tenant's other steps.
       if (rows.length > 0) await steps.turn(`/${keys[rows.length]!.prefix.split('/', 1)[0]}`);
       rows.push(...(await store.read('prefixCount', keys.slice(rows.length, rows.length + size))));
     }
@@ -464,8 +465,8 @@ export class Loader {
     };
     const readOrRetry = (page: { from: number; to: number }, index: number) =>
       read(page).catch((error: unknown) => {
-        // Retries a time-out once, except in the first `PARALLEL_PAGES` pages. A failure there wastes little work, and
-        // lets callers skip the unavailable topic at once.
+        // Retries a timed-out page once, so that the pages read so far are not wasted. The first `PARALLEL_PAGES` pages
+        // get no retry: little is lost yet, and a quick failure lets callers skip the topic sooner.
         if (index < PARALLEL_PAGES || !(error instanceof PartitionTimeoutError)) throw error;
         return pause(this.#context, PAGE_RETRY_MS).then(() => read(page));
       });

@@ -1,7 +1,7 @@
 /**
- * A slow load is the load of a topic whose open tasks take many reads. Services load the topics of all tenants in batches.
- * So a slow load runs apart from its batch, and a service waits for it only briefly (Q10). A call that needs the topic
- * waits until the end.
+ * A slow load is the load of a topic whose open tasks take many reads. Services load the topics of all tenants in
+ * batches. So a slow load runs apart from its batch, and a service waits for it only briefly (Q10). A call that needs
+ * the topic waits until the end.
  */
 import type { Environment } from '../api/environment.ts';
 import { KNOBS } from '../core/knobs.ts';

@@ -23,8 +23,8 @@ export function toQueueError(error: unknown): unknown {
 export const partlyDone = (cause: unknown): QueueError => new QueueError('outcome-unknown', undefined, [], cause);
 
 /**
- * Stops a bulk call between two steps, if its signal has aborted. Otherwise a purge would go on after its caller has got an
- * error, and cancel the tasks that the caller enqueues next.
+ * Stops a bulk call between two steps, if its signal has aborted. Otherwise a purge would go on after its caller has
+ * got an error, and cancel the tasks that the caller enqueues next.
  * @throws QueueError `outcome-unknown`
  */
 export function stopIfAborted(signal: AbortSignal | undefined): void {

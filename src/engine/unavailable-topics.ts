@@ -1,6 +1,6 @@
 /**
- * On a large Cassandra ring, a few partitions can lack a quorum while all others work. A read for many topics then fails
- * as a whole. This file finds the topics that are affected, so that leases and timers can go on without them.
+ * On a large Cassandra ring, a few partitions can lack a quorum while all others work. A read for many topics then
+ * fails as a whole. This file finds the topics that are affected, so that leases and timers can go on without them.
  */
 import { groupBy } from '../core/group-by.ts';
 import { type Change, PartitionUnavailableError, type Store } from '../storage/store.ts';

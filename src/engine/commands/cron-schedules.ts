@@ -132,7 +132,7 @@ export async function deleteSchedule(engine: Engine, name: string): Promise<void
   await engine.execute(() => {
     state.put('schedule', existingSchedule(engine, name), null);
     state.undo.afterDecision(() => schedules.clear(name));
-    // If the deletion is rolled back, sets the timer to now. `fire` then runs, and sets it to the next firing.
+    // Restores the timer if the deletion is rolled back. It calls `fire` at once, which sets the correct time.
     state.undo.record(() => schedules.set(name, env.now()));
   });
 }

@@ -34,7 +34,7 @@ export async function walkDeadLetters(
   const isLetter = (task: TaskRow): boolean =>
     stateOf(state.topic(task.topic), task, env.now()) === 'dead' && !isPastRetention(task, env.now());
   let changed = 0;
-  /** The longest common start of the walked topics' names. Cached queries below it are cleared at the end. */
+  /** The longest common prefix of the walked topics' names. It selects the cached queries to clear afterwards. */
   let begin: string | undefined;
   const walk = async (topic: string): Promise<void> => {
     begin ??= topic;

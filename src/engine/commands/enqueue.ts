@@ -123,8 +123,8 @@ export function enqueueOne(engine: Engine, call: Call, task: CheckedTask, index:
   const message = messageId === null ? null : messageRow(engine, topic, messageId, task, now);
   const isKnown = message !== null && message.generation >= topic.generation;
   const isDebounced = task.onDuplicate === 'debounce' && isKnown;
-  // `heldBy` is the uid of a running task with the same message id (see `HELD`). The new task inherits the wait for it,
-  // so that the two never run at once (Q6).
+  // `heldBy` is the uid of a running task with the same message id (see `HELD`). The new task must wait until that task
+  // ends, so that the two never run at once (Q6).
   let heldBy = isKnown ? message.heldBy : null;
   if (messageId !== null && message !== null && isDuplicate(message, messageId, task, topic, now)) {
     const known = {

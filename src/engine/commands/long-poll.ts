@@ -127,12 +127,14 @@ class LongPoll {
       quarantineDamaged(this.#engine.state, error);
       return this.#avoidUnavailable(error);
     }
-    // The state is still `leasing` if the call has found no task, and would search again. If `feeder.fill` has failed,
-    // this throws its error instead.
+    // Throws the error of `feeder.fill`, if any, when the call has found no task and is about to search again.
     if (this.#state.name === 'leasing') await filling;
   }
 
-  /** Lets the next decision avoid unavailable rows. @throws the error, if there is no other topic or no time */
+  /**
+   * Handles a failed read, so that the next lease attempt can try other topics.
+   * @throws `error` if it is not a `PartitionUnavailableError`, the call asks for only one topic, or no time is left
+   */
   #avoidUnavailable(error: unknown): void {
     if (!(error instanceof PartitionUnavailableError)) throw error;
     const { names, prefixes } = this.#request;

@@ -22,8 +22,8 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
   for (let refreshedAt = 0; ; await refreshPrefixes(engine, silentLogger)) {
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
-      // Runs `decide` once this server knows all changes. If a refresh has not found them all, the store has lost a
-      // row. `decide` then runs anyway, or this loop would never end.
+      // Runs `decide` if this server has seen all changes of prefixes. Otherwise the loop refreshes them first. If one
+      // is still missing then, the store has lost a row. `decide` runs anyway, or the loop would never end.
       return slots.changes >= changes || refreshedAt === changes ? { answer: decide() } : changes;
     });
     if (typeof outcome === 'object') return outcome.answer;

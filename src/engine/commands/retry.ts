@@ -18,8 +18,9 @@ import type { Topic } from '../state/topic.ts';
 import { deadLetter, end, move, tierIn } from '../state/transitions.ts';
 
 /**
- * An ordered topic may keep at least this many retries in their original rows, which preserves their order. There is a
- * limit because each such retry takes memory (Q10). Only leases from before the topic became ordered can exceed it.
+ * An ordered topic keeps retries in their original rows, to preserve their order. Each takes memory, so their number is
+ * limited to this or `KNOBS.retriesInPlace`, whichever is larger (Q10). A topic can exceed the limit only with tasks
+ * that were leased before it became ordered.
  */
 const ORDERED_RETRIES = TIERS * ORDERED_LEASE_TASKS;
 
@@ -84,8 +85,9 @@ export function fail(engine: Engine, topic: Topic, row: TaskRow, failure: Failur
   if (isDead || row.attempt >= (row.maxAttempts ?? topic.settings.maxAttempts)) {
     const history = historyWith(row, outcome === 'nack' ? { ...failure, outcome: 'dead' } : failure, now);
     deadLetter(state, row, { history, reason, ...change }, now, byWorker);
-    // Releases the tasks that were leased together with `row` and follow it. With `stopAtDead`, they must not run.
-    // Without a report from the worker, they may never have started, so they must not lose an attempt.
+    // In an ordered topic, releases the later tasks of the same lease call in two cases:
+    // - `stopAtDead` is set, so no task may run after a dead letter.
+    // - The worker has not reported. It may never have started those tasks, so they must not lose an attempt.
     if (topic.settings.ordered && (topic.settings.stopAtDead || !byWorker))
       releaseFollowers(engine, topic, row, byWorker, now);
     return;
@@ -111,8 +113,9 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
-  // A checkpoint lists its open tasks in at most `KNOBS.openRanges` ranges of ids. Many scattered retries would make
-  // the ranges include settled tasks, which each load of the topic must read. So such a retry moves to a new row.
+  // Moves a retry to a new row if it is far beyond the completion cursor, and the topic has many retries. A checkpoint
+  // lists its open tasks in at most `KNOBS.openRanges` ranges of ids. With scattered retries, these ranges would also
+  // cover the settled tasks in between, and each load of the topic would read them all.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;
@@ -158,8 +161,8 @@ function releaseFollowers(engine: Engine, topic: Topic, first: TaskRow, byWorker
 }
 
 /**
- * Returns the leases of an ordered topic, or an empty list if it has more than `ORDERED_LEASE_TASKS`. One decision
- * cannot release that many (Q10). A topic has that many only if they began before it became ordered.
+ * Returns the leases of an ordered topic. Returns none if there are more than `ORDERED_LEASE_TASKS`, because one
+ * decision cannot release that many (Q10). This happens only if a topic becomes ordered while many tasks are leased.
  */
 const leasesInOrder = ({ leases }: Engine, topic: Topic): readonly Lease[] =>
   topic.counts().leased > ORDERED_LEASE_TASKS ? [] : [...leases.of(topic)];

@@ -100,8 +100,8 @@ export async function settle(engine: Engine, request: SettleRequest): Promise<Se
   }
   await engine.pendingReports.during({ reports: items, receivedAt }, () =>
     settleInSteps(engine, items, results).catch((error: unknown) => {
-      // Gives leases a grace period after a store fault such as a full disk, because workers cannot extend them. On a
-      // remote store, the engine already does so after each refused commit.
+      // Gives all leases extra time after a fault of a local store, such as a full disk. Workers cannot extend leases
+      // during the fault. For a remote store, the engine already adds that time after each refused commit.
       const isStoreFault = error instanceof StoreUnavailableError || error instanceof OutcomeUnknownError;
       if (!engine.commits.isRemote && isStoreFault && !isUnreadable(error)) engine.leaseGrace.afterOutage();
       return settleApart(engine, items, results, error).finally(() => {
@@ -260,8 +260,8 @@ function settleOne(engine: Engine, item: Item, now: number): SettleItem {
  * Whether a report on an ended lease has already taken effect, such as a second ack for a `done` task. Such a report
  * succeeds, so a worker can safely repeat it.
  *
- * `releaseFollowers` only releases a task. After it, a report that asks for more has not taken effect: a delay, a new
- * payload or priority, or a dead letter.
+ * If the server has released the task itself (`releaseFollowers`), a plain nack or release counts as applied. A report
+ * with `payload`, `priority`, `delayMs` or `dead` does not, because the server has not made that change.
  */
 function isApplied({ kind, input }: Item, row: TaskRow): boolean {
   if (row.status === 'done') return kind === 'ack';

@@ -17,9 +17,9 @@ export const HEARTBEAT_MS = 300_000;
 export const TREND_MS = 7_200_000;
 
 /**
- * Each ring covers `steps` steps of `stepMs`, plus `olderMs` before them. Most idle steps have no row, so a chart that
- * begins with one needs the counts of an older row. `1d` keeps `TREND_MS` more, because a trend compares the last two
- * hours with the same hours yesterday.
+ * Each ring has `steps` steps of `stepMs` for its chart. It also keeps `olderMs` of earlier rows, for two reasons:
+ * - `HEARTBEAT_MS`: most idle steps have no row. If a chart's first step has none, its counts come from an earlier row.
+ * - `TREND_MS`: a trend compares the last two hours with the same hours yesterday, which began 26 hours ago.
  */
 export const RINGS: Readonly<Record<HistorySpan, Readonly<Record<'stepMs' | 'steps' | 'olderMs', number>>>> = {
   '5m': { stepMs: INTERVAL_MS, steps: 30, olderMs: HEARTBEAT_MS },

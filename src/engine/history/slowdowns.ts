@@ -62,7 +62,10 @@ function estimate(histogram: Histogram, rank: number) {
   return { ms, atLeast: percentile(histogram, share - margin)!, atMost: percentile(histogram, upper)! };
 }
 
-/** The two-proportion z-test: by how many standard deviations the share of durations from `slowMs` on has grown. */
+/**
+ * The two-proportion z-test. Returns how much the share of slow durations (`slowMs` or more) has grown, in standard
+ * deviations.
+ */
 function zScore(now: Histogram, before: Histogram, slowMs: number): number {
   const [allNow, allBefore] = [countOf(now), countOf(before)];
   const [slowNow, slowBefore] = [countOf(now, slowMs), countOf(before, slowMs)];

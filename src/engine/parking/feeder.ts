@@ -229,9 +229,10 @@ export class Feeder {
   }
 
   /**
-   * Empties the lines of a request's feeds, and makes the feeds resume at their stored positions. Call it when a lease
-   * call cannot read such a position. The feeds then queue no topics of that shard until the position is readable, so
-   * lease calls go on with the other shards.
+   * Resets a request's feeds: each drops its queued topics, and must reread its position in each shard.
+   *
+   * Call it when a lease call cannot read a stored position (`round-positions.ts`). A lease updates that position, so
+   * the shard's queued topics would fail each call. After the reset, the feeds queue only topics of readable shards.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;

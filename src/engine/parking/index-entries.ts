@@ -24,8 +24,8 @@ import type { TimerReader } from './timer-reader.ts';
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * Keeps a topic resident if a task expires soon: within this time for each ready task of the log, so within 10 s for
- * 1,000 tasks. Eviction would lose `Log.expiries`, and the task expirer would have to read all those tasks again.
+ * A topic stays resident if a log's next expiry is less than `log.ready * EXPIRY_MS_PER_TASK` away: 10 s for 1,000
+ * ready tasks. Eviction would lose `Log.expiries`, and the task expirer would have to read all those tasks again.
  */
 const EXPIRY_MS_PER_TASK = 10;
 
@@ -55,7 +55,8 @@ export function entryFault(log: CheckpointRow): string | null {
   const { lane, timerAt } = log;
   const exact = [laneOf(log, false), laneOf(log, true)];
   const isStale = exact[0] === OTHER_LANE && lane !== null;
-  // Either lane is accepted, because the setting `ordered` may have changed since the entry was written.
+  // Accepts the lane of an ordered topic and that of an unordered one. The setting `ordered` may have changed since the
+  // entry was written.
   if (!isStale && !exact.includes(lane)) return `its lane is ${lane}, not ${exact[0]}`;
   const hasWork = log.leased + (log.tier === DELAYED_TIER ? 0 : log.delayed) > 0 || log.trimMarks !== null;
   const needsTimer = isActive(log) && (hasWork || waitingDueAt(log) !== NEVER);

@@ -77,7 +77,7 @@ export class Feed {
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
   /** Whether the last step read an index page whose topics were all too new for this round (`LISTED_LATER_MS`). */
   #isSkipping = false;
-  /** Whether topics that are too new for this round seem leasable, judging by the last few that `#readPage` loaded. */
+  /** Whether the topics that the round skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
   #areSkippedLeasable = true;
   /** How many newcomers may still join the line in this step. */
   #newcomerRoom = 0;
@@ -187,8 +187,8 @@ export class Feed {
     const selected = entries.filter(({ topic }) => topic.startsWith(this.prefix));
     const isLater = (at: number): boolean => at > round.startedAt + LISTED_LATER_MS && at <= env.now();
     const earlier = round.isStale ? selected.filter(({ listedAt }) => !isLater(listedAt)) : selected;
-    // A stale round skips topics that are too new (`LISTED_LATER_MS`). Skipping whole pages can leave workers idle for
-    // minutes. So if `line` is empty, the feed admits up to `room` topics of such a page to the ready topics.
+    // If the whole page is too new for this round (`LISTED_LATER_MS`) and `line` is empty, unparks up to `room` of the
+    // page's topics anyway. Otherwise workers could be idle for minutes while the feed skips page after page.
     const skipsAll = earlier.length === 0 && selected.length > 0;
     const admitted = skipsAll && this.line.size === 0 ? selected.slice(0, Math.max(0, this.room)) : [];
     this.room -= admitted.length;
@@ -199,8 +199,8 @@ export class Feed {
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
-      // Adds newcomers only if the page has a leasable topic too. Newcomers may no longer be leasable, and a line of
-      // only those would stop the search with nothing to lease.
+      // Adds newcomers only together with a topic that is known to be leasable. The feed stops searching once `line`
+      // has topics, and the newcomers alone may have nothing left to lease.
       if (!skipsAll && leasable.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
         if (skipsAll) scheduler.admit(topic);

@@ -16,8 +16,8 @@ import type { TimerReader } from './timer-reader.ts';
 import { withAvailableTopics } from './with-topics.ts';
 
 /**
- * How long a failover waits for the warm-up, and again for the first timers. They then go on in the background. Otherwise
- * one partition that times out would hold up all topics of the shards.
+ * How long a failover waits for the warm-up, and again for the first timers. They then go on in the background.
+ * Otherwise one partition that times out would hold up all topics of the shards.
  */
 const ENTER_WAIT_MS = 2_000;
 

@@ -5,9 +5,9 @@
  *     timer index:   │ loaded │ the backlog of one tenant │ other due timers │ not due yet
  *                             ▲ timer reader                                 ▲ look-ahead
  *
- * Reading an entry costs far less than loading its topic. So the look-ahead reads up to the present, keeps a fair sample
- * of the due timers, and loads those topics early. It stores nothing, and the timer reader still passes every timer. So a
- * timer that the look-ahead drops is only late.
+ * Reading an entry costs far less than loading its topic. So the look-ahead reads up to the present, keeps a fair
+ * sample of the due timers, and loads those topics early. It stores nothing, and the timer reader still passes every
+ * timer. So a timer that the look-ahead drops is only late.
  */
 import pMap from 'p-map';
 import { inFairOrder } from '../../core/fair-line.ts';
@@ -99,8 +99,9 @@ export class TimerLookahead {
   }
 
   /**
-   * Loads the next topics of the sample. Tenants share a quota of topics that are loaded and still busy. A busy topic
-   * cannot be evicted, so without the quota a slow backlog would fill the memory.
+   * Loads the next topics of `#sample`, within a quota of `KNOBS.lookaheadTopics` that tenants share. A loaded topic
+   * counts against the quota while a service has work for it. Such topics cannot be evicted, so without the quota they
+   * could fill the memory.
    * @returns whether it has loaded any
    */
   async #loadSome(): Promise<boolean> {
@@ -121,8 +122,8 @@ export class TimerLookahead {
 }
 
 /**
- * Returns the position at which to skip a run of simultaneous timers below one prefix. If `crawl/a` and `crawl/b` are
- * both due at noon, the position lies after all timers of `crawl/*` at noon.
+ * Returns the index position after all timers that share the time and the prefix of `first` and `last`. For `crawl/a`
+ * and `crawl/b`, both due at noon, that skips all timers of `crawl/*` at noon.
  * @returns null if the two timers differ in their time, or share no prefix
  */
 function afterCommonPrefix(first: TimerEntry, last: TimerEntry): TimerEntry | null {

@@ -217,8 +217,10 @@ export class TimerReader {
   }
 
   /**
-   * Stores the position at which reading resumes after a crash. That position cannot pass a fired timer that is still
-   * in the index. So this also has timers rewritten once they are `KNOBS.timerRenewalMs` old.
+   * Stores `timersFrom`, the time from which the next owner reads the timer index after a crash.
+   *
+   * A fired timer holds `timersFrom` back while it is still in the index. So if such a timer is `KNOBS.timerRenewalMs`
+   * old, this method asks `indexEntries` to replace it.
    */
   async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
     const { state, env, commits, indexEntries } = this.#engine;

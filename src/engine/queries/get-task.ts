@@ -18,8 +18,8 @@ import type { Topic } from '../state/topic.ts';
 import { EXPIRED_REASON, find, isHeld, isPastRetention, resolvePointer, stateOf } from '../state/transitions.ts';
 
 /**
- * `describeTask` yields to other calls before it parses a task with more `decodedBytes` than this. It does so only
- * while `env.isTenantActive()`.
+ * Above this many `decodedBytes`, `describeTask` lets other calls run before it parses the task, because parsing blocks
+ * the event loop. This applies only if a tenant has called lately (`env.isTenantActive`).
  */
 const OWN_STEP_BYTES = 512 * 1024;
 

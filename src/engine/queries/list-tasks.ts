@@ -178,8 +178,8 @@ const needsLarge = (page: Page, task: AnyTask, now: number): boolean =>
 const sizeOf = (task: AnyTask): number => taskBytes(task) + contentBytes(task.progress) + contentBytes(task.result);
 
 /**
- * Returns the leading rows, up to the row at which their large payloads and results reach `ANSWER_BYTES`. It also adds
- * the size of those rows to `page.readBytes`.
+ * Cuts `rows` off once the rows that need large values (see `needsLarge`) add up to `ANSWER_BYTES`. This bounds what
+ * the page loads at once. Also updates `page.readBytes`.
  */
 function firstBytes(page: Page, rows: readonly AnyTask[], now: number): readonly AnyTask[] {
   let largeBytes = 0;

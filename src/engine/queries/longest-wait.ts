@@ -42,8 +42,8 @@ export const readySinceOf = (row: TaskRow | null): number =>
   row !== null && (isUntouched(row) || isRetry(row)) ? row.changedAt : Number.POSITIVE_INFINITY;
 
 /**
- * When the oldest ready task of a log became ready. Falls back to the bound if the rows cannot tell.
- * @param sinceOf returns `readySinceOf` a task
+ * When the oldest ready task of a log became ready. Returns `front.bound` if none of the tasks in `front` is ready.
+ * @param sinceOf looks up a task's row, and returns `readySinceOf(row)`
  */
 export function waitingSince(front: Front, sinceOf: (key: KeyOf<'task'>) => number): number {
   const since = Math.min(...keysOf(front).map(sinceOf));

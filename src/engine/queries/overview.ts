@@ -24,18 +24,17 @@ export async function overview(
   const shown = checkLimit(limit);
   const ranking = await rankingBelow(engine, prefix, only);
   const currentSums = await readCurrentSums(engine, ranking.sums, rangesOf(prefix, only));
-  // No `await` comes before `describeFirst` reads the counts of the topics, so they are from the same moment as the
-  // sums.
+  // Add no `await` between `currentSums` and `describeFirst`: the sums and the topics' counts must be from one moment.
   const sums = currentSums();
   const lists = await Promise.all(TOPIC_SORTS.map((sort) => describeFirst(engine, ranking, sort, shown, only)));
   return joinOrders((sort) => ({ ...sums, topics: lists[TOPIC_SORTS.indexOf(sort)]! }));
 }
 
 /**
- * Reads the current sums for a cached ranking, whose own sums can be seconds old. If the store keeps no sums for one of
- * the ranges (see `hasSums`), the cached sums are used.
- * @param ranges the beginnings of the names that the ranking covers
- * @returns a function that gives the sums at the time of its call
+ * Refreshes the sums of a cached ranking, which can be seconds old. Falls back to `cached` if the store keeps no sums
+ * for one of `ranges` (see `hasSums`).
+ * @param ranges the name prefixes that the ranking covers, such as `crawl/`
+ * @returns a getter for the current sums
  */
 async function readCurrentSums(engine: Engine, cached: Ranking['sums'], ranges: readonly string[]) {
   const { state, shards, owns } = engine;

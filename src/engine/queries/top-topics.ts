@@ -38,7 +38,8 @@ export async function describeFirst(
   limit: number,
   only: readonly string[] | null,
 ): Promise<readonly RankedTopic[]> {
-  // For `oldest`, reads all ranked topics. The ranking knows only upper bounds of their waits, so any may come first.
+  // For `oldest`, applies `limit` only after reading the exact waits. The ranking is sorted by upper bounds of the
+  // waits, so even its last topic may have waited longest.
   const topics = sort === 'oldest' ? first[sort] : first[sort].slice(0, limit);
   const described = topics.map((topic) => describe(engine, topic));
   const waits = await longestWaits(engine, topics);

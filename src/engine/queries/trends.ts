@@ -14,14 +14,14 @@ const DAY_MS = 24 * HOUR_MS;
 
 /**
  * The size of the sample of a scope's latest work. Ten-minute steps are added, newest first, until they hold `attempts`
- * attempts or span `withinMs`. In a fixed period, the many fast attempts before a slowdown would hide the few slow ones
- * after it.
+ * attempts or span `withinMs`. A sample of fixed duration would show a slowdown late, because the many earlier fast
+ * attempts would outnumber the few slow ones.
  */
 const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
  * The size of the baseline, the earlier sample that a trend compares with.
- * - `attempts`: if `sameSteps` finds fewer attempts, `nearestHours` collects whole hours until it has this many
- * - `withinMs`: how much farther than the nearest hour with attempts `nearestHours` may search
+ * - `attempts`: the target size. If `sameSteps` finds fewer attempts, `nearestHours` builds the baseline instead
+ * - `withinMs`: limits `nearestHours`. If the nearest hour with attempts is 3 hours away, it looks up to 15 hours away
  */
 const EARLIER = { attempts: 20, withinMs: 12 * HOUR_MS };
 
@@ -34,7 +34,7 @@ type Work = ScopeEvents & { readonly from: number; readonly to: number };
 /** A scope's latest work. `sameSteps` looks up its `steps` a day earlier. Without `steps`, `nearestHours` is used. */
 type LatestWork = Work & { readonly steps?: readonly Step[] };
 
-/** Computes the trends. A nightly job's latest work can be a day old, and a weekly job's earlier work a week old. */
+/** Computes the trends. Reads a whole week of history, because a weekly job's previous run is that old. */
 export async function trends(engine: Engine): Promise<Trends> {
   const [day, week] = await Promise.all([readRing(engine, '1d'), readRing(engine, '7d')]);
   return sharedByAll(engine, 'trends', () => trendsOf(engine, day, week));
@@ -104,7 +104,8 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
     if (attempts >= enough || step.startsAt <= lastRunAt - LATEST.withinMs) break;
     // Scales down the oldest step, so that its many fast attempts cannot hide later slow ones. If 10 attempts are still
     // needed and the step has 1,000, its weight is 0.01.
-    // A finished job (no ready or leased task) is not scaled, or its often slow last tasks would look like a slowdown.
+    // A finished job (no ready or leased task) keeps the weight 1. A job's last tasks are often slow, and would look
+    // like a slowdown if they dominated the sample.
     const weight = ready + leased > 0 && attempts > 0 ? Math.min(1, (enough - attempts) / attemptsOf(step)) : 1;
     latest.push({ ...step, weight });
     attempts += attemptsOf(step);
@@ -112,8 +113,8 @@ function latestWork(all: readonly Step[], lastEnded: number, enough: number): La
   const work = workOf(latest);
   if (ready + leased > 0 || lastRunAt >= stepOf('7d', lastEnded))
     return work.from > lastEnded - LATEST.withinMs ? { ...work, steps: latest } : work;
-  // The job has finished, so it is compared with whole hours of yesterday, when it may have started at another minute.
-  // Today's sample is extended to whole hours too. Otherwise the end of a job would be compared with a whole job.
+  // The job has finished, so its sample is extended back to the full hour. The baseline from `nearestHours` has whole
+  // hours too. Otherwise only the end of today's job would be compared with all of yesterday's job.
   return workOf(steps.filter(({ startsAt }) => startsAt >= stepOf('7d', work.from)));
 }
 
@@ -131,7 +132,8 @@ function sameSteps(past: readonly Step[], recent: LatestWork): Work | undefined 
 }
 
 /**
- * Takes the period of `recent` one day earlier, and sums up the `hours` in or nearest to that period (see `EARLIER`).
+ * Builds the baseline for `recent` from whole hours. If `recent` ran from 9:20 to 10:40, sums up 9:00 to 11:00 of the
+ * day before. If those hours have too few attempts, adds the nearest other hours (see `EARLIER`).
  * @param hours the past hours in which one scope had attempts. Must not be empty
  */
 function nearestHours(hours: readonly Step[], recent: Work): Work {

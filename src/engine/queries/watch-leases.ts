@@ -45,8 +45,8 @@ export async function watchLeases(
       watched.push({ ...token, text });
     else unknown.push({ leaseId: text, ...LOST });
   }
-  // Waits for a commit before it reports leases as lost. The commit fails if another server has taken over the topics,
-  // and the leases may be valid there.
+  // `execute` delays this answer until a commit confirms that this server still owns its topics. After a failover, the
+  // `unknown` leases may be valid on the new owner.
   if (unknown.length > 0) return engine.execute(() => ({ ended: unknown }));
   const read = () =>
     engine.execute(

@@ -35,8 +35,8 @@ const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(to
 const rankIn = (topic: Topic, tree: number): number => Math.max(topic.rank, topic.find(tree % TIERS)?.rank ?? 0);
 
 /**
- * Returns the logs that count the turn of a lease call for `tiers`. Null: the whole topic counts the turn, because the
- * topic is ordered or has no ready tasks outside `tiers`.
+ * Returns the logs that go to the back of the round robin once lease calls for `tiers` have used up their turns.
+ * @returns null if the whole topic goes to the back: it is ordered, or has no ready tasks outside `tiers`
  */
 function logsWithin({ logs, settings }: Topic, tiers: Selection['tiers']): readonly Log[] | null {
   if (tiers === null || settings.ordered) return null;
@@ -57,7 +57,10 @@ export class ReadyTopics {
     this.#topics = topics;
   }
 
-  /** Adds a topic at the back, or updates its tiers. A topic keeps its position until `delete`. @returns whether it is new */
+  /**
+   * Adds a topic at the back, or updates its tiers. A topic keeps its position until `delete`.
+   * @returns whether it is new
+   */
   add(topic: Topic): boolean {
     const isNew = topic.rank === NO_RANK;
     if (isNew) topic.rank = ++this.#additions;

@@ -1,10 +1,10 @@
 /**
- * The step scheduler shares the event loop between long work and ordinary calls (Q10). Each step of a purge, a search or
- * a service waits here.
+ * The step scheduler shares the event loop between long work and ordinary calls (Q10). Each step of a purge, a search
+ * or a service waits here.
  *
  *     turns of the event loop:  │ slice of steps │ rest │ rest │ rest │ slice of steps │ …
  *
- * - **A slice** starts steps one at a time until its time is up. So a hundred purges delay a call no more than one does.
+ * - **A slice** starts steps one at a time until its time is up. So 100 purges delay a call no more than one does.
  * - **A rest** is a pause without steps. It spans the turns that a call needs, so a call waits for only one slice. On
  *   an idle server, these turns take microseconds.
  * - **On a busy server**, slices grow and rests end early, so that services keep up with the calls.
@@ -38,7 +38,7 @@ export class StepScheduler {
     this.#isRemote = isRemote;
   }
 
-  /** How long a run of steps (a slice) may now occupy the event loop, in milliseconds. */
+  /** How long steps may run back to back before ordinary calls get the event loop. See `SLICE_MS`. */
   get sliceMs(): number {
     return this.#env.isTenantActive?.() ? SLICE_MS.besideTenants : SLICE_MS.usual;
   }

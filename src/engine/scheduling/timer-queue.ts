@@ -50,7 +50,10 @@ export class TimerQueue<K> {
     return this.#timers.get(key);
   }
 
-  /** Identifies the system timer, if it is overdue. On a busy server, some timer is nearly always just due. */
+  /**
+   * A token for the system timer if it is overdue, otherwise null. The rescuer compares the tokens of two checks. The
+   * same token means a lost timer. Different tokens only mean that the server is busy.
+   */
   get overdueSystemTimer(): object | null {
     return isOverdue(this.#armedAt, this.#env.now()) ? this.#cancel : null;
   }

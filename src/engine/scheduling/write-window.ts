@@ -1,8 +1,9 @@
 /**
- * The write window bounds the changes of long work that a remote store has not confirmed yet (Q10). Commits are stored in
- * order. So without it, a call's commit would wait behind the steps of 200 topics, for seconds.
+ * The write window bounds the changes of long work that a remote store has not confirmed yet (Q10). Commits are stored
+ * in order. So without it, a call's commit would wait behind the steps of 200 topics, for seconds.
  *
- * The size of a step is known only after its decision. So a step first reserves an estimate, and corrects it afterwards.
+ * The size of a step is known only after its decision. So a step first reserves an estimate, and corrects it
+ * afterwards.
  */
 import { QueueError } from '../../core/errors.ts';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
@@ -56,8 +57,8 @@ export class WriteWindow {
       // Fails at once during an outage. Otherwise each batch of waiting steps would wait for its own time-out.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
-    // A step that holds shared memory waits under the name '', which has its own queue. Behind its tenant's other
-    // steps, it would keep that memory from all other tenants for longer.
+    // If the step holds memory that tenants share, the name '' lets it bypass its tenant's queue. The step then
+    // finishes sooner, and frees that memory for other tenants.
     const beforeRerun = (holdsPool: boolean) => this.#engine.steps.resume().then(() => reserve(holdsPool ? '' : topic));
     try {
       await reserve(topic);

@@ -1,13 +1,12 @@
 /**
- * The completion scanner is a slow walk over the checkpoint table. For each active log, it reads the tasks between the completion
- * cursor and the scan cursor. It finds stalled tasks, stuck cursors, and logs that the index lacks.
+ * The completion scanner is a slow walk over the checkpoint table. For each active log, it reads the tasks between the
+ * completion cursor and the scan cursor. It finds stalled tasks, stuck cursors, and logs that the index lacks.
  *
- * Timers and wake-ups do this work much sooner, but they live in memory, and a bug can lose one. The scanner reads only the
- * store. So it recovers from such a loss, and audits the store while the servers run. See
- * docs/adr/0012-the-completion-scanner.md.
+ * Timers and wake-ups normally keep tasks moving, but they live in memory, and a bug can lose one. The scanner reads
+ * only the store, so it still finds the overdue work. See docs/adr/0012-the-completion-scanner.md.
  *
- * The scanner repairs nothing itself, because the tables can be a second behind. It reports a suspect to the topic's owner,
- * which decides in `rescuer.ts`.
+ * The scanner repairs nothing itself, because the tables can be a second behind. It reports each log as a *suspect* to
+ * the topic's owner, which decides in `rescuer.ts`.
  */
 
 import type { ScannerOptions } from '../../api/environment.ts';
@@ -43,7 +42,7 @@ export class CompletionScanner implements Service {
   /** The time of the failure, for each slice of the checkpoint table whose latest page could not be scanned. */
   readonly #failedAt = new Map<number, number>();
 
-  /** @param rescue passes each suspect to the owner of its topic. Without suspects, it checks this server's system timers */
+  /** @param rescue sends each suspect to its topic's owner. `rescue([])` checks this server's system timers */
   constructor(
     context: ServiceContext,
     options: ScannerOptions,
@@ -97,7 +96,8 @@ export class CompletionScanner implements Service {
     await this.#spend(rows.length);
     const suspects = await this.#suspectsAmong(rows.filter(isActive));
     if (suspects.length > 0) await this.#rescue(suspects);
-    // Schedules need their system timer even if no log is active, so each server also examines itself.
+    // Checks this server's system timers at the end of each pass, by calling `#rescue` without suspects. Otherwise a
+    // server without active logs would never notice that the timer for its schedules is lost.
     if (next === null) await this.#rescue([]);
 
     const position = {
@@ -116,9 +116,11 @@ export class CompletionScanner implements Service {
   }
 
   /**
-   * Returns when a slice is due for its next pass. An interrupted pass comes first. Next come slices that were never
-   * finished, or whose finish time lies in the future. A failed slice is due at its failure time, so that it cannot
-   * starve the others.
+   * Returns when a slice is due to be scanned. The earliest slice goes first. The first matching case applies:
+   * - Its last page failed: the time of the failure, so that a failing slice cannot starve the others.
+   * - Its pass is unfinished: 0, to go first.
+   * - `lastFinishedAt` is null or in the future: 1, to go next.
+   * - Otherwise: `intervalMs` after `lastFinishedAt`.
    */
   #dueAt({ shard, afterTopic, lastFinishedAt }: ScannerRow): number {
     const [now, failedAt] = [this.#context.engine.env.now(), this.#failedAt.get(shard)];

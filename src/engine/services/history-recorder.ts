@@ -191,7 +191,11 @@ function ignoreFailover(error: unknown): void {
   if (!(error instanceof QueueError && error.code === 'not-owner')) throw error;
 }
 
-/** Returns each ring's row in the slot that covers a time. Empty: shard 0 has moved. @throws CacheMiss */
+/**
+ * Returns, for each chart span, the `history` row in the slot for the time `at`. Returns an empty list if this server
+ * no longer owns shard 0.
+ * @throws CacheMiss
+ */
 function currentRows({ state, owns }: Engine, at: number): readonly (HistoryRow | null)[] {
   const keys = owns('history', {}) ? HISTORY_SPANS.map((span) => keyOfStep(span, at)) : [];
   state.need('history', keys);
@@ -199,8 +203,8 @@ function currentRows({ state, owns }: Engine, at: number): readonly (HistoryRow 
 }
 
 /**
- * Writes the drafts in the running decision.
- * @returns false if another server has changed a row since, or owns the rows now
+ * Writes the drafts to the table `history`, in the running decision.
+ * @returns false if a row has changed since its draft was made, or if this server no longer owns the table
  */
 function putRows(
   engine: Engine,

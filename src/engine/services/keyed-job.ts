@@ -47,7 +47,10 @@ export class KeyedJob implements Service {
   readonly #running = new Map<string, boolean>();
   /** How often each key has failed in a row. */
   readonly #failures = new Map<string, number>();
-  /** The keys in their back-off. Only the timer marks such a key, so the completion scanner notices if it is lost. */
+  /**
+   * One retry timer for each key in its back-off. If a bug loses a key's timer, `has(key)` becomes false. That lets the
+   * rescuer see that the key's work has stalled.
+   */
   readonly #retries: TimerQueue<string>;
   #isScheduled = false;
   #state: 'new' | 'started' | 'stopped' = 'new';

@@ -2,8 +2,9 @@
  * The rescuer runs on a topic's owner. It examines the logs that the completion scanner suspects, and repairs them.
  *
  * A symptom is overdue work that no service is handling. A busy or paused server shows symptoms for a moment. So the
- * rescuer examines twice, and repairs only a symptom that has not changed in between. Correct code never needs a repair. The
- * server logs and counts each repair, and the simulator treats a repair as a failure.
+ * rescuer examines twice, and repairs only a symptom that has not changed in between.
+ *
+ * Correct code never needs a repair. The server logs and counts each repair, and the simulator treats it as a failure.
  */
 
 import { PartitionUnavailableError } from '../../storage/store.ts';
@@ -104,7 +105,10 @@ export class Rescuer {
     return symptoms;
   }
 
-  /** The system timers of the engine, and those with which services retry failed steps. */
+  /**
+   * Lists the timer queues of the engine, and those for the services' retries. Each queue depends on one *system
+   * timer*, which it sets with `env.timer`.
+   */
   get #systemTimers(): readonly (readonly [name: string, timer: SystemTimer])[] {
     const retries = Object.entries(this.#jobs).flatMap(([name, { retryTimers }]) =>
       retryTimers.map((timer, at) => [`${name}/${at}`, timer] as const),
@@ -112,7 +116,10 @@ export class Rescuer {
     return [...Object.entries(this.#context.engine.systemTimers), ...retries];
   }
 
-  /** Finds overdue system timers. `rescue` restarts them all after any repair, so `repair` here only checks again. */
+  /**
+   * Finds overdue system timers. Their `repair` only confirms that the timer is still overdue. The actual fix is in
+   * `rescue`, which restarts all system timers after any repair.
+   */
   #systemTimerSymptoms(): readonly Symptom[] {
     return this.#systemTimers.flatMap(([name, queue]): readonly Symptom[] => {
       const timer = queue.overdueSystemTimer;
@@ -140,14 +147,15 @@ export class Rescuer {
     ] as const;
     return kinds.flatMap(([what, job, queue, at]): readonly Symptom[] => {
       const timer = queue.get(topic.name);
-      // Also checks `timer.at`, because each settlement can postpone the retention's `at`, and so hide a lost timer.
+      // Uses the earlier of `at` (when the work is due) and `timer.at`. Each settlement can postpone
+      // `retention.nextAt`. So in a busy topic, `at` alone might never be overdue, even if the timer is lost.
       if (at === null || !isOverdue(Math.min(at, timer?.at ?? at), env.now()) || job.has(topic.name)) return [];
       const repair = (): void => {
         queue.clear(topic.name);
         job.add([topic.name]);
       };
-      // The evidence is the timer object, which each step replaces. `at` would stay the same in a long, healthy
-      // deletion.
+      // Uses the timer object as evidence, because each step of the job replaces it. `at` stays the same during a long
+      // deletion, so the rescuer would mistake a working job for a stalled one.
       return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
     });
   }
@@ -233,7 +241,10 @@ export class Rescuer {
     ];
   }
 
-  /** Finds a delayed task that is due before its checkpoint's `wakeAt`, where the promoter begins to read. */
+  /**
+   * Finds a *hidden* delayed task: its due time is before its checkpoint's `wakeAt`. The delayed promoter begins to
+   * read at `wakeAt`, so it would miss the task.
+   */
   async #hiddenSymptoms(key: KeyOf<'delayed'>): Promise<readonly Symptom[]> {
     const { engine } = this.#context;
     const { state, scheduler } = engine;
@@ -295,7 +306,10 @@ export class Rescuer {
   }
 }
 
-/** Returns values that differ after any change of a topic. A wake-up counts as lost only while they stay the same. */
+/**
+ * Returns values that show whether a topic has changed between the rescuer's two checks. The rescuer repairs a lost
+ * wake-up only if the topic has not changed.
+ */
 const fingerprintOf = (topic: Topic): readonly unknown[] => [
   topic,
   topic.settings,

@@ -37,7 +37,7 @@ async function recordRunsOf(context: ServiceContext, row: ScheduleRow): Promise<
   await run(() => engine.execute(record));
 }
 
-/** Returns a run with the present outcome of its task. The run stays as it is if the task is gone or unavailable. */
+/** Updates the outcome of the run `known` from its task. Returns `known` unchanged if the task cannot be read. */
 async function withOutcome({ engine, run }: ServiceContext, topic: string, known: Run): Promise<Run> {
   // A recorded outcome is final, except `dead`: a dead letter can be redriven.
   if (known.outcome !== null && known.outcome !== 'dead') return known;

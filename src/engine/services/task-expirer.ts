@@ -70,7 +70,7 @@ interface Progress {
   readonly from: number;
   /** The earliest expiry time among the remaining tasks that the expirer has read. */
   readonly earliest: number;
-  /** The block's time in `expiries` when the expirer began. If that time changes meanwhile, `earliest` is discarded. */
+  /** `expiries.timeOf(block)` before the first step. The last step stores `earliest` only if this is unchanged. */
   readonly dueAt: number;
 }
 

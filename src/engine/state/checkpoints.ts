@@ -101,8 +101,9 @@ export function trackSize(
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // The task at the scan cursor is the oldest that waits for its first lease. So when it changes, `readySince` rises to
-  // its `changedAt`. Moves and expiries are excluded, because a log that no worker serves must still show as stuck.
+  // Advances `readySince` when the task at the scan cursor changes, usually by a lease. The tasks behind it became
+  // ready no earlier than `before.changedAt`.
+  // A move or an expiry does not advance `readySince`, so that a log without workers still shows as stuck.
   else if (
     before?.id === draft.scanCursor &&
     isUntouched(before) &&
@@ -132,8 +133,9 @@ function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRo
   if (log.expiries === null) return;
   const block = blockOf(row.id);
   const known = log.expiries.timeOf(block);
-  // If the task now expires sooner, lowers the block's time by at least 1 ms. The task expirer may be halfway through
-  // the block, and have read the old expiry. The changed time makes it read the block again.
+  // If the task now expires sooner, lowers its block's entry in `log.expiries` by at least 1 ms. The task expirer may
+  // be scanning that block, and have read the task's old expiry. A changed entry makes the expirer scan the block
+  // again.
   const isShortened = before !== null && at < (dueTime(before) ?? Number.POSITIVE_INFINITY);
   if (at < known || isShortened) log.expiries.set(block, Math.min(at, known - 1), state.undo);
 }

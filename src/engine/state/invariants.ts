@@ -57,7 +57,7 @@ function cursorFault(before: Checkpoint, after: Checkpoint): string | null {
 function countFault(checkpoint: Checkpoint, open: number): string | null {
   const { tier, completionCursor, scanCursor, nextId, ready, delayed, leased, bytes } = checkpoint;
   if (!(ready >= 0 && delayed >= 0 && leased >= 0 && bytes >= 0)) return 'a count is negative';
-  // Checks the counts against `bytes`. If `ready` were wrongly 0, `advanceCursors` would skip all waiting tasks.
+  // Detects a `ready` count that is wrongly 0. With that count, `advanceCursors` would skip all waiting tasks.
   if (ready + delayed === 0 && bytes !== 0) return 'waiting tasks have bytes, but are not counted';
   const { purgedReady, purgedDelayed } = checkpoint;
   if (!(0 <= purgedReady && purgedReady <= ready && 0 <= purgedDelayed && purgedDelayed <= delayed))

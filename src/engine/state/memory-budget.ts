@@ -30,8 +30,9 @@ const SETTINGS_SHARE = { usual: 0.75, urgent: 1 };
  */
 const KEY_PREFIX_SETTINGS = { bytes: 1_500_000, share: 1 / 32 };
 /**
- * Memory is overfull when topics take these multiples of their budget. If commits fail too, the engine refuses to load
- * more topics. Background jobs (`skippable`) are refused first, which leaves room for calls (`needed`).
+ * Memory is overfull when topics take these multiples of their budget. Eviction runs only after commits. So if commits
+ * fail while memory is overfull, the engine refuses to load more topics. Background jobs (`skippable`) are refused
+ * first, which leaves room for calls (`needed`).
  */
 const OVERFULL_SHARE = { skippable: 1.25, needed: 1.5 };
 /** The memory of a schedule's timer and name. */
@@ -85,9 +86,12 @@ export class MemoryBudget {
     throw new QueueError('busy', `${this.#describe('more leases', bytes)}, or settle some leases`);
   }
 
-  /** Like `isOverfull`, but counts only topics with leases. Taking over shards can bring in too many of them. */
+  /**
+   * Like `isOverfull`, but counts only topics with leases. They can exceed the budget when this server takes over
+   * shards, because it inherits their leases.
+   */
   isOverfullOfLeases(maySkip = false): boolean {
-    // Allows `stepBytes` extra, because a lease call that passes `checkRoomForLeases` may then add that much.
+    // A lease call that has passed `checkRoomForLeases` may still add `KNOBS.stepBytes`, so the limit allows for that.
     return this.#leaseBytes > this.#overfullBytes(maySkip) + KNOBS.stepBytes;
   }
 

@@ -39,8 +39,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Whether `#retries` already has this id, and has over twice as many entries as there are open tasks. `track` then
-   * adds no entry. Otherwise a retry that is delayed again and again would add one each time, without a bound (Q10).
+   * Whether `track` should skip this id: `#retries` already has it, and holds over two entries per open task. Without
+   * this check, `#retries` would grow each time the same retry is delayed and becomes ready again (Q10).
    */
   #hasSurplusEntry(id: number): boolean {
     const entries = this.#retries?.data ?? [];
@@ -125,8 +125,8 @@ export class OpenTasks extends Deadlines {
    * again
    */
   ranges({ completionCursor, scanCursor }: Pick<CheckpointRow, 'completionCursor' | 'scanCursor'>): string | null {
-    // `#deletions` misses tasks that ended without a lease, such as cancelled ones. So `passed` is a second estimate of
-    // the settled tasks: the ids that the scan cursor has passed since `#rangesEnd`, minus the open tasks.
+    // `passed` and `#deletions` both estimate how many tasks were settled since the ranges were last computed.
+    // `#deletions` alone would miss tasks that were never leased, such as cancelled ones.
     const passed = scanCursor - Math.max(completionCursor, this.#rangesEnd) - this.size;
     if (Math.max(this.#deletions, passed) < Math.max(this.size, KNOBS.openRangeGap) / 4) return null;
     [this.#deletions, this.#rangesEnd] = [0, scanCursor];

@@ -38,7 +38,7 @@ export class PendingReports {
 
   /**
    * Whether a report on this task's lease is pending, and arrived before the lease ran out.
-   * @param graceUntil no lease has ended before this time (`LeaseGrace.until`)
+   * @param graceUntil every lease counts as valid until at least this time (`LeaseGrace.until`)
    */
   has(row: TaskRow, graceUntil: number): boolean {
     if (row.status !== 'leased') return false;

@@ -236,7 +236,10 @@ export class Prefixes {
     return this.#configs.get(prefix)?.row ?? null;
   }
 
-  /** Returns the row of a prefix if the row holds no settings and its `generation` is 0. Otherwise null. */
+  /**
+   * Returns a prefix's row if it holds nothing to keep: no settings, and `generation` 0. Otherwise returns null. The
+   * prefix cleaner frees the slots of such rows.
+   */
   emptyRowOf(prefix: string): PrefixRow | null {
     const row = this.rowOf(prefix);
     return row?.settings === FREE_SLOT.settings && row.generation === 0 ? row : null;

@@ -125,8 +125,8 @@ export class RowCache {
   }
 
   /**
-   * After a rollback, takes the restored rows off `#dirty`. The rollback has added them there, newest change first. If
-   * they stayed and were changed again, the next commit would list them in that reverse order.
+   * Removes the rows that a rollback has restored from `#dirty`, so that commits list rows in the order of their
+   * changes. A rollback fills `#dirty` in reverse order, and a row that is changed again would keep that position.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

@@ -114,8 +114,9 @@ export function move(
     state.put('delayed', task, row);
     return row;
   }
-  // Saves the `UID.PLACE` id in `taskId`, so that the id still works when the place has changed. A task without a
-  // message id has no other id. A task that was leased needs it too, because log lines about failed attempts show it.
+  // Saves the task's `UID.PLACE` id in `taskId`, because the move changes its place. Two kinds of task need that id:
+  // - A task without a message id, because it has no other id.
+  // - A task that was leased, because log lines about failed attempts show that id.
   const isNamedByPlace = task.messageId === null || task.leasedAt !== null;
   const taskId = isNamedByPlace ? placeIdOf(task) : task.taskId;
   const content = { ...task, reason: null, keepUntil: null, taskId, ...patch, changedAt: now };

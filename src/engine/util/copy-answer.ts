@@ -1,7 +1,10 @@
 /** These fields are not copied: they may be large, and `decode` has already made a new value for them. */
 const CONTENT_FIELDS: ReadonlySet<string> = new Set(['payload', 'result', 'progress']);
 
-/** Copies the arrays and plain objects of an answer. An embedded caller can then edit it without changing the engine's state. */
+/**
+ * Copies the arrays and plain objects of an answer. An embedded caller can then edit it without changing the engine's
+ * state.
+ */
 export function copyAnswer<T>(answer: T): T {
   if (Array.isArray(answer)) return answer.map(copyAnswer) as T;
   if (typeof answer !== 'object' || answer === null || Object.getPrototypeOf(answer) !== Object.prototype)

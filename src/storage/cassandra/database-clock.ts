@@ -2,8 +2,8 @@
  * The database clock is the time that all servers share for leases and due times. Their own clocks may therefore
  * differ.
  *
- * A server reads the nodes' clocks every few seconds and takes the median, so one wrong node of three that answer has no
- * effect. Between measurements, the time advances with this machine's monotonic clock. It never goes back.
+ * A server reads the nodes' clocks every few seconds and takes the median, so one wrong node of three that answer has
+ * no effect. Between measurements, the time advances with this machine's monotonic clock. It never goes back.
  *
  * A node reads its clock at some moment between request and response. So a reading bounds the offset from both sides,
  * as in Cristian's algorithm. The server changes its offset only as far as those bounds require. So a slow answer,
@@ -157,7 +157,7 @@ export class DatabaseClock {
 
   #schedule(): void {
     this.#cancelTimer = this.#runtime.timer(KNOBS.clockSyncMs, () => {
-      // A failure needs no handling here. After `STALE_MS`, the clock is unsure and the server reports that it is not ready.
+      // Ignores a failure. After `STALE_MS` without a measurement, `isSure` is false and the server is not ready.
       void this.measure()
         .catch(() => {})
         .then(() => {

@@ -135,8 +135,8 @@ function mutationOf(kind: IndexWrite['kind'], cells: Cells, time: number): Mutat
   const { shard, topic, timerAt, period } = cells as Required<Record<'shard' | 'timerAt' | 'period', number>> & Cells;
   switch (kind) {
     case 'listed':
-      // `ttlS: 0` means no expiry, and selects UPDATE instead of INSERT (`cql/statements.ts`). An inserted row would
-      // stay as a bare key after a later deletion marker has expired.
+      // `ttlS: 0` (no expiry) makes `cql/statements.ts` use UPDATE. INSERT would keep the row's key alive for ever. If
+      // a deletion marker later replaced the entry and expired, an empty row would remain.
       return { kind: 'put', table: ACTIVE, cells, time, ttlS: 0 };
     case 'unlisted':
       // About one in `KNOBS.deletionsPerMarker` deletions writes a marker, chosen by a hash. The hash includes `time`,

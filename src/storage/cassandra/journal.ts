@@ -2,14 +2,16 @@
  * A journal is one server's write-ahead log: a small partition with a header row and 64 records, which are overwritten
  * in turn. A change is durable as soon as a record has it.
  *
- * Conditional-update preemption happens here. A commit is one conditional write that stores a record, with all its claims
- * of tasks, and raises the header's revision. It applies only if the journal is open, and has the revision that this
- * server wrote last. So commits are ordered, closing the journal fences the server, and two workers never win the same task.
+ * Conditional-update preemption happens here. A commit is one conditional write that stores a record, with all its
+ * claims of tasks, and raises the header's revision. It applies only if the journal is open, and has the revision that
+ * this server wrote last. So commits are ordered, closing the journal fences the server, and two workers never win the
+ * same task.
  *
  * The header also names the oldest record that the tables still need. A failover skips older records, because replaying
  * them could restore rows whose tombstones Cassandra has since purged.
  *
- * Each record has a random id. After a time-out, the id tells whether the database applied the write (`conditional.ts`).
+ * Each record has a random id. After a time-out, the id tells whether the database applied the write
+ * (`conditional.ts`).
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';
@@ -80,10 +82,10 @@ export class Journal {
   }
 
   /**
-   * The timestamp for the next commit, in microseconds since 1970. It exceeds all earlier timestamps, also those of
-   * former owners. It also keeps up with the clock. Otherwise an operator's manual deletion or a restored table could
-   * have higher timestamps, and hide later writes. It is always even, because `ShardTable` marks a fenced shard with an
-   * odd number.
+   * Returns the timestamp for the next commit, in microseconds since 1970. The timestamp is:
+   * - above all earlier ones, also those of former owners, because the highest timestamp wins in the tables.
+   * - never behind the clock. Otherwise an operator's earlier DELETE could win over a new write.
+   * - even, because `ShardTable` marks a fenced shard with an odd number.
    */
   nextTime(): number {
     this.#lastTime = Math.max(Math.floor(this.#now() * 1_000), this.#lastTime + 2);

@@ -43,7 +43,7 @@ export interface ChunkWrite {
   discard(): void;
 }
 
-/** The most bytes of one decision's content in a journal record. It leaves 2 MiB for rows and for other calls. */
+/** The most content that one decision may put into a journal record: `MAX_RECORD_BYTES` minus 2 MiB for other data. */
 const MAX_CARRIED_BYTES = 10 * 1024 * 1024;
 
 interface NewValue {
@@ -78,7 +78,7 @@ const cellOf = (table: Table, key: object, column: string): string =>
 export class LargeContent {
   readonly #writer: TableWriter;
   readonly #runtime: Runtime;
-  /** The latest content that was written ahead for each cell, until a record changes that cell. */
+  /** The latest content from `writeAhead`, by task and column (`cellOf`). `#takeAhead` claims it for a commit. */
   readonly #ahead = new Map<string, WrittenAhead>();
 
   constructor(writer: TableWriter, runtime: Runtime) {
@@ -97,8 +97,8 @@ export class LargeContent {
     const checkFailures = (outcomes: readonly PromiseSettledResult<unknown>[]): void => {
       const failure = outcomes.find((outcome) => outcome.status === 'rejected');
       const failed = ahead.filter((_, index) => outcomes[index]!.status === 'rejected');
-      // Content whose write has failed can still go into the journal record. If it does not fit, the call fails.
-      // Continuing would make the record wait for the tables, and delay the commits of all topics.
+      // Fails the call only if the unwritten content does not fit into the journal record either. An oversized record
+      // would wait for the chunk writes, and delay the commits of all topics.
       if (failure !== undefined && !fitIntoRecord([...inCommit, ...failed])) throw failure.reason;
     };
     return {
@@ -170,7 +170,7 @@ export class LargeContent {
     };
   }
 
-  /** Claims the chunks that were written ahead for the new value of a column. Chunks of a different value stay unused. */
+  /** Claims the chunks that were written ahead for a column, if they hold `content`. */
   #takeAhead({ table, key }: Entry, column: ContentColumn, content: Content | null): Chunks | null {
     const cell = this.#ahead.size === 0 ? '' : cellOf(table, key, column);
     const ahead = this.#ahead.get(cell);

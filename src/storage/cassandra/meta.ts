@@ -19,7 +19,8 @@ export interface Format {
 /**
  * Stores the format in a new keyspace, unless another server was first. Then checks it against the stored one.
  * @returns the number of shards
- * @throws StoreDamagedError if a value is missing, the schema is too new, or rows were stored for another number of shards
+ * @throws StoreDamagedError if a value is missing, the schema is too new, or rows were stored for another number of
+ *   shards
  * @throws QueueError `invalid-input` if the keyspace has another consistency, or another number of shards
  */
 export async function agreeOnFormat(connection: Connection, format: Format): Promise<number> {
@@ -52,8 +53,8 @@ export async function agreeOnFormat(connection: Connection, format: Format): Pro
  * Refuses a keyspace that was restored from a snapshot with a different number of shards. Most topics would be indexed
  * under the wrong shard, so servers would not find them.
  *
- * The table `meta` cannot show this, because its newer row wins over the restored row. So the table `shard` has a row
- * with the number in its key. Restoring 16 shards into a keyspace with 32 leaves two rows, 16 and 32.
+ * Each keyspace stores its shard count as a row key in the table `shard`. Restoring 16 shards into a keyspace with 32
+ * therefore leaves two rows, 16 and 32. The table `meta` would show only the newer value, 32.
  */
 async function checkOneCount(connection: Connection, shards: number): Promise<void> {
   const { database } = connection;

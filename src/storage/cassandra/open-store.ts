@@ -38,7 +38,8 @@ export async function takeKeyspace(keyspace: Keyspace): Promise<CassandraStore> 
 }
 
 /**
- * Like `takeKeyspace`, but fails if another process uses the keyspace. The store then counts as in use until it is closed.
+ * Like `takeKeyspace`, but fails if another process uses the keyspace. The store then counts as in use until it is
+ * closed.
  * @throws StoreInUseError
  */
 export async function takeIdleKeyspace(keyspace: Keyspace): Promise<CassandraStore> {

@@ -1,6 +1,6 @@
 /**
- * The layout maps the tables of `tables.ts` to Cassandra's partitions. Rows of different tables can share a partition key, and
- * then share a batch. So the first task of a topic and its checkpoint cost one write.
+ * The layout maps the tables of `tables.ts` to Cassandra's partitions. Rows of different tables can share a partition
+ * key, and then share a batch. So the first task of a topic and its checkpoint cost one write.
  *
  *     table         partition      | rows
  *     task          topic, segment | tier, id      a segment is a fixed range of ids, in all tiers
@@ -90,7 +90,7 @@ export const valueIn = (table: Table, key: object, column: string): Value =>
 /** Whether a table stores large content in chunks, as extra rows with a `part` column. */
 export const hasParts = (table: Table): boolean => table === 'task' || table === 'delayed';
 
-/** The key values that all rows of one range read share: the partition key, then the leading clustering columns (`within`). */
+/** The key values that all rows of one range read share: the columns `partition` and `within` of the layout. */
 export function placeOf(table: Table, key: object): Record<string, Value> {
   const { partition, within } = layoutOf(table);
   const place: Record<string, Value> = {};

@@ -5,7 +5,10 @@ import type { RowBuffer } from './row-buffer.ts';
 import { isWithin } from './row-buffer-entries.ts';
 import type { TableReader } from './table-reader.ts';
 
-/** One paged read of a partition. Use it only inside `RowBuffer.during`, which keeps changed rows buffered until it ends. */
+/**
+ * One paged read of a partition. Use it only inside `RowBuffer.during`, which keeps changed rows buffered until it
+ * ends.
+ */
 export class RangeRead {
   /** The last key that the fetched pages cover. Null: before the first page, and after the last one. */
   last: Row | null = null;

@@ -2,8 +2,8 @@
  * A circuit breaker for the reads of each partition (https://martinfowler.com/bliki/CircuitBreaker.html).
  *
  * If the replicas of a partition hang, each read takes seconds to fail. Lease calls would spend all their time on such
- * reads, and starve the healthy topics (Q8). So after one time-out, reads of that partition fail at once. A probe repeats
- * the latest of them in the background, and closes the breaker when it no longer times out.
+ * reads, and starve the healthy topics (Q8). So after one time-out, reads of that partition fail at once. A probe
+ * repeats the latest of them in the background, and closes the breaker when it no longer times out.
  */
 import { pause } from '../../core/runtime.ts';
 import { PartitionTimeoutError } from '../store.ts';

@@ -16,7 +16,7 @@ export interface Chunks {
   readonly column: ContentColumn;
   readonly content: Content;
   readonly name: string;
-  /** The timestamp of their write. */
+  /** The timestamp with which the chunks were written. */
   readonly time: number;
 }
 
@@ -54,7 +54,7 @@ export interface Trim {
   readonly range: TrimmedRange;
   /** The timestamp of the deletion. Null: it is not durable yet. */
   time: number | null;
-  /** The sequence number of the last read that began before the deletion reached the tables. Null: it has not reached them. */
+  /** Like `Entry.missedBy`, for this deletion. Null: the deletion has not reached the tables. */
   missedBy: number | null;
 }
 

@@ -189,8 +189,8 @@ export class RowBuffer {
       }
       this.#markDirty(partition, record);
     }
-    // Also evicts from the `moved` partitions, whose writes may be failing. Eviction normally runs after a successful
-    // write. Without one, the entries of rows that were created and deleted again would pile up (Q10).
+    // Evicts unneeded entries of the `moved` partitions now. Eviction normally follows a successful write, but their
+    // writes may keep failing. Entries of rows that were created and then deleted would pile up (Q10).
     for (const partition of moved) this.#evictable.push({ since: this.#lastRead, partition });
     this.#evict();
   }
@@ -273,8 +273,8 @@ export class RowBuffer {
       const { partition } = this.#evictable.shift()!;
       const { entries, trims, writing } = partition;
       for (const [name, entry] of entries) {
-        // Keeps a row that is being written. The other rows of its partition may be evicted meanwhile, because a busy
-        // partition always has a write in flight.
+        // Keeps only the rows of the write in flight, not their whole partition. A busy partition always has a write in
+        // flight, so its rows would never be evicted.
         if (writing?.states.has(entry)) continue;
         if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit || entry.missedBy >= oldest)
           continue;

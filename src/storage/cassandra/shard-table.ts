@@ -39,7 +39,7 @@ export interface Server {
   readonly name: string;
   /** The URL at which peers call the server. Null: the server has not announced one. */
   readonly address: string | null;
-  /** The server's URL after it has failed to join, or has withdrawn. Peers use it only while they try to join. */
+  /** The server's URL while it waits to join or rejoin. Only peers that also try to join call this URL. */
   readonly candidate: string | null;
   /** Peers must send this secret to the server. */
   readonly secret: string;
@@ -56,7 +56,7 @@ export interface Shard {
 
 export interface View {
   readonly servers: readonly Server[];
-  /** The servers omitted from `servers`, because their journals lack a quorum or timed out. They are not fenced. */
+  /** The servers whose journal could not be read (no quorum, or a time-out). `servers` omits them. */
   readonly unreadable: ReadonlySet<string>;
   readonly shards: readonly Shard[];
 }
@@ -124,9 +124,7 @@ export class ShardTable {
     return this.#owned.has(shard);
   }
 
-  /**
-   * Publishes this server's address and secret. An empty secret means that the server has left, so its journal may be deleted.
-   */
+  /** Publishes this server's address and secret. An empty secret tells `cleanUp` that the server has left. */
   async announce(address: string | null, secret: string, candidate: string | null = null): Promise<void> {
     const cells = { part: PART, server: this.name, address, candidate, secret };
     // Uses the journal's rising timestamp, so a delayed announcement cannot overwrite a newer one.
@@ -163,8 +161,8 @@ export class ShardTable {
     }
     await prepare?.();
     for (const { since } of shards) this.#journal.advancePast(since ?? 0);
-    // Commits, to store the raised timestamp as the journal's revision. The next owner starts above that revision, so
-    // its writes win over those of all former owners.
+    // Stores the timestamp from `advancePast` as the journal's revision, with an empty commit. The next owner starts
+    // its timestamps above that revision, so its writes win over those of all former owners.
     await this.#commit();
     const since = await this.#setOwner(this.#journal.name, shards);
     if (since === null) return [];
@@ -227,7 +225,7 @@ export class ShardTable {
     const sinceOf = new Map(shards.map(({ shard, since }) => [shard, since]));
     const append = (index: number, writes: readonly Write[]): void => {
       const bytes = writes.reduce((sum, write) => sum + bytesOfWrite(write), 0);
-      // Counts `bytes` as used, even above the limit. Waiting in `reserve` would not help: `writes` is already loaded.
+      // A negative release reserves `bytes` at once, even above the limit, because `writes` is already in memory.
       memory.release(-bytes);
       replays[index] = replays[index]!.then(() => this.#writer.writeAll(writes));
       void replays[index].catch(() => failed.add(index)).then(() => memory.release(bytes));
@@ -271,12 +269,15 @@ export class ShardTable {
     });
   }
 
-  /** Undoes `release`, so that `accept` returns the shards again. It is safe only before `give` has been tried. */
+  /**
+   * Undoes `release`, so that `accept` returns the shards again. Never call it after `give`: even a `give` that has
+   * thrown may have changed the owner.
+   */
   keep(released: readonly Shard[]): void {
     for (const { shard, since } of released) this.#given.set(shard, since! - 1);
   }
 
-  /** Writes the recipient into the shard table as the owner of released shards. The tables must already have all their rows. */
+  /** Makes `recipient` the owner of released shards. The tables must already have all their rows. */
   async give(shards: readonly Shard[], recipient: string): Promise<void> {
     const since = await this.#setOwner(recipient, shards);
     if (since !== null) for (const { shard } of shards) this.#given.set(shard, since);
@@ -293,8 +294,8 @@ export class ShardTable {
     for (const { name, secret, revision } of servers) {
       if (owners.has(name)) continue;
       if (revision !== null) {
-        // No failover closes the journal of a server that died without shards. So close it now, and delete it next
-        // time.
+        // Closes a journal that has had no commit for `KEEP_JOURNAL_MS`, so that the next `cleanUp` deletes it. Its
+        // server owns no shard, so no failover would close it.
         if (clock.now() - revision / 1_000 >= KEEP_JOURNAL_MS) await closeJournal(this.#keyspace, name);
         continue;
       }
@@ -325,8 +326,8 @@ export class ShardTable {
     mutations.push({ kind: 'put', table: SHARD, cells: { ...MARKER, owner: this.name, since } });
     const wasApplied = async (): Promise<boolean> => {
       const found = await this.#read(true);
-      // Checks every row. A peer's `#fenceHandOvers` writes the same values as this server's, but perhaps to fewer
-      // shards. So one matching row does not prove that this batch was applied.
+      // Checks all rows, because one match does not prove that this batch was applied. A peer's `#fenceHandOvers` may
+      // have written the same `owner` and `since` to some of these shards.
       return shards.every(
         (one) => found[one.shard]!.owner === owner && found[one.shard]!.since === (sinceOf?.(one) ?? since),
       );

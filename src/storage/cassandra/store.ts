@@ -48,7 +48,7 @@ export class CassandraStore implements AuditableStore {
   readonly shards: number;
   readonly segmentSize = KNOBS.segmentSize;
   readonly file = null;
-  /** A trim is bounded, because each segment adds a deletion to the journal record, and a record has a size limit. */
+  /** The most rows in one trim. Each trimmed segment adds a deletion to the journal record, whose size is limited. */
   readonly trimRows = 20 * KNOBS.segmentSize;
   readonly largeBytes = Number.POSITIVE_INFINITY;
   readonly shardTable: ShardTable;
@@ -110,7 +110,10 @@ export class CassandraStore implements AuditableStore {
     }
   }
 
-  /** Reads rows by key. It merges the tables with the row buffer after the last `await`, so all rows are from one moment. */
+  /**
+   * Reads rows by key. It merges the tables with the row buffer after the last `await`, so all rows are from one
+   * moment.
+   */
   async read<T extends Table>(table: T, keys: readonly KeyOf<T>[]): Promise<readonly (Rows[T] | null)[]> {
     if (!this.#mayRead(table)) await this.#untilReadable(table);
     return this.#buffer.during(async () => {

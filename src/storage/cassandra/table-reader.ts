@@ -1,6 +1,6 @@
 /**
- * The table reader reads rows from the tables. It drops the placeholders of deleted rows (`table-writer.ts`), and joins the
- * chunks of large content. It knows nothing of the row buffer, so its rows can be about a second old.
+ * The table reader reads rows from the tables. It drops the placeholders of deleted rows (`table-writer.ts`), and joins
+ * the chunks of large content. It knows nothing of the row buffer, so its rows can be about a second old.
  */
 import { KNOBS } from '../../core/knobs.ts';
 import { commonPrefixOf } from '../../core/names.ts';
@@ -195,8 +195,8 @@ export class TableReader {
 
   #readTopics(topics: readonly string[]): Promise<readonly Cells[]> {
     const query = { table: wideTableOf('checkpoint'), key: { topic: [...new Set(topics)], segment: 0 } };
-    // Queues the read under the topics' common prefix, because they may belong to several tenants. Under one topic's
-    // name, all of them would wait behind the other reads of that topic's tenant.
+    // Schedules the read under the topics' common prefix, because it may serve several tenants. If it joined one
+    // tenant's queue, that tenant's backlog would delay the others.
     return this.#reads.run(topics.reduce(commonPrefixOf), () => this.#breaker.read(query));
   }
 }
@@ -230,7 +230,7 @@ const isPlaceholder = ({ version }: Cells): boolean => version === 0;
  */
 const isOfTopic = (table: Table): boolean => table === 'checkpoint' || table === 'topic';
 
-/** Converts cells to engine rows. It drops placeholders of deleted rows, and replaces each `@NAME` with its joined chunks. */
+/** Converts cells to engine rows. Drops placeholders of deleted rows, and replaces each `@NAME` with its content. */
 function assemble(table: Table, found: readonly Cells[]): readonly Row[] {
   if (!hasParts(table)) return found.flatMap((row) => (isPlaceholder(row) ? [] : [rowOf(table, row)]));
   const parts = new Map<string, string>();

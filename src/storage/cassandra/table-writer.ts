@@ -1,6 +1,6 @@
 /**
- * The table writer sends the writes of journal records to the tables, without conditions. Each write carries the time of its
- * commit, so repeating or reordering writes does no harm.
+ * The table writer sends the writes of journal records to the tables, without conditions. Each write carries the time
+ * of its commit, so repeating or reordering writes does no harm.
  *
  * Cassandra fails a read that meets 100,000 tombstones, and a read's limit counts only live rows. So each deletion also
  * writes a placeholder: a live row with version 0. Placeholders count towards the limit, which therefore bounds the
@@ -35,8 +35,8 @@ const LAST_EXPIRY_S = 2 ** 31 - 2;
 /** `writeAll` gives up after this many attempts in a row that wrote nothing of a partition. */
 const FRUITLESS_ATTEMPTS = 2;
 /**
- * `writeAll` gives up if a retry fails after its shard has made no progress for this long. Waiting for the next retry
- * could take a minute, because it may queue behind hundreds of hanging writes.
+ * If `writeAll` has written nothing for this long, it gives up at the next retry that writes nothing. One more retry
+ * could wait a minute behind hundreds of hanging writes.
  */
 const FRUITLESS_MS = 3_000;
 /** The measured memory overhead of one running write, with its retry loop. It can far exceed the size of the rows. */
@@ -76,7 +76,8 @@ export class TableWriter {
 
   /**
    * Writes rows of one partition, and the index entries of its checkpoints. It removes each finished write from
-   * `unwritten`, so a retry repeats only the rest. Otherwise rare time-outs would fail each attempt at a large partition.
+   * `unwritten`, so a retry repeats only the rest. A large partition needs many requests, which may never all succeed
+   * in one attempt.
    */
   async write(unwritten: Set<Write>, isRetry: boolean): Promise<void> {
     const writes = [...unwritten];
@@ -156,7 +157,7 @@ export class TableWriter {
     ]);
   }
 
-  /** Writes rows of one shard, in any number of partitions. It retries a partition for as long as that makes progress. */
+  /** Writes rows of one shard, in any number of partitions. Retries a partition while its writes make progress. */
   async writeAll(writes: readonly Write[]): Promise<void> {
     const partitions = groupBy(writes, (write) =>
       write.kind === 'trimmed' ? partitionName('task', idOf(write.range)) : partitionName(write.table, write.cells),
@@ -188,8 +189,8 @@ export class TableWriter {
       const key = placeOf('task', idOf(write.range));
       return [
         { kind: 'delete', table: wideTableOf('task'), key, range: { from, to }, time },
-        // Writes one placeholder, at id -1, for the whole range. It counts towards a scan's limit, so one page cannot
-        // run through the tombstones of countless empty segments.
+        // Leaves one live row, at id -1, in the segment. Only live rows count towards a scan's limit. Without this row,
+        // one page could cross many emptied segments, and fail on their tombstones.
         placeholder('task', { ...key, id: -1 }, time),
       ];
     }
@@ -200,7 +201,8 @@ export class TableWriter {
     }
     if (write.kind === 'gone') {
       const key = primaryKeyOf(write.table, write.cells);
-      // The placeholder is 1 µs newer than the deletion. Commits are 2 µs apart, so a later write still replaces it.
+      // Dates the placeholder `time + 1`, so that it survives the deletion. The next commit has at least `time + 2`, so
+      // a new row still overwrites the placeholder.
       return [{ kind: 'delete', table, key, time }, placeholder(write.table, key, time + 1)];
     }
     const cells = Object.assign(placeOf(write.table, write.cells), write.cells, partOf(write.table));

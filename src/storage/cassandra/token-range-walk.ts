@@ -1,6 +1,6 @@
 /**
- * The completion scanner's walk on Cassandra. It divides the token ring into equal slices, one for each shard. The checkpoint
- * table is sorted by token, so each slice holds topics of all shards.
+ * The completion scanner's walk on Cassandra. It divides the token ring into equal slices, one for each shard. The
+ * checkpoint table is sorted by token, so each slice holds topics of all shards.
  */
 import { type CheckpointPage, type CheckpointWalk, wholeTopics } from '../checkpoint-walk.ts';
 import { hasSameEntries } from '../indexes.ts';

@@ -1,10 +1,10 @@
 /**
- * The wide-column port is all that the store needs from a database. `cql/` implements it for Cassandra, and the simulator
- * implements it in memory.
+ * The wide-column port is all that the store needs from a database. `cql/` implements it for Cassandra, and the
+ * simulator implements it in memory.
  *
- * A table consists of partitions, and a partition of rows in the order of their clustering columns. Text sorts by its bytes
- * in UTF-8. Each cell has a timestamp, and the latest write of a cell wins. A deletion wins a tie. A read sees each write
- * that succeeded before it began. It returns its rows page by page, so they need not be from one moment.
+ * A table consists of partitions, and a partition of rows in the order of their clustering columns. Text sorts by its
+ * bytes in UTF-8. Each cell has a timestamp, and the latest write of a cell wins. A deletion wins a tie. A read sees
+ * each write that succeeded before it began. It returns its rows page by page, so they need not be from one moment.
  *
  * Each method has a time-out. It throws `StoreUnavailableError` if a later attempt may succeed, and
  * `PartitionUnavailableError` if other partitions may work meanwhile.
@@ -36,9 +36,13 @@ interface Query {
 }
 
 export interface RowsQuery extends Query {
-  /** The partition columns and leading clustering columns. At most one may have a list of distinct values, as with `IN`. */
+  /**
+   * The partition columns and leading clustering columns. At most one may have a list of distinct values, as with `IN`.
+   */
   readonly key: Readonly<Record<string, Value | readonly Value[]>>;
-  /** Whether to finish the partition's conditional writes that are in progress, before the read. */
+  /**
+   * If true, the database first finishes the partition's pending conditional writes, so the read sees their outcome.
+   */
   readonly serial?: boolean;
 }
 
@@ -67,7 +71,7 @@ export interface Put {
   readonly table: WideTable;
   /** The whole key, and the cells to set. */
   readonly cells: Cells;
-  /** The cells expire after this many seconds, or never if it is 0. The row then lasts only as long as one of its cells. */
+  /** The seconds until the cells expire. 0: never. With any `ttlS`, the row disappears when its last cell is gone. */
   readonly ttlS?: number;
 }
 

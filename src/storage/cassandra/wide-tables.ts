@@ -1,10 +1,13 @@
-/** The wide tables of a keyspace: those of `tables.ts` as `partition-layout.ts` arranges them, then the store's own tables. */
+/**
+ * The wide tables of a keyspace: those of `tables.ts` as `partition-layout.ts` arranges them, then the store's own
+ * tables.
+ */
 import { SEGMENT_SIZE } from '../../core/bounds.ts';
 import { type Column, TABLES, type Table } from '../tables.ts';
 import { CONTENTS, computedOf, hasParts, layoutOf, STORED } from './partition-layout.ts';
 import type { WideTable } from './wide-column.ts';
 
-/** How long the database keeps a tombstone. It must exceed the interval between repairs, or deleted rows could return. */
+/** How long tombstones stay. It must exceed the interval between repairs, or deleted rows could return. */
 export const GRACE_S = 10 * 86_400;
 
 type ColumnDefinition = WideTable['columns'][number];

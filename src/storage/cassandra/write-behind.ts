@@ -1,10 +1,10 @@
 /**
- * The write-behind is the background service that copies durable rows from the row buffer to the tables. It waits about a
- * second, so a task that is enqueued, leased and acked in that time costs one write.
+ * The write-behind is the background service that copies durable rows from the row buffer to the tables. It waits about
+ * a second, so a task that is enqueued, leased and acked in that time costs one write.
  *
- * Its budget: one write for each partition at a time, `maxRetainedBytes` for all writes, and the limits of `TableWriter`.
- * It retries a failed write until `stop` is called. The journal keeps the rows meanwhile, and the store refuses new tasks
- * when the buffer is full.
+ * Its budget: one write for each partition at a time, `maxRetainedBytes` for all writes, and the limits of
+ * `TableWriter`. It retries a failed write until `stop` is called. The journal keeps the rows meanwhile, and the store
+ * refuses new tasks when the buffer is full.
  */
 import { backoffMs } from '../../core/backoff.ts';
 import { KNOBS } from '../../core/knobs.ts';
@@ -25,8 +25,8 @@ export const FLUSH_TIMEOUT_MS = 10_000;
 const FLUSH_POLL_MS = 10;
 
 /**
- * Backpressure: reads of tasks wait while the row buffer retains more than this (Q10). It is above
- * `KNOBS.unwrittenBytes`, so a server that refuses new tasks still hands out work.
+ * Reads of tasks wait while `RowBuffer.retainedBytes` exceeds this limit (Q10). New tasks are refused at a lower limit,
+ * `KNOBS.unwrittenBytes`. So workers can still lease when publishers are already refused.
  */
 export const maxRetainedBytes = (): number => 1.5 * KNOBS.unwrittenBytes;
 
@@ -58,7 +58,7 @@ export class WriteBehind {
     return this.#stalled.size * WRITE_BYTES;
   }
 
-  /** The shards with rows in a stalled partition. A partition of prefix counts has rows of many shards. */
+  /** The shards that have rows in a partition whose writes are failing. */
   get stalledShards(): ReadonlySet<number> {
     const [stalled, { shards }] = [new Set<number>(), this.#keyspace];
     // Reports all shards if failing writes have used up the memory budget, because no other write can start then.

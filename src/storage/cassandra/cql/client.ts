@@ -31,9 +31,8 @@ const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
 /**
- * Retries must start within this time after the first attempt. A longer delay means that the process was paused, and
- * peers may have fenced this server. The write then fails, so `Journal.whileOpen` checks the journal before the next
- * write.
+ * A request fails instead of retrying once its first attempt is this old. Such a delay means that the process was
+ * paused, so peers may have fenced this server. After a failed write, `Journal.whileOpen` checks for that.
  */
 const RETRY_WITHIN_MS = ATTEMPTS * CALL_MS;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */

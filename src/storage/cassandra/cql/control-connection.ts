@@ -1,10 +1,10 @@
 /**
  * The control connection is the driver's private connection for events and metadata. This file has all uses of it.
  *
- * `serializeRefreshes` works around a bug in cassandra-driver 4.10 that ends the process.
- * If the control connection reconnects through the contact points, the driver registers its health listeners twice: in
- * `_initializeConnection`, and again in `_refresh`. The next failure then starts two refreshes. Each sets `connection` and
- * `host` to null while the other uses them. The TypeError is an unhandled rejection, because a timer started the refresh.
+ * `serializeRefreshes` works around a bug in cassandra-driver 4.10 that ends the process. If the control connection
+ * reconnects through the contact points, the driver registers its health listeners twice: in `_initializeConnection`,
+ * and again in `_refresh`. The next failure then starts two refreshes. Each sets `connection` and `host` to null while
+ * the other uses them. The TypeError is an unhandled rejection, because a timer started the refresh.
  *
  * `keepHosts` works around a leak on the same path. The driver replaces the contact point's `Host` with a new one, and
  * never closes the pool of the old one. That pool keeps the process alive after `shutdown`.
@@ -79,7 +79,10 @@ export function keepHosts(client: Client): void {
   };
 }
 
-/** Calls `listener` when a node announces an `ALTER KEYSPACE`. The driver has no public event, and updates its metadata a second later. */
+/**
+ * Calls `listener` as soon as a node announces an `ALTER KEYSPACE`. It patches a private method, because the driver has
+ * no public event for this.
+ */
 export function onKeyspaceAltered(client: Client, keyspace: string, listener: () => void): void {
   const control = controlOf(client);
   const handle = control.handleSchemaChange.bind(control);

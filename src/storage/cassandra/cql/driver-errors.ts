@@ -83,8 +83,8 @@ export const wasSilent = (error: unknown): boolean => error instanceof cassandra
 export const coordinatorOf = (error: unknown): string | null => detailsOf(error).coordinator ?? null;
 
 /**
- * Whether a read or an idempotent write may succeed on another node. A time-out that the node reports itself does not
- * count: another node would ask the same replicas, and each attempt would delay the breaker (`../read-breaker.ts`).
+ * Whether to retry a read or an idempotent write on another node: only after no response, or a socket error. If the
+ * node reports that its replicas timed out, another node would just wait for the same replicas.
  */
 export const isWorthAnotherTry = (error: unknown): boolean =>
   wasSilent(error) || detailsOf(error).isSocketError === true;

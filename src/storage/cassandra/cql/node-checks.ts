@@ -22,7 +22,8 @@ interface NodeAnswer extends Omit<ClockReading, 'theirs'> {
 
 /**
  * Queries each node separately. It skips nodes that fail, so one dead node cannot block the start of a server.
- * @param stragglerMs once half of the nodes have answered, how long to wait for the others. Default: until they time out
+ * @param stragglerMs once half of the nodes have answered, how long to wait for the others. Default: until they time
+ *   out
  * @throws the first error if all nodes fail
  */
 export async function queryEach(

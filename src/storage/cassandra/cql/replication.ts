@@ -3,7 +3,8 @@
  *
  * After `ALTER KEYSPACE`, a quorum can consist of copies that lack rows, until a repair has ended. A server that reads
  * such a quorum misses checkpoints, and gives new tasks the ids of waiting ones. No query tells whether the repair has
- * ended. So a server halts after a change, and the operator confirms the repair by writing the new number in the address.
+ * ended. So a server halts after a change, and the operator confirms the repair by writing the new number in the
+ * address.
  */
 import type { Host } from 'cassandra-driver';
 import { refused } from '../../../core/errors.ts';
@@ -25,7 +26,10 @@ const queryOf = ({ keyspace }: CqlClient): string =>
 export const hasKeyspace = async (client: CqlClient): Promise<boolean> =>
   (await client.rows(queryOf(client), [])).length > 0;
 
-/** The copies that take part in this server's quorums. With local consistency, other datacenters may change freely. */
+/**
+ * Parses the number of copies in each datacenter. With `local` consistency it omits other datacenters, because this
+ * server's quorums do not use them.
+ */
 function replicationIn(row: Row, client: CqlClient, { consistency }: CassandraAddress): Replication {
   const { class: _, ...factors } = row.replication as Readonly<Record<string, string>>;
   const copies = Object.entries(factors)
