@@ -22,7 +22,10 @@ export interface Crawl {
   readonly queues: readonly HttpQueue[];
   readonly topics: number;
   readonly seconds: number;
-  /** The number of unmeasured rounds. Without them, a slow start would mask a later slowdown of the reads. */
+  /**
+   * The number of rounds before measuring begins. The first rounds are slow, so as a baseline they would hide a later
+   * slowdown of the reads.
+   */
   readonly warmUpRounds: number;
   /** A read that the crawl cannot affect. It shows how fast the machine is. */
   readonly control: () => Promise<unknown>;

@@ -19,8 +19,8 @@ export class GapFinder {
   readonly #segmentSize: number;
   #lost: Gap | null = null;
   /**
-   * The latest gap that the trimmer may have caused. It turns out to be a loss if an unsettled task follows in the same
-   * segment, because the trimmer deletes only fully settled segments.
+   * The latest gap that may be due to trimming. The trimmer deletes only fully settled segments. So if an unsettled
+   * task follows the gap in the same segment, the missing rows count as lost.
    */
   #doubtful: Gap | null = null;
 

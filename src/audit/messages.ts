@@ -95,7 +95,10 @@ async function checkSuspect(audit: Audit, task: AnyTask): Promise<AnyTask | null
   return row;
 }
 
-/** Retires a duplicate row: marks it as `moved`, or deletes it if it is delayed. The task keeps the row `other`. */
+/**
+ * Drops the row `task` and keeps `other`, a second row of the same task. Deletes `task` if it is delayed, and otherwise
+ * marks it as `moved`.
+ */
 async function dropDuplicate(audit: Audit, task: AnyTask, other: AnyTask): Promise<AnyTask | null> {
   audit.report('duplicate-task', faultAt(task), `it is at ${placeOf(task)} and at ${placeOf(other)}`, null);
   if (isLive(other)) await repoint(audit, other, (await readPointers(audit, [other]))(other));

@@ -108,7 +108,10 @@ function readAddress(argument: string, flags: Flags, env: Environment): StoreAdd
   }
 }
 
-/** The error for a missing source. Unlike `noStore`, it does not advise `ebbmark migrate`, whose store is empty. */
+/**
+ * The error for a missing source. Unlike `noStore`, it does not suggest `ebbmark migrate`. That command would create an
+ * empty store, with nothing to copy.
+ */
 const noSource = (address: StoreAddress): CommandError =>
   new CommandError(
     `There is no store at ${address.kind === 'sqlite' ? address.path : address.text}. Name the store that has the queue.`,

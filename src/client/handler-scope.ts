@@ -55,8 +55,8 @@ export function noteResultWait<T>(topic: string, wait: Promise<T>): Promise<T> {
 }
 
 /**
- * Returns the topics on which handlers of draining subscribers are awaiting `result()`. `Fetcher.takeAwaited` keeps
- * leasing from these topics, so that the handlers can finish.
+ * Returns the topics that drains depend on. While a subscriber drains, its handlers may await the `result()` of other
+ * tasks. `Fetcher.takeAwaited` keeps leasing from the topics of those tasks, so that the handlers can finish.
  */
 export const topicsAwaitedByDrains = (): ReadonlySet<string> =>
   new Set(

@@ -74,8 +74,8 @@ export type ParsedPayloadOf<T, N> = Output<Definition<T, N>>;
 export type ResultOf<T, N> = Result<Definition<T, N>>;
 
 /**
- * The topics that a subscriber to `N` can get. For `mail/*`, these are the keys of `T` that begin with `mail/`. `N`
- * itself is included if a key of `T` matches it.
+ * The topics that a subscriber can receive. `T` declares the topics, and `N` is the subscribed name or prefix. For
+ * `mail/*`, the result has the keys of `T` that begin with `mail/`. It also has `N` itself, if a key of `T` matches.
  */
 export type Selected<T, N> =
   | (N extends `${infer Prefix}*` ? Extract<keyof T, `${Prefix}${string}`> : never)

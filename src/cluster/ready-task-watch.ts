@@ -44,8 +44,8 @@ export class Watch {
   /** The peer's highest ready tier, if it had enough tasks to fill the last call with `order: 'priority'`. */
   #backlogTier: number | null = null;
   /**
-   * A second watch, which detects new tasks in tiers above `#backlogTier`. It starts when `noteBacklog` gets the same
-   * tier twice in a row.
+   * A second watch, which detects new tasks in tiers above `#backlogTier`. `noteBacklog` starts it once the peer's
+   * highest ready tier is stable: the same in two calls in a row.
    */
   #above: Watch | null = null;
   #failures = 0;

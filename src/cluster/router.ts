@@ -203,9 +203,9 @@ export class Router {
       }
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
-      // Gives up when one `outage` has lasted `ownerWaitMs`, counted from its first failure. A long poll or bulk call
-      // can meet several failovers, and each needs the full wait. So `outage` restarts if the owners changed and the
-      // attempt then ran longer than `PEER_TIMEOUT_MS`.
+      // Gives up `ownerWaitMs` after the first failure of an outage. A long poll or bulk call can span several
+      // failovers, and each counts as a new outage. The router assumes that the previous outage ended if this attempt
+      // began after a change of owners and ran longer than `PEER_TIMEOUT_MS`.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };

@@ -110,7 +110,10 @@ export const KEY_TIME = {
   bytesPerMs: 100_000,
   /** When a key is charged for an answer, each array, object and field in it counts as this many extra bytes. */
   partBytes: 25,
-  /** The maximum number of tasks in a lease call while another tenant is active. Leasing them takes about `freeMs`. */
+  /**
+   * The maximum number of tasks in a lease call while another tenant is active. Leasing this many takes about as long
+   * as a call may block the event loop without a penalty (`freeMs`).
+   */
   leaseTasks: 200,
   /**
    * While another tenant is active, a key's calls wait once it has this many uncommitted bytes. Urgent and normal calls

@@ -149,8 +149,8 @@ export const KNOBS = {
   /** The page size of the timer look-ahead, and the size of its sample of due timers. */
   lookaheadRows: 1_000,
   /**
-   * The timer look-ahead loads topics whose timers are due. It keeps about this many loaded topics waiting for the
-   * services.
+   * The quota of the timer look-ahead, which loads topics whose timers are due. A loaded topic counts against the quota
+   * while a service has work for it.
    */
   lookaheadTopics: 50,
   /**

@@ -17,8 +17,9 @@ export class TopicsUnavailableError extends PartitionUnavailableError {
 }
 
 /**
- * These topics take long to load, and the caller need not wait for them (`slow-loads.ts`). The caller must use each
- * topic as soon as its load ends. A later retry could find the topic evicted, and skip it again each time.
+ * Names topics that are still loading, so that the caller can go on without them (`slow-loads.ts`). The caller must use
+ * each topic as soon as its promise in `loads` resolves. Otherwise the cache could evict the topic before each retry,
+ * and the caller would never get it.
  */
 export class TopicsLoadingError extends TopicsUnavailableError {
   /** The load of each topic. It resolves to whether the topic has become resident, and never rejects. */

@@ -192,8 +192,8 @@ export function contextOf<R, T, Q>(options: PipelineOptions<R, T, Q>): Context<R
 }
 
 /**
- * The minimum retention of a finished input's row, in commit time-outs. The row must still exist when its message is
- * redelivered, which takes two time-outs.
+ * The row of a finished input stays for at least this multiple of `commitTimeoutMs`. The row must still exist if the
+ * queue redelivers the input's message, which happens after twice `commitTimeoutMs`.
  */
 const KEPT_TIMEOUTS = 10;
 

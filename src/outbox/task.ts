@@ -63,10 +63,10 @@ export function taskText(topic: string, payload: TaskPayload, given: OutboxOptio
 }
 
 /**
- * Parses an outbox row into a task. The task always has a message id, so enqueuing it again is safe. If the user has set none,
- * the id derives from the row's key.
- * @throws SyntaxError or QueueError, if other code has written a row that is invalid, or whose numbers
- * parsing would round
+ * Parses an outbox row into a task. The task always has a message id, so enqueuing it again is safe. If the user has
+ * set none, the id derives from the row's key.
+ * @throws SyntaxError or QueueError if other code has written an invalid row. A row is also invalid if `JSON.parse`
+ * would round one of its numbers
  */
 export function readTask(row: Waiting): TaskInput {
   const { topic, bytes, payload = null, messageId, ...options } = JSON.parse(row.task) as Stored;

@@ -20,7 +20,10 @@ interface Member {
   setBusy(isBusy: boolean): void;
 }
 
-/** Node options that a child must not inherit. It would run the parent's inline script, or refuse to load a file. */
+/**
+ * Node options for inline scripts. A child that inherited them would run the parent's script, or refuse to load its own
+ * entry point.
+ */
 const EVAL_OPTIONS = ['-e', '-p', '-pe', '--eval', '--print', '--input-type'];
 
 /** Whether an argument is one of `EVAL_OPTIONS`, or the value that follows one. */

@@ -63,7 +63,8 @@ export const TOPIC_OPERATIONS = {
     params: [TOPIC_OR_PREFIX], body: S.RedriveRequest, optionalBody: true, output: S.RedriveResult,
     errors: ['topic-invalid', 'topic-not-found', 'outcome-unknown'],
     route: 'topic-or-prefix', scope: 'topic', writes: true, bulk: true,
-    // With `limit`, a retry would redrive too many tasks. With `ids`, it would report the redriven tasks as refused.
+    // A retry is safe only without `limit` and `ids`. With `limit`, it could redrive a second batch. With `ids`, it
+    // would report the tasks that the first call redrove as refused.
     repeatable: (_topic: string, { limit, ids }: Infer<typeof S.RedriveRequest>) => limit === undefined && ids === undefined,
   },
   cursors: {

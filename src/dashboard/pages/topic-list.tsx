@@ -81,8 +81,8 @@ function Ranked({ prefix, query }: Props) {
   const tab = SECTIONS.find((name) => isPrefix && name === query.get('tab')) ?? 'topics';
   const live = useLive<Overview>(withQuery(path('admin', 'overview'), { prefix, limit: LIMIT }));
   const info = useLive<TopicInfo>(isPrefix ? path('topics', `${prefix}*`) : null).data;
-  // Fetches topics by name to fill up the default list, "Most ready". That ranking omits topics without ready tasks, so
-  // it would be empty for a healthy queue.
+  // The default list, "Most ready", ranks only topics with ready tasks, and a healthy queue may have none. So this
+  // fetches the first topics in name order to pad the list.
   const named = useLive<TopicPage>(sort === 'ready' ? withQuery(path('topics'), { prefix, limit: LIMIT }) : null).data;
   if (live.data === null) return <Missing live={live} />;
   const { count: total, counts, prefixes, isLowerBound } = live.data;

@@ -87,8 +87,8 @@ export class IndexEntries {
   }
 
   /**
-   * Whether readers of the active index would miss a log, so that its entry must change at once. False for a log that
-   * is still listed as having ready tasks, but belongs in `OTHER_LANE`: that entry is harmless.
+   * Whether a log's entry in the active index must change at once, because readers would miss the log. A move to
+   * `OTHER_LANE` can wait: the log has no ready tasks left, so its stale entry hides none.
    */
   isMisplaced(log: Log): boolean {
     const lane = laneOf(log, log.topic.settings.ordered);

@@ -57,7 +57,8 @@ export async function history(engine: Engine, scope: string, span: HistorySpan =
   checkTopics(scope);
   if (!HISTORY_SPANS.includes(span)) throw invalid('/span', span, `one of ${HISTORY_SPANS.join(', ')}`, '1d');
   const { steps: ring, knownUntil } = await readRing(engine, span);
-  // Pauses, because all callers of the shared read would otherwise build their answers in one event loop turn.
+  // Concurrent callers share one read in `readRing`, so they all resume together. This pause keeps them from building
+  // all their answers in one event loop turn.
   await engine.topicScan.checkedPause(scope);
   const { stepMs, steps } = RINGS[span];
   const until = Math.max(knownUntil, stepOf('5m', engine.env.now() - LATE_MS));

@@ -12,8 +12,8 @@ import type { Handlers } from './handlers.ts';
 type Handler = (request: FastifyRequest, reply: FastifyReply, ...args: unknown[]) => Promise<unknown>;
 
 /**
- * The operations whose time `overload/query-meter.ts` charges to the API key. Bulk calls are left out, because the step
- * scheduler paces them. So are enqueues and workers' calls, which are too frequent for the meter's overhead.
+ * The operations whose time `overload/query-meter.ts` charges to the API key. The set omits bulk calls, because the
+ * step scheduler paces them. It also omits enqueues and workers' calls, which are too frequent to meter cheaply.
  */
 export const METERED: ReadonlySet<string> = new Set(
   Object.entries<Operation>(OPERATIONS).flatMap(([name, row]) =>

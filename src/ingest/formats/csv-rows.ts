@@ -146,7 +146,8 @@ class RowSplitter {
  */
 function expectAnyLength(parser: Parser): void {
   const api: { state: { readonly expectedRecordLength: number } } = Reflect.get(parser, 'api');
-  // Copies the state, because redefining one of its fields would make V8 slow down each access to it.
+  // Defines `expectedRecordLength` on a copy of the state that lacks this field. Redefining the field in place would
+  // make V8 slow down every access to the state.
   const { expectedRecordLength: _, ...state } = api.state;
   Reflect.set(api, 'state', Object.defineProperty(state, 'expectedRecordLength', ANY_LENGTH));
   Reflect.set(parser, 'state', state);

@@ -16,7 +16,10 @@ export async function joinKeyspace(keyspace: Keyspace): Promise<CassandraStore> 
   return new CassandraStore(keyspace, await Journal.open(keyspace, () => keyspace.clock.now()));
 }
 
-/** Opens a store and takes all shards, fencing their owners. The keyspace closes with the store, or if this fails. */
+/**
+ * Opens a store and takes all shards, fencing their owners. Closing the store also closes the keyspace. If opening
+ * fails, this function closes the keyspace.
+ */
 export async function takeKeyspace(keyspace: Keyspace): Promise<CassandraStore> {
   const { runtime } = keyspace;
   for (;;) {

@@ -49,7 +49,10 @@ interface Group {
   readonly since: number;
   /** The total length of the records before `since`. */
   readonly lengthBefore: number;
-  /** The running total of deferred content (`Journal.#content`) when the group was created. */
+  /**
+   * The value of `Journal.#content` when the group was created. The current value minus this one is the length of the
+   * content deferred since then.
+   */
   readonly contentBefore: number;
   /** The deferred updates by task id. `before` is the row's state in the table. */
   readonly rows: Map<number, Deferred>;

@@ -35,7 +35,10 @@ import { type RowChange, TableRows } from './table-rows.ts';
  */
 const SLOW_REPLAY = { ms: 50, pauseFactor: 20 };
 
-/** The error for a write during the pause that `SLOW_REPLAY` sets. Unlike other errors, it causes no rollback. */
+/**
+ * The store throws this while it refuses writes after a slow journal replay (see `SLOW_REPLAY`). The write has not
+ * begun, so the store skips the rollback.
+ */
 class ReplayPausedError extends StoreUnavailableError {}
 
 export interface SqliteOptions {

@@ -121,7 +121,8 @@ function unexplainedAbsence(facts: Facts, task: TaskFacts, clock: number): strin
   const unanswered = facts.attempts
     .filter((other) => other.outcome === 'doubtful' && other.topic === task.topic && other.messageId === messageId)
     .filter(({ sent }) => isCreatedUnseen || replaces(sent));
-  // Allows for `momentErrorMs`: after a clock jump, the owner's clock can be ahead, and end a retention early.
+  // Adds `momentErrorMs`, because the owner's clock can be that far ahead of `clock` after a clock jump. The owner then
+  // ends the task's retention early.
   const retainedSince = clock + facts.history.momentErrorMs - retentionMs;
   const settled =
     endings(task, 'ack').some(({ call }) => call.began.clock <= retainedSince) ||
