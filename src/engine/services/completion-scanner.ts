@@ -29,6 +29,10 @@ const START_DELAY_MS = 10_000;
 /** A query for one row takes about as much processor time as this many rows of a page. */
 const QUERY_ROWS = 10;
 
+/** The cost of one query for tasks, in rows of the budget. A large row counts as several. */
+const costOfQuery = (rows: number, rowBytes: number): number =>
+  Math.ceil(Math.max(QUERY_ROWS, rows, (rows * rowBytes) / KNOBS.largeRowBytes));
+
 type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck' | 'hidden'>;
 const NO_FINDINGS: Findings = { stalledIds: [], isCursorStuck: false };
 
@@ -172,7 +176,7 @@ export class CompletionScanner implements Service {
   async #readFirstDelayed(log: CheckpointRow): Promise<Findings> {
     const { loader, env } = this.#context.engine;
     const [first] = (await loader.readDelayed(log, { topic: log.topic, dueAt: 0, uid: '' }, 1)).rows;
-    await this.#spend(Math.ceil(Math.max(QUERY_ROWS, largeBytesAt(log, 0) / KNOBS.largeRowBytes)));
+    await this.#spend(costOfQuery(1, largeBytesAt(log, 0)));
     if (first === undefined || !isOverdue(first.dueAt, env.now()) || !isBeforeWakeUp(first, log)) return NO_FINDINGS;
     return { ...NO_FINDINGS, hidden: { topic: first.topic, dueAt: first.dueAt, uid: first.uid } };
   }
@@ -194,7 +198,7 @@ export class CompletionScanner implements Service {
     for (const { from, to } of rangesToRead(log, engine.env.random)) {
       const { rows } = await engine.loader.readTasks(log, from, to - from);
       yield* rows.filter(isOpen);
-      await this.#spend(Math.ceil((to - from) * Math.max(1, largeBytesAt(log, from) / KNOBS.largeRowBytes)));
+      await this.#spend(costOfQuery(to - from, largeBytesAt(log, from)));
     }
   }
 

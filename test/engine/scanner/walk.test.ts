@@ -187,6 +187,13 @@ test('the scanner recovers the timer of a delayed task in a topic that keeps cha
   expect(server.queue.status()).toMatchObject({ delayed: 0, repairs: 1 });
 });
 
+test('a query for one leased task costs a pass as much as ten rows', async () => {
+  const { server, queue } = await serverWith(50);
+  await queue.lease({ max: 50, leaseMs: 3_600_000 });
+  await server.pass(30_000);
+  expect(queue.status().scannedRows).toBe(50 * (3 + 10));
+});
+
 test('a log with many leased tasks costs a pass a bounded number of rows', async () => {
   const { server, queue } = await serverWith(0);
   for (let call = 0; call < 4; call++) {
