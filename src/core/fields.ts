@@ -60,17 +60,21 @@ const DEPTH = 4;
 /**
  * Copies a call's input, and converts each instance of a class to an object literal. A spread or JSON would silently
  * drop the instance's getters and inherited fields, such as a computed `messageId`.
- *
- * `CONTENT_FIELDS`, signals, and nested objects with a `toJSON` method stay as they are.
  */
 export function asLiteral<T>(value: T, depth = DEPTH): T {
   if (typeof value !== 'object' || depth === 0) return value;
   if (Array.isArray(value)) return value.map((item) => asLiteral(item, depth - 1)) as T;
-  if (!isRecord(value) || (depth < DEPTH && typeof value.toJSON === 'function')) return value;
+  if (!isRecord(value)) return value;
   const literal = allFieldsOf(value);
   for (const field in literal)
-    if (!CONTENT_FIELDS.has(field) && field !== 'signal') literal[field] = asLiteral(literal[field], depth - 1);
+    if (needsCopy(field, literal[field])) literal[field] = asLiteral(literal[field], depth - 1);
   return literal as T;
+}
+
+/** Whether `asLiteral` copies a field. It skips content, signals, and values with a JSON form, such as a database's ids. */
+function needsCopy(field: string, value: unknown): boolean {
+  if (typeof value !== 'object' || value === null || CONTENT_FIELDS.has(field) || field === 'signal') return false;
+  return field === 'metadata' || !('toJSON' in value);
 }
 
 /** Returns an object's own fields, its inherited fields, and the values of its getters. */

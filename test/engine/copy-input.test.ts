@@ -24,6 +24,10 @@ class Trace {
     return this.#step;
   }
 
+  toJSON(): string {
+    return 'a trace';
+  }
+
   set step(step: string) {
     this.#step = step;
   }
