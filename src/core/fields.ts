@@ -29,8 +29,8 @@ export function checkFields(
   known: ReadonlySet<string>,
   example: string,
 ): void {
-  // A Map, or a Promise that lacks its `await`, has no fields, and would pass for `{}`.
-  if (value instanceof Map || value instanceof Promise)
+  // A Map, a Set, or a Promise that lacks its `await`, has no fields, and would pass for `{}`.
+  if (value instanceof Map || value instanceof Set || value instanceof Promise)
     throw invalid(path, `a ${value.constructor.name}`, `a plain object with ${what}`, example);
   for (const field in value) {
     if (known.has(field) || (value as Record<string, unknown>)[field] === undefined) continue;
