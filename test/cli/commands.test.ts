@@ -199,7 +199,7 @@ describe('the way of a task, against a running server', () => {
     expect(broken).toMatchObject(failed(1, /^line 2: "\{oops" is not JSON/));
     expect((await server.get('/v1/topics/lines')).json.counts.ready).toBe(450 + 2 + 1);
     const infinite = await ebbmark(['enqueue', 'lines', '--lines'], { input: '\n1e999\n' });
-    expect(infinite).toMatchObject(failed(1, /^Failed to send lines 2 to 2/));
+    expect(infinite).toMatchObject(failed(2, /^Failed to send lines 2 to 2/));
   });
 });
 
