@@ -177,7 +177,7 @@ export class Engine {
     this.walkPrefixes = on.walksDue;
     this.logFailedRead = on.readFailed;
     this.backOff = (error) => {
-      // Ignores topics that are only slow to load. `onLoaded` or `onSlowLoadFailed` handles them when the load ends.
+      // Ignores topics that are only slow to load. The loader's callbacks below handle them when the load ends.
       if (error instanceof TopicsLoadingError) return;
       on.readFailed(error);
       this.scheduler.backOff(error.topics);
@@ -199,7 +199,7 @@ export class Engine {
       admits: (topic) => this.feeder.admits(topic),
       admitted: (topic) => residents.update(topic),
       joined: (topic) => this.feeder.onNewcomer(topic),
-      backoffsEnded: (topics) => this.feeder.onBackoffsEnded(topics),
+      backoffsEnded: (topics) => this.feeder.retry(topics),
     });
     this.loader = new Loader({
       store: timed,
@@ -209,6 +209,9 @@ export class Engine {
       onLoaded: derived.onLoaded.bind(derived),
       onSlowLoadFailed: (error) => {
         if (!this.scheduler.waiters.isStopped) this.backOff(error);
+      },
+      onSlowLoadDiscarded: (topic) => {
+        if (!this.scheduler.waiters.isStopped) this.feeder.retry([topic]);
       },
       timer: env.timer,
       yieldToEventLoop: () => env.yieldToEventLoop?.() ?? null,

@@ -17,8 +17,10 @@ interface SlowLoad {
 }
 
 export interface SlowLoadContext extends Pick<Environment, 'timer'> {
-  /** Runs if a load fails or is discarded after `KNOBS.slowLoadMs`. Services that skipped the topic must retry it. */
+  /** Runs if a load fails after `KNOBS.slowLoadMs`. Services that skipped the topic must retry it. */
   onSlowLoadFailed(error: TopicsUnavailableError): void;
+  /** Runs if a load is discarded after `KNOBS.slowLoadMs`, because shards have moved. The retry needs no back-off. */
+  onSlowLoadDiscarded(topic: string): void;
 }
 
 export class SlowLoads {
@@ -56,7 +58,10 @@ export class SlowLoads {
       this.#loads.delete(topic);
       if (failure !== null && isOverdue) this.#context.onSlowLoadFailed(new TopicsUnavailableError([topic], failure));
     };
-    load.then((isLoaded) => end(isLoaded ? null : new Error('the load of a topic was interrupted')), end);
+    load.then((isLoaded) => {
+      end(null);
+      if (!isLoaded && isOverdue) this.#context.onSlowLoadDiscarded(topic);
+    }, end);
     this.#loads.set(topic, slowLoad);
   }
 

@@ -1,6 +1,7 @@
 /** Services skip a topic whose load is slow. They must not skip it for ever, although each load ends with its eviction. */
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import type { Queue } from '../../src/api/queue.ts';
+import { Residents } from '../../src/engine/state/residents.ts';
 import { fill, MINUTE, namesOf, work } from '../engine/support/parking.ts';
 import { releaseAll } from '../support/queue.ts';
 import { inCluster } from './story.ts';
@@ -36,3 +37,14 @@ test('the timer reader passes the timer of a topic with a slow load', async () =
   });
   expect(timerLagMs).toBe(0);
 });
+
+test('a topic stays available if a hand-over of another shard discards its slow load', () =>
+  withSlowTopic(async (queue, loop) => {
+    const evict = vi.spyOn(Residents.prototype, 'evict');
+    await fill(queue, ['other']);
+    const residents = evict.mock.contexts[0] as Residents;
+    const leasing = queue.lease({ topics: ['slow'] });
+    await loop.sleep(15);
+    Array.from(residents.handOver(() => false, 1));
+    expect(await leasing).toHaveLength(1);
+  }));

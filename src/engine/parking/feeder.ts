@@ -240,8 +240,8 @@ export class Feeder {
     scheduler.waiters.wakeAll();
   }
 
-  /** Makes the feeds and the waiting calls look again for non-resident topics whose back-off has ended. */
-  onBackoffsEnded(topics: readonly string[]): void {
+  /** Makes the feeds and the waiting calls look again for non-resident topics that they have skipped. */
+  retry(topics: readonly string[]): void {
     const { scheduler, store } = this.#engine;
     for (const topic of topics) {
       for (const feed of this.#feeds.of(topic)) feed.invalidate(shardOf(topic, store.shards));
