@@ -199,6 +199,8 @@ export class Router {
         if (error instanceof PeerUnreachableError && error.wasSent) {
           if (!isRepeatable(method, args)) throw partlyDone(error);
           mayHaveWritten = isWrite(method);
+          if (mayHaveWritten)
+            this.#self.warn({ cause: error.message }, `a forwarded ${method} got no answer; will retry`);
         }
       }
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;

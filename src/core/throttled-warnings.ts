@@ -1,5 +1,5 @@
 /** A throttled warning is logged at most once in ten seconds, because its cause may recur thousands of times. */
-const QUIET_MS = 10_000;
+export const QUIET_MS = 10_000;
 
 export type Warn = (fields: object, message: string) => void;
 

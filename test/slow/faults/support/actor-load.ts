@@ -7,12 +7,13 @@ import type { LeaseRequest } from '../../../../src/api/queue.ts';
 import { ConnectionError } from '../../../../src/client/errors.ts';
 import { HttpQueue } from '../../../../src/client/http-queue.ts';
 import { QueueError } from '../../../../src/core/errors.ts';
+import { QUIET_MS } from '../../../../src/core/throttled-warnings.ts';
 import type { ActorWorld } from '../../../simulation/actors/client.ts';
 import { Inspector } from '../../../simulation/actors/inspector.ts';
 import { Operator } from '../../../simulation/actors/operator.ts';
 import { Producer } from '../../../simulation/actors/producer.ts';
 import { Squatter, Worker } from '../../../simulation/actors/worker.ts';
-import type { AnyCall, Call, History, Moment } from '../../../simulation/history.ts';
+import type { AnyCall, Call, History, Moment, UnansweredRpc } from '../../../simulation/history.ts';
 import { Random } from '../../../simulation/random.ts';
 import { drawScenario, type Scenario, settingsOf, withOrder } from '../../../simulation/scenario.ts';
 import type { ServerQueue } from '../../../simulation/world/servers.ts';
@@ -38,6 +39,8 @@ export class ActorLoad {
   readonly #world: ActorWorld;
   readonly #inspector: Inspector;
   readonly #calls: AnyCall[] = [];
+  /** Each process that has received a call, including those that have ended. */
+  readonly #called = new Set<ServerProcess>();
   readonly #setup: number[] = [];
   #running: Promise<unknown> = Promise.resolve();
 
@@ -89,6 +92,7 @@ export class ActorLoad {
       ...{ calm: false, servers: this.#servers.length, schedule: null },
       ...{ clockErrorMs: CLOCK_ERROR_MS, momentErrorMs: CLOCK_ERROR_MS },
       ...{ settings: settingsOf(this.#world.scenario), delayedLateMs: Number.POSITIVE_INFINITY },
+      unansweredRpcs: [...this.#called].flatMap((server) => unansweredRpcsOf(server, this.#calls)),
     };
   }
 
@@ -112,6 +116,7 @@ export class ActorLoad {
     const at = this.#random.int(0, this.#servers.length - 1);
     const { pid, exitCode, signalCode } = this.#servers[at]!.child;
     if (exitCode !== null || signalCode !== null) return null;
+    this.#called.add(this.#servers[at]!);
     const call: Call<typeof kind> = {
       ...{ n: this.#calls.length, kind, actor, server: pid!, args },
       ...{ began: now(), ended: null, answer: null },
@@ -128,6 +133,20 @@ export class ActorLoad {
     call.ended = now();
     return call.answer;
   };
+}
+
+/**
+ * Finds the calls that a server may have forwarded twice, according to its log. The server throttles its warnings, so
+ * each line stands for the next QUIET_MS.
+ */
+function unansweredRpcsOf({ child, out }: ServerProcess, calls: readonly AnyCall[]): readonly UnansweredRpc[] {
+  return [...out().matchAll(/^.*"a forwarded (\w+) got no answer.*}$/gm)].flatMap(([line, method]) => {
+    const loggedAt = new Date((JSON.parse(line) as { time: string }).time).getTime();
+    return calls
+      .filter(({ server, kind }) => server === child.pid && kind === method)
+      .filter(({ began, ended }) => began.clock <= loggedAt + QUIET_MS && ended!.clock >= loggedAt)
+      .map(({ server, kind, began }) => ({ server, method: kind, at: began.at }));
+  });
 }
 
 const now = (): Moment => ({ at: performance.now(), clock: Date.now() });
