@@ -175,7 +175,7 @@ export class Loader {
   largeBytesOf(requests: readonly LoadRequest[]): number {
     let bytes = 0;
     for (const request of requests) {
-      if ('log' in request) bytes += this.#countToRead(request) * request.log.largeBytesAt(request.from);
+      if ('log' in request) bytes += this.#countToRead(request) * largeBytesAt(request.log, request.from);
       else if ('table' in request) for (const key of request.keys) bytes += this.#largeBytesOfKey(request.table, key);
     }
     return bytes;
@@ -297,7 +297,7 @@ export class Loader {
 
   #countToRead({ log, from, limit }: RangeRequest): number {
     const { cache, usedCount } = this.#context.state.residents;
-    const rowBytes = ROW_BYTES + (log.largeBytesAt(from) || log.bytes / (log.ready + 1));
+    const rowBytes = ROW_BYTES + (largeBytesAt(log, from) || log.bytes / (log.ready + 1));
     const share = Math.floor(cache.maxBytes / 2 / Math.max(1, usedCount) / rowBytes);
     // No read-ahead for a parked topic, because it is usually evicted before its next turn.
     const readAhead = log.topic.isParked ? 0 : Math.min(KNOBS.readAheadTasks, share);

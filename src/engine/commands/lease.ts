@@ -21,7 +21,7 @@ import { CacheMiss, forAll, type LoadRequest } from '../state/cache-miss.ts';
 import { invariant } from '../state/invariants.ts';
 import { byOrder } from '../state/ordered-topics.ts';
 import { damageError, type State } from '../state/state.ts';
-import { rowsWithinBytes, withinBytes } from '../state/steps.ts';
+import { largeBytesAt, rowsWithinBytes, withinBytes } from '../state/steps.ts';
 import type { Grant } from '../state/task-content.ts';
 import { taskIdOf } from '../state/task-id.ts';
 import { isRetry, leasedBytes, maxRunMsOf, stepBytes, successor } from '../state/task-row.ts';
@@ -276,7 +276,7 @@ function take(engine: Engine, call: Call, share: Share, logs: readonly Log[], li
       if (row === null) break;
       if (row === undefined) {
         call.expected += wanted;
-        call.bytes += wanted * log.largeBytesAt(log.completionCursor);
+        call.bytes += wanted * largeBytesAt(log, log.completionCursor);
         return;
       }
       if (isStale(topic, row, call.now)) endStale(engine, call, log, row.id);

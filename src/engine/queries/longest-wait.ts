@@ -8,7 +8,7 @@ import { KNOBS } from '../../core/knobs.ts';
 import type { KeyOf, TaskRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { withReserved } from '../state/read-budget.ts';
-import { withinBytes } from '../state/steps.ts';
+import { largeBytesAt, withinBytes } from '../state/steps.ts';
 import { isRetry, isUntouched } from '../state/task-row.ts';
 import { type Log, type Topic, taskIn } from '../state/topic.ts';
 
@@ -66,7 +66,7 @@ export async function longestWaits(engine: Engine, topics: readonly Topic[]): Pr
     if (log.scanCursor === 0) return [{ ...front, head: null }];
     for (const key of keysOf(front)) {
       const row = taskIn(log, key.id);
-      if (row === undefined) uncached.push({ key, bytes: log.largeBytesAt(key.id) });
+      if (row === undefined) uncached.push({ key, bytes: largeBytesAt(log, key.id) });
       else times.set(key, readySinceOf(row));
     }
     return [front];

@@ -16,7 +16,7 @@ import type { Engine } from '../engine.ts';
 import type { EventWaits } from '../scheduling/event-waits.ts';
 import { forAll } from '../state/cache-miss.ts';
 import type { State } from '../state/state.ts';
-import { withinBytes } from '../state/steps.ts';
+import { largeBytesAt, withinBytes } from '../state/steps.ts';
 import { resolvePointer } from '../state/transitions.ts';
 
 interface Watched extends LeaseToken {
@@ -76,7 +76,7 @@ function endedAmong({ state, leases, owns }: Engine, watched: readonly Watched[]
   const ended = withinBytes(
     watched.filter((_, index) => !isHeld[index]),
     // Assumes the largest row size of all logs, because the task may have moved to any log, with a larger payload.
-    ({ place }) => Math.max(0, ...state.topic(place.topic).logs.map((log) => log.largeBytesAt(log.trimmed))),
+    ({ place }) => Math.max(0, ...state.topic(place.topic).logs.map((log) => largeBytesAt(log, log.trimmed))),
   );
   const all = forAll(ended, ({ text, place }) => ({ leaseId: text, ...whyEnded(state, state.get('task', place)) }));
   return withinBytes(all, ({ detail }) => detail.length, DETAIL_CHARACTERS);

@@ -36,26 +36,29 @@ const costOfQuery = (rows: number, rowBytes: number): number =>
 type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck' | 'hidden'>;
 const NO_FINDINGS: Findings = { stalledIds: [], isCursorStuck: false };
 
+/** The scanner's calls of the rescuers. */
+export interface Rescuers {
+  /** Sends each suspect to the rescuer on its topic's owner. */
+  rescue(suspects: readonly Suspect[]): Promise<unknown>;
+  /** Makes this server's rescuer check its system timers. */
+  checkTimers(): Promise<void>;
+}
+
 export class CompletionScanner implements Service {
   readonly #context: ServiceContext;
   readonly #options: Required<ScannerOptions>;
-  readonly #rescue: (suspects: readonly Suspect[]) => Promise<unknown>;
+  readonly #rescuers: Rescuers;
   readonly #job: PeriodicJob;
   /** The rows read for the current page. They are added to `counters.scannedRows` only when the page is finished. */
   #pageRows = 0;
   /** The time of the failure, for each slice of the checkpoint table whose latest page could not be scanned. */
   readonly #failedAt = new Map<number, number>();
 
-  /** @param rescue sends each suspect to its topic's owner. `rescue([])` checks this server's system timers */
-  constructor(
-    context: ServiceContext,
-    options: ScannerOptions,
-    rescue: (suspects: readonly Suspect[]) => Promise<unknown>,
-  ) {
+  constructor(context: ServiceContext, options: ScannerOptions, rescuers: Rescuers) {
     const { rowsPerSecond = SCANNER.rowsPerSecond.default, intervalMs = SCANNER.intervalMs.default } = options;
     this.#context = context;
     this.#options = { rowsPerSecond, intervalMs };
-    this.#rescue = rescue;
+    this.#rescuers = rescuers;
     const pauseMs = Math.min(START_DELAY_MS, intervalMs);
     const step = () => this.#scanNextPage().catch((error: unknown) => Promise.reject(toQueueError(error)));
     const job = { action: 'scan the checkpoints', pauseMs, step };
@@ -99,10 +102,9 @@ export class CompletionScanner implements Service {
     const { rows, next } = await store.checkpoints.page(progress.shard, after, KNOBS.scannerPageRows);
     await this.#spend(rows.length);
     const suspects = await this.#suspectsAmong(rows.filter(isActive));
-    if (suspects.length > 0) await this.#rescue(suspects);
-    // Checks this server's system timers at the end of each pass, by calling `#rescue` without suspects. Otherwise a
-    // server without active logs would never notice that the timer for its schedules is lost.
-    if (next === null) await this.#rescue([]);
+    if (suspects.length > 0) await this.#rescuers.rescue(suspects);
+    // A server without active logs gets no suspects, but it can still lose the timer for its schedules.
+    if (next === null) await this.#rescuers.checkTimers();
 
     const position = {
       ...{ afterTopic: next ?? '', startedAt },

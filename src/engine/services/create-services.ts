@@ -13,7 +13,7 @@ import { TimerLookahead } from '../parking/timer-lookahead.ts';
 import type { Suspect } from '../scanner-messages.ts';
 import { isDamageError } from '../state/state.ts';
 import { TYPICAL_TOPIC_BYTES } from '../state/topic.ts';
-import { CompletionScanner } from './completion-scanner.ts';
+import { CompletionScanner, type Rescuers } from './completion-scanner.ts';
 import { promoteDelayed } from './delayed-promoter.ts';
 import { HistoryRecorder } from './history-recorder.ts';
 import { IsolatingJob } from './isolating-job.ts';
@@ -117,15 +117,18 @@ export function createServices(context: ServiceContext) {
     scheduleRunner: perSchedule('fire a schedule', 200, (engine, name) => fire(engine, name, log)),
   };
   const rescuer = new Rescuer(context, jobs);
-  const rescue = (suspects: readonly Suspect[]) =>
-    suspects.length > 0 && env.cluster ? env.cluster.rescue(suspects) : run(() => rescuer.rescue(suspects));
+  const rescueHere = (suspects: readonly Suspect[]) => run(() => rescuer.rescue(suspects));
+  const rescuers: Rescuers = {
+    rescue: (suspects) => env.cluster?.rescue(suspects) ?? rescueHere(suspects),
+    checkTimers: () => rescueHere([]),
+  };
   const recorder = new HistoryRecorder(context);
   const periodic = {
     historyRecorder: env.recordsHistory ? every(INTERVAL_MS, 'record the history', () => recorder.step()) : null,
     runRecorder: env.recordsHistory
       ? every(RECORD_RUNS_MS, 'record the runs of schedules', () => recordRuns(context))
       : null,
-    completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescue),
+    completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescuers),
     prefixRefresher:
       store.shards > 1
         ? every(2_000, 'read the settings of prefixes', () => run(() => refreshPrefixes(engine, log)))

@@ -8,7 +8,7 @@ import { lapse } from '../commands/retry.ts';
 import type { Engine } from '../engine.ts';
 import { forAll } from '../state/cache-miss.ts';
 import { byOrder } from '../state/ordered-topics.ts';
-import { withinBytes } from '../state/steps.ts';
+import { largeBytesAt, withinBytes } from '../state/steps.ts';
 import { changed, dueTime, endsAtTimeOut } from '../state/task-row.ts';
 import type { Log } from '../state/topic.ts';
 import { end, expire } from '../state/transitions.ts';
@@ -33,7 +33,7 @@ export async function reapLeases(engine: Engine, name: string): Promise<boolean>
   const now = env.now();
   for (const log of topic.logs.toSorted(byOrder)) {
     const ids = log.open?.due(now) ?? [];
-    const step = withinBytes(ids.slice(0, engine.steps.rows), (id) => log.largeBytesAt(id));
+    const step = withinBytes(ids.slice(0, engine.steps.rows), (id) => largeBytesAt(log, id));
     await engine.inShrinkingSteps(name, step, (some) => {
       if (state.topics.get(name) !== topic) return;
       const open = some.filter((id) => log.open?.has(id));

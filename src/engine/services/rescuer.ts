@@ -14,7 +14,7 @@ import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
 import { isBeforeWakeUp, isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
 import type { SystemTimer } from '../scheduling/timer-queue.ts';
 import { advanceCursors } from '../state/checkpoints.ts';
-import { inSteps } from '../state/steps.ts';
+import { inSteps, largeBytesAt } from '../state/steps.ts';
 import { dueTime, isOpen, isSettled } from '../state/task-row.ts';
 import type { Log, Topic } from '../state/topic.ts';
 import { toQueueError } from '../store-errors.ts';
@@ -45,7 +45,7 @@ export class Rescuer {
     this.#jobs = jobs;
   }
 
-  /** Repairs the suspects that this server owns, and ignores the others. */
+  /** Repairs the suspects that this server owns, and ignores the others. It also checks the system timers. */
   async rescue(suspects: readonly Suspect[]): Promise<void> {
     const { engine, warn, sleep } = this.#context;
     const first = await this.#examine(suspects);
@@ -286,7 +286,7 @@ export class Rescuer {
       return hasEnded && !pendingReports.has(row, graceUntil) && !leaseReaper.has(topic.name);
     };
     const symptoms: Symptom[] = [];
-    for (const step of inSteps(ids, (id) => log.largeBytesAt(id))) {
+    for (const step of inSteps(ids, (id) => largeBytesAt(log, id))) {
       if (leaseReaper.has(topic.name)) break;
       for (const { id, version } of await engine.step(topic.name, () => rowsOf(step).filter(isStalled))) {
         const repair = async (): Promise<void> => {

@@ -15,7 +15,8 @@ type RowSizes = Pick<CheckpointRow, 'largeBytes' | 'largeUntil'>;
 /**
  * An upper bound for the size of the task with this id, and of all later ones. 0: these tasks are known to be small.
  */
-export const largeBytesAt = (log: RowSizes, id: number): number => (id < log.largeUntil ? log.largeBytes : 0);
+export const largeBytesAt = (log: RowSizes | undefined, id: number): number =>
+  log !== undefined && id < log.largeUntil ? log.largeBytes : 0;
 
 /** How many tasks of a log, starting at an id, fit into `KNOBS.stepBytes`. Infinity: they are all small. */
 export const rowsWithinBytes = (log: RowSizes, from: number): number =>
@@ -26,7 +27,7 @@ export const stepSize = (log: RowSizes, from: number): number => Math.min(KNOBS.
 
 /** An upper bound for the size of a task's row. 0: the row is small, or its topic is not resident. */
 export const largeBytesOf = (topics: ReadonlyMap<string, Topic>, { topic, tier, id }: KeyOf<'task'>): number =>
-  topics.get(topic)?.find(tier)?.largeBytesAt(id) ?? 0;
+  largeBytesAt(topics.get(topic)?.find(tier), id);
 
 /**
  * Runs a step of up to `count` items. Each time the decision is too large, retries with a quarter of the items.
@@ -75,7 +76,7 @@ export function* inSteps<T>(items: readonly T[], bytesOf: (item: T) => number): 
 export function* stepsOf(log: Log, steps: { readonly rows: number }): Generator<readonly KeyOf<'task'>[]> {
   const { topic, tier, scanCursor, nextId } = log;
   const keyOf = (id: number): KeyOf<'task'> => ({ topic: topic.name, tier, id });
-  for (const ids of inSteps([...(log.open ?? [])], (id) => log.largeBytesAt(id))) yield ids.map(keyOf);
+  for (const ids of inSteps([...(log.open ?? [])], (id) => largeBytesAt(log, id))) yield ids.map(keyOf);
   for (let from = scanCursor; from < nextId; ) {
     const length = Math.min(stepSize(log, from), steps.rows, nextId - from);
     yield Array.from({ length }, (_, index) => keyOf(from + index));

@@ -106,11 +106,6 @@ export class Log {
     return this.open === null ? 0 : this.open.size - this.leased - this.delayed;
   }
 
-  /** An upper bound for the size of the task with this id. 0: the task is known to be small. */
-  largeBytesAt(id: number): number {
-    return id < this.largeUntil ? this.largeBytes : 0;
-  }
-
   /** Sets all columns from a row, for a load or a rollback. */
   restore({ topic: _name, ...columns }: CheckpointRow): void {
     Object.assign(this, columns);

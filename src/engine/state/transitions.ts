@@ -21,6 +21,7 @@ import {
 } from '../../storage/tables.ts';
 import { invariant } from './invariants.ts';
 import type { State } from './state.ts';
+import { largeBytesAt } from './steps.ts';
 import { type AnyTask, parsePlace, parseTaskId, placeIdOf, placeOf } from './task-id.ts';
 import { changed, successor } from './task-row.ts';
 import type { Topic } from './topic.ts';
@@ -255,7 +256,7 @@ function releaseHeld(state: State, ended: AnyTask, now: number): void {
  */
 export function heldBytes(state: State, { topic, uid, messageId }: AnyTask): number {
   if (messageId === null || state.get('message', { topic, key: messageIdKey(messageId) })?.heldBy !== uid) return 0;
-  return state.topic(topic).find(DELAYED_TIER)?.largeBytesAt(0) ?? 0;
+  return largeBytesAt(state.topic(topic).find(DELAYED_TIER), 0);
 }
 
 /** Ends the wait of a debounced task (see `HELD`): the task gets the due time that its enqueue asked for. */
