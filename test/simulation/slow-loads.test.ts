@@ -45,6 +45,6 @@ test('a topic stays available if a hand-over of another shard discards its slow 
     const residents = evict.mock.contexts[0] as Residents;
     const leasing = queue.lease({ topics: ['slow'] });
     await loop.sleep(15);
-    Array.from(residents.handOver(() => false, 1));
+    residents.handOver(() => false, 1).next();
     expect(await leasing).toHaveLength(1);
   }));
