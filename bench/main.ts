@@ -41,6 +41,7 @@ const ON_CASSANDRA: Record<ScenarioOn<'cassandra'>, Scenario<CassandraStores>> =
   'fan-out': fanOut,
   failover,
   scale: clusterScale,
+  scanner,
   hostile,
   'each-attack': eachAttack,
 };

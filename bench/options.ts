@@ -15,7 +15,7 @@ const SCENARIOS = {
     on: ['sqlite', 'cassandra'],
     about: '30,000,000 topics in 20 GB of disk; on Cassandra, 2,000,000 and a crawl',
   },
-  scanner: { on: ['sqlite'], about: 'processor time of the completion scanner, with 100,000 waiting topics' },
+  scanner: { on: ['sqlite', 'cassandra'], about: 'processor time of the completion scanner' },
   dashboard: { on: ['sqlite'], about: 'page load and search with 1,000,000 topics; needs Chromium' },
   hostile: { on: ['sqlite', 'cassandra'], about: "a tenant's latency while another API key attacks the server" },
   'each-attack': { on: ['sqlite', 'cassandra'], about: 'the same for each attack alone' },
@@ -38,7 +38,7 @@ const DEFAULT_ROUNDS = { sqlite: 7, cassandra: 5 } as const;
 
 /** Options that only some scenarios accept. */
 const ONLY_FOR = {
-  topics: ['scale', 'dashboard', 'many-topics', 'failover'],
+  topics: ['scale', 'scanner', 'dashboard', 'many-topics', 'failover'],
   slower: ['dashboard'],
   seconds: ['scale', 'soak', 'hostile', 'each-attack'],
   attack: ['hostile', 'each-attack'],

@@ -4,37 +4,47 @@
  * would not work, because the noise is larger than the difference.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { Queue } from '../../src/index.ts';
 import type { BenchOptions } from '../options.ts';
 import { openBuiltQueue } from '../support/build.ts';
 import { fillTopics } from '../support/rates.ts';
 import { atMost, type Row, valueRow } from '../support/report.ts';
-import { median } from '../support/rounds.ts';
 import type { Stores } from '../support/stores.ts';
 
 /** The wait before the first round, because the scanner begins ten seconds after the queue opens. */
 const START_MS = 11_000;
 
-export async function scanner(stores: Stores, { quick, rounds, progress }: BenchOptions): Promise<readonly Row[]> {
-  const [topics, roundMs] = quick ? [1_000, 3_000] : [100_000, 10_000];
-  const store = stores.fresh();
-  progress(`scanner: filling ${topics} topics`);
+export async function scanner(stores: Stores, options: BenchOptions): Promise<readonly Row[]> {
+  const [topics, store] = [options.topics ?? (options.quick ? 1_000 : 100_000), stores.fresh()];
+  options.progress(`scanner: filling ${topics} topics`);
   const producer = await openBuiltQueue(store);
   await fillTopics(producer, topics, (index) => `t/${index}`, 1);
   await producer.stop();
 
-  // Reopens the queue, so that the topics are not in memory. The scanner then has the most to read.
-  const queue = await openBuiltQueue(store);
-  await sleep(START_MS);
-  const shares: number[] = [];
+  const baseline = await measureIdle(await openBuiltQueue(store, { scanner: { rowsPerSecond: 1 } }), options);
+  const { share, scannedRows } = await measureIdle(await openBuiltQueue(store), options);
+  if (scannedRows === 0) throw new Error('the scanner has read no row, so its cost was not measured');
+  return [
+    valueRow('scanner', 'processor time of the scanner', share - baseline.share, '% of a core', atMost(2)),
+    valueRow('scanner', 'processor time of an idle queue without it', baseline.share, '% of a core'),
+  ];
+}
+
+/** Measures the percentage of a core that a queue takes without calls, and then stops the queue. */
+async function measureIdle(queue: Queue, { quick, rounds, progress }: BenchOptions) {
+  const roundMs = quick ? 3_000 : 10_000;
+  // A queue preloads its topics if they fit into memory. That is not the scanner's work.
+  for (let resident = -1; resident < queue.status().residentTopics; await sleep(START_MS))
+    resident = queue.status().residentTopics;
+  // Measures one long period, because the scanner works in bursts. A median of short periods could miss them.
+  const [usage, startedAt] = [process.cpuUsage(), performance.now()];
   for (let round = 1; round <= rounds; round++) {
     progress(`scanner, round ${round}/${rounds}`);
-    const before = process.cpuUsage();
     await sleep(roundMs);
-    const { user, system } = process.cpuUsage(before);
-    shares.push(((user + system) / 1000 / roundMs) * 100);
   }
+  const { user, system } = process.cpuUsage(usage);
+  const share = (100 * (user + system)) / 1_000 / (performance.now() - startedAt);
   const { scannedRows } = queue.status();
   await queue.stop();
-  if (scannedRows === 0) throw new Error('the scanner has read no row, so its cost was not measured');
-  return [valueRow('scanner', 'processor time of an idle queue', median(shares), '% of a core', atMost(2))];
+  return { share, scannedRows };
 }

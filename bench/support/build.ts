@@ -3,12 +3,13 @@
  * `keepNames` adds a call for each closure.
  */
 import type { Queue } from '../../src/api/queue.ts';
+import type { OpenOptions } from '../../src/open.ts';
 
 /** Imports a module by its path below dist/. */
 export const built = async <Module>(file: string): Promise<Module> =>
   (await import(new URL(`../../dist/${file}`, import.meta.url).href)) as Module;
 
-export async function openBuiltQueue(store: string): Promise<Queue> {
+export async function openBuiltQueue(store: string, options: Pick<OpenOptions, 'scanner'> = {}): Promise<Queue> {
   const { openQueue } = await built<typeof import('../../src/open.ts')>('open.js');
-  return openQueue({ store });
+  return openQueue({ store, ...options });
 }

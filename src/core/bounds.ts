@@ -164,7 +164,7 @@ function assertBounds(): void {
 }
 assertBounds();
 
-/** The completion scanner's options. At 500 rows a second, one server checks a million active topics in 100 minutes. */
+/** The completion scanner's options. By default, a million active topics take 100 minutes, or 12 hours on Cassandra. */
 export const SCANNER = {
   rowsPerSecond: { min: 1, default: 500, max: 1_000_000 },
   intervalMs: { min: 100, default: 60_000, max: 7 * 86_400_000 },

@@ -90,7 +90,7 @@ export const QueueStatus = Strict({
   loads: Count('Topics that the server has loaded into memory.'),
   evictions: Count('Topics that the server has evicted from memory.'),
   rounds: Count('Rounds that the feeder has finished over the topics of one shard and selection.'),
-  scannedRows: Count('Rows that the completion scanner has read.'),
+  scannedRows: Count('Rows that the completion scanner has read. A query counts as ten.'),
   repairs: Count('Faults that the completion scanner has repaired on this server.'),
 });
 

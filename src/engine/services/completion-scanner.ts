@@ -149,7 +149,8 @@ export class CompletionScanner implements Service {
       return logs;
     });
     // Each log costs two reads: the check of its index entries here, and the owner's own read of its checkpoint.
-    await this.#spend(2 * logs.length);
+    // On a remote store, each of these reads is a query.
+    await this.#spend(2 * logs.length * (engine.commits.isRemote ? QUERY_ROWS : 1));
     const suspects: Suspect[] = [];
     for (const log of logs) {
       const { topic, tier } = log;

@@ -146,7 +146,11 @@ export const COUNTERS: readonly Metric<number>[] = [
     'Rounds that the feeder has finished over the topics of one shard and selection.',
     ({ status }) => status.rounds,
   ],
-  ['ebbmark_scanner_rows_total', 'Rows that the completion scanner has read.', ({ status }) => status.scannedRows],
+  [
+    'ebbmark_scanner_rows_total',
+    'Rows that the completion scanner has read. A query counts as ten.',
+    ({ status }) => status.scannedRows,
+  ],
   ['ebbmark_scanner_repairs_total', 'Faults that the completion scanner has repaired.', ({ status }) => status.repairs],
   [
     'ebbmark_store_errors_total',

@@ -38,11 +38,15 @@ export const LEASE_GRACE_MS = 10_000;
 export const WRITE_BEHIND_MS = 5_000;
 
 /** Draws the budgets of an engine. Small caches force it to evict and reload rows. */
-export const drawBudgets = (random: Random, { timeScale, topicBytes, budgets }: Scenario) => ({
+export const drawBudgets = (random: Random, { store, timeScale, topicBytes, budgets }: Scenario) => ({
   cacheBytes: random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]),
   spareTopics: random.pick([0, 1, 10_000]),
   topicBytes,
-  scanner: { intervalMs: random.pick([300, 2_000, 10_000]) * timeScale },
+  // Both stores check about 170 logs a second. On Cassandra, a log costs seven times as much of the budget.
+  scanner: {
+    intervalMs: random.pick([300, 2_000, 10_000]) * timeScale,
+    rowsPerSecond: store === 'cassandra' ? 3_500 : 500,
+  },
   recordsHistory: random.chance(0.5),
   isTenantActive: random.pick([() => false, () => true]),
   ...budgets,

@@ -750,7 +750,7 @@ class QueueStatus(Model):
     rounds: int
     """Rounds that the feeder has finished over the topics of one shard and selection."""
     scanned_rows: int
-    """Rows that the completion scanner has read."""
+    """Rows that the completion scanner has read. A query counts as ten."""
     repairs: int
     """Faults that the completion scanner has repaired on this server."""
 
