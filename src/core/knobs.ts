@@ -268,6 +268,8 @@ export const KNOBS = {
   handoutLeases: 50_000,
   /** The period at which a server deletes the journals of former servers. */
   journalCleanerMs: 60_000,
+  /** More former servers than this indicate a crash loop, and their journals are deleted sooner. */
+  formerServers: 64,
   /** The number of API keys that the write fence tracks separately. Evicted keys share one minimum epoch. */
   fencedKeys: 100,
   /** The duration of one long poll at a peer. */

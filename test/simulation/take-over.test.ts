@@ -2,7 +2,7 @@
 import { expect, test, vi } from 'vitest';
 import { ShardTable } from '../../src/storage/cassandra/shard-table.ts';
 import { CassandraStore } from '../../src/storage/cassandra/store.ts';
-import { JOURNAL } from '../../src/storage/cassandra/wide-tables.ts';
+import { JOURNAL, SERVER } from '../../src/storage/cassandra/wide-tables.ts';
 import { StoreUnavailableError } from '../../src/storage/store.ts';
 import { inCluster } from './story.ts';
 import { tokenOfRow } from './wide-column/memory-database.ts';
@@ -89,3 +89,16 @@ test('a server that is fenced during its first poll joins again, without an unha
     await loop.sleep(2 * DAY_MS);
     await servers.untilHealthy();
   }));
+
+test('the rows of servers in a crash loop are deleted within minutes (Q10)', () => {
+  setKnobs({ formerServers: 3 });
+  return inCluster({ servers: 1, shards: 2, timeScale: 1_000 }, async ({ loop, servers, data }) => {
+    for (let crashes = 0; crashes < 8; crashes++) {
+      servers.running[0]!.process.exit('kill');
+      await servers.untilHealthy();
+    }
+    expect(data.rowsOf(SERVER)).toHaveLength(9);
+    await loop.sleep(13 * 60_000);
+    expect(data.rowsOf(SERVER).length).toBeLessThanOrEqual(1 + 3);
+  });
+});

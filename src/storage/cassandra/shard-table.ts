@@ -16,6 +16,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { FairSemaphore } from '../../core/fair-semaphore.ts';
 import { groupBy } from '../../core/group-by.ts';
+import { KNOBS } from '../../core/knobs.ts';
 import { within } from '../../core/runtime.ts';
 import { writeIf } from './conditional.ts';
 import {
@@ -74,6 +75,8 @@ const COLUMNS = ['shard', 'owner', 'since'];
  * commit.
  */
 const KEEP_JOURNAL_MS = 86_400_000;
+/** Replaces KEEP_JOURNAL_MS during a crash loop. Each poll reads all journals, so thousands must not pile up. */
+const CRASH_LOOP_KEEP_MS = 600_000;
 
 export class ShardTable {
   readonly #keyspace: Keyspace;
@@ -291,17 +294,18 @@ export class ShardTable {
     const shards = await this.#readIfChanged();
     const { database, clock } = this.#keyspace;
     const owners = new Set(shards.map(({ owner }) => owner));
-    for (const { name, secret, revision } of servers) {
-      if (owners.has(name)) continue;
+    const others = servers.filter(({ name }) => !owners.has(name));
+    const keepMs = others.length > KNOBS.formerServers ? CRASH_LOOP_KEEP_MS : KEEP_JOURNAL_MS;
+    for (const { name, secret, revision } of others) {
       if (revision !== null) {
-        // Closes a journal that has had no commit for `KEEP_JOURNAL_MS`, so that the next `cleanUp` deletes it. Its
+        // Closes a journal that has had no commit for `keepMs`, so that the next `cleanUp` deletes it. Its
         // server owns no shard, so no failover would close it.
-        if (clock.now() - revision / 1_000 >= KEEP_JOURNAL_MS) await closeJournal(this.#keyspace, name);
+        if (clock.now() - revision / 1_000 >= keepMs) await closeJournal(this.#keyspace, name);
         continue;
       }
       const last = (await readLastRevision(this.#keyspace, name)) / 1_000;
       const hasLeft = secret === '';
-      if (!hasLeft && clock.now() - last < KEEP_JOURNAL_MS) continue;
+      if (!hasLeft && clock.now() - last < keepMs) continue;
       const time = this.#journal.nextTime();
       await database.write([{ kind: 'delete', table: JOURNAL, key: { server: name }, time }]);
       await database.write([{ kind: 'delete', table: SERVER, key: { part: PART, server: name }, time }]);

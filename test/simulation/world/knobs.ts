@@ -100,6 +100,7 @@ const SMALL: Readonly<Record<keyof Knobs, readonly number[]>> = {
   concurrentRows: [20, 400],
   carriedBytes: [30_000, 100_000],
   fencedKeys: [1],
+  formerServers: [1, 4],
 };
 
 /** Each knob with its first value in `SMALL`, which is usually the smallest. */
