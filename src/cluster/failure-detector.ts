@@ -23,8 +23,8 @@ const PROBE_MS = 50;
 /** The upper limit of `leaseTimeoutMs`. It allows for two commits and some reads on a very slow store. */
 const MAX_LEASE_TIMEOUT_MS = 8_000;
 /**
- * How long `leaseTimeoutMs` remembers the slowest lease call. If each fast call lowered the time-out at once, all slow
- * calls would fail (Q8).
+ * How long a peer's slowest lease call determines `leaseTimeoutMs`. If only the latest call counted, one fast call
+ * would shorten the time-out, and the next slow call would fail (Q8).
  */
 const SLOWEST_KEPT_MS = 60_000;
 

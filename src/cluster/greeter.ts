@@ -20,8 +20,8 @@ import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './pee
 type Reply = readonly string[] | null;
 
 /**
- * How long replies to greetings list the members in `#missed`: about two attempts to join. A member stays listed beyond
- * that while its link is cut.
+ * After this server fails to greet a member, it reports that failure to joining servers for this long (see `answer`).
+ * That covers about two attempts to join. A member whose link is cut is reported without a time limit.
  */
 const MISSED_MS = 30_000;
 /**

@@ -126,14 +126,15 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
-    // Calls that only prefetch (`ahead` equals `max`) get their own entry in `#rotations`. Some tasks cannot be
-    // prefetched. With a shared entry, these calls could use up all turns of the server that has such tasks.
+    // Prefetch-only calls (`ahead` equals `max`) go round the servers separately from normal calls. Otherwise they
+    // could take every turn of one server, and its tasks that forbid prefetching would starve.
     const key = request.ahead === (request.max ?? 1) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
-      // `trustsReports`: the call may return empty without asking the peers whose watches show no ready task. That is
-      // safe if the call waits long enough for a late report, or a long poll follows it (`precedesWait`). With one
-      // owner, `precedesWait` is ignored, because the watch closes between the two calls.
+      // A watch can report a peer's new task late. So before a call returns empty, it asks all peers directly, unless:
+      // - The call waits long enough to get a late report.
+      // - A long poll follows (`precedesWait`) and will get the report. This needs several owners, because only then do
+      //   the watches stay open between calls.
       const trustsReports = waitMs >= TRUSTED_WAIT_MS || (precedesWait && countOf({ isHere, others }) > 1);
       const asksAll = !trustsReports && this.#env.monotonic() - startedAt >= waitMs;
       const asked = asksAll ? others : others.map((source) => unlessQuiet(source, selection.watchAt(source)));
@@ -201,9 +202,8 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // A server counts from the highest tier down, and stops at `max` tasks. Below that tier (`cutOffAt`), its counts
-      // are unknown, so going on could break the priority order. Returns the tasks leased so far, or counts the lower
-      // tiers if there are none.
+      // Stops at a tier in which a server's count reached `max`. That server has not counted its lower tiers, so going
+      // on could skip its tasks and break the priority order. If the call has no task yet, asks for the missing counts.
       if (!cutOffAt.includes(tier)) continue;
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;
@@ -264,8 +264,9 @@ export class LeaseFanOut {
   /**
    * Releases tasks that a call has leased but cannot deliver, and makes the next call begin at a random server.
    *
-   * A fixed order could starve a rate-limited topic (Q8). One call asks the topic's owner second, and has to release
-   * the tasks. They still use up the rate limit. So the next call, which asks that owner first, gets none of them.
+   * With a fixed rotation, a rate-limited topic on server B could starve in this cycle (Q8):
+   * 1. A call leases from A, then from B, and has to release B's tasks. They still use up the rate limit.
+   * 2. The next call begins at B, but the rate limit allows no task.
    */
   #release(round: Round, tasks: readonly LeasedTask[]): void {
     if (tasks.length === 0) return;

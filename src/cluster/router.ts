@@ -205,9 +205,9 @@ export class Router {
       }
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
-      // Gives up `ownerWaitMs` after the first failure of an outage. A long poll or bulk call can span several
-      // failovers, and each counts as a new outage. The router assumes that the previous outage ended if this attempt
-      // began after a change of owners and ran longer than `PEER_TIMEOUT_MS`.
+      // Retries for at most `ownerWaitMs` per outage. A long poll or bulk call can live through several outages, so
+      // this resets `outage` if the call has worked in between. An attempt counts as having worked if it began after a
+      // change of owners, and ran longer than `PEER_TIMEOUT_MS`.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };

@@ -334,7 +334,7 @@ export class ShardManager {
    */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;
-    // Does not wait for an owner without a `candidate` address, such as a CLI command with `--store`: it never joins.
+    // Does not wait if `first` is not trying to join (`candidate` is null), like a CLI command with `--store`.
     return this.#announcedPeers.length === 0 && first?.name !== this.name && first?.candidate !== null;
   }
 

@@ -36,8 +36,8 @@ interface RunningWrite {
 
 export class WriteFence {
   /**
-   * Identifies this process as a caller. It sends the same id to every peer, so its floors still apply when a peer
-   * rejoins under a new name.
+   * The id under which peers store this process's floors (lowest accepted epochs). It does not depend on the peer's
+   * name, so a peer that rejoins under a new name still refuses late writes.
    */
   readonly #id: string;
   #epoch = 0;

@@ -33,11 +33,11 @@ export function decisionBytes({ changedRows, editedNames }: State): number {
 }
 
 /**
- * The bytes that the latest decision reserves in its commit for new payloads, results and progress. If such content
- * cannot be written ahead, the commit must carry it.
+ * The bytes that the latest decision reserves in its commit for new payloads, results and progress. Large content is
+ * normally written before the commit. If that is not possible, the commit must have room for it.
  *
- * The reserve is a third of the content's length. So a commit of 1 MiB is full at about 3 million characters. These
- * take about 9 MB in the worst case, which is within the store's limit.
+ * Reserving one byte per three characters is enough. A commit is full at 1 MiB, and so holds about 3 million
+ * characters. At three bytes each, that is 9 MB, below the store's limit of 12 MiB.
  */
 export function contentReserve({ changedRows }: State): number {
   let length = 0;

@@ -123,8 +123,8 @@ export class DerivedState implements StateObserver {
     } catch (error) {
       state.quarantine(topic, (error as Error).message);
     }
-    // Parks a topic with ready tasks, so that being loaded does not let it overtake topics that wait for the feeder.
-    // The exception is a shard in `shards.loaded`: the feeder does not search it, so the topic would stay parked.
+    // Parks a loaded topic that has ready tasks, so that it cannot overtake other topics that wait for the feeder. Does
+    // not park it if its shard is fully in memory: the feeder skips such shards, and would never unpark it.
     topic.isParked = topic.hasReady(null) && !this.#engine.shards.loaded.has(topic.shard);
     state.residents.update(topic);
     leases.recharge(topic);

@@ -490,8 +490,8 @@ export class Engine {
     const until = this.env.monotonic() + this.steps.sliceMs;
     waiters.serve(() => this.commits.isFull || this.env.monotonic() > until);
     this.indexEntries.update();
-    // Sends another commit soon if woken lease calls are left, because they are served only before a commit. `sendNow`
-    // keeps other calls from filling that commit first.
+    // If `serve` did not get to all woken lease calls, starts another commit, which runs `serve` again. It uses
+    // `sendNow`, so that other calls cannot fill that commit first.
     if (waiters.hasWoken) this.env.soon(() => this.commits.sendNow());
   }
 

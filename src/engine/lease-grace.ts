@@ -18,8 +18,8 @@ const LEASE_GRACE_MS = 10_000;
  */
 const WORKING_SECONDS = 40;
 /**
- * `WORKING_SECONDS` for the completion scanner. The lease reaper may sleep until the last grace period ends. So the
- * scanner waits longer, or it would report a lease as stalled before the reaper has had its chance.
+ * The completion scanner uses this longer limit instead of `WORKING_SECONDS`. The lease reaper may sleep until a grace
+ * period ends. With equal limits, the scanner could report a lease as stalled before the reaper wakes up.
  */
 export const SCANNER_WORKING_SECONDS = WORKING_SECONDS + (2 * LEASE_GRACE_MS) / 1_000;
 /** The size limit of each of the caches `#refusedAt` and `#evictedAt`. */
@@ -42,8 +42,8 @@ export class LeaseGrace {
     },
   });
   /**
-   * For each topic, the time in the entry that `#refusedAt` has evicted last. A lease without its own entry uses this
-   * time. Otherwise a flood of reports with forged lease ids could evict real leases, and end their grace (Q10).
+   * A fallback for leases that `#refusedAt` has evicted: the time of each topic's last evicted entry. Without it, a
+   * flood of forged lease ids could push real leases out of `#refusedAt`, and end their grace early (Q10).
    */
   readonly #evictedAt = new LRUCache<string, number>(REFUSALS);
   /** The times of the last durable commits that were at least a second apart, the oldest first. */

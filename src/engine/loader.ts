@@ -386,9 +386,9 @@ export class Loader {
   }
 
   /**
-   * Reads the prefixes of topics, but does not make them resident yet. A prefix is evicted only together with its last
-   * topic. So if the topics failed to load, resident prefixes would stay for ever.
-   * @returns a function that gives the row of a prefix that is not resident. Null: it has none
+   * Reads the prefix rows of topics, without making the prefixes resident. Only the eviction of its last topic evicts a
+   * prefix. So a resident prefix whose topics then failed to load would leak.
+   * @returns a lookup for the row of a prefix that is not resident. It returns null if there is no such row
    */
   async #readPrefixes(names: readonly string[]): Promise<RowOfPrefix> {
     const { state } = this.#context;
@@ -402,8 +402,8 @@ export class Loader {
     }
     const rows = absent.size === 0 ? [] : await this.#readInSteps([...absent.values()]);
     const stored = new Map(rows.filter((row) => row !== null).map((row) => [idOf(row), row]));
-    // Uses the objects in `resident` even if they were evicted during the read. They are still up to date, because the
-    // cache pin prevents the eviction of any prefix that changes during the read.
+    // A prefix in `resident` may have been evicted during the read, but its values are still current. If it had
+    // changed, the cache pin would have prevented its eviction.
     return (key) => resident.get(idOf(key))?.toRow() ?? stored.get(idOf(key)) ?? null;
   }
 
@@ -413,8 +413,8 @@ export class Loader {
     const size = store.shards > 1 ? KNOBS.prefixesPerStep : keys.length;
     const rows: (PrefixCountRow | null)[] = [];
     while (rows.length < keys.length) {
-      // The leading slash gives the load its own queue: `/crawl` instead of `crawl`. A running load blocks eviction, so
-      // it must not wait behind the tenant's other steps.
+      // Waits in the step scheduler as `/crawl` instead of `crawl`, to bypass that tenant's other queued steps. The
+      // load must finish quickly, because it blocks eviction while it runs.
       if (rows.length > 0) await steps.turn(`/${keys[rows.length]!.prefix.split('/', 1)[0]}`);
       rows.push(...(await store.read('prefixCount', keys.slice(rows.length, rows.length + size))));
     }

@@ -48,7 +48,9 @@ export class BatchReader<R> {
     this.#stopping = stopping;
   }
 
-  /** Reads a batch of at most `max` steps. After the first step, it waits at most `batch.ms` for more. Never rejects. */
+  /**
+   * Reads a batch of at most `max` steps. After the first step, it waits at most `batch.ms` for more. Never rejects.
+   */
   async fill(max: number): Promise<ReadBatch<R>> {
     const { batch, environment, callTimeoutMs, badRecords } = this.#context;
     const steps: (Step<R> | BadStep)[] = [];

@@ -17,8 +17,8 @@ export interface Batch<R> {
   readonly error: string | null;
   readonly failingMs?: number;
   /**
-   * True if the batch marks the input as dead or rejects a record, because of an earlier failure. If this commit fails
-   * too, the database may have caused both failures. So the committer answers `postponed` instead of retrying.
+   * True if the batch blames an earlier failure on the data: it marks the input as dead, or rejects a record. If this
+   * commit fails too, the database may be at fault instead. So the committer answers `postponed`, and does not retry.
    */
   readonly isVerdict: boolean;
 }
@@ -101,7 +101,7 @@ export class Committer<R, T> {
   async #run(): Promise<void> {
     this.#yieldedAt = this.#context.environment.monotonic();
     for (let group = this.#take(); group.length > 0; group = this.#take()) {
-      // Tries a group only once before bisecting it, if one of its inputs has failed before (reduced `maxRecords`).
+      // A reduced `maxRecords` means that the input has failed before. Its group is then split after one failed commit.
       const isSuspect = group.some(({ work }) => work.maxRecords < this.#context.batch.records);
       await this.#commit(group, isSuspect ? 1 : ATTEMPTS);
       for (const { bytes } of group) this.#bytes -= bytes;
@@ -214,8 +214,8 @@ export class Committer<R, T> {
       if (standing === undefined) answer({ is: 'given up' });
       else if (standing.is === 'new' && work.standing.is === 'new') {
         if (!isRefused) return retry();
-        // The sink refused a new input, because another worker may have finished it, and its row may be pruned.
-        // `taken` makes the worker release the message. The queue redelivers it only if it is still unacknowledged.
+        // The sink cannot tell whether the input is new, or was finished by another worker and then pruned. Answering
+        // `taken` releases the message, so the queue decides: it redelivers only an unacknowledged message.
         answer({ is: 'overtaken', standing: { is: 'taken', staleInMs: 0 } });
       } else if (standing.is === 'dead' && state === 'dead') answer({ is: 'committed' });
       else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });

@@ -1,6 +1,6 @@
 /**
- * Copies records for `write`. A failed commit is repeated with the same records, so a `write` that changes them in place, such as
- * `order.price *= 100`, would otherwise change them again.
+ * Copies records for `write`. A failed commit is repeated with the same records, so a `write` that changes them in
+ * place, such as `order.price *= 100`, would otherwise change them again.
  */
 import type { Step } from './ports.ts';
 
@@ -26,8 +26,9 @@ export class LazyStep<R> implements Step<R> {
 export const freshRecord = <R>(step: Step<R>): R => (step instanceof LazyStep ? step.record : copyOf(step.record));
 
 /**
- * Copies the arrays, plain objects, dates and bytes in a value. It shares instances of other classes, which `structuredClone`
- * would turn into plain objects. It does not recurse, because JSON can be nested deeper than the stack.
+ * Copies the arrays, plain objects, dates and bytes in a value. It shares instances of other classes, which
+ * `structuredClone` would turn into plain objects. It does not recurse, because JSON can be nested deeper than the
+ * stack.
  */
 export function copyOf<V>(root: V): V {
   /** The copy of each array and object, so that shared values and cycles keep their shape. */

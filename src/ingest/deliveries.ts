@@ -8,7 +8,7 @@ import type { Message } from './ports.ts';
  *
  *      received ──▶ acknowledged   all inputs are done or dead, or there were none
  *          ├──────▶ released       an input is unfinished. The queue delivers the message again after a delay
- *          └──────▶ left           a part is malformed, or cannot be opened. The deadline passes, which counts as an attempt
+ *          └──────▶ left           a part is malformed, or cannot be opened. It times out as a failed attempt
  */
 export class Delivery implements Requester {
   readonly message: Message;

@@ -41,8 +41,7 @@ export class FailingInputs {
   awayMs(work: ActiveInput): number {
     const { environment, retryMs } = this.#settings;
     const failingMs = environment.monotonic() - work.failingSince!;
-    // The back-off grows with the delivery count. Worker crashes raise that count too, so the limit on retries is a
-    // time (`retryMs`), not a number of deliveries.
+    // The delivery count only lengthens the delay. It does not limit the retries, because worker crashes raise it too.
     const attempt = Math.max(...[...work.requesters].map(({ message }) => message!.attempt));
     const awayMs = Math.max(AWAY_MS.min * AWAY_MS.factor ** (attempt - 1), AWAY_MS.factor * failingMs);
     return Math.max(0, Math.min(awayMs, AWAY_MS.max, retryMs - failingMs));

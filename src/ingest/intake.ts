@@ -150,5 +150,7 @@ export class Intake {
 
 const isText = (value: unknown): boolean => typeof value === 'string';
 
-/** The maximum number of held messages, as a multiple of `prefetch`. It includes messages whose inputs wait for a retry. */
+/**
+ * The maximum number of held messages, as a multiple of `prefetch`. It includes messages whose inputs wait for a retry.
+ */
 const MAX_DELIVERIES_FACTOR = 10;

@@ -55,7 +55,8 @@ export interface PipelineOptions<R, T, Q> {
   /** How many inputs are read at the same time. Default: 16. */
   readonly concurrency?: number;
   /**
-   * The maximum number of messages in progress. Default: 2,000 for `inline` messages, otherwise four times `concurrency`.
+   * The maximum number of messages in progress. Default: 2,000 for `inline` messages, otherwise four times
+   * `concurrency`.
    */
   readonly prefetch?: number;
   /** How long to retry a failing input before it is marked as dead, in milliseconds. Default: 600,000. */

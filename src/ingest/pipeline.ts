@@ -19,7 +19,9 @@ export interface RunOptions {
 }
 
 export interface RedriveOptions {
-  /** `reject` sets bad records aside in `ebbmark_rejects`, and goes on after them. Default: the option of the pipeline. */
+  /**
+   * `reject` sets bad records aside in `ebbmark_rejects`, and goes on after them. Default: the option of the pipeline.
+   */
   readonly badRecords?: BadRecords;
 }
 
@@ -117,7 +119,8 @@ export class Pipeline<R = any, T = unknown, Q = never> {
   /**
    * Stops `run`, `redrive` and `backfill`. Resolves when all their work is committed or released. A partly read input
    * is committed up to its current position, and another worker continues it. If the database or the queue does not
-   * answer, it gives up after 15 seconds. No record is lost then, but other workers must wait for the inputs to become stale.
+   * answer, it gives up after 15 seconds. No record is lost then, but other workers must wait for the inputs to become
+   * stale.
    */
   async drain(): Promise<void> {
     const jobs = [...this.#jobs];
@@ -214,7 +217,10 @@ export class Pipeline<R = any, T = unknown, Q = never> {
       worker.stop();
     };
     const job: Job = { stop, over: Promise.resolve(), heartbeat: async () => {} };
-    /** Repeats one kind of heartbeat. Each kind has its own loop, so a slow database cannot delay the extension of deadlines. */
+    /**
+     * Repeats one kind of heartbeat. Each kind has its own loop, so a slow database cannot delay the extension of
+     * deadlines.
+     */
     const repeat = async (what: () => Promise<void>): Promise<void> => {
       for (;;) {
         await sleep(context.environment, context.commitTimeoutMs / 4, over.signal);

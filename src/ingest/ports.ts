@@ -1,9 +1,9 @@
 /**
  * The ports of ingestion: a queue with messages, a reader, and a database (sink).
  *
- * A message only names *inputs*: an S3 object, a file, or the data in the message itself. The database knows how far each input
- * was read, its *position*. Records and position are committed in one transaction. So each record is stored exactly once, even if
- * a message comes several times.
+ * A message only names *inputs*: an S3 object, a file, or the data in the message itself. The database knows how far
+ * each input was read, its *position*. Records and position are committed in one transaction. So each record is stored
+ * exactly once, even if a message comes several times.
  *
  * The ports never compare times from different clocks. So the clocks of queue, database and process may differ.
  */
@@ -145,7 +145,8 @@ export interface Reader<R, Q = never> {
    * room, so memory stays bounded.
    *
    * An UnrecoverableError marks the input as dead at its last position. After any other error, the pipeline retries for
-   * `retryMs`, from the last committed position. A reader that yields nothing for twice the commit time-out loses its input.
+   * `retryMs`, from the last committed position. A reader that yields nothing for twice the commit time-out loses its
+   * input.
    *
    * @param signal aborted when the pipeline needs no more records
    */
@@ -253,19 +254,19 @@ export type WriteMoves<T> = (transaction: T, passed: ReadonlySet<string>) => unk
 /**
  * The user's database. It has a row for each input, next to the user's own tables.
  *
- * A call rejects with a WriteError if `write` threw. Any other error means that the database failed. Then a commit may or may not
- * be stored, so the pipeline looks up its inputs before it continues.
+ * A call rejects with a WriteError if `write` threw. Any other error means that the database failed. Then a commit may
+ * or may not be stored, so the pipeline looks up its inputs before it continues.
  */
 export interface SinkPort<T> {
   /** Creates missing tables, and registers the pipeline. */
   prepare(pipeline: string): Promise<void>;
   /**
-   * Returns the state of inputs. If the owner of an unfinished input is stale or has given it up, the caller becomes
-   * its owner. For inputs that the caller already owns, the call is a heartbeat.
+   * Returns the state of inputs. The caller takes over each unfinished input that has no owner, or a stale one. For
+   * inputs that the caller already owns, the call is a heartbeat.
    *
-   * If an input finished more than two commit time-outs ago, the call resets its finish time to now. An identical
-   * upload may have given it a newer `Listed.createdAt`. With the old finish time, a backfill would ingest it again
-   * once its row is pruned.
+   * If an input finished more than two commit time-outs ago, the call resets its finish time to now. This covers an
+   * identical object that is uploaded again, and so gets a `Listed.createdAt` after the old finish time. Without the
+   * reset, a backfill would take that object for new once its row is pruned.
    *
    * @param revive also takes over dead inputs
    */
@@ -280,8 +281,8 @@ export interface SinkPort<T> {
    *   the move's `since` (a time at which the queue still had the message) must be more than two commit time-outs after
    *   the latest end of a pruned input.
    *
-   * Then the sink stores the rejects of the moves that passed, and calls `write` if any has passed. The transaction that
-   * `write` gets must refuse all calls after `write` has ended.
+   * Then the sink stores the rejects of the moves that passed, and calls `write` if any has passed. The transaction
+   * that `write` gets must refuse all calls after `write` has ended.
    *
    * @returns the keys that passed. All of them are committed
    */

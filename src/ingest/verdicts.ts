@@ -12,8 +12,8 @@ import { codeOf, storedError } from './rejects.ts';
 /** The maximum length of `ActiveInput.recordFaults`. */
 const MAX_FAULTS = 16;
 /**
- * The error codes of foreign key violations. They never mean an outage, so `noteProgress` adds them to `recordFaults`
- * without waiting for a later record to be stored.
+ * The error codes of foreign key violations. `noteProgress` usually waits for a successful write, to rule out an
+ * outage, before it adds a fault to `recordFaults`. These codes never mean an outage, so they need no such proof.
  */
 const FOREIGN_KEY_FAULTS = ['23503', 'SQLITE_CONSTRAINT_FOREIGNKEY'];
 

@@ -22,7 +22,7 @@ import { versionAdvice, warnOfDeadInputs, warnOfEarlierVersions } from './versio
 export interface InputRequest {
   readonly input: Input;
   readonly requester: Requester;
-  /** A database time at which the input existed. Default: the argument `now` of `Worker.take`. */
+  /** The value for `Move.since`: a database time at which the input existed. Default: `now` of `Worker.take`. */
   readonly since?: number | undefined;
 }
 
@@ -110,7 +110,10 @@ export class Worker<R, T> {
     for (const work of opening) this.#dispatch(work, standings?.get(work.key) ?? null);
   }
 
-  /** Renews the ownership of the worker's inputs, and reads the database's time. Call this four times per commit time-out. */
+  /**
+   * Renews the ownership of the worker's inputs, and reads the database's time. Call this four times per commit
+   * time-out.
+   */
   async heartbeat(): Promise<void> {
     const keys = [...this.#inputs.values()].filter(({ standing }) => standing.is === 'mine').map(({ key }) => key);
     await this.#committer.renew(keys);
@@ -353,8 +356,8 @@ export class Worker<R, T> {
 const NOTHING: ReadBatch<never> = { steps: [], bytes: 0, after: 'more' };
 
 /**
- * An empty batch, which only stores the row of a failing input. `SinkPort.commit` refuses an input without a row once
- * newer inputs have been pruned. So without the row, an input with long retries could start over without end.
+ * An empty batch that creates the database row of a failing input. During long retries, newer inputs may finish and be
+ * pruned. `SinkPort.commit` would then refuse an input without a row, and its retries would start over.
  */
 const ROW_ONLY = {
   records: [],

@@ -65,8 +65,8 @@ export async function setSchedule(
   const settings = await settingsOf(engine, topic);
   await engine.topicScan.checkedPause(topic);
   const given = checkSchedule(name, input, settings, env.now(), engine.maxPayloadBytes);
-  // Computes the next firings now, so that `infoOf` finds them cached. A pattern that rarely fires takes many
-  // milliseconds, and at this point that time is charged to the caller's API key.
+  // Computes and caches the next firings here, where the CPU time is charged to the caller's API key. That can take
+  // many milliseconds for a pattern that rarely fires. `infoOf` below reuses the result.
   nextFirings(given, env.now());
   const seenAt = optionalInteger(input.ifUpdatedAt, '/ifUpdatedAt', 0, Number.MAX_SAFE_INTEGER);
   const change = (): ScheduleRow => {
@@ -81,7 +81,7 @@ export async function setSchedule(
       throw new QueueError('settings-conflict', 'Another call has changed the schedule meanwhile. Try again.');
     const after = { name, ...definition, ...stateAfterChange(engine, definition, before) };
     state.put('schedule', before, after);
-    // Sets the timer before the commit, which may succeed after this call has failed with `outcome-unknown`.
+    // Sets the timer without waiting for the commit. If this call times out, the commit may still store the schedule.
     state.undo.afterDecision(() => setTimer(engine, after));
     return after;
   };

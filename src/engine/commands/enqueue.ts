@@ -60,9 +60,9 @@ export interface Call {
 /** An upper bound for the time a server spends on retrying a call: the first try, a failover, and the second try. */
 const RETRY_SPAN_MS = 120_000;
 /**
- * Replaces `RETRY_SPAN_MS` for the tasks of a schedule, whose message ids are kept for at least a day. The span is long
- * because `checkRetry` compares the clocks of two servers. These can differ by hours after the database's clock was set
- * back.
+ * How late `checkRetry` still accepts the enqueue of a schedule's task. The limit is long, because two servers' clocks
+ * can differ by hours after the database's clock was set back. That is safe: the message ids that deduplicate these
+ * tasks are kept for at least a day.
  */
 const FIRING_SPAN_MS = FIRING_WINDOW_MS - RETRY_SPAN_MS;
 const OPTIONS: ReadonlySet<string> = new Set<keyof EnqueueOptions>(['idempotencyKey', 'firstTriedAt']);
@@ -273,8 +273,8 @@ function messageRow({ state }: Engine, topic: Topic, messageId: string, { onDupl
     state.put('message', row, changed(row, { generation: topic.generation }));
     row = state.get('message', key);
   }
-  // Ends the wait of a debounced task (see `HELD`) if a purge has freed its message id. The new task will overwrite
-  // `row.heldBy`, and nothing would end that wait afterwards.
+  // Lets a debounced task stop waiting (see `HELD`) if a purge has freed its message id. `row.heldBy` records what it
+  // waits for. The new task will overwrite that field, so the debounced task would otherwise wait for ever.
   if (row?.heldBy != null && row.generation < topic.generation) {
     endHold(state, messageId, row, now);
     row = state.get('message', key);

@@ -334,13 +334,13 @@ function nextTask(engine: Engine, call: Call, log: Log, wanted: number): TaskRow
   const skipped = derived.skipSettled(log);
   const row = log.scanCursor < log.nextId ? taskIn(log, log.scanCursor) : null;
   if (row === undefined) {
-    // After skipping many settled tasks, makes `isFull(call)` true, so that the new scan cursor is committed. A cache
-    // miss would roll the cursor back, and the rerun would need all skipped rows in the cache again.
+    // After skipping many settled tasks, stops and commits the scan cursor before loading more rows. A cache miss would
+    // roll the cursor back, so all skipped rows would have to stay cached. Raising `call.skipped` triggers `isFull`.
     if (retry !== undefined && skipped >= Math.min(KNOBS.stepRows, rowsWithinBytes(log, log.scanCursor - skipped))) {
       call.skipped += KNOBS.stepRows;
       return null;
     }
-    // Reads more rows the more tasks the call has skipped or ended, so that a long run of such tasks takes few reads.
+    // The read grows with the number of skipped and ended tasks, so that a long run of them takes few reads.
     call.misses.push({ log, from: log.scanCursor, limit: wanted + 2 * skipped + call.ended.length });
   }
   if (retry === undefined || row === undefined) return undefined;

@@ -287,8 +287,9 @@ export async function untilReady(
 }
 
 /**
- * Whether the feeder is still searching a tier that has no count yet, but that `order: 'priority'` would serve. For
- * example, tier 2 fills the request while tier 9 is being searched. An answer now would make the peer skip tier 9 (Q7).
+ * Whether the answer to a peer should wait, because the feeder may still find tasks that `order: 'priority'` must
+ * serve. Example: tier 2 has enough tasks, but the feeder is still searching tier 9. If this server answered now, the
+ * peer would lease from tier 2 first (Q7).
  */
 function mayFindHigherTier({ feeder }: Engine, request: CheckedLease, counts: readonly number[]): boolean {
   if (request.order !== 'priority') return false;

@@ -22,8 +22,8 @@ export async function withAllPrefixes<A>(engine: Engine, decide: () => A): Promi
   for (let refreshedAt = 0; ; await refreshPrefixes(engine, silentLogger)) {
     const outcome = await engine.execute(() => {
       const changes = nextChange(engine) - 1;
-      // Runs `decide` if this server has seen all changes of prefixes. Otherwise the loop refreshes them first. If one
-      // is still missing then, the store has lost a row. `decide` runs anyway, or the loop would never end.
+      // Runs `decide` once this server has seen all changes of prefixes, or has tried a refresh for them. A change that
+      // is missing even after a refresh was lost by the store, so further refreshes would loop for ever.
       return slots.changes >= changes || refreshedAt === changes ? { answer: decide() } : changes;
     });
     if (typeof outcome === 'object') return outcome.answer;

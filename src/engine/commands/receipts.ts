@@ -158,8 +158,8 @@ export class Receipt {
       version: (this.#row?.version ?? 0) + 1,
       sequence: Math.max(last, this.#highest),
       keepUntil: this.#now + RECEIPT_MS,
-      // If the call has only filled gaps of a merged receipt (see `mergeReceipts`), keeps the stored entries too. They
-      // may belong to the same call of the producer, so a retry still needs them.
+      // Keeps the stored entries if this call has only filled gaps (see `mergeReceipts`). Example: the receipt has
+      // tasks 7 and 9, and this call adds 8. The producer's next retry may need all three results.
       value:
         last > this.#highest
           ? JSON.stringify(this.#entries)

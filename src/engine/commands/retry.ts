@@ -113,9 +113,9 @@ function requeue(engine: Engine, row: TaskRow, patch: Partial<TaskRow>, dueAt: n
   const { priority = row.priority } = patch;
   const byWorker = patch.leaseId !== null;
   const isCrowded = retries >= (memory.isTight || !shards.areAllLoaded ? 1 : KNOBS.retriesInPlace);
-  // Moves a retry to a new row if it is far beyond the completion cursor, and the topic has many retries. A checkpoint
-  // lists its open tasks in at most `KNOBS.openRanges` ranges of ids. With scattered retries, these ranges would also
-  // cover the settled tasks in between, and each load of the topic would read them all.
+  // Keeps a log's retries close together, by moving those far beyond the completion cursor to a new row. A load of the
+  // topic reads its open tasks in at most `KNOBS.openRanges` ranges of ids. Many scattered retries would make these
+  // ranges wide, and each load would also read the settled tasks in them.
   const isScattered =
     retries >= KNOBS.openRanges / 2 && row.id - topic.log(row.tier).completionCursor > 2 * KNOBS.retriesInPlace;
   const isLongBackoff = dueAt !== null && dueAt > now + KNOBS.backoffInPlaceMs;

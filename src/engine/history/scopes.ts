@@ -6,7 +6,10 @@ import type { ScopeEvents } from '../../api/queue.ts';
 import { addHistograms, totalMs } from '../../core/histogram.ts';
 import { isPrefix } from '../../core/names.ts';
 
-/** A history row holds this many of today's busiest topics, and as many prefixes. The same goes for yesterday's. */
+/**
+ * How many topics, and how many prefixes, a history row records from each of two lists: today's busiest and yesterday's
+ * busiest.
+ */
 export const RECORDED = 20;
 
 export const noEvents = (scope: string) => ({

@@ -221,7 +221,7 @@ export class Feeder {
   /** Whether a feed has finished its search without finding this log's ready tasks. Used to detect lost wake-ups. */
   hasPassedOver(topic: string, { tier, ready, lane }: Pick<Log, 'tier' | 'ready' | 'lane'>, shard: number): boolean {
     if (tier >= TIERS || ready <= 0 || lane === null || this.#engine.scheduler.isBackingOff(topic)) return false;
-    // No feed searches a shard in `shards.loaded`, so no feed will find this log.
+    // Feeds skip the shards in `shards.loaded`, which should have no parked topics. So no feed will find this log.
     if (this.#engine.shards.loaded.has(shard)) return true;
     return [...this.#feeds.of(topic)].some(
       (feed) => (feed.tiers?.has(lane) ?? true) && feed.isCompleteIn(shard) && !feed.line.has(topic),
@@ -229,10 +229,10 @@ export class Feeder {
   }
 
   /**
-   * Resets a request's feeds: each drops its queued topics, and must reread its position in each shard.
+   * Makes a request's feeds drop their queued topics, and reread their stored positions (`round-positions.ts`).
    *
-   * Call it when a lease call cannot read a stored position (`round-positions.ts`). A lease updates that position, so
-   * the shard's queued topics would fail each call. After the reset, the feeds queue only topics of readable shards.
+   * Call it when a lease call fails to read a shard's position. Leasing a queued topic needs that position, so the
+   * shard's topics would make every call fail. After the reset, the feeds queue topics only from readable shards.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;

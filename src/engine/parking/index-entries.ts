@@ -46,7 +46,7 @@ export function laneOf(log: Counts, isOrdered: boolean): number | null {
   return isOrdered && log.tier < TIERS ? ORDERED_TIER : log.tier;
 }
 
-/** Whether a lane is missing from `lanes`, the bit set in a shard's root prefix. Index readers skip such a lane. */
+/** Whether readers of the active index skip this lane. They read only the lanes in the shard's bit set `lanes`. */
 export const skipsLane = ({ lanes }: { readonly lanes: number }, lane: number | null): boolean =>
   lane !== null && (lanes & (1 << lane)) === 0;
 
@@ -55,8 +55,7 @@ export function entryFault(log: CheckpointRow): string | null {
   const { lane, timerAt } = log;
   const exact = [laneOf(log, false), laneOf(log, true)];
   const isStale = exact[0] === OTHER_LANE && lane !== null;
-  // Accepts the lane of an ordered topic and that of an unordered one. The setting `ordered` may have changed since the
-  // entry was written.
+  // `exact` has two lanes, one for each value of `ordered`. That setting may have changed since `lane` was stored.
   if (!isStale && !exact.includes(lane)) return `its lane is ${lane}, not ${exact[0]}`;
   const hasWork = log.leased + (log.tier === DELAYED_TIER ? 0 : log.delayed) > 0 || log.trimMarks !== null;
   const needsTimer = isActive(log) && (hasWork || waitingDueAt(log) !== NEVER);
@@ -70,7 +69,7 @@ export function waitingDueAt({ tier, scanCursor, nextId, wakeAt }: Omit<Checkpoi
 }
 
 export class IndexEntries {
-  /** Whether `update` is running. Its decision changes no task. */
+  /** True while `update` runs. It changes no task, so the engine skips `Scheduler.update`, except for parked topics. */
   isUpdating = false;
   readonly #engine: Context;
   /** The topics whose `lane` and `timerAt` the next commit brings fully up to date. */
@@ -87,8 +86,8 @@ export class IndexEntries {
   }
 
   /**
-   * Whether a log's entry in the active index must change at once, because readers would miss the log. A move to
-   * `OTHER_LANE` can wait: the log has no ready tasks left, so its stale entry hides none.
+   * Whether a log's entry in the active index must be corrected at once, because index readers could miss the log. A
+   * log that has only run out of ready tasks may stay in its old lane for now: readers miss no task.
    */
   isMisplaced(log: Log): boolean {
     const lane = laneOf(log, log.topic.settings.ordered);

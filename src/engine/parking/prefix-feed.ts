@@ -73,13 +73,13 @@ export class Feed {
   readonly #engine: ParkingContext;
   readonly #lanes: number;
   readonly #rounds = new Map<number, Round>();
-  /** The topics that have left the line before they had all their turns, usually because of a limit. */
+  /** The topics that left `line` with unused turns, usually because they hit a limit. `rejoin` puts them back. */
   readonly #interrupted = new WeakMap<Topic, LineEntry>();
   /** Whether the last step read an index page whose topics were all too new for this round (`LISTED_LATER_MS`). */
   #isSkipping = false;
   /** Whether the topics that the round skips as too new are likely to be leasable. `#readPage` loads a few to tell. */
   #areSkippedLeasable = true;
-  /** How many newcomers may still join the line in this step. */
+  /** How many more topics this step may move from `newcomers` to `line`. */
   #newcomerRoom = 0;
 
   constructor(engine: ParkingContext, name: string, prefix: string, tiers: ReadonlySet<number> | null) {
@@ -199,8 +199,8 @@ export class Feed {
     const finishPage = (topics: readonly Topic[]): void => {
       if (this.#rounds.get(shard) !== round) return;
       const leasable = topics.filter((topic) => scheduler.isLeasable(topic, this.tiers));
-      // Adds newcomers only together with a topic that is known to be leasable. The feed stops searching once `line`
-      // has topics, and the newcomers alone may have nothing left to lease.
+      // Moves `newcomers` into `line` only if this page has a leasable topic too. Newcomers may have no tasks left. If
+      // they alone filled `line`, the feed would stop searching with nothing to lease.
       if (!skipsAll && leasable.length > 0 && this.#newcomerRoom > 0) this.#addNewcomers();
       for (const topic of leasable) {
         if (skipsAll) scheduler.admit(topic);

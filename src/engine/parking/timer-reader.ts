@@ -46,7 +46,7 @@ interface ShardTimers {
   readonly fired: Set<Topic>;
   /** Whether due timers were still unread after the last page. */
   isBehind: boolean;
-  /** Whether the stored position may be out of date, because timers have fired that it has not passed yet. */
+  /** Whether `#storePosition` should try to advance `timersFrom`, because timers at or after that time have fired. */
   hasProgress: boolean;
   /** When the position was last stored, in monotonic time. */
   storedAt: number;
@@ -219,8 +219,8 @@ export class TimerReader {
   /**
    * Stores `timersFrom`, the time from which the next owner reads the timer index after a crash.
    *
-   * A fired timer holds `timersFrom` back while it is still in the index. So if such a timer is `KNOBS.timerRenewalMs`
-   * old, this method asks `indexEntries` to replace it.
+   * `timersFrom` must not pass a fired timer that is still in the index, or the next owner would miss that timer. To
+   * let `timersFrom` advance, `indexEntries` replaces such timers once they are `KNOBS.timerRenewalMs` old.
    */
   async #storePosition(shard: number, timers: ShardTimers): Promise<void> {
     const { state, env, commits, indexEntries } = this.#engine;

@@ -70,7 +70,7 @@ export async function storedSums(engine: Engine, begin: string): Promise<Sums | 
 export async function sampleRange(engine: Engine, begin: string, visit: (topic: Topic) => void): Promise<boolean> {
   if (engine.shards.areAllLoaded) {
     await engine.topicScan.each(visit, begin);
-    // Checks again, because the scan misses a topic that is evicted meanwhile.
+    // Reads `areAllLoaded` again: if a topic was evicted during the scan, the scan may have missed it.
     return engine.shards.areAllLoaded;
   }
   const { names, isWhole } = await firstNames(engine, begin);

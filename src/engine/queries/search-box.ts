@@ -148,7 +148,8 @@ async function locateId({ store, loader }: Engine, topics: readonly Topic[], tex
   // Removes duplicates, because a task can have a row under both its message id and its uid.
   const pointedTo = [...new Set(topicNamesOf(await store.read('message', keys)))];
   if (id === null || !('place' in id)) return pointedTo;
-  // Also reads the place that the id names, because a task that has never moved has no row in the table `message`.
+  // Also reads the row whose key is encoded in the id (`place`). The lookup in `message` above misses a task that has
+  // never moved.
   const { uid, place } = id;
   const atPlace = async (topic: Topic): Promise<readonly string[]> => {
     if ('dueAt' in place)

@@ -32,7 +32,7 @@ export class TopicScan {
   #readySince: number | null = null;
   /** Lets one paused read at a time wait in the step scheduler. */
   readonly #pauses = new FairSemaphore(1);
-  /** The running calls of `reschedule`. Each has the beginning of the names that it visits. */
+  /** The running calls of `reschedule`. Each visits the topics whose names start with `begin`. */
   readonly #reschedules = new Set<{ readonly begin: string }>();
 
   constructor(

@@ -21,7 +21,7 @@ const LATEST = { attempts: 100, withinMs: TREND_MS };
 /**
  * The size of the baseline, the earlier sample that a trend compares with.
  * - `attempts`: the target size. If `sameSteps` finds fewer attempts, `nearestHours` builds the baseline instead
- * - `withinMs`: limits `nearestHours`. If the nearest hour with attempts is 3 hours away, it looks up to 15 hours away
+ * - `withinMs`: how much further `nearestHours` searches after it has found the first hour with attempts
  */
 const EARLIER = { attempts: 20, withinMs: 12 * HOUR_MS };
 
@@ -31,7 +31,10 @@ type Step = Sample & { readonly startsAt: number; readonly weight?: number };
 /** The sum of some steps of a scope. `from` and `to` are the starts of the first step and of the last. */
 type Work = ScopeEvents & { readonly from: number; readonly to: number };
 
-/** A scope's latest work. `sameSteps` looks up its `steps` a day earlier. Without `steps`, `nearestHours` is used. */
+/**
+ * The sum of a scope's latest steps. `steps` lists them, so that `sameSteps` can compare them with yesterday's. If
+ * `steps` is absent, the trend compares whole hours (`nearestHours`).
+ */
 type LatestWork = Work & { readonly steps?: readonly Step[] };
 
 /** Computes the trends. Reads a whole week of history, because a weekly job's previous run is that old. */

@@ -35,8 +35,8 @@ const treesOf = (topic: Topic): number => topic.readyTiers << (allowsPrefetch(to
 const rankIn = (topic: Topic, tree: number): number => Math.max(topic.rank, topic.find(tree % TIERS)?.rank ?? 0);
 
 /**
- * Returns the logs that go to the back of the round robin once lease calls for `tiers` have used up their turns.
- * @returns null if the whole topic goes to the back: it is ordered, or has no ready tasks outside `tiers`
+ * Returns a topic's logs in `tiers`. A lease call for `tiers` uses up the round-robin turns of only these logs.
+ * @returns null if the call uses the whole topic's turns: the topic is ordered, or has no ready tasks outside `tiers`
  */
 function logsWithin({ logs, settings }: Topic, tiers: Selection['tiers']): readonly Log[] | null {
   if (tiers === null || settings.ordered) return null;

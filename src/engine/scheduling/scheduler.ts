@@ -23,7 +23,7 @@ export interface Timers {
   readonly delayed: TimerQueue<string>;
   /** A task that waits for its first lease may have expired. */
   readonly waiting: TimerQueue<string>;
-  /** The window or the retention of a trim mark is over. */
+  /** The log trimmer has work: it must close a trim mark, or delete tasks whose retention is over. */
   readonly trims: TimerQueue<string>;
   /** The topic's limits permit a lease again. These timers use the monotonic clock. */
   readonly limits: TimerQueue<string>;
@@ -121,7 +121,7 @@ export class Scheduler {
     };
     const toldPeer = ({ name }: Topic): void => {
       env.timer(PEER_OFFER_MS, () => {
-        // Skips a topic that was evicted meanwhile, because `Feeder.onEvicted` has offered it.
+        // Undefined if the topic was evicted meanwhile. `Feeder.onEvicted` has then woken the waiting calls.
         const topic = topics.get(name);
         // Offers the topic twice, to wake two more waiting servers. Each of them triggers `toldPeer` again, so the
         // number of woken servers doubles every `PEER_OFFER_MS`.

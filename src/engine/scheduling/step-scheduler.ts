@@ -84,8 +84,8 @@ export class StepScheduler {
     for (let callsMs = 0; this.#waiting > 0; ) {
       const begunAt = env.monotonic();
       await this.#slice(Math.min(SLICE_MS.max, Math.max(this.sliceMs, callsMs / 2)));
-      // Lets the slice's commit and answers run first, which takes two turns of the event loop. Otherwise `callsMs`
-      // would include their time, and the next slice would grow as if the server were busy with calls.
+      // Waits two turns of the event loop, in which the slice's changes are committed and answered. That time must not
+      // count in `callsMs`: the server would look busy with calls, and the next slice would grow.
       if (env.isTenantActive?.()) await nextTurn(env).then(() => nextTurn(env));
       callsMs = await restAfter(env, Math.max(TURNS_OF_A_CALL, env.monotonic() - begunAt));
     }

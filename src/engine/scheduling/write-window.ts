@@ -57,8 +57,8 @@ export class WriteWindow {
       // Fails at once during an outage. Otherwise each batch of waiting steps would wait for its own time-out.
       if (this.#engine.commits.isLate) throw new QueueError('store-unavailable');
     };
-    // If the step holds memory that tenants share, the name '' lets it bypass its tenant's queue. The step then
-    // finishes sooner, and frees that memory for other tenants.
+    // With `holdsPool`, the step holds memory that other tenants need. To free that memory sooner, the step waits under
+    // the name '' instead of behind its own tenant's steps.
     const beforeRerun = (holdsPool: boolean) => this.#engine.steps.resume().then(() => reserve(holdsPool ? '' : topic));
     try {
       await reserve(topic);

@@ -36,7 +36,7 @@ const costOfQuery = (rows: number, rowBytes: number): number =>
 type Findings = Pick<Suspect, 'stalledIds' | 'isCursorStuck' | 'hidden'>;
 const NO_FINDINGS: Findings = { stalledIds: [], isCursorStuck: false };
 
-/** The scanner's calls of the rescuers. */
+/** The scanner's interface to the rescuers (`rescuer.ts`), which do the repairs. */
 export interface Rescuers {
   /** Sends each suspect to the rescuer on its topic's owner. */
   rescue(suspects: readonly Suspect[]): Promise<unknown>;
@@ -103,7 +103,8 @@ export class CompletionScanner implements Service {
     await this.#spend(rows.length);
     const suspects = await this.#suspectsAmong(rows.filter(isActive));
     if (suspects.length > 0) await this.#rescuers.rescue(suspects);
-    // A server without active logs gets no suspects, but it can still lose the timer for its schedules.
+    // Checks this server's timers after each pass. `rescue` checks them too, but never runs on a server without active
+    // logs. Such a server can still lose the timer for its schedules.
     if (next === null) await this.#rescuers.checkTimers();
 
     const position = {

@@ -29,8 +29,8 @@ import type { Service, ServiceContext } from './service.ts';
 import { expireTasks } from './task-expirer.ts';
 
 /**
- * An *isolated* topic waits for a service because its rows are unavailable (see `IsolatingJob`). Such topics may fill
- * this share of the topic cache before the timer reader pauses. They do not count towards `KNOBS.serviceBacklog`.
+ * The share of the topic cache for *isolated* topics: those that a service must retry because their rows are
+ * unavailable (see `IsolatingJob`). Above this share, the timer reader stops loading topics.
  */
 const ISOLATED_SHARE = 1 / 2;
 const ISOLATED_ERRORS: readonly string[] = ['store-unavailable', 'not-owner'];

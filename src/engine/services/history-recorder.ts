@@ -46,9 +46,9 @@ export class HistoryRecorder {
   readonly #run: ServiceContext['run'];
   readonly #servers: Pick<Queue, 'recentEvents' | 'backlogs'>;
   /**
-   * The weight of each tracked scope: its load (`loadOf`), decaying over time. A scope is dropped only when a busier
-   * one needs its place, so a stuck topic without events keeps its chart. `RUNNERS_UP` more scopes are tracked than
-   * recorded, so that a new scope can build up its weight over several intervals.
+   * The weight of each tracked scope: its load (`loadOf`), decaying over time.
+   * - Only a busier scope can displace an entry. So a stuck topic without events keeps its chart.
+   * - The map also holds `RUNNERS_UP` scopes without a chart. So a new scope can gain weight over several intervals.
    */
   #weights: ReadonlyMap<string, number> = new Map();
   /** Yesterday's busiest scopes, refreshed hourly. They are recorded even if quiet, so that trends can compare days. */

@@ -73,7 +73,7 @@ const isOutdated = ({ env }: Engine, { log, settings }: StoredLog): boolean =>
   areMarksAhead(log.trimMarks, env.now()) ||
   (entryFault(log) === null && log.ready > 0 && log.lane !== laneOf(log, settings.ordered));
 
-/** Whether the index entries of an evicted log will never make the server load it. */
+/** Whether the server would miss the work of an evicted log, because its index entries are wrong or were skipped. */
 function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number) => boolean): boolean {
   const { state, store, shards, timerReader, env } = engine;
   const shard = shardOfRow('checkpoint', log, store.shards);

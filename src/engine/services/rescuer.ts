@@ -154,8 +154,8 @@ export class Rescuer {
         queue.clear(topic.name);
         job.add([topic.name]);
       };
-      // Uses the timer object as evidence, because each step of the job replaces it. `at` stays the same during a long
-      // deletion, so the rescuer would mistake a working job for a stalled one.
+      // The rescuer repairs only if two checks find the same `evidence`. A working job replaces `timer` at each step,
+      // so it does not look stalled. `at` would not show that progress: it stays the same during a long deletion.
       return [{ kind: 'timers', topic: topic.name, what, evidence: [topic, timer ?? at], repair }];
     });
   }

@@ -70,7 +70,9 @@ interface Progress {
   readonly from: number;
   /** The earliest expiry time among the remaining tasks that the expirer has read. */
   readonly earliest: number;
-  /** `expiries.timeOf(block)` before the first step. The last step stores `earliest` only if this is unchanged. */
+  /**
+   * The block's deadline before the first step. If it has changed by the last step, that step does not overwrite it.
+   */
   readonly dueAt: number;
 }
 

@@ -101,9 +101,8 @@ export function trackSize(
 function trackTimes(draft: CheckpointDraft, before: TaskRow | null, after: TaskRow): void {
   if (draft.ready === 0) draft.readySince = null;
   else if (draft.readySince === null) draft.readySince = after.changedAt;
-  // Advances `readySince` when the task at the scan cursor changes, usually by a lease. The tasks behind it became
-  // ready no earlier than `before.changedAt`.
-  // A move or an expiry does not advance `readySince`, so that a log without workers still shows as stuck.
+  // Advances `readySince` when the first waiting task changes, usually by a lease. The tasks behind it are no older.
+  // Moves and expiries do not count: they happen without workers, and would hide that the log is stuck.
   else if (
     before?.id === draft.scanCursor &&
     isUntouched(before) &&
@@ -133,9 +132,8 @@ function trackExpiry(state: State, log: Log, before: TaskRow | null, row: TaskRo
   if (log.expiries === null) return;
   const block = blockOf(row.id);
   const known = log.expiries.timeOf(block);
-  // If the task now expires sooner, lowers its block's entry in `log.expiries` by at least 1 ms. The task expirer may
-  // be scanning that block, and have read the task's old expiry. A changed entry makes the expirer scan the block
-  // again.
+  // `known - 1` makes the block's entry change whenever a task's expiry is shortened. The task expirer may have just
+  // read the old expiry. It scans the block again if the entry has changed.
   const isShortened = before !== null && at < (dueTime(before) ?? Number.POSITIVE_INFINITY);
   if (at < known || isShortened) log.expiries.set(block, Math.min(at, known - 1), state.undo);
 }

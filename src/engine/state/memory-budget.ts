@@ -101,7 +101,7 @@ export class MemoryBudget {
 
   get #leaseBytes(): number {
     const { pinnedBytes, prefixes } = this.#residents;
-    // Adds an upper bound for the prefixes that the topics with leases keep in memory.
+    // A topic with leases also keeps its prefixes in memory. The second term is an upper bound for their size.
     return pinnedBytes + Math.min(prefixes.bytes, PREFIX_DEPTH * pinnedBytes);
   }
 

@@ -39,8 +39,8 @@ export class OpenTasks extends Deadlines {
   }
 
   /**
-   * Whether `track` should skip this id: `#retries` already has it, and holds over two entries per open task. Without
-   * this check, `#retries` would grow each time the same retry is delayed and becomes ready again (Q10).
+   * Whether `#retries` is oversized, and already has this id. `track` then adds no duplicate. Otherwise `#retries`
+   * would grow each time the same task is delayed and becomes ready again (Q10).
    */
   #hasSurplusEntry(id: number): boolean {
     const entries = this.#retries?.data ?? [];

@@ -19,8 +19,8 @@ export class PendingReports {
   readonly #isExtensionLate: (leaseId: string) => boolean;
 
   /**
-   * @param isExtensionLate whether a blocked event loop keeps a worker in this process from extending a lease. `has`
-   * treats that as a pending report, so the lease does not run out
+   * @param isExtensionLate whether a worker in this process could not extend the lease, because the event loop was
+   * blocked. `has` then returns true, so the lease does not run out
    */
   constructor(isExtensionLate: (leaseId: string) => boolean) {
     this.#isExtensionLate = isExtensionLate;

@@ -130,7 +130,7 @@ export class Residents {
 
   /**
    * Evicts the oldest topics of a group.
-   * @param upTo the number of a commit. A topic that a later commit changes is not evicted
+   * @param upTo the highest `Topic.lastCommit` that an evicted topic may have
    */
   #evictFrom({ order }: Group, upTo: number, mayWrite: boolean, isNeeded: (kept: number) => boolean): void {
     let kept = 0;

@@ -34,7 +34,7 @@ export class RowCache {
   readonly maxBytes: number;
   /** The number of commits that were sent. */
   commits = 0;
-  /** The total memory of all rows and topics that were ever added. */
+  /** The total bytes of all rows and topics ever added. `breakLargePins` measures the growth since a pin with it. */
   addedBytes = 0;
   readonly #topics: ReadonlyMap<string, Topic>;
   /** All rows except tasks, which are in `Log.cached`. */
@@ -125,8 +125,8 @@ export class RowCache {
   }
 
   /**
-   * Removes the rows that a rollback has restored from `#dirty`, so that commits list rows in the order of their
-   * changes. A rollback fills `#dirty` in reverse order, and a row that is changed again would keep that position.
+   * Removes rows that equal their stored version from `#dirty`. Call it after a rollback, which adds rows to `#dirty`
+   * in reverse order. If they stayed, the next commit would list new changes of these rows in that wrong order.
    */
   cleanRestored(): void {
     for (const cached of this.#dirty) cached.isDirty = cached.row !== cached.stored;

@@ -319,8 +319,9 @@ function runChecked<A>(decide: () => A, { snapshots, topics }: Decision): A {
 }
 
 /**
- * Undoes one decision's changes to a log or prefix, and removes it from `stored`, so that no commit writes it.
- * @param stored null if an earlier decision has changed `target` too. The next commit must then still write it
+ * Rolls a log or prefix back to its row from before the decision.
+ * @param stored the logs and prefixes that the next commit writes; `target` is removed from them. Pass null if the
+ * commit must still write an earlier decision's change to `target`
  */
 function restoreSnapshot(target: Log | Prefix, before: Snapshot['before'], stored: StoredRows | null): void {
   target.restore(before as never);

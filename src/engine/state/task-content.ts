@@ -90,8 +90,8 @@ export function decodeContent(task: Task) {
 }
 
 /**
- * `decodedBytes` counts large content that is not loaded yet as at least this multiple of its size. Each call then
- * reserves more of the read budget, so fewer reads run at once.
+ * A call that must read large content reserves at least this multiple of its size in the read budget. This limits how
+ * many such reads run at once.
  */
 const UNREAD_FACTOR = 20;
 

@@ -72,8 +72,8 @@ export class Log {
    */
   readonly holes: ReadonlySet<number> | null = null;
   /**
-   * Like `Topic.turnsTaken` and `Topic.rank`, for lease calls that exclude some ready tiers. Such a call sends only
-   * the logs of its own tiers to the back of the round robin, so that it cannot starve the other tiers.
+   * The log's own round-robin state, like `Topic.turnsTaken` and `Topic.rank`. If a topic has ready tasks in tiers 0
+   * and 9, a call for tier 9 uses up only that log's turns. So tier 0 keeps its position, and does not starve.
    */
   readonly turnsTaken: number = 0;
   rank = 0;
@@ -205,7 +205,7 @@ export class Topic {
   group: ResidentGroup | null = null;
   older: Topic | null = null;
   newer: Topic | null = null;
-  /** The `estimatedBytes` that were added to the group's total when the topic joined it. */
+  /** The topic's part of its group's total bytes: the value of `estimatedBytes` when the topic joined the group. */
   countedBytes = 0;
   /** The number of the last commit that may change the topic. The topic stays resident until that commit is durable. */
   lastCommit = 0;
@@ -388,8 +388,8 @@ export class Topic {
     // The store does not keep the token bucket of the rate limit. So this assumes that the last lease emptied the
     // bucket, which keeps the topic within its rate.
     const limits = { lastLeaseAt, lastSettledAt, tokens: 0, refilledAt: lastLeaseAt };
-    // Caches `limits`, because `last` turns a future time into the current time. If each call did that again,
-    // `lastLeaseAt` would keep moving, and the wait for the next lease would not get shorter.
+    // Computes `limits` only once. If `leasedAt` lies in the future, each call would otherwise set `lastLeaseAt` to
+    // now, and so restart the wait for the next lease.
     Object.assign(this, { limits });
     return limits;
   }

@@ -13,8 +13,8 @@ export interface Recorder {
 export const UNRECORDED: Recorder = { record: () => {} };
 
 /**
- * The number of ids that `due` scans in about a millisecond. `due` postpones `nextAt` by the duration of one scan, so
- * that scans cannot run back to back.
+ * After each scan, `nextAt` is at least 1 ms away for this many ids: 10 ms for 20,000. That is about as long as the
+ * scan takes, so scans cannot run back to back.
  */
 const IDS_PER_PAUSE_MS = 2_000;
 

@@ -91,8 +91,8 @@ export class RankSearch<T extends Named> {
   }
 
   /**
-   * Adds the items along one boundary of a prefix's range. If a node is in the range, so is its whole subtree on the
-   * `inner` side.
+   * Walks down to the first (`outer` is left) or last name with the prefix, and adds the matching nodes. It also adds
+   * each match's `inner` subtree unchecked: those names lie between two matches, so they match too.
    */
   #addEdge(from: Node<T> | null, prefix: string, outer: 'left' | 'right', inner: 'left' | 'right'): void {
     for (let node = from; node !== null; ) {

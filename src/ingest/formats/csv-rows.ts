@@ -1,4 +1,7 @@
-/** Divides CSV into rows with csv-parse. A row depends only on the bytes from its start on, so reading can resume after any row. */
+/**
+ * Divides CSV into rows with csv-parse. A row depends only on the bytes from its start on, so reading can resume after
+ * any row.
+ */
 import { finished } from 'node:stream/promises';
 import { type InfoRecord, type Options, type Parser, parse } from 'csv-parse';
 import { show } from '../../core/errors.ts';
@@ -53,7 +56,9 @@ function storedLength(chunks: readonly Buffer[], encoding: Encoding, utf8Length:
   return length;
 }
 
-/** Yields the rows from an offset on. After a syntax error, the last row is the rest of the file; see `BrokenSyntax`. */
+/**
+ * Yields the rows from an offset on. After a syntax error, the last row is the rest of the file; see `BrokenSyntax`.
+ */
 export async function* rowsOf(content: Content, from: number, dialect: Dialect): AsyncGenerator<readonly Row[]> {
   let splitter: RowSplitter | null = null;
   for await (const chunk of content.bytes(from)) {

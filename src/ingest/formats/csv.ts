@@ -7,8 +7,8 @@ import { BadRecord, checkEncoding, checkUtf8, type Encoding, type Format, stepOf
 
 export interface CsvOptions {
   /**
-   * The names of the columns. `true`, the default: the first row has them. A function gets the first row, and returns the names.
-   * With a list of names, the first row is a record. With `false`, each record is an array.
+   * The names of the columns. `true`, the default: the first row has them. A function gets the first row, and returns
+   * the names. With a list of names, the first row is a record. With `false`, each record is an array.
    */
   readonly columns?: boolean | readonly string[] | ((header: readonly string[]) => readonly string[]);
   /** Default: a comma. */
@@ -35,8 +35,9 @@ const FLAGS = ['trim', 'relaxQuotes', 'allowShortRows'] as const;
 const OPTIONS: ReadonlySet<string> = new Set<keyof CsvOptions>(['columns', ...TEXTS, ...FLAGS, 'encoding']);
 
 /**
- * Comma-separated values. Each record is an object with the columns as fields, and all values are strings. Lines end with LF,
- * CR LF or CR. Quoted values can contain line ends. An empty line is a record if the file has one column, and is skipped otherwise.
+ * Comma-separated values. Each record is an object with the columns as fields, and all values are strings. Lines end
+ * with LF, CR LF or CR. Quoted values can contain line ends. An empty line is a record if the file has one column, and
+ * is skipped otherwise.
  * @throws QueueError `invalid-input`
  */
 export function csv<R = Record<string, string>>(options: CsvOptions = {}): Format<R> {

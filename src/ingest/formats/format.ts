@@ -4,7 +4,10 @@ import { invalid } from '../../core/errors.ts';
 import type { BadStep, Step } from '../ports.ts';
 import type { Content } from '../readers/content.ts';
 
-/** Parses records from bytes, beginning at `content.from`. It yields an array for each chunk of bytes, even an empty one. */
+/**
+ * Parses records from bytes, beginning at `content.from`. It yields an array for each chunk of bytes, even an empty
+ * one.
+ */
 export type Format<R> = (content: Content) => AsyncIterable<readonly (Step<R> | BadStep)[]>;
 
 /** The size limit of one record. Several records must fit into memory at once. */

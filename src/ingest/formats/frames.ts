@@ -15,7 +15,10 @@ const KEPT_BYTES = 65_536;
 const LARGE_BYTES = 512;
 
 export interface Framing<R> {
-  /** Scans a chunk from `from` on. @returns the index after the end of the current frame, or -1 if it goes on in the next chunk */
+  /**
+   * Scans a chunk from `from` on.
+   * @returns the index after the end of the current frame, or -1 if it goes on in the next chunk
+   */
   end(chunk: Buffer, from: number): number;
   /**
    * Parses the frame that has just ended.

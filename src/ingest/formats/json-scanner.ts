@@ -62,8 +62,8 @@ function endOfWord(chunk: Buffer, from: number): number {
 }
 
 /**
- * Whether the brackets, quotes, colons and commas of a value are in place. It may still have a `NaN`, or a wrong escape.
- * False also for a value that is too large to check.
+ * Checks only the punctuation of a JSON value: `[NaN]` passes, and `[1 2]` fails. A value that is too large to check
+ * fails too.
  */
 export function isWellFormed(value: Buffer): boolean {
   try {

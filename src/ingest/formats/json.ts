@@ -11,8 +11,9 @@ import { checkValueCount, jsonParser, type NumberOptions } from './json-values.t
 
 export interface JsonOptions extends NumberOptions {
   /**
-   * Takes the records from arrays. `true`: each value of the file is an array. A name, such as CloudTrail's `Records`: each value
-   * is an object with an array in that field, and its other fields are skipped. Default: each value is a record.
+   * Takes the records from arrays. `true`: each value of the file is an array. A name, such as CloudTrail's `Records`:
+   * each value is an object with an array in that field, and its other fields are skipped. Default: each value is a
+   * record.
    */
   readonly array?: true | string;
 }
@@ -120,8 +121,8 @@ class Elements<R> implements Framing<R> {
       this.#expected = next;
       return undefined;
     } catch (error) {
-      // An error before the array fails the whole input, because the option `array` may be wrong. Rejecting only the
-      // rest of the file would lose any records in the fields that were already skipped.
+      // An error before the array of records fails the whole input. The option `array` may name the wrong field, so the
+      // skipped fields may hold the records. A reject would keep only the rest of the file, and lose those records.
       throw this.#hasField ? new BrokenSyntax(textOfError(error)) : unreadable(at, textOfError(error));
     }
   }

@@ -6,7 +6,10 @@ import { framed } from './frames.ts';
 import { jsonParser, type NumberOptions } from './json-values.ts';
 
 export interface LinesOptions {
-  /** The encoding of a file without a byte order mark. Default: `utf8`. `latin1` reads Windows-1252, and accepts any bytes. */
+  /**
+   * The encoding of a file without a byte order mark. Default: `utf8`. `latin1` reads Windows-1252, and accepts any
+   * bytes.
+   */
   readonly encoding?: Encoding;
 }
 

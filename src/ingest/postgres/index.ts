@@ -193,7 +193,7 @@ async function guard(
   const since = opened.map((move) => move.since);
   await change(SQL.insert, opened, names, since, 2 * commitTimeoutMs);
   if (opened.length === 0) return passed;
-  // Checks for pruning again: while the insert waited for a lock, another worker may have finished and pruned the input.
+  // Rechecks for pruning: while the insert waited for a lock, another worker may have finished and pruned the input.
   const { rows } = await client.query<{ readonly at: number }>(SQL.forgottenTo, [pipeline]);
   const isSafe = opened.every((move) => !passed.has(move.key) || move.since > rows[0]!.at + 2 * commitTimeoutMs);
   if (!isSafe) throw new Error('inputs were forgotten during the commit');

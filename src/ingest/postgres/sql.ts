@@ -45,11 +45,14 @@ export const TABLES = /* sql */ `
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_name ON ebbmark_inputs USING hash (name) WHERE state <> 'done';
   CREATE INDEX IF NOT EXISTS ebbmark_inputs_open ON ebbmark_inputs (pipeline, state, id) WHERE state <> 'done';`;
 
-/** An advisory lock for creating the tables, because concurrent CREATE TABLE statements can fail. The key is arbitrary. */
+/**
+ * An advisory lock for creating the tables, because concurrent CREATE TABLE statements can fail. The key is arbitrary.
+ */
 export const LOCK_TABLES = 'SELECT pg_advisory_xact_lock(4914190331)';
 
 /**
- * The condition for taking over an input: it has no owner, or its owner is the caller or is stale. $4 allows dead inputs too.
+ * The condition for taking over an input: it has no owner, or its owner is the caller or is stale. $4 allows dead
+ * inputs too.
  */
 const MAY_TAKE = `(state = 'waiting' OR (state = 'dead' AND $4)
   OR (state = 'reading' AND (owner = $2 OR updated_at <= clock_timestamp() - $5 * interval '1 ms')))`;
@@ -99,8 +102,8 @@ export const SQL = {
   forgetTo: 'UPDATE ebbmark_pipelines SET forgotten_to = greatest(forgotten_to, $2) WHERE name = $1',
   countDone: `SELECT count(*)::float8 AS n FROM ebbmark_inputs WHERE pipeline = $1 AND state = 'done'`,
   /**
-   * Deletes the oldest finished inputs. ARRAY makes PostgreSQL run the subquery only once. In a join, the subquery could run
-   * again and find other rows.
+   * Deletes the oldest finished inputs. ARRAY makes PostgreSQL run the subquery only once. In a join, the subquery
+   * could run again and find other rows.
    */
   deleteOldest: `WITH deleted AS (
       DELETE FROM ebbmark_inputs WHERE pipeline = $1 AND id = ANY (ARRAY(

@@ -122,8 +122,8 @@ class SqsQueue implements QueuePort {
   }
 
   async receive(max: number, deadlineMs: number, signal: AbortSignal): Promise<readonly Message[]> {
-    // Polls for at most a quarter of the visibility time-out, because the caller counts that time-out from the start of
-    // this call.
+    // Polls for at most a quarter of `deadlineMs`. The caller counts the deadline from the start of this call, so a
+    // longer poll would leave too little time to process the messages.
     const until = performance.now() + Math.min(WAIT_MS, deadlineMs / 4);
     do {
       const messages = await this.#receive(max, deadlineMs);
@@ -222,7 +222,10 @@ class SqsBatcher<E extends Entry> {
     if (this.#waiting.length > 0) void this.#call(this.#waiting.splice(0));
   }
 
-  /** Sends one batch, retries entries that failed through a fault of SQS, and settles each entry's promise. Never rejects. */
+  /**
+   * Sends one batch, retries entries that failed through a fault of SQS, and settles each entry's promise. Never
+   * rejects.
+   */
   async #call(items: readonly Waiting<E>[], tries = TRIES): Promise<void> {
     try {
       const { Failed = [] } = await this.#send(items.map(({ entry }, i) => ({ ...entry, Id: String(i) })));

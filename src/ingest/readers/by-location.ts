@@ -6,12 +6,16 @@ import { type Reader, SkippedError } from '../ports.ts';
 import { Content, type Open } from './content.ts';
 
 export interface ReaderOptions<R> {
-  /** The format of the content: `ndjson()`, `json()`, `csv()` or `lines()`. Files may be compressed with gzip or zstd. */
+  /**
+   * The format of the content: `ndjson()`, `json()`, `csv()` or `lines()`. Files may be compressed with gzip or zstd.
+   */
   readonly format: Format<R>;
   /**
-   * The outcome for an input that was deleted or overwritten before it was read. `dead`, the default, marks it as dead
-   * with an error. `skip` logs it, and acknowledges its message. With `dead`, a raw URI that is already missing when
-   * its message arrives is not marked; the queue retries that message.
+   * What happens to an input that was deleted or overwritten before it was read:
+   * - `dead`, the default, marks the input as dead with an error.
+   * - `skip` logs the input, and acknowledges its message.
+   *
+   * One exception to `dead`: if a raw URI is already missing when its message arrives, the queue retries the message.
    */
   readonly missing?: 'dead' | 'skip';
 }
@@ -23,7 +27,9 @@ export class MissingError extends UnrecoverableError {
   override name = 'UnrecoverableError';
 }
 
-/** Makes a reader for inputs that are files, objects or web pages. `open` fetches the bytes, and `format` parses them. */
+/**
+ * Makes a reader for inputs that are files, objects or web pages. `open` fetches the bytes, and `format` parses them.
+ */
 export function readerOf<R>(
   { format, missing = 'dead' }: ReaderOptions<R>,
   open: (location: Location, signal: AbortSignal) => Open,
@@ -40,8 +46,8 @@ export function readerOf<R>(
         stream.on('error', () => {}).destroy();
         return tag === '' ? input : { ...input, identity: ['version', uri, tag], source: { uri, tag } };
       } catch (error) {
-        // Returning the input without a version could store its records twice. A later message would store them under
-        // the version's identity, and a redrive would store them again without it. So this throws.
+        // Throws instead of returning `input` without a version. If a later message found the version, the same file
+        // would be two inputs, and its records could be stored twice.
         throw error instanceof MissingError && missing === 'skip' ? new SkippedError(error.message) : error;
       }
     },

@@ -9,7 +9,10 @@ import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by
 
 const READ_BYTES = 65_536;
 
-/** Reads files. An address is a path, or has the form `file:///data/a.csv`. Size and modification time make a file's version. */
+/**
+ * Reads files. An address is a path, or has the form `file:///data/a.csv`. Size and modification time make a file's
+ * version.
+ */
 export function files<R>(options: ReaderOptions<R>): Reader<R> {
   checkFields(options, '', 'options of files', new Set(READER_OPTIONS), '{"format": ndjson()}');
   return readerOf(options, ({ uri }) => async (offset, tag) => {

@@ -6,7 +6,9 @@ import type { Reader } from '../ports.ts';
 import { MissingError, READER_OPTIONS, type ReaderOptions, readerOf } from './by-location.ts';
 
 export interface HttpOptions<R> extends ReaderOptions<R> {
-  /** Sent with each request, for example `{ authorization: 'Bearer …' }`, but not after a redirect to another origin. */
+  /**
+   * Sent with each request, for example `{ authorization: 'Bearer …' }`, but not after a redirect to another origin.
+   */
   readonly headers?: Readonly<Record<string, string>>;
 }
 

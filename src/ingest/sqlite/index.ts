@@ -38,8 +38,8 @@ export interface SqliteOptions {
  * connection has only one. Prepare statements through the argument of `write`. A statement that was prepared directly
  * on the connection could still write after the transaction has ended.
  *
- * Give the pipeline its own connection, with `PRAGMA journal_mode = WAL` and `PRAGMA synchronous = FULL`. Then acknowledged
- * records survive a power failure.
+ * Give the pipeline its own connection, with `PRAGMA journal_mode = WAL` and `PRAGMA synchronous = FULL`. Then
+ * acknowledged records survive a power failure.
  */
 export function sqlite<D extends SqliteDatabase>(database: D, options: SqliteOptions = {}): SinkPort<D> {
   return new SqliteSink(database, options.now ?? Date.now);
