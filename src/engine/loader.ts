@@ -323,7 +323,7 @@ export class Loader {
   async #loadTopics(names: readonly string[]): Promise<void> {
     for (const topic of names) this.#checkOwner('topic', { topic });
     const readQuick = async () => {
-      const topics = await this.#readTopics(names);
+      const topics = await this.readTopics(names);
       return Promise.all(
         topics.map(async (topic) => [topic, isQuick(topic) ? await this.#readOpen(topic) : null] as const),
       );
@@ -375,7 +375,8 @@ export class Loader {
     onLoaded(topic, open);
   }
 
-  async #readTopics(names: readonly string[]): Promise<readonly StoredTopic[]> {
+  /** Reads the settings and the checkpoints of topics, bypassing the cache. */
+  async readTopics(names: readonly string[]): Promise<readonly StoredTopic[]> {
     const { store } = this.#context;
     const keys = names.map((topic) => ({ topic, tier: 0 }));
     const [rows, checkpoints] = await Promise.all([

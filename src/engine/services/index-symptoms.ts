@@ -9,6 +9,7 @@ import type { Engine } from '../engine.ts';
 import { entryFault, laneOf, skipsLane, waitingDueAt } from '../parking/index-entries.ts';
 import { withTopics } from '../parking/with-topics.ts';
 import { isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
+import { waitsFor } from '../state/ordered-topics.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
 /**
@@ -29,66 +30,94 @@ export async function indexSymptoms(
   // Pins the cache during the reads. If a call loads and changes a topic meanwhile, the checkpoint read here is stale.
   // The pin keeps that topic in `state.topics`, so the check below skips it.
   const stored = absent.length === 0 ? [] : await readLogs(engine, absent).finally(state.residents.cache.pin().end);
-  const outdated = stored.filter((one) => isOutdated(engine, one)).map(({ log }) => log.topic);
+  const outdated = [
+    ...stored.filter((one) => isOutdated(engine, one)).map(({ log }) => log),
+    ...committedLogs(engine, suspects).filter((log) => hasOldLane(log, state.topic(log.topic).settings)),
+  ].map(({ topic }) => topic);
   await withTopics(engine, outdated, (topics) => topics.forEach(engine.indexEntries.correct, engine.indexEntries));
-  const symptoms = stored.flatMap(({ log, settings }) => {
+  const symptoms = stored.flatMap((one) => {
+    const { log } = one;
     if (state.topics.has(log.topic) || engine.loader.slowLoads.has(log.topic)) return [];
     if (isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
-    return !settings.paused && isMissedByFeeder(engine, { log, settings }) ? wakeUpSymptomOf(engine, log) : [];
+    return isMissedByFeeder(engine, one) ? wakeUpSymptomOf(engine, log) : [];
   });
   // Uses the index columns as the evidence for an unindexed log. The rescuer repairs only if two checks find the same
   // evidence. `log.version` would not work, because it keeps changing in a busy log.
-  return [...symptoms, ...unindexed.map((log) => symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]))];
+  for (const log of [...unindexed, ...committedLogs(engine, suspects).filter((one) => lacksEntry(engine, one))])
+    symptoms.push(symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]));
+  return symptoms;
+}
+
+/** Returns the checkpoints of resident suspects. Skips changed topics, which get their entries with the next commit. */
+const committedLogs = ({ state }: Engine, suspects: readonly Suspect[]): readonly CheckpointRow[] =>
+  suspects.flatMap(({ topic, tier }) => {
+    const log = state.topics.get(topic)?.find(tier);
+    return log?.topic.isServed && !state.changedTopics.has(log.topic) ? log.toRow() : [];
+  });
+
+/** Whether a checkpoint lacks a lane or a timer, or has a lane that the readers of the index skip. */
+function lacksEntry({ state, store }: Engine, log: CheckpointRow): boolean {
+  const root = state.prefixes.rootOf(shardOfRow('checkpoint', log, store.shards));
+  return entryFault(log) !== null || (root !== undefined && skipsLane(root, log.lane));
 }
 
 interface StoredLog {
   readonly log: CheckpointRow;
-  readonly settings: TopicSettings;
+  settings: TopicSettings;
+  /** The checkpoints of the log's topic that were read. */
+  logs: readonly CheckpointRow[];
 }
 
 /**
  * Reads the suspects' active checkpoints, each with the settings that its topic inherits from prefixes. To save reads,
- * it fetches a topic's own settings only if the log looks faulty without them.
+ * it fetches a topic's own settings and its other checkpoints only if the log looks faulty without them.
  */
 async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<readonly StoredLog[]> {
   const { state, store } = engine;
-  const logs = (await store.read('checkpoint', keys)).flatMap((log) =>
-    log !== null && isActive(log) ? { log, settings: state.prefixes.settingsOf(`${log.topic}*`) } : [],
+  const logs = (await store.read('checkpoint', keys)).flatMap((log): StoredLog | [] =>
+    log !== null && isActive(log) ? { log, logs: [log], settings: state.prefixes.settingsOf(`${log.topic}*`) } : [],
   );
   const doubtful = logs.filter((one) => isOutdated(engine, one) || isMissedByFeeder(engine, one));
-  const topics = doubtful.map(({ log: { topic } }) => ({ topic }));
-  const rows = topics.length === 0 ? [] : await store.read('topic', topics);
-  // Treats unreadable settings as empty. The engine reports them when it loads the topic.
-  for (const [at, one] of doubtful.entries())
-    one.settings = { ...one.settings, ...parseSettings(rows[at]?.settings ?? '{}') };
+  const topics = doubtful.length === 0 ? [] : await engine.loader.readTopics(doubtful.map(({ log }) => log.topic));
+  for (const [at, one] of doubtful.entries()) {
+    const { row, checkpoints } = topics[at]!;
+    // Treats unreadable settings as empty. The engine reports them when it loads the topic.
+    one.settings = { ...one.settings, ...parseSettings(row?.settings ?? '{}') };
+    one.logs = checkpoints;
+  }
   return logs;
 }
 
 /**
  * Whether a checkpoint needs a correction that is no sign of a bug, and so does not count as a repair:
  * - Its `trimMarks` lie in the future, because the clock was ahead.
- * - Its `lane` is wrong, because a new owner loaded the topic before it learned of a prefix's new `ordered` setting.
+ * - Its `lane` is out of date (`hasOldLane`).
  */
 const isOutdated = ({ env }: Engine, { log, settings }: StoredLog): boolean =>
-  areMarksAhead(log.trimMarks, env.now()) ||
-  (entryFault(log) === null && log.ready > 0 && log.lane !== laneOf(log, settings.ordered));
+  areMarksAhead(log.trimMarks, env.now()) || hasOldLane(log, settings);
+
+/**
+ * Whether a log's `lane` still follows an earlier value of its prefix's setting `ordered`. Either the prefix walker has
+ * not reached the topic yet, or a new owner loaded the topic before it learned of the change.
+ */
+const hasOldLane = (log: CheckpointRow, { ordered }: TopicSettings): boolean =>
+  log.ready > 0 && log.lane !== laneOf(log, ordered) && entryFault(log) === null;
 
 /** Whether the server would miss the work of an evicted log, because its index entries are wrong or were skipped. */
 function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number) => boolean): boolean {
-  const { state, store, shards, timerReader, env } = engine;
+  const { store, shards, timerReader, env } = engine;
   const shard = shardOfRow('checkpoint', log, store.shards);
   const isTimerMissed =
     isOverdue(log.timerAt, env.now()) &&
     (timerReader.hasPassed(shard, log.timerAt!) || !(readsTimers(shard) || timerReader.hasSkipped(shard)));
   const isTimerLate = isOverdue(waitingDueAt(log), env.now()) && isOverdue(env.now(), log.timerAt ?? 0);
-  const root = state.prefixes.rootOf(shard);
-  const isLaneSkipped = root !== undefined && skipsLane(root, log.lane);
-  return shards.loaded.has(shard) || isTimerMissed || isTimerLate || isLaneSkipped || entryFault(log) !== null;
+  return shards.loaded.has(shard) || isTimerMissed || isTimerLate || lacksEntry(engine, log);
 }
 
-/** Whether the feeder has missed an evicted log's ready tasks, and no limit such as a cooldown explains that. */
+/** Whether the feeder has missed an evicted log's ready tasks, and no setting of its topic explains that. */
 function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): boolean {
-  const { log } = stored;
+  const { log, settings } = stored;
+  if (settings.paused || waitsFor(stored) !== null) return false;
   const shard = shardOfRow('checkpoint', log, store.shards);
   return !mayAwaitTimer(stored, env.now()) && feeder.hasPassedOver(log.topic, log, shard);
 }
@@ -98,9 +127,9 @@ function isMissedByFeeder({ feeder, store, env }: Engine, stored: StoredLog): bo
  * of one minute explains a timer in 30 seconds. It does not explain a timer in a day, which is for expiry or retention.
  */
 function mayAwaitTimer({ log, settings }: StoredLog, now: number): boolean {
-  const { ordered, blockedUntil, minIntervalMs, cooldownMs, rate } = settings;
-  if (log.timerAt === null || !(hasLimits(settings) || ordered)) return false;
-  if (log.leased + log.delayed > 0 || (blockedUntil ?? 0) > now) return true;
+  const { blockedUntil, minIntervalMs, cooldownMs, rate } = settings;
+  if (log.timerAt === null || !hasLimits(settings)) return false;
+  if (log.leased > 0 || (blockedUntil ?? 0) > now) return true;
   const longestMs = Math.max(minIntervalMs ?? 0, cooldownMs ?? 0, rate?.perMs ?? 0);
   return !isOverdue(now + longestMs, log.timerAt);
 }

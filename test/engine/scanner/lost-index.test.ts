@@ -1,6 +1,7 @@
 /** Whatever an index has lost, all tasks arrive. It does not matter whether the scanner or a call meets the topic first. */
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import type { LeaseRequest } from '../../../src/api/queue.ts';
+import { IndexEntries } from '../../../src/engine/parking/index-entries.ts';
 import { TYPICAL_TOPIC_BYTES } from '../../../src/engine/state/topic.ts';
 import { NO_ROOM } from '../support/parking.ts';
 import { started } from '../support/server.ts';
@@ -44,3 +45,18 @@ describe.each(Object.entries(MEMORIES))('memory: %s', (_name, memory) => {
     }
   });
 });
+
+test.each([{}, { delayMs: 3_600_000 }])(
+  'the scanner restores the entries of a resident topic with %j',
+  async (task) => {
+    const { server, queue } = await started({ scanner: { intervalMs: 30_000 } });
+    const update = vi.spyOn(IndexEntries.prototype, 'update').mockImplementation(() => {});
+    await queue.enqueue('t', { payload: 1, ...task });
+    update.mockRestore();
+    await server.pass(100_000);
+    expect.soft((await queue.cursors('t')).scanner.repairs.indexEntries).toBe(1);
+    const restarted = await server.restart({}, 3_600_000);
+    await server.pass(1_000);
+    expect(await restarted.lease()).toHaveLength(1);
+  },
+);
