@@ -2,10 +2,10 @@
 import type { PresentWorker } from './present-workers.ts';
 
 /** Fields that may be a JSON value or bytes. */
-const FIELDS = ['payload', 'progress', 'result', 'position'] as const;
-type Field = (typeof FIELDS)[number];
+export const BYTES_FIELDS = ['payload', 'progress', 'result', 'position'] as const;
+type Field = (typeof BYTES_FIELDS)[number];
 /** Pairs each field with the name of its base64 form. */
-const NAMES = FIELDS.map((field) => [field, `${field}Base64`] as const);
+const NAMES = BYTES_FIELDS.map((field) => [field, `${field}Base64`] as const);
 
 /** An object in its JSON form. */
 export type OnWire<T> = Omit<T, Field> & {

@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { documentedTypes } from '../../scripts/documented-types.ts';
 import { HTTP_OPERATIONS, OPERATIONS, QUEUE_OPERATIONS } from '../../src/api/operations/index.ts';
 import { isLongPoll, type Operation, takesOptions } from '../../src/api/operations/operation.ts';
-import { traitsOf } from '../../src/api/schemas/schema.ts';
+import { JsonOrBytes, Strict, traitsOf } from '../../src/api/schemas/schema.ts';
 import { afterWaiting, isPeerMethod } from '../../src/cluster/peer-methods.ts';
 import { started } from '../engine/support/server.ts';
 
@@ -19,10 +19,11 @@ test.each(HTTP_OPERATIONS)('the path of %s names its parameters in order, and GE
 });
 
 test.each(HTTP_OPERATIONS)(
-  '%s has no list or object in its URL, and answers an object with a required field',
+  '%s has only texts, integers and flags in its URL, and answers an object with a required field',
   (name) => {
     const { query = {}, output } = OPERATIONS[name];
-    for (const { type } of Object.values(traitsOf(query).fields ?? {})) expect(['array', 'object']).not.toContain(type);
+    for (const { type } of Object.values(traitsOf(query).fields ?? {}))
+      expect(['string', 'integer', 'boolean']).toContain(type);
     // `presence` answers with a stream.
     if (output === undefined || name === 'presence') return;
     expect(Object.values(traitsOf(output).fields ?? {}).filter((field) => !traitsOf(field).isOptional)).not.toEqual([]);
@@ -78,4 +79,8 @@ test('the published declarations document methods and fields, and equal the infe
   writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify(config));
   const tsc = join(root, 'node_modules/@typescript/native/bin/tsc');
   execFileSync(process.execPath, [tsc, '-p', directory], { stdio: 'inherit' });
+});
+
+test('a schema refuses bytes in a field that the HTTP client would not encode', () => {
+  expect(() => Strict({ note: JsonOrBytes('A note.', 'A note as base64.') })).toThrow('cannot carry bytes');
 });

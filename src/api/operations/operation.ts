@@ -17,7 +17,7 @@ interface Signature {
   readonly summary: string;
   readonly description?: string;
   readonly params?: readonly Param[];
-  /** The options in the URL. Each is a text, a number or a flag. */
+  /** The options in the URL. Each is a text, an integer or a flag. */
   readonly query?: Schema;
   readonly body?: Schema;
   /** Whether a caller may omit the body. */

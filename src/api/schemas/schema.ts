@@ -3,6 +3,7 @@
  * the OpenAPI document and the public types come from it. The builders need no package, so the client can load schemas too.
  */
 import { METADATA_BYTES } from '../../core/bounds.ts';
+import { BYTES_FIELDS } from '../../core/wire.ts';
 
 export type JsonValue = null | boolean | number | string | readonly JsonValue[] | { readonly [key: string]: JsonValue };
 /** Any JSON value, or bytes. */
@@ -132,6 +133,8 @@ export function Strict<F extends Fields>(fields: F, description?: string, keywor
     properties[name] = field;
     if (!isHttpOnly) typed[name] = field;
     if (bytes !== undefined) {
+      if (!BYTES_FIELDS.some((known) => known === name))
+        throw new Error(`the field ${name} cannot carry bytes over HTTP; name it one of ${BYTES_FIELDS.join(', ')}`);
       properties[`${name}Base64`] = Text(bytes, { contentEncoding: 'base64', pattern: BASE64, examples: ['AP8='] });
     } else if (!isOptional) required.push(name);
   }
