@@ -215,7 +215,8 @@ export class CompletionScanner implements Service {
 
 /**
  * Returns the ranges of ids that one pass reads in a log. For a long log, these are the first range and a random
- * sample. A stalled task outside the sample stops the completion cursor, so a later pass finds it in the first range.
+ * sample. A later pass finds a stalled task outside the sample: in another sample, or when the completion cursor
+ * reaches it.
  */
 function rangesToRead(log: CheckpointRow, random: () => number): readonly { from: number; to: number }[] {
   const size = stepSize(log, log.completionCursor);
