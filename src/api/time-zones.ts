@@ -32,8 +32,8 @@ export function checkTimeZone(timeZone: unknown): string {
 }
 
 /**
- * Returns a timetable that fires whenever the zone's clock shows a time of `local`. At a daylight saving change, a skipped time
- * never fires, and a repeated time fires twice.
+ * Returns a timetable that interprets the times of `local` as wall-clock times in `timeZone`. At a daylight saving
+ * change, a skipped time never fires, and a repeated time fires twice.
  * @param local a timetable of local times in whole seconds, written as if they were UTC
  * @param timeZone a name from `checkTimeZone`
  * @param horizonMs how far one search goes

@@ -1,9 +1,11 @@
 /**
  * A gap is a range of ids without rows in a log. It means lost tasks, unless the log trimmer may have deleted them.
  *
- * The trimmer deletes all ids below `trimmed`. Between `trimmed` and the scan cursor, it also deletes whole segments
- * (runs of ids) whose tasks are all settled, except the log's first segment. It deletes a segment from front to back,
- * so an unfinished deletion leaves a gap at the segment's start.
+ * The trimmer deletes:
+ * - All ids below `trimmed`.
+ * - Fully settled segments (runs of ids) between `trimmed` and the scan cursor, except the log's first segment.
+ *
+ * It deletes a segment from front to back, so an unfinished deletion leaves a gap at the segment's start.
  */
 import { isSettled } from '../engine/state/task-row.ts';
 import type { CheckpointRow, TaskRow } from '../storage/tables.ts';

@@ -1,8 +1,8 @@
 /**
  * Checks that tasks and their pointers agree. A pointer is a row of the table `message` (`pointersOf` in the engine).
  *
- * A pointer that leads elsewhere does not prove that a task's row is a duplicate, because the pointer may be stale. So
- * a repair retires a row only after it has read a second row of the same task.
+ * If a task's pointer names a different row, the task may be stored twice, or the pointer may just be stale. So a
+ * repair drops a row as a duplicate only after it has read a second row of the same task.
  */
 import { DEAD_TIER } from '../core/bounds.ts';
 import { messageIdKey, uidKey } from '../core/message-keys.ts';

@@ -305,8 +305,8 @@ export class Delivery implements Task, LeaseListener {
     const saving = this.#host.settlements.progress(this.#lease.leaseId, position);
     // Lifts Node's limit of listeners, because each save in flight adds one to the signal.
     setMaxListeners(0, this.signal);
-    // Stops waiting for `saving` when the attempt ends. During an outage, `saving` keeps retrying, so a handler that
-    // awaits it would count as hung. The abort `drained` is an exception, because the lease is still valid.
+    // Stops waiting for the save when the attempt ends. Otherwise the handler would count as hung during an outage,
+    // while the save keeps retrying. If a drain ended the attempt, the lease is still valid, so the wait continues.
     const answer = await untilAborted(saving, this.signal).catch((error: unknown) => {
       if (!(error instanceof AttemptEndedError) || error.code === 'drained') return saving;
       throw new QueueError('lease-lost', error.message);

@@ -33,7 +33,7 @@ interface PeerState {
   /** How long the detector has seen the same revision. */
   unchangedMs: number;
   isRefusing: boolean;
-  /** The peer did not answer pings at the time of its last heartbeat. */
+  /** Whether pings to the peer were failing when the detector last saw a new heartbeat from it. */
   isUnreachable: boolean;
   /** The ids of the API keys whose lease calls have timed out since the peer's last heartbeat. Null: no key. */
   readonly suspectedBy: Set<string | null>;

@@ -72,8 +72,9 @@ export class Watch {
   }
 
   /**
-   * Records the peer's highest ready tier. If the tier is unchanged, watches the higher tiers for new tasks.
-   * @param tier null: that tier is unknown, or has too few tasks to fill a lease call
+   * Records the peer's highest ready tier. If the previous call recorded the same tier, watches the tiers above it for
+   * new tasks.
+   * @param tier null if the highest ready tier is unknown, or has too few tasks to fill a lease call
    */
   noteBacklog(tier: number | null): void {
     if (tier !== this.#backlogTier) {

@@ -74,8 +74,8 @@ export class ShardManager {
   /** When all shards last had a live owner, and this server had loaded its own. */
   #allOwnedAt: number;
   /**
-   * When polls began to find a shard without a live owner. Null: all shards have one. It covers all shards, while
-   * `#allOwnedAt` covers only `#availableShards`.
+   * The time since which every poll has found a shard without a live owner. Null: all shards have a live owner. Unlike
+   * `#allOwnedAt`, this also considers shards whose owner's journal is unreadable.
    */
   #ownerlessSince: number | null = null;
   #cancelPoll = (): void => {};

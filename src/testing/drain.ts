@@ -19,7 +19,7 @@ import { type WaitOptions, waitLimits } from './wait-for.ts';
  */
 export type DrainHandler = (task: DrainTask) => unknown;
 
-/** A leased task, with the parts of the client's `Task` that concern its attempt. */
+/** The task that a drain's handler gets: a leased task, plus three members that mirror the client's `Task`. */
 export type DrainTask = LeasedTask & Pick<Task, 'isLastAttempt' | 'signal'> & { snooze(ms: number): Promise<void> };
 
 export interface DrainOptions extends WaitOptions {

@@ -106,7 +106,7 @@ function useBlockingId(topic: string, { code, until, leases }: Blocker): string 
   return leases[0]?.id ?? dead?.tasks[0]?.id ?? retried?.oldestUnsettled?.task;
 }
 
-/** Reads a blocking task. Null: the answer has not arrived yet, or the task has ended and is no dead letter. */
+/** Reads a blocking task. Returns it if it is unsettled or a dead letter. Returns null otherwise, and while loading. */
 function useOpenTask(topic: string, id: string | undefined): WireTask | null {
   const task = useLive<WireTask>(id === undefined ? null : path('topics', topic, 'tasks', id)).data;
   return task?.settledAt === null || task?.state === 'dead' ? task : null;

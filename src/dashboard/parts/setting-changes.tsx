@@ -68,8 +68,8 @@ export function Consequences({ info, patch }: { readonly info: TopicInfo; readon
 }
 
 /**
- * Returns a patch that restores the named settings of a topic or prefix to their present state. The patch sets own
- * values, and unsets inherited ones.
+ * Snapshots the named settings of a topic or prefix, as a patch that can undo a later change. The patch sets the values
+ * that the topic or prefix defines itself, and unsets those that it inherits.
  */
 function ownOf({ topic, settings, sources }: TopicInfo, names: readonly SettingName[]): SettingsPatch {
   const own = names.filter((name) => sources?.[name] === topic);

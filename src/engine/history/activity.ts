@@ -80,7 +80,8 @@ export class Activity {
 
   /**
    * The events of the intervals that have ended.
-   * @param charted scopes to report however quiet they are. They are tracked from now on, until the next call
+   * @param charted the topics and prefixes that have a chart. Their events are reported even if they are not among the
+   * busiest. Their counters are exempt from eviction until the next call replaces this list
    */
   recentEvents(now: number, charted: readonly string[]): RecentEvents {
     this.#charted = new Set(charted);

@@ -205,7 +205,7 @@ export class Topic {
   group: ResidentGroup | null = null;
   older: Topic | null = null;
   newer: Topic | null = null;
-  /** The topic's part of its group's total bytes: the value of `estimatedBytes` when the topic joined the group. */
+  /** The `estimatedBytes` added to `group.bytes` when the topic joined the group. Leaving subtracts the same amount. */
   countedBytes = 0;
   /** The number of the last commit that may change the topic. The topic stays resident until that commit is durable. */
   lastCommit = 0;

@@ -43,8 +43,8 @@ export function clusterRoute(app: App, { waits, isStopping, keyScheduler }: Rout
 }
 
 /**
- * Accounts for a forwarded call's parsing memory, watched names and written tasks. It estimates them from the body's
- * text, before that is parsed.
+ * Charges a forwarded call to the budgets: the memory to parse it, the topics or leases that it watches, and the tasks
+ * that it writes. All three are estimated from the unparsed body.
  * @throws QueueError `busy`
  */
 function reserveFor(method: string, { admission, body }: FastifyRequest): void {

@@ -37,7 +37,8 @@ const UNREADABLE: Readonly<Record<string, RegExp>> = {
 /**
  * Decompresses `source`, and converts UTF-16 to UTF-8. It detects each of these layers by its first bytes, because file
  * names and headers are often wrong.
- * @param signal aborts a decompression that yields nothing. Closing the iterator would wait for the next output
+ * @param signal aborts the decompression even while it produces no output. Closing the iterator cannot do that, because
+ * it takes effect only at the next output
  * @returns `source` itself if it has no layer
  */
 export async function unwrapped(source: ByteReader, signal?: AbortSignal): Promise<ByteReader> {

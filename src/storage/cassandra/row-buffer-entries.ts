@@ -54,7 +54,10 @@ export interface Trim {
   readonly range: TrimmedRange;
   /** The timestamp of the deletion. Null: it is not durable yet. */
   time: number | null;
-  /** Like `Entry.missedBy`, for this deletion. Null: the deletion has not reached the tables. */
+  /**
+   * The sequence number of the last read that began before this deletion reached the tables. The deletion stays in the
+   * buffer until that read has ended. Null: the deletion has not reached the tables.
+   */
   missedBy: number | null;
 }
 
@@ -85,8 +88,8 @@ export interface Draft {
   readonly states: ReadonlyMap<Entry, Row | null>;
   readonly trims: readonly (readonly [Partition, Trim])[];
   /**
-   * The partitions that have unwritten changes in the journal record that this draft overwrites. The draft repeats
-   * those changes, so that they are not lost.
+   * This draft overwrites an old journal record. These partitions have changes in that record that are not in the
+   * tables yet. The draft repeats those changes, so that they are not lost.
    */
   readonly moved: ReadonlySet<Partition>;
   readonly chunkDeletions: readonly (readonly [Partition, Deletion])[];

@@ -111,7 +111,8 @@ export class Partition {
 
   delete(tombstone: Tombstone): void {
     const { prefix, range, time } = tombstone;
-    // The new tombstone replaces the older ones that it contains, because a Cassandra read merges them too.
+    // Drops older tombstones that the new tombstone fully covers. This mimics Cassandra, which merges overlapping
+    // tombstones during a read.
     const containsRange = ({ range: inner }: Tombstone): boolean =>
       range === undefined ||
       (inner !== undefined && compareValues(inner.from, range.from) >= 0 && compareValues(inner.to, range.to) <= 0);

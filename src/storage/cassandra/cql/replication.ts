@@ -43,7 +43,8 @@ const textOf = (replication: Replication): string =>
   [...replication].map(([dc, count]) => `${dc}:${count}`).join(',') || 'no copies';
 
 /**
- * Compares the keyspace's replication with the address, and halts the client when it changes later.
+ * Checks the keyspace's replication against the `replication` option in the store's address. Then keeps watching the
+ * keyspace, and halts the client if its replication changes.
  * @returns the number of copies in this server's datacenter
  * @throws QueueError `invalid-input` if the keyspace has more copies than the address says
  */
