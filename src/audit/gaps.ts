@@ -52,8 +52,8 @@ export class GapFinder {
     const { trimmed, completionCursor, scanCursor } = this.#log;
     const size = this.#segmentSize;
     const beginsSegment = from >= size && (from === trimmed || from % size === 0);
-    // If the completion cursor is below the scan cursor, it points to an open task. The trimmer never deletes an open
-    // task, so a gap that includes one is a loss.
+    // A gap that includes the completion cursor is a loss. That cursor points to the first unsettled task, and the
+    // trimmer deletes only settled tasks.
     const hasOpenTask = from <= completionCursor && completionCursor < to;
     if (beginsSegment && !hasOpenTask && this.#segmentEnd(to - 1) <= scanCursor) this.#doubtful = [from, to];
     else this.#lost ??= [from, to];

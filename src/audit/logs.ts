@@ -24,7 +24,7 @@ type Tally = {
   readonly end: number;
   /** The id of the first task that was never leased. Null: there is none. */
   readonly untouched: number | null;
-  /** The id of the first never-leased task after the last open task. Null: there is none. */
+  /** Where the scan cursor belongs: the first never-leased task after the last open task. Null: there is none. */
   readonly front: number | null;
   /** The id of the first unsettled task. Null: there is none. */
   readonly unsettled: number | null;

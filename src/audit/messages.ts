@@ -196,7 +196,8 @@ async function checkMessage(audit: Audit, row: MessageRow): Promise<void> {
   if (isLive(task)) return;
   const detail = `its task at ${row.place} ${task === null ? 'is gone' : 'has ended'}`;
   audit.report('taken-id', { topic, uid, key }, detail, null);
-  // For an ended task, marks the row as settled instead of deleting it, because the dedup window may still run (Q6).
+  // If the task has ended, keeps the row and marks it as settled. Its message id must block duplicates until the dedup
+  // window ends (Q6).
   const after = task === null || task.status === 'moved' ? null : changed(row, { settledAt: task.changedAt });
   await audit.repair({ table: 'message', before: row, after });
 }

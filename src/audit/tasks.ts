@@ -28,8 +28,8 @@ export async function checkTasks<T extends AnyTask>(audit: Audit, page: readonly
 }
 
 /**
- * Checks that no task's era (the number of purges before its enqueue) exceeds its topic's era. The next purge would
- * count such a task as purged, but never cancel it.
+ * Checks that no task has a higher `era` (count of purges) than its topic. A purge cancels only tasks below the topic's
+ * new era, so the next purge would miss such a task.
  */
 async function checkEras(audit: Audit, page: readonly AnyTask[]): Promise<readonly AnyTask[]> {
   const afterPurge = page.find(({ era }) => era > 0);
@@ -83,9 +83,10 @@ export async function purgedAmong(audit: Audit, tasks: readonly AnyTask[]): Prom
 export async function checkLease(audit: Audit, log: CheckpointRow, task: TaskRow): Promise<TaskRow> {
   const { topic, tier, id, uid, version, changedAt, leaseId, leasedAt, leaseUntil } = task;
   const isLeased = task.status === 'leased';
-  // A row that was leased and returned has a history, and at least three versions: enqueue, lease and return.
+  // Detects an earlier lease without `leasedAt`, which may be lost. A task that was leased and returned has a history,
+  // and at least three versions: enqueue, lease and return.
   const wasLeased = id < log.scanCursor && tier !== DEAD_TIER && task.history !== null && version > 2;
-  // In a log, only a retry has a due time.
+  // `dueAt` also proves an earlier lease: in the table `task`, only a task that awaits a retry has one.
   const isRetry = wasLeased || task.dueAt !== null;
   if (isLeased ? hasWholeLease(task) : !(isRetry && isUntouched(task))) return task;
   audit.report('incomplete-lease', { topic, tier, id, uid }, 'its id, its start or its end is missing', null);

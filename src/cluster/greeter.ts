@@ -20,13 +20,13 @@ import { type Peer, type Peers, PeerUnreachableError, SLOW_PEER_MS } from './pee
 type Reply = readonly string[] | null;
 
 /**
- * After this server fails to greet a member, it reports that failure to joining servers for this long (see `answer`).
- * That covers about two attempts to join. A member whose link is cut is reported without a time limit.
+ * How long `answer` tells joining servers that this server failed to greet a member. It covers about two attempts to
+ * join. While the link to that member is cut, `answer` keeps reporting the failure.
  */
 const MISSED_MS = 30_000;
 /**
- * How long a server does not withdraw after a majority has let it join. Meanwhile the rest of that majority joins, and
- * the unreachable members notice that they are cut off.
+ * A server that has joined by majority vote does not withdraw for this long. The other voters need that time to join,
+ * and the unreachable members need it to notice that they are cut off.
  */
 const SETTLING_MS = 25_000;
 /**

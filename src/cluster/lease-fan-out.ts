@@ -115,8 +115,8 @@ export class LeaseFanOut {
     try {
       return await this.#lease(request, selection, isStopped);
     } finally {
-      // Keeps the watches (long polls at peers) open if there are several owners, so the next call can skip empty ones.
-      // With one owner that saves little, and a new task could wake the unused watch instead of a waiting worker.
+      // With several owners, keeps the watches (long polls at peers) open, so the next call skips peers without tasks.
+      // With one owner, closes the watch. Otherwise a new task could wake the unused watch instead of a waiting worker.
       const hasManyOwners = !isStopped() && selection.isWatched && countOf(this.#sourcesOf(request)) > 1;
       this.#selections.leave(selection, hasManyOwners);
     }
@@ -126,8 +126,8 @@ export class LeaseFanOut {
     const { signal, waitMs = 0, precedesWait = false, ...immediate } = request;
     const startedAt = this.#env.monotonic();
     const isOver = () => signal?.aborted || isStopped();
-    // Prefetch-only calls (`ahead` equals `max`) go round the servers separately from normal calls. Otherwise they
-    // could take every turn of one server, and its tasks that forbid prefetching would starve.
+    // Gives prefetch-only calls (`ahead` equals `max`) their own entry in `#rotations`. With a shared entry, server A
+    // could get all normal calls, and B only prefetches. B's topics that forbid prefetching would then starve.
     const key = request.ahead === (request.max ?? 1) ? `${selection.key} ahead` : selection.key;
     for (;;) {
       const [{ isHere, others }, changes] = [this.#sourcesOf(request), this.#changes];
@@ -202,8 +202,9 @@ export class LeaseFanOut {
         if (await this.#takeFrom(round, source, { ...request, priorities: [tier] })) return;
         if (round.tasks.length > before) leasedFrom.add(source);
       }
-      // Stops at a tier in which a server's count reached `max`. That server has not counted its lower tiers, so going
-      // on could skip its tasks and break the priority order. If the call has no task yet, asks for the missing counts.
+      // Stops if a server has not counted its tasks below this tier, because its count had reached `max`. Going on
+      // could skip those tasks and break the priority order.
+      // If the call has no task yet, starts again with fresh counts of the lower tiers.
       if (!cutOffAt.includes(tier)) continue;
       const priorities = (request.priorities ?? ALL_TIERS).filter((other) => other < tier);
       if (round.tasks.length > 0 || priorities.length === 0) return;

@@ -54,7 +54,7 @@ export class Membership {
   readonly #log: QueueLogger;
   readonly #cluster: () => ClusterCalls;
   readonly #onOwnersChanged: () => void;
-  /** The database's clock, which all servers use. The engine already reads it before the first session begins. */
+  /** The database's clock, which all servers use. Kept here, because the engine needs it before `session` is set. */
   #clock: Keyspace['clock'] | null = null;
   #openFailure = '';
   #address: string | null = null;

@@ -65,7 +65,7 @@ export class Watch {
     return this.#askedAt !== null && this.#env.monotonic() - this.#askedAt < overdueMs();
   }
 
-  /** The peer's highest ready tier, if it had enough tasks to fill a call. Null: unknown, so ask the peer. */
+  /** Returns `#backlogTier` if the peer has no ready task in a higher tier. Null: unknown, so ask the peer. */
   get backlogTier(): number | null {
     const tier = this.#backlogTier;
     return tier !== null && (this.#above?.isQuiet || this.#tiersAbove(tier).length === 0) ? tier : null;

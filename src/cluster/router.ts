@@ -205,9 +205,9 @@ export class Router {
       }
       if (isLong && swapSignal(method, args)[1]?.reason === UNWANTED) throw UNWANTED;
       if (this.#self.isStopped) return fail(new QueueError('shutting-down'));
-      // Retries for at most `ownerWaitMs` per outage. A long poll or bulk call can live through several outages, so
-      // this resets `outage` if the call has worked in between. An attempt counts as having worked if it began after a
-      // change of owners, and ran longer than `PEER_TIMEOUT_MS`.
+      // Gives up when one outage has lasted `ownerWaitMs`. A long poll or bulk call can meet several outages, so each
+      // new outage restarts the clock. An outage is new if this attempt seems to have reached a working owner: it began
+      // after a change of owners, and ran longer than `PEER_TIMEOUT_MS`.
       const wasServed = isLong && env.monotonic() - startedAt > PEER_TIMEOUT_MS;
       if (outage === null || (wasServed && ownerChanges > outage.ownerChanges))
         outage = { since: env.monotonic(), ownerChanges };

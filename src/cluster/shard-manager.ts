@@ -334,7 +334,7 @@ export class ShardManager {
    */
   get #awaitsFirstJoin(): boolean {
     const [first] = this.owners;
-    // Does not wait if `first` is not trying to join (`candidate` is null), like a CLI command with `--store`.
+    // Waits only if `first` is trying to join (`candidate` is set). A CLI command with `--store` never tries.
     return this.#announcedPeers.length === 0 && first?.name !== this.name && first?.candidate !== null;
   }
 

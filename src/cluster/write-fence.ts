@@ -36,8 +36,8 @@ interface RunningWrite {
 
 export class WriteFence {
   /**
-   * The id under which peers store this process's floors (lowest accepted epochs). It does not depend on the peer's
-   * name, so a peer that rejoins under a new name still refuses late writes.
+   * Identifies this process to its peers, which store its floors (lowest accepted epochs) under this id. The id stays
+   * the same when either server rejoins under a new name, so the floors still apply.
    */
   readonly #id: string;
   #epoch = 0;

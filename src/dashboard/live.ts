@@ -25,11 +25,10 @@ const NOTHING: Live<never> = { data: null, error: null, at: 0 };
 export const isGone = ({ error }: Pick<Live<unknown>, 'error'>): boolean => error?.code.endsWith('-found') === true;
 
 /**
- * Fetches a path at once, and then polls it (see `rounds.ts`). When the path changes, it drops the old data, so that a
- * page never shows them under the name of another topic or task.
+ * Fetches `path` at once, and then polls it (see `rounds.ts`). When `path` changes, drops the old data, so that the
+ * page of topic B never shows the data of topic A.
  * @param path null: read nothing
- * @param everyMs a longer interval, for a costly read. Default: each round. Its data are then older than the rest of
- *   the page, so show their time
+ * @param everyMs a longer poll interval, for a costly read. If you set it, show the data's time (`at`) on the page
  */
 export function useLive<T>(path: string | null, everyMs = 0): Live<T> {
   const [last, setLast] = useState<Live<T> & { readonly path?: string }>(NOTHING);

@@ -157,7 +157,7 @@ function Health() {
   ) : null;
 }
 
-/** Shows an error if a page throws while rendering. Without this boundary, the broken page would never be removed. */
+/** Shows an error if a page throws while rendering. Otherwise the broken page would stay, even after a navigation. */
 function GuardedPage({ route }: { readonly route: Route }) {
   const [error, reset] = useErrorBoundary((error) => reportError(error));
   useLayoutEffect(() => void (error && reset()), [route]);

@@ -24,7 +24,7 @@ export const endAttempt = (task: ShownTask) =>
 export const prioritize = (task: ShownTask, fields: FormData) =>
   call('PATCH', pathIfUnchanged(task), { priority: Number(fields.get('priority')) });
 
-/** Whether a task is delayed until a due time. A debounced task with no due time must wait for its predecessor. */
+/** Whether a delayed task can be started now. Without `dueAt`, it is debounced and must wait for its predecessor. */
 export const canStartEarly = ({ state, dueAt }: TaskInfo): boolean => state === 'delayed' && dueAt !== null;
 
 /** Makes a dead or a delayed task ready. A redrive needs no precondition, because it takes only dead letters. */

@@ -1,4 +1,4 @@
-/** Finds out whether an action on tasks breaks the order or a limit of their topics, so that its button can warn first. */
+/** Checks whether an action on tasks breaks the order or a limit of their topics, so that its button can warn first. */
 import type { TaskInfo, TopicInfo } from '../api/queue.ts';
 import { isPrefix } from '../core/names.ts';
 import { call, path } from './api.ts';
@@ -23,7 +23,10 @@ export interface Bound {
 interface Risk {
   /** @param tasks the number of the topic's tasks that the action changes */
   readonly applies: (info: TopicInfo, tasks: number) => boolean;
-  /** Completes "any …" in the warning if some topics were not checked. Null: the risk names only checked topics. */
+  /**
+   * The kind of topic at risk, such as "ordered topic". If some topics were not checked, the warning says "any ordered
+   * topic". Null: the warning names only checked topics.
+   */
   readonly kind: string | null;
   /** @param topics the topics at risk, in words */
   readonly warning: (topics: string) => string;
@@ -72,7 +75,7 @@ const RISKS = {
     warning: (topics) =>
       `This can break the order or a limit of ${topics}: the next attempt may start before the running handler has stopped.`,
   },
-  // A redrive ignores quotas. The size of the dead letters is unknown here, so any `maxWaitingBytes` gets a warning.
+  // A redrive can exceed a quota. Always warns if `maxWaitingBytes` is set, because the dead letters' size is unknown.
   exceedsQuota: {
     applies: ({ settings: { maxWaiting, maxWaitingBytes }, counts: { ready, delayed, dead } }, tasks) =>
       maxWaitingBytes !== null || (maxWaiting !== null && ready + delayed + Math.min(dead, tasks) >= maxWaiting),
@@ -133,7 +136,10 @@ export function checkTimeout(info: TopicInfo): string | false {
   return isPrefix(info.topic) ? warning(`any ${kind}`) : applies(info) && warning(info.topic);
 }
 
-/** Returns the warnings for a cancel. They include that a producer may have replaced a waiting task's payload. */
+/**
+ * Returns the warnings for a cancel. Adds `NEWER_PAYLOAD` if a waiting task has a message id from its producer. The
+ * producer may have used that id to replace the payload that the page shows.
+ */
 export async function checkCancel(tasks: readonly ShownTask[]): Promise<readonly string[]> {
   const warnings = await checkAction(tasks.some(({ state }) => state === 'leased') ? 'cancelRunning' : 'cancel', tasks);
   const isReplaceable = tasks.some(

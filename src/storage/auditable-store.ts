@@ -3,17 +3,14 @@ import { DELAYED_TIER, type KeyOf, type Rows, type Table } from './tables.ts';
 
 export type Scanned = Exclude<Table, 'task' | 'delayed' | 'content'>;
 
-/** A log that has tasks. A store with `readSegment` also names the segment of these tasks. */
+/** The key of a log that has tasks. Only stores that implement `readSegment` set `segment`. */
 export type LogOfTasks = KeyOf<'checkpoint'> & { readonly segment?: number };
 
 /** A store whose tables can be read whole. The audit needs this. */
 export interface AuditableStore extends Store {
   /** The rows after a key in the store's order. Fewer than `limit` rows mean the end. */
   scan<T extends Scanned>(table: T, after: KeyOf<T> | null, limit: number): Promise<readonly Rows[T][]>;
-  /**
-   * Yields each log that has tasks. A log occurs once for each `segment`. It reads the tasks themselves, and does not trust
-   * the checkpoints.
-   */
+  /** Yields each log that has tasks, once per `segment`. Reads the task rows, because checkpoints may be wrong. */
   logsOfTasks(): AsyncIterable<LogOfTasks>;
   /**
    * Reads tasks of one segment, even if the log's checkpoint is wrong or missing. A store omits this method if its

@@ -1,4 +1,4 @@
-/** The part of the `Store` interface that the completion scanner uses: a walk over all checkpoints, and a check of the indexes. */
+/** The part of `Store` that the completion scanner uses: it walks all checkpoints, and checks the indexes. */
 import type { CheckpointRow, KeyOf } from './tables.ts';
 
 export interface CheckpointPage {
@@ -29,9 +29,7 @@ export interface CheckpointWalk {
 export const afterTopic = (topic: string | null): KeyOf<'checkpoint'> | null =>
   topic === null ? null : { topic, tier: Number.MAX_SAFE_INTEGER };
 
-/**
- * Turns the rows of a read into a page of whole topics. If the read hit its limit, drops the last topic, which may be cut off.
- */
+/** Builds a page of whole topics. If the read hit `limit`, drops the last topic, whose rows may be incomplete. */
 export function wholeTopics(read: readonly CheckpointRow[], limit: number): CheckpointPage {
   if (read.length < limit) return { rows: read, next: null };
   const rows = read.filter(({ topic }) => topic !== read.at(-1)!.topic);

@@ -52,7 +52,7 @@ export interface Indexes {
   readTimers(shard: number, from: TimerEntry, limit: number): Promise<TimerPage>;
 }
 
-/** The columns of a checkpoint from which its index entries follow. */
+/** The checkpoint columns that determine its entries in the active index and the timer index. */
 export type Indexed = Pick<CheckpointRow, 'lane' | 'listedAt' | 'timerAt'>;
 
 export const hasSameEntries = (a: Indexed, b: Indexed): boolean =>

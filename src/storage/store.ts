@@ -1,9 +1,10 @@
 /**
- * `Store` is the interface between the engine and a database. The engine decides everything in memory, and a store only keeps
- * rows.
+ * `Store` is the interface between the engine and a database. The engine decides everything in memory, and a store only
+ * keeps rows.
  *
- * Each shard has one owner, and only the owner changes its rows. How servers choose owners is not part of this interface. A
- * server's commits are ordered: the engine sends a commit without waiting for earlier ones, and may build on them.
+ * Each shard has one owner, and only the owner changes its rows. How servers choose owners is not part of this
+ * interface. A server's commits are ordered: the engine sends a commit without waiting for earlier ones, and may build
+ * on them.
  *
  * A commit resolves when it is durable. Reads include all commits sent before, even those that are not durable yet. So
  * a driver that writes its tables later must merge the unwritten rows into each read.
@@ -153,7 +154,7 @@ export const delayedAfter = ({ topic, dueAt, uid }: KeyOf<'delayed'>): KeyOf<'de
   uid: `${uid}0`,
 });
 
-/** Reads at most `limit` delayed tasks of a topic, with bounded work. A page can be empty although more pages follow. */
+/** Reads at most `limit` delayed tasks of a topic, with bounded work. More pages may follow an empty page. */
 export async function delayedPage(store: Store, from: KeyOf<'delayed'>, limit: number): Promise<DelayedPage> {
   if (store.readDelayed !== undefined) return store.readDelayed(from, limit);
   const rows = await store.readRange('delayed', from, limit);

@@ -1,6 +1,6 @@
 /**
- * The tables of a store, with a description of each table and column. The row types, the SQL and CQL of the drivers, and the
- * files in `schema/` all follow from this list.
+ * The tables of a store, with a description of each table and column. The row types, the SQL and CQL of the drivers,
+ * and the files in `schema/` all follow from this list.
  *
  * Row objects are immutable: a change replaces the object. Times are milliseconds since 1970.
  */

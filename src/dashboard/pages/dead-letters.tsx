@@ -30,8 +30,8 @@ export function DeadLetters({ query }: { readonly query: URLSearchParams }) {
   const { at, dead, read, groups, isLowerBound } = live.data;
   const grouped = groups.reduce((sum, group) => sum + group.count, 0);
   const isSample = read < dead || isLowerBound;
-  // The server reads only the topics that had dead letters at the time `at`. If a dead letter is newer, unread topics
-  // may have new dead letters too.
+  // Whether dead letters arrived after `at`, when the server chose the topics to read. If so, the groups may be
+  // incomplete, because more may have arrived in other topics.
   const hasLater = groups.some(({ last }) => last.at > at);
   // Whether the groups count every dead letter. Servers report only their largest groups, so `grouped` may be too low.
   const isAll = !isSample && !hasLater && grouped === read;
@@ -150,7 +150,7 @@ function Buttons(props: { readonly prefix: string; readonly group: DeadLetterGro
     const { discarded } = await call<{ readonly discarded: number }>('POST', path('admin', 'dead-letters', 'discard'), {
       prefix,
       reason,
-      // `until` protects dead letters that arrived after the count that the user confirmed.
+      // Sends `until`, so that the server keeps dead letters that are newer than those in the confirmation dialog.
       ...(isListed && { topics, until: group.last.at }),
     });
     return `Discarded ${counted(discarded, 'task')}.`;

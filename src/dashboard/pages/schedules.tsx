@@ -103,7 +103,7 @@ function Runs({ of }: { readonly of: ScheduleSummary }) {
   );
 }
 
-/** Shows the state of a run's task while the topic keeps it, and afterwards the outcome that the schedule has recorded. */
+/** Shows the state of a run's task. If the task was deleted, shows the outcome that the schedule has recorded. */
 function RunBox({ topic, run, isLast }: { readonly topic: string; readonly run: Run; readonly isLast: boolean }) {
   const live = useLive<WireTask>(path('topics', topic, 'tasks', run.task), isLast ? 0 : 30_000);
   if (live.data !== null) {

@@ -91,7 +91,10 @@ const OtherLease = ({ topic, id }: { readonly topic: string; readonly id: string
   <BlockingTask task={useOpenTask(topic, id)} />
 );
 
-/** The id of the task behind a blocker: its first lease, or the dead letter or the retry that an ordered topic waits for. */
+/**
+ * Finds the id of the task that causes a blocker: the first task in `leases`. If no task is leased, an ordered topic
+ * waits for a dead letter or a retry, so this hook fetches that task's id.
+ */
 function useBlockingId(topic: string, { code, until, leases }: Blocker): string | undefined {
   const waitsFor = code !== 'in-order' || leases.length > 0 ? 'lease' : until === null ? 'dead' : 'retry';
   const newest = withQuery(path('topics', topic, 'tasks'), {

@@ -103,8 +103,9 @@ const colour =
     getComputedStyle(document.body).getPropertyValue(`--${name}`).trim() + alpha;
 
 /**
- * Returns the indexes of the values to draw as dots, because a line would not show them. These are values without a
- * neighbour, and a lone pair at the end, which can fall on one pixel.
+ * Returns the indexes of the values to draw as dots, because a line would not show them:
+ * - a value without neighbours, like the 5 in `[null, 5, null]`
+ * - the 5 in a series that ends with `null, 5, 6`, because the last two points can fall on one pixel
  */
 const isolated = ({ data }: uPlot, series: number): number[] =>
   [...data[series]!].flatMap((value, at, all) =>

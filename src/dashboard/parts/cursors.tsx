@@ -1,4 +1,4 @@
-/** Shows the log of each priority of a topic, with its completion cursor and its scan cursor. All bars have one scale. */
+/** Draws each log of a topic as a bar, with its completion cursor and scan cursor. All bars have the same scale. */
 import { ScanSearch } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import type { PriorityCursors, TopicCursors } from '../../api/queue.ts';

@@ -1,6 +1,6 @@
 /** Texts with marked parts: the match of a search, and the tokens of JSON. */
 
-/** One line of text with the first match marked. A narrow line cuts the text around the match, so the match stays in view. */
+/** Shows `text` on one line, and highlights the first match. Long text is clipped so that the match stays visible. */
 export function Match({ text, find }: { readonly text: string; readonly find: string }) {
   // Also searches for the JSON-escaped text, because payloads are JSON. Ignores case through the flag `i`, because
   // `toLowerCase` lengthens `İ` and would shift the match.

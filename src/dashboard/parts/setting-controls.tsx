@@ -76,7 +76,8 @@ const Amount = ({ label, value, required = false, fault, onChange }: Props<numbe
     placeholder={required ? '' : 'none'}
     aria-label={label}
     defaultValue={value ?? ''}
-    // Reports a mistyped value at once. `onInput` passes it on as null, so the form may not notice any edit.
+    // Shows the error for a value such as `abc` at once. `onInput` turns `abc` into null, so if the setting was already
+    // null, the form would see no edit.
     onChange={({ currentTarget }) => currentTarget.validity.patternMismatch && currentTarget.reportValidity()}
     onInput={({ currentTarget: { value, validity } }) =>
       onChange(value === '' || validity.patternMismatch ? null : Number(value))

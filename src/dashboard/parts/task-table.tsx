@@ -25,7 +25,7 @@ interface Selection {
   /** The rows when the user ticked the first box. They are frozen, so that a refresh moves no row under the pointer. */
   readonly rows: readonly WireTask[];
   readonly ids: readonly string[];
-  /** Whether an action on these tasks is running. The checkboxes are disabled, because clearing one would not stop it. */
+  /** Whether an action on these tasks is running. It disables the checkboxes, because they cannot stop the action. */
   readonly isLocked?: boolean;
 }
 
@@ -74,8 +74,8 @@ export function TaskTable({
   const { rows, ids, isLocked = false }: Selection = selection ?? { rows: tasks, ids: [] };
   const select = (next: readonly string[]) => setSelection(next.length === 0 ? null : { rows, ids: next });
   const [checks, setChecks] = useState(0);
-  // Locks the selection from the click until the confirmation dialog opens, because the action applies to the tasks
-  // selected at the click.
+  // Disables the checkboxes while a button's `check` runs. The action uses the tasks that were selected at the click,
+  // so it would ignore later changes of the selection.
   const lockDuring: Lock = (check) => () => {
     setChecks((running) => running + 1);
     return check().finally(() => setChecks((running) => running - 1));

@@ -73,7 +73,7 @@ function Toast({ isForUndo }: { readonly isForUndo: boolean }) {
 
 const FAILURES_SHOWN = 4;
 
-/** Shortens the failures of an action to what a toast can hold. It keeps the last one, which may have ended the action. */
+/** Shortens a list of failures to fit a toast. Keeps the last failure, because it may have stopped the action. */
 export const abridged = (failures: readonly string[]): readonly string[] =>
   failures.length <= FAILURES_SHOWN
     ? failures

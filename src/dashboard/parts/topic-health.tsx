@@ -1,4 +1,4 @@
-/** Troubles that a topic can have although its tasks flow: it refuses new tasks, its attempts fail, or its tasks expire. */
+/** Warns if a topic refuses new tasks, its attempts fail, or its tasks expire. */
 import { OctagonAlert, TriangleAlert } from 'lucide-preact';
 import type { History, TaskPage, TopicInfo, TopicSnapshot } from '../../api/queue.ts';
 import { path, withQuery } from '../api.ts';

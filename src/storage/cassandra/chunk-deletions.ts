@@ -11,7 +11,10 @@ import { CONTENTS, hasParts, type Row } from './partition-layout.ts';
 import { type Deletion, keyOf } from './record.ts';
 import { chunksOf, type Entry } from './row-buffer-entries.ts';
 
-/** The deletions that a change of a row requires. @param time the timestamp of the record that holds the change */
+/**
+ * Returns deletions for the chunks that a row no longer needs once it becomes `after`.
+ * @param time the timestamp of the record that holds the change
+ */
 export function chunkDeletions(entry: Entry, after: Row | null, time: number): readonly Deletion[] {
   const { table, key, durable, chunks } = entry;
   if (!hasParts(table) || (durable === null && chunks.length === 0)) return [];

@@ -39,7 +39,12 @@ export class DatabaseClock {
   #warnedSpreadMs = 0;
   /** The wall clock minus the monotonic clock, when it was last checked. A suspension raises it. */
   #wallLeadMs = Number.POSITIVE_INFINITY;
-  /** The progress of the recovery from a suspension. Null: there is none. */
+  /**
+   * The state of the recovery after the machine was suspended, or this clock fell behind. Null: no recovery.
+   * - `needed`: the next `vouch` starts `sync`.
+   * - `running`: `sync` is measuring.
+   * - `ending`: `vouch` ends the recovery once this clock is not behind.
+   */
   #recovery: 'needed' | 'running' | 'ending' | null = null;
 
   constructor(
@@ -92,7 +97,7 @@ export class DatabaseClock {
     const isBehind = this.#outliers.some((offset) => offset > this.#offset!);
     if (isBehind) this.#recovery ??= 'ending';
     const recovery = this.#recovery;
-    // Ends the recovery, but returns false once more. The caller may still hold a stale time from `now`.
+    // Returns false even in the call that ends the recovery, because the caller may have read `now` while it was wrong.
     if (recovery === 'ending' && !isBehind) this.#recovery = null;
     if (recovery === 'needed') void this.#recover();
     return recovery === null;
@@ -121,9 +126,8 @@ export class DatabaseClock {
   async measure(): Promise<void> {
     const readings = await this.#read();
     if (readings.length === 0) throw new StoreUnavailableError('no node of the database is up');
-    // Each reading gives a range for the offset, from `theirs - answeredAt` to `theirs - sentAt`. Picks the value in
-    // that range that is closest to the current offset. The first measurement picks the lowest value, because the clock
-    // can jump forward later, but cannot go back.
+    // Moves the offset as little as each reading allows. The true offset lies between `theirs - answeredAt` and `theirs
+    // - sentAt`. The first measurement takes the lower bound, because `now` can jump forward, but not back.
     const known = this.#offset ?? Number.NEGATIVE_INFINITY;
     const offsets = readings
       .map(({ theirs, sentAt, answeredAt }) => Math.max(theirs - answeredAt, Math.min(known, theirs - sentAt)))

@@ -125,11 +125,12 @@ export class Journal {
   }
 
   /**
-   * Fences a write to the tables. A late write normally loses to the next owner's deletions, by its timestamp. But if a
-   * fenced server returns after Cassandra has purged those tombstones, its writes would restore deleted rows.
+   * Runs a write to the tables, unless the journal is found closed. A fenced server's late write normally loses to the
+   * next owner's tombstones. Once Cassandra has purged them, that write would restore deleted rows.
    *
-   * So the write first reads the header if the journal was last seen open over `TRUSTED_MS` ago. A failed write also
-   * forces that check, because the clocks of a paused virtual machine may not show the elapsed time.
+   * Reads the journal's header first in two cases:
+   * - The journal was last seen open over `TRUSTED_MS` ago.
+   * - A write has failed since then. The virtual machine may have been paused, without its clocks showing it.
    * @throws FencedError if the journal is closed. The errors of `write`
    */
   async whileOpen(write: () => Promise<void>): Promise<void> {

@@ -24,8 +24,8 @@ export interface Entry {
   readonly partition: Partition;
   readonly table: Table;
   /**
-   * An object with the row's key columns, usually `latest` itself. An older version of the row would keep its payload
-   * in memory, and the buffer's size would not include that payload.
+   * An object with the row's key columns, usually `latest` itself. Do not leave an older version of the row here: its
+   * payload would stay in memory without counting towards the buffer's size.
    */
   key: object;
   latest: Row | null;
@@ -153,7 +153,10 @@ function afterDeletions(
   return { ...written, ...Object.fromEntries(replaced.map((column) => [column, undefined])) };
 }
 
-/** The durable changes of a partition that are neither written nor in flight, and the row states that they lead to. */
+/**
+ * Collects a partition's durable changes that still need a write to the tables. Skips row states already in flight.
+ * @returns the writes, and in `states` each row as the tables will hold it afterwards
+ */
 export function unwrittenOf({ entries, trims, chunkDeletions, writing }: Partition) {
   const writes = [...chunkDeletions.values()];
   const states = new Map<Entry, Row | null>();
@@ -169,8 +172,8 @@ export function unwrittenOf({ entries, trims, chunkDeletions, writing }: Partiti
 }
 
 /**
- * Extends each range at the front of a log back to the start of its segment. Example: after ids 0 to 99 are trimmed,
- * 100 to 199 becomes 0 to 199. The new tombstone covers the old one, so tombstones do not pile up.
+ * Widens each trim at the front of a log, so that it begins at the start of its segment. Example: a trim of ids 100 to
+ * 199 becomes 0 to 199. Its tombstone then covers those of earlier trims, so tombstones do not pile up.
  */
 export function extendToSegmentStart(
   ranges: readonly TrimmedRange[],

@@ -273,8 +273,8 @@ export class RowBuffer {
       const { partition } = this.#evictable.shift()!;
       const { entries, trims, writing } = partition;
       for (const [name, entry] of entries) {
-        // Keeps only the rows of the write in flight, not their whole partition. A busy partition always has a write in
-        // flight, so its rows would never be evicted.
+        // Keeps a row while it is being written. The check is per row, because a busy partition always has a write in
+        // flight. Skipping the whole partition would never evict its rows.
         if (writing?.states.has(entry)) continue;
         if (entry.durable !== entry.written || entry.lastCommit > this.#durableCommit || entry.missedBy >= oldest)
           continue;

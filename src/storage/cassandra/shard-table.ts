@@ -75,7 +75,10 @@ const COLUMNS = ['shard', 'owner', 'since'];
  * commit.
  */
 const KEEP_JOURNAL_MS = 86_400_000;
-/** Replaces KEEP_JOURNAL_MS during a crash loop. Each poll reads all journals, so thousands must not pile up. */
+/**
+ * Replaces `KEEP_JOURNAL_MS` when more than `KNOBS.formerServers` servers own no shard. A crash loop leaves one journal
+ * per start, and each poll must read them all.
+ */
 const CRASH_LOOP_KEEP_MS = 600_000;
 
 export class ShardTable {

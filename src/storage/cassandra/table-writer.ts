@@ -35,7 +35,7 @@ const LAST_EXPIRY_S = 2 ** 31 - 2;
 /** `writeAll` gives up after this many attempts in a row that wrote nothing of a partition. */
 const FRUITLESS_ATTEMPTS = 2;
 /**
- * If `writeAll` has written nothing for this long, it gives up at the next retry that writes nothing. One more retry
+ * `writeAll` gives up early if a retry writes nothing, and no partition has made progress for this long. Another retry
  * could wait a minute behind hundreds of hanging writes.
  */
 const FRUITLESS_MS = 3_000;
@@ -53,7 +53,10 @@ export class TableWriter {
   readonly #slots = new FairSemaphore(KNOBS.concurrentBatches);
   /** Limits concurrent retries separately, so that retries on hanging partitions cannot delay first attempts. */
   readonly #retrySlots = new FairSemaphore(KNOBS.concurrentBatches);
-  /** Writes in a request shared with other partitions. False: the shared request failed, so retry these rows alone. */
+  /**
+   * Writes rows in a request shared with other partitions. Returns false if that request failed. The caller must then
+   * retry its rows alone.
+   */
   readonly #writeShared: (writes: readonly RowWrite[], bytes: number) => Promise<boolean>;
 
   /**
@@ -75,9 +78,8 @@ export class TableWriter {
   }
 
   /**
-   * Writes rows of one partition, and the index entries of its checkpoints. It removes each finished write from
-   * `unwritten`, so a retry repeats only the rest. A large partition needs many requests, which may never all succeed
-   * in one attempt.
+   * Writes rows of one partition, and the index entries of its checkpoints. Removes each finished write from
+   * `unwritten`, so a retry repeats only the rest. Otherwise one failed request would restart a large partition.
    */
   async write(unwritten: Set<Write>, isRetry: boolean): Promise<void> {
     const writes = [...unwritten];
@@ -107,7 +109,8 @@ export class TableWriter {
       await pMap(batches, ({ rows }) => this.#writeBatch(rows, isRetry).then(() => onWritten(rows)), { concurrency });
       return;
     }
-    // Small batches of several partitions share a request. A batch above `SHARED.bytes` goes alone.
+    // Shares a request with other partitions, up to `SHARED.bytes`. Each batch counts with a minimum size, so that at
+    // most `SHARED.partitions` batches fit.
     const isWritten = await this.#writeShared(writes, Math.max(batches[0]!.bytes, SHARED.bytes / SHARED.partitions));
     // Retries alone, because the shared request may have failed for another partition's lack of a quorum.
     if (!isWritten) await this.#writeBatch(writes);

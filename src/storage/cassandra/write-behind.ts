@@ -53,7 +53,7 @@ export class WriteBehind {
     return this.#isStopped || this.#stalled.has(partition);
   }
 
-  /** The estimated memory of the stalled partitions, apart from their rows. */
+  /** The estimated memory overhead of retrying the partitions whose writes are failing. It excludes their rows. */
   get stalledBytes(): number {
     return this.#stalled.size * WRITE_BYTES;
   }

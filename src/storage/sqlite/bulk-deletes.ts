@@ -1,4 +1,4 @@
-/** Bulk deletes remove many rows with one statement, and check no versions: trimmed ranges of a log, and expired rows. */
+/** Deletes trimmed tasks and expired rows in bulk: many rows per statement, without checking their versions. */
 import type { Database, Statement } from 'better-sqlite3';
 import type { TrimmedRange } from '../store.ts';
 import { LIMIT } from './table-rows.ts';

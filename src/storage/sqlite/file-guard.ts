@@ -1,6 +1,6 @@
 /**
- * The file guard notices when an open store file or its WAL is deleted, moved or replaced. SQLite would go on writing to the
- * lost file, and a restart would not find those commits.
+ * The file guard notices when an open store file or its WAL is deleted, moved or replaced. SQLite would go on writing
+ * to the lost file, and a restart would not find those commits.
  */
 import { StoreUnavailableError } from '../store.ts';
 import type { OpenFile } from './open-file.ts';
@@ -48,7 +48,10 @@ export class FileGuard {
     this.#log?.error({ path: this.#path }, 'replaced the log (-wal) of the store, which was deleted or moved');
   }
 
-  /** Checks the file, and logs when it disappears or returns. @returns the error for callers, or null if the file is in place */
+  /**
+   * Checks the file, and logs when it disappears or returns.
+   * @returns the error for callers, or null if the file is in place
+   */
   #check(): StoreUnavailableError | null {
     const wasInPlace = this.#wasInPlace;
     this.#wasInPlace = this.#file.isInPlace();

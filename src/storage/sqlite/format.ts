@@ -10,7 +10,10 @@ export const SCHEMA = 1;
 /** The page size. With 4 KiB, a task took a tenth more processor time. With 16 KiB, a small commit takes longer. */
 export const PAGE_BYTES = 8_192;
 
-/** Padding that reserves room for the lease in a task's row. Without it, leases split full pages, which cost 10 % of CPU time. */
+/**
+ * Padding that reserves room for the lease in a task's row. Without it, a lease grows the row, and SQLite must split
+ * full pages. Those splits cost 10 % of CPU time.
+ */
 const SPARE: ColumnDefinition = [
   'spare',
   `BLOB DEFAULT x'${'00'.repeat(56)}'`,
@@ -29,7 +32,8 @@ function definitionOf(table: Table): TableDefinition {
     return [snakeCase(name), type.endsWith('?') ? sqlType : `${sqlType} NOT NULL`, about];
   });
   if (table === 'task') columns.push(SPARE);
-  // A rowid keeps rows in the order of their arrival. Tasks that arrive together then share pages, so commits write less.
+  // Tables with a `uid` keep their rowid, which stores rows in order of arrival. Tasks that arrive together then share
+  // pages, so a commit writes fewer pages.
   const options = 'uid' in TABLES[table].columns ? 'STRICT' : 'STRICT, WITHOUT ROWID';
   return { name: snakeCase(table), about, columns, key: key.map(snakeCase).join(', '), options };
 }

@@ -1,4 +1,4 @@
-/** The active index and the timer index on SQLite. Both are partial indexes of the checkpoint table, so they are exact. */
+/** The active index and the timer index. Both are partial indexes of the checkpoint table, so they are never stale. */
 import type { Database, Statement } from 'better-sqlite3';
 import {
   type ActiveEntry,

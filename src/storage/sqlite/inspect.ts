@@ -11,8 +11,8 @@ const HEADER_BYTES = 100;
 const MAGIC = 'SQLite format 3\0';
 
 /**
- * The maximum file size for which a start checks every page, which takes about a second. For larger files, it checks only that
- * the tables are readable.
+ * The maximum file size for which a start checks every page, which takes about a second. For larger files, it checks
+ * only that the tables are readable.
  */
 const FULL_CHECK_BYTES = 256 * 1024 * 1024;
 

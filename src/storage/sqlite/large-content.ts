@@ -1,6 +1,6 @@
 /**
- * Large content is a payload or result that would block the process if one transaction wrote it. So the driver writes it before
- * its commit, in chunks («pieces») of one transaction each. Chunks are «loose» until a commit refers to them.
+ * Large content is a payload or result that would block the process if one transaction wrote it. So the driver writes
+ * it before its commit, in chunks («pieces») of one transaction each. Chunks are «loose» until a commit refers to them.
  *
  *     written ──▶ loose ──a row of `content` names it──▶ in use ──that row is deleted──▶ deleted by a trigger
  *                   └──no commit names it, or the process dies──▶ deleted by `sweep`
@@ -13,7 +13,7 @@ import type { Change, WriteAhead } from '../store.ts';
 import { type Content, type ContentRow, LOST_CONTENT } from '../tables.ts';
 import type { Writes } from './space.ts';
 
-/** The length of one chunk. Writing it blocks the process for about 3 ms. Shorter content goes into its commit whole. */
+/** The length of one chunk. Writing one blocks the process for about 3 ms. Shorter content is not chunked. */
 const PIECE_LENGTH = 256 * 1024;
 
 interface Ahead {
@@ -87,7 +87,8 @@ export class LargeContent {
   }
 
   /**
-   * Replaces a row's value with a reference to its chunks, if they were written ahead. Call it inside the commit's transaction.
+   * Replaces a row's value with a reference to its chunks, if `writeAhead` wrote any. Call it inside the commit's
+   * transaction.
    */
   named(row: ContentRow): ContentRow {
     for (const [name, { content, isWritten }] of this.#ahead) {

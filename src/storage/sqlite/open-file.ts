@@ -45,7 +45,8 @@ const openHere = new Set<string>();
 
 /**
  * Opens or creates a store file.
- * @param path `:memory:`, or a path in an existing directory. A missing directory is probably a typing error, so it is not created
+ * @param path `:memory:`, or a path in an existing directory. A missing directory is probably a typing error, so it is
+ *   not created
  * @param mayCreate `false` refuses a missing or empty file
  * @throws StoreInUseError, StoreDamagedError, StoreUnavailableError
  * @throws StoreMissingError if the file is missing, and `mayCreate` is false

@@ -96,7 +96,10 @@ export class SqliteStore implements AuditableStore, Writes {
   #journalSeen = 0;
   /** Whether the replay of the previous run's journal is committed. Until then, reads see it in an open transaction. */
   #isReplayed = false;
-  /** The duration of a replay, and the end of the pause after a failure to commit it. Both use `performance.now`. */
+  /**
+   * `tookMs`: the duration of the last journal replay. `retryAt`: the store refuses writes until this `performance.now`
+   * time (see `SLOW_REPLAY`).
+   */
   readonly #replay = { tookMs: 0, retryAt: 0 };
   /** Whether the disk has failed since the last commit. */
   #isDiskSuspect = false;
@@ -147,8 +150,7 @@ export class SqliteStore implements AuditableStore, Writes {
       .raw();
     this.#snapshots = file.path === null ? null : new Snapshots(db, file.path);
     this.file = this.#snapshots === null ? null : this.#fileOf(file.path!, this.#snapshots, maxBytes ?? null);
-    // Recreates the WAL if it was deleted. After an error, the file guard retries at its next check, and /readyz reports the
-    // error.
+    // Recreates the WAL if it was deleted. If that fails, /readyz reports it, and the guard's next check retries.
     this.#guard.start(() => this.#guarded(() => this.#prepareWrite()).catch(() => {}));
   }
 
@@ -187,9 +189,7 @@ export class SqliteStore implements AuditableStore, Writes {
     this.#commitReplay();
   }
 
-  /**
-   * Whether the used pages have reached `maxBytes`. Free pages do not count, because SQLite reuses them before the file grows.
-   */
+  /** Whether the used pages have reached `maxBytes`. Free pages do not count, because SQLite reuses them first. */
   isFull(): boolean {
     if (this.#maxBytes === Number.POSITIVE_INFINITY || !this.#db.open) return false;
     const [pages, free, size] = this.#pages.get()!;
@@ -230,7 +230,7 @@ export class SqliteStore implements AuditableStore, Writes {
     return this.#read(table, (rows) => rows.from(from, limit));
   }
 
-  // The journal defers no change of an index entry, so these two reads need not merge its rows.
+  // `readActive` and `readTimers` can ignore the journal, because it never defers a change of an indexed column.
   readActive(_shard: number, lanes: readonly number[], from: string, limit: number): Promise<ActivePage> {
     return this.#guarded(() => this.#indexes.active(lanes, from, limit));
   }
@@ -285,7 +285,7 @@ export class SqliteStore implements AuditableStore, Writes {
     this.#begin.run();
     const { changes, committed } = this.#journal.write(all, trimmed);
     const messages: RowChange[] = [];
-    // Separates message rows from task rows, so that runs of each can share a statement.
+    // Moves message rows behind all other rows, because only consecutive rows of one table can share a statement.
     const others: RowChange[] = [];
     let newProducers = 0;
     for (const change of changes) {
@@ -330,7 +330,10 @@ export class SqliteStore implements AuditableStore, Writes {
     });
   }
 
-  /** Commits the open transaction. @throws OutcomeUnknownError if the fsync failed, and the commit may still be in the WAL */
+  /**
+   * Commits the open transaction.
+   * @throws OutcomeUnknownError if the fsync failed, and the commit may still be in the WAL
+   */
   #commitTransaction(): void {
     try {
       this.#end.run();

@@ -18,7 +18,7 @@ export interface RowChange {
   readonly after: Row | null;
 }
 
-/** A `LIMIT` clause. With a plain `LIMIT ?`, SQLite replans the statement at each call, and a short read is five times slower. */
+/** The `+ 0` keeps SQLite from replanning the statement at each call, which makes a short read five times slower. */
 export const LIMIT = 'LIMIT ? + 0';
 
 /** The statements for the first page of a table, and for each next page. */

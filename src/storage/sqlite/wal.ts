@@ -84,8 +84,8 @@ function faultOf(
       if (hasLaterTransaction && isCommit) laterCommits++;
     } else if (hasCurrentSalt && isStored(computed)) onFrame(frame.getUint32(0), offset + FRAME_HEADER_BYTES, isCommit);
     else bad = number;
-    // A frame with a wrong checksum counts as torn, unless it directly follows a commit frame. There it may be an
-    // intact leftover of an older transaction.
+    // A wrong checksum marks this frame as damaged (torn). The exception is the frame right after a commit frame.
+    // SQLite reuses the WAL file, so that frame may be an intact leftover of an older transaction.
     const isTorn = !isStored(computed) && !previous.isCommit;
     previous = { stored: [frame.getUint32(16), frame.getUint32(20)], isCommit, isTorn };
   }

@@ -31,8 +31,8 @@ const RECONNECT_MS = { first: 250, most: 500 } as const;
 /** The maximum number of attempts for a read or an unconditional write. */
 const ATTEMPTS = 3;
 /**
- * A request fails instead of retrying once its first attempt is this old. Such a delay means that the process was
- * paused, so peers may have fenced this server. After a failed write, `Journal.whileOpen` checks for that.
+ * The client stops retrying a request this long after its first attempt. Only a paused process takes so long, and peers
+ * may have fenced it meanwhile. Failing the write makes `Journal.whileOpen` check for a fence.
  */
 const RETRY_WITHIN_MS = ATTEMPTS * CALL_MS;
 /** The maximum number of concurrent requests. The driver refuses more than 2,048 on one connection. */

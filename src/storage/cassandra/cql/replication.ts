@@ -63,7 +63,7 @@ export async function guardReplication(client: CqlClient, address: CassandraAddr
       `stopped using the keyspace, because its replication changed from ${textOf(atStart)} to ${changed}. Stop all servers, and let nodetool repair --full finish on each node. Then run ebbmark audit, and start the servers, both with the new replication in the address`,
     );
   };
-  // Asks all nodes after an event, because only one of them may have the new schema yet.
+  // Asks all nodes after an `ALTER KEYSPACE`, because the change may have reached only one node so far.
   client.onAltered(() => check(client.hosts));
   const checkLater = (): void => {
     if (client.isClosed) return;
