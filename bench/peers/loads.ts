@@ -70,7 +70,7 @@ async function callsPerSecond(callers: number, call: () => Promise<unknown>): Pr
   return (calls * 1_000) / (performance.now() - start);
 }
 
-/** Fills the queue, and returns the tasks handled a second. It times only from the first handler call to the last. */
+/** Fills the queue, then drains it. Returns tasks per second, measured from the first handler call to the last. */
 async function workOff(queue: Contender, topics: readonly string[], scale: number): Promise<number> {
   const backlog = BACKLOG * scale;
   const batch = Math.min(BATCH, backlog / topics.length);

@@ -72,7 +72,7 @@ const POOL_BYTES = 8192;
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 /** A timer with `mayBeEarly` fires after at most this delay, so that its caller can check the clock again. */
 const CHECK_CLOCK_MS = 1_000;
-/** `steadyClock` follows a jump of the wall clock when it has lasted this long. */
+/** How long a jump of the wall clock must persist before `steadyClock` accepts the new time. */
 const JUMP_LASTS_MS = 10_000;
 const CLOCK_SET_BACK =
   "found the machine's clock set back; on SQLite, time runs at half speed until it is right, or until a restart";

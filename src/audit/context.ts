@@ -56,7 +56,7 @@ export class Audit {
     for await (const _ of pMapIterable(items, check, { concurrency }));
   }
 
-  /** Like `checkEach`, but runs checks above `SHARED_BYTES` one at a time. */
+  /** Like `checkEach`, but items larger than `SHARED_BYTES` are checked one at a time. */
   async checkBySize<T>(
     items: readonly T[],
     bytesOf: (item: T) => number,

@@ -89,7 +89,10 @@ function withKeys<O extends QueueOptions, A extends readonly unknown[]>(
   });
 }
 
-/** Adds instructions to a `forbidden` error for a call without a key. That error means that the server runs without keys. */
+/**
+ * If a call without an API key fails with `forbidden`, the server has keys disabled. Replaces that error with one that
+ * has instructions.
+ */
 async function withHint(error: unknown, { server }: KeyConnection, env: Environment): Promise<unknown> {
   const isOff = error instanceof QueueError && error.code === 'forbidden' && keyFromEnvironment(env) === null;
   return isOff && server !== null ? keysAreOff(server.url, (await server.status()).queue.store) : error;

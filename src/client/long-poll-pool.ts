@@ -45,7 +45,10 @@ export class LongPollPool {
     return this.#short.run(() => wait(this.#shortMs()), signal);
   }
 
-  /** The duration of a short poll: each waiting call polls about once a second, but a poll lasts at least 100 ms. */
+  /**
+   * The duration of a short poll. It shrinks as more calls wait, so that each call gets a turn about once a second. The
+   * minimum is 100 ms.
+   */
   #shortMs(): number {
     const turns = (this.#short.waiting + 1) / this.#shortLimit;
     return Math.round(Math.max(SHORTEST_MS, LONGEST_SHORT_MS / Math.max(1, turns)));

@@ -69,7 +69,10 @@ export class PublishBatcher {
     this.#closing = closing;
   }
 
-  /** Adds a task to a call at the end of this turn of the event loop, or later. @param text the task as JSON */
+  /**
+   * Queues a task for a batch. The batch is sent no earlier than the end of this event loop turn.
+   * @param text the task as JSON
+   */
   add(topic: string, text: string, closing: AbortSignal): Promise<EnqueueResult> {
     return new Promise((resolve, reject) => {
       closing.throwIfAborted();

@@ -265,9 +265,9 @@ export class LeaseFanOut {
   /**
    * Releases tasks that a call has leased but cannot deliver, and makes the next call begin at a random server.
    *
-   * With a fixed rotation, a rate-limited topic on server B could starve in this cycle (Q8):
-   * 1. A call leases from A, then from B, and has to release B's tasks. They still use up the rate limit.
-   * 2. The next call begins at B, but the rate limit allows no task.
+   * With a fixed rotation, these steps could repeat for ever, and starve a rate-limited topic on server B (Q8):
+   * 1. A call leases from A, then from B. This uses up the rate limit, but B's tasks do not fit and are released.
+   * 2. The next call begins at B, but gets no task there, because the rate limit is used up.
    */
   #release(round: Round, tasks: readonly LeasedTask[]): void {
     if (tasks.length === 0) return;

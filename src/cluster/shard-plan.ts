@@ -29,8 +29,8 @@ export function plan(
   const counts = new Map(owners.map((name) => [name, 0]));
   for (const { owner } of shards) if (counts.has(owner!)) counts.set(owner!, counts.get(owner!)! + 1);
   const leastLoaded = () => [...counts].reduce((a, b) => (b[1] < a[1] ? b : a));
-  // Takes ownerless shards before giving any away. A server that is not in `owners`, for example after a network cut,
-  // skips this step. So it can give its shards away even while a failover is stuck.
+  // An eligible owner gives no shards away until all shards have an owner. An ineligible server (for example, after a
+  // network cut) skips this branch, so a stuck failover cannot block its hand-overs.
   if (free.length > 0 && owners.includes(self)) {
     const mine: Shard[] = [];
     for (const shard of free) {

@@ -44,7 +44,7 @@ class Node<T> {
 
 /** The key of the branch for topics directly below a prefix. It cannot collide, because names are split at slashes. */
 const OWN_TOPICS = '/';
-/** The branch of the root for the items without a name. */
+/** The key of the top-level branch for items that belong to no tenant. */
 const NO_TENANT = '//';
 
 export class FairLine<T> {

@@ -61,9 +61,10 @@ const RELEASE_STEP_MS = 1_000;
 /**
  * Tracks a worker's deliveries, and extends their deadlines.
  *
- * A message stays hidden for two commit time-outs, which is also how long a dead worker keeps its inputs. So the queue
- * redelivers the message about when another worker can take over. The worker extends a deadline when less than 1.5
- * commit time-outs remain, which always leaves time for a commit.
+ * The queue hides a received message for 2 × `commitTimeoutMs`. A worker's claim on an input expires after the same
+ * time. So if a worker dies, its message reappears about when another worker can claim the input.
+ *
+ * The worker extends a deadline when less than 1.5 × `commitTimeoutMs` remains. That leaves time for a commit.
  */
 export class Deliveries {
   readonly #context: Settings;

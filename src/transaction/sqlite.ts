@@ -104,7 +104,8 @@ class WriteLock {
       this.#database.exec('PRAGMA query_only = ON');
       this.#state = 'locked';
     } catch {
-      // The PRAGMA fails if the connection is closed or has an open iterator. Writes then fail even without the lock.
+      // The PRAGMA fails if the connection is closed or has an open iterator. In both cases the connection already
+      // refuses writes, so it needs no lock.
       this.#state = 'open';
     }
   }

@@ -23,7 +23,7 @@ import { type Faults, NO_FAULTS } from './world/faults.ts';
  * failover.
  */
 const DRAIN_IDLE_MS = 15_000;
-/** The drain ends after only this long without a task, if the tables show no unsettled task. */
+/** The drain's shorter idle time-out. It applies once the tables show that all tasks are settled. */
 const DRAIN_SETTLED_MS = 1_000;
 /** The maximum latency of a message when no faults occur. */
 const MAX_LATENCY_MS = 50;

@@ -182,7 +182,7 @@ const SEGMENT_SIZES = [4, 6, 8, 12, 16, 24, 32, 48];
 /** Most scenarios use few priorities, which makes their logs longer. */
 const PRIORITIES = [[5], [5, 9], [5, 9], [0, 5, 9], [0, 5, 9], [0, 5, 9], ALL_PRIORITIES];
 
-/** @param only fixes what the seed would otherwise draw */
+/** @param only the store or profile to use instead of a random one */
 export function drawScenario(
   random: Random,
   only: { readonly store?: StoreKind; readonly profile?: Profile },

@@ -85,8 +85,8 @@ function Diagnosis({ info, why, cursors, attempts, isTroubled }: Findings) {
   // Omits `no-ready-task`, because the callout's title already says that no task is ready.
   const blockers = why.blockers.filter(({ code }) => code !== 'no-ready-task');
   if (blockers.length > 0) {
-    // A blocker with leases counts only if even the newest running task is slow. Short waits for running tasks are
-    // normal in a topic that is ordered or has a limit.
+    // In an ordered or limited topic, short waits for running tasks are normal. So running tasks count as blocking the
+    // topic only if all of them started long ago.
     const isBlocked =
       counts.ready > 0 &&
       blockers.some((one) => (one.leases.length > 0 ? isLongAgo(why.running?.newestAt) : !isSoon(one)));

@@ -231,8 +231,8 @@ export class Feeder {
   /**
    * Makes a request's feeds drop their queued topics, and reread their stored positions (`round-positions.ts`).
    *
-   * Call it when a lease call fails to read a shard's position. Leasing a queued topic needs that position, so the
-   * shard's topics would make every call fail. After the reset, the feeds queue topics only from readable shards.
+   * Call it when a lease call fails to read a shard's position. No topic of that shard can be leased without the
+   * position. If those topics stayed queued, every call would fail. The feeds then refill only from readable shards.
    */
   resume(request: Request): void {
     const { scheduler, shards } = this.#engine;

@@ -100,8 +100,8 @@ function convertQuery(query: Record<string, unknown>, schema: Schema): void {
 }
 
 /**
- * Counts the values in a JSON value, including nested ones. Stops at `limit`. A long name counts as several values,
- * because the path of an error repeats it.
+ * Counts a JSON value and all values nested in it, stopping at `limit`. Long property names add to the count, because
+ * each validation error repeats them in its path.
  */
 function countValues(value: unknown, limit: number): number {
   if (typeof value !== 'object' || value === null) return 1;

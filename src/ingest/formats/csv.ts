@@ -110,8 +110,8 @@ interface Layout {
 }
 
 function layoutOf(first: Row, columns: NonNullable<CsvOptions['columns']>): Layout {
-  // A malformed first row gives no column count. Assumes one column then, because with more, empty lines are skipped
-  // although they might be records.
+  // If the first row is malformed, the column count is unknown. Assuming one column is safe: the parser then keeps
+  // empty lines, which might be records.
   if (columns === false) return { names: null, hasOneColumn: 'error' in first.fields || first.fields.length === 1 };
   const names = typeof columns === 'object' ? columns : namesOf(first, columns);
   return { names, hasOneColumn: names.length === 1 };

@@ -122,7 +122,10 @@ class SqliteSink<D extends SqliteDatabase> implements SinkPort<D> {
     return serialized(this.#database, () => this.#sql.partlyStored.all(...values, pipeline, ...values).map(infoOf));
   }
 
-  /** Looks up inputs, and takes over those without a live owner. @returns null if it must write, but may not */
+  /**
+   * Looks up inputs, and takes over those without a live owner.
+   * @returns null if a row needs an update and `mayWrite` is false
+   */
   #lookUp(
     { pipeline, token, commitTimeoutMs }: Owner,
     keys: readonly string[],

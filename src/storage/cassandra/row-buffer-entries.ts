@@ -139,8 +139,9 @@ export function addWrites(writes: Write[], entry: Entry, before: Row | null, aft
 export const deletionName = (cells: Cells): string => JSON.stringify(cells);
 
 /**
- * Returns `written` without the columns whose chunks are about to be deleted, so that the next write includes them.
- * Example: a payload changes from A to B and back to A. It looks unchanged, but the old chunks of A will be gone.
+ * Forces a rewrite of columns whose chunks are about to be deleted, by returning `written` without those columns.
+ * Example: a payload changes from A to B and back to A. The first change schedules the deletion of A's chunks. So A
+ * must be written again, although the payload looks unchanged.
  */
 function afterDeletions(
   { partition: { chunkDeletions }, table, key, durable }: Entry,
