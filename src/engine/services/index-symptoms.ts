@@ -2,6 +2,7 @@
  * The checks of the active index and the timer index, for `rescuer.ts`. They read only checkpoints, so they need not
  * load healthy topics.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { hasLimits } from '../../core/allowance.ts';
 import { parseSettings, type TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
@@ -39,7 +40,7 @@ export async function indexSymptoms(
     const { log } = one;
     if (state.topics.has(log.topic) || engine.loader.slowLoads.has(log.topic)) return [];
     if (isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
-    return isMissedByFeeder(engine, one) ? wakeUpSymptomOf(engine, log) : [];
+    return isMissedByFeeder(engine, one) ? wakeUpSymptomOf(engine, one) : [];
   });
   // Uses the index columns as the evidence for an unindexed log. The rescuer repairs only if two checks find the same
   // evidence. `log.version` would not work, because it keeps changing in a busy log.
@@ -134,13 +135,15 @@ function mayAwaitTimer({ log, settings }: StoredLog, now: number): boolean {
   return !isOverdue(now + longestMs, log.timerAt);
 }
 
-function wakeUpSymptomOf(engine: Engine, log: CheckpointRow): Symptom {
+function wakeUpSymptomOf(engine: Engine, { log, logs, settings }: StoredLog): Symptom {
   const { state, scheduler } = engine;
   const repair = (): Promise<boolean> =>
     withTopics(engine, [log.topic], ([topic]) => {
       if (topic === undefined || !scheduler.isLeasable(topic, null)) return false;
       state.undo.afterDecision(() => scheduler.admit(topic));
-      return true;
+      // A change since the check may be what has made the topic leasable. Then no wake-up was lost.
+      const hasChanged = logs.some(({ tier, version }) => topic.find(tier)?.version !== version);
+      return !hasChanged && isDeepStrictEqual(topic.settings, settings);
     });
   return { kind: 'wakeUps', topic: log.topic, what: 'the wake-up of the feeder', evidence: [log.version], repair };
 }

@@ -54,3 +54,18 @@ test('a parked topic that the prefix walker has not reached yet causes no repair
   await server.pass(60_000);
   expect(queue.status().repairs).toBe(0);
 });
+
+test('the scanner counts no repair of a topic whose settings have changed since its check', async () => {
+  const { server, queue } = await started({ ...NO_ROOM, scanner });
+  await fill(queue, ['t/0']);
+  await server.pass(1_000);
+  let changes = 0;
+  const check = vi.spyOn(Feeder.prototype, 'hasPassedOver').mockImplementation(() => {
+    void queue.configure('t/*', { maxAttempts: ++changes });
+    return true;
+  });
+  await server.pass(20_000);
+  check.mockRestore();
+  expect(changes).toBeGreaterThan(2);
+  expect(queue.status().repairs).toBe(0);
+});
