@@ -55,8 +55,8 @@ export interface ActiveInput<R = unknown> {
    */
   isRevived: boolean;
   /**
-   * The kind of error (see verdicts.ts) of the latest rejected record. Once a later record is stored, an outage is
-   * ruled out, and the value moves to `recordFaults`.
+   * The kind of error that the latest rejected record caused (`faultOf` in verdicts.ts). The real cause may have been
+   * an outage. So `noteProgress` moves it to `recordFaults` only after `write` has succeeded again.
    */
   suspectedFault: string | null;
   /**

@@ -17,8 +17,8 @@ export interface Batch<R> {
   readonly error: string | null;
   readonly failingMs?: number;
   /**
-   * True if the batch blames an earlier failure on the data: it marks the input as dead, or rejects a record. If this
-   * commit fails too, the database may be at fault instead. So the committer answers `postponed`, and does not retry.
+   * True if the batch marks the input as dead, or rejects a record, because of an earlier failure. The committer does
+   * not retry such a batch, but answers `postponed`. A second failure suggests a broken database, not bad data.
    */
   readonly isVerdict: boolean;
 }
@@ -188,7 +188,10 @@ export class Committer<R, T> {
     return passed;
   }
 
-  /** Commits each half of a failing group by itself. @param alone the result for a group of one batch */
+  /**
+   * Splits a failing group in two, and commits each half separately.
+   * @param alone the answer if the group has only one batch, and so cannot be split
+   */
   async #bisect(group: readonly Waiting<R>[], error: unknown, alone: Committed): Promise<void> {
     if (group.length > 1 || group[0]!.records.length > 1) this.#warn(error, 'failed to commit; will retry in halves');
     if (group.length === 1) return group[0]!.answer(alone);
@@ -214,8 +217,8 @@ export class Committer<R, T> {
       if (standing === undefined) answer({ is: 'given up' });
       else if (standing.is === 'new' && work.standing.is === 'new') {
         if (!isRefused) return retry();
-        // The sink cannot tell whether the input is new, or was finished by another worker and then pruned. Answering
-        // `taken` releases the message, so the queue decides: it redelivers only an unacknowledged message.
+        // The sink refused an input without a row: another worker may have finished it, and its row may be pruned.
+        // Answers `taken`, which releases the message. The queue redelivers it only if no worker has acknowledged it.
         answer({ is: 'overtaken', standing: { is: 'taken', staleInMs: 0 } });
       } else if (standing.is === 'dead' && state === 'dead') answer({ is: 'committed' });
       else if (standing.is !== 'mine') answer({ is: 'overtaken', standing });

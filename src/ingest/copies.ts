@@ -40,8 +40,8 @@ export function copyOf<V>(root: V): V {
     if (value instanceof Uint8Array) return Uint8Array.prototype.slice.call(value);
     if (prototype !== Object.prototype && prototype !== Array.prototype && prototype !== null) return value;
     if (copies.has(value)) return copies.get(value);
-    // A spread copies a field named `__proto__` as an own field. So the assignment in the loop below cannot change the
-    // prototype.
+    // Copies with a spread, which keeps a field named `__proto__` as a plain field. Otherwise `copy[name] = …` in the
+    // loop below could change the prototype.
     const copy = (Array.isArray(value) ? value.slice() : { ...value }) as Fields;
     if (prototype === null) Object.setPrototypeOf(copy, null);
     copies.set(value, copy);

@@ -41,7 +41,8 @@ export class FailingInputs {
   awayMs(work: ActiveInput): number {
     const { environment, retryMs } = this.#settings;
     const failingMs = environment.monotonic() - work.failingSince!;
-    // The delivery count only lengthens the delay. It does not limit the retries, because worker crashes raise it too.
+    // Uses the delivery count to lengthen the delay, but never to give up on the input. Worker crashes also raise that
+    // count, so it does not prove that the input is bad.
     const attempt = Math.max(...[...work.requesters].map(({ message }) => message!.attempt));
     const awayMs = Math.max(AWAY_MS.min * AWAY_MS.factor ** (attempt - 1), AWAY_MS.factor * failingMs);
     return Math.max(0, Math.min(awayMs, AWAY_MS.max, retryMs - failingMs));

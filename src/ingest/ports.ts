@@ -132,8 +132,8 @@ export type Chunk<R> = Step<R> | BadStep | readonly (Step<R> | BadStep)[];
 /** An input that `Reader.list` has found, or that a redrive has found in the database. */
 export interface Listed extends Input {
   /**
-   * When the input was created, in milliseconds since 1970. The pipeline skips an input that is older than the newest
-   * pruned row of `ebbmark_inputs`: that input may have been ingested, and its own row pruned too.
+   * When the input was created, in milliseconds since 1970. An input without a row is skipped if it was created before
+   * the newest pruned input finished. Such an input may already have been ingested, and its row pruned.
    */
   readonly createdAt?: number;
 }
@@ -264,9 +264,9 @@ export interface SinkPort<T> {
    * Returns the state of inputs. The caller takes over each unfinished input that has no owner, or a stale one. For
    * inputs that the caller already owns, the call is a heartbeat.
    *
-   * If an input finished more than two commit time-outs ago, the call resets its finish time to now. This covers an
-   * identical object that is uploaded again, and so gets a `Listed.createdAt` after the old finish time. Without the
-   * reset, a backfill would take that object for new once its row is pruned.
+   * If an input finished more than two commit time-outs ago, the call resets its finish time to now. Example: an object
+   * is ingested on Monday, and uploaded again unchanged on Friday. Its `Listed.createdAt` is now Friday. If its row
+   * were pruned with Monday's finish time, a backfill would take the object for new, and store it twice.
    *
    * @param revive also takes over dead inputs
    */
@@ -298,8 +298,8 @@ export interface SinkPort<T> {
   /** Lists inputs by key, after the key `after`. */
   list(pipeline: string, request: ListInputs): Promise<readonly InputInfo[]>;
   /**
-   * Lists up to 1,000 partly stored inputs with one of these names: some records are committed, others are unread or
-   * rejected. A dead input counts even without records, because a redrive would store them.
+   * Lists up to 1,000 partly stored inputs with one of these names. An input is partly stored if some records are
+   * committed, and others are unread or rejected. Dead inputs always count, because a redrive may store their records.
    */
   partlyStored(pipeline: string, names: readonly string[]): Promise<readonly InputInfo[]>;
 }

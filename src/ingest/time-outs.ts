@@ -131,7 +131,8 @@ function timedQueue<R, T>({ queue, environment, callTimeoutMs }: Context<R, T>, 
     release: (...args) => call(() => queue.release(...args)),
     ...(queue.close && {
       close: () => {
-        // Calls `close` outside `call`, which would skip it after the drain deadline and leave the connections open.
+        // Starts `queue.close` before `call`. After the drain deadline, `call` runs nothing, so the connections would
+        // stay open.
         const closing = queue.close!();
         closing.catch(() => {});
         return call(() => closing);

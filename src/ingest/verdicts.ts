@@ -1,7 +1,8 @@
 /**
- * A verdict blames a failure on an input, which becomes dead, or on one record, which becomes a reject. Most errors
- * could be transient, so the worker first retries for `retryMs`. A file can have thousands of records with the same
- * fault (kind of error). So the worker remembers such faults, and rejects further records with them at once.
+ * A verdict is the decision to stop retrying: the worker marks an input as dead, or rejects one record.
+ *
+ * Most errors could be transient, so the worker first retries for `retryMs`. That is too slow if thousands of records
+ * have the same fault (kind of error). So the worker remembers the fault, and rejects the later records at once.
  */
 import { UnrecoverableError } from '../client/errors.ts';
 import type { ActiveInput } from './active-input.ts';
@@ -12,8 +13,8 @@ import { codeOf, storedError } from './rejects.ts';
 /** The maximum length of `ActiveInput.recordFaults`. */
 const MAX_FAULTS = 16;
 /**
- * The error codes of foreign key violations. `noteProgress` usually waits for a successful write, to rule out an
- * outage, before it adds a fault to `recordFaults`. These codes never mean an outage, so they need no such proof.
+ * The error codes of foreign key violations. No outage causes them, so `noteProgress` adds them to `recordFaults`
+ * without waiting for a successful write.
  */
 const FOREIGN_KEY_FAULTS = ['23503', 'SQLITE_CONSTRAINT_FOREIGNKEY'];
 

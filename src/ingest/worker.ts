@@ -205,7 +205,7 @@ export class Worker<R, T> {
     }
   }
 
-  /** Ends an input that no longer exists. An unread input gets no `done` row, so that it is read if it reappears. */
+  /** Ends a missing input. If nothing of it was read, stores it as `waiting`, so that a later message can retry it. */
   #skip(work: ActiveInput<R>, err: unknown): void {
     const { log, name } = this.#context;
     log.warn({ err, pipeline: name, input: work.input.name }, 'skipped a missing input');
@@ -356,8 +356,8 @@ export class Worker<R, T> {
 const NOTHING: ReadBatch<never> = { steps: [], bytes: 0, after: 'more' };
 
 /**
- * An empty batch that creates the database row of a failing input. During long retries, newer inputs may finish and be
- * pruned. `SinkPort.commit` would then refuse an input without a row, and its retries would start over.
+ * An empty batch that creates the database row of a failing input. `SinkPort.commit` refuses an input without a row
+ * once newer inputs have been pruned. That can happen during long retries, which would then start over.
  */
 const ROW_ONLY = {
   records: [],

@@ -84,7 +84,7 @@ async function main(): Promise<number> {
   }
 }
 
-/** Gives each free runner the next seed. So the seeds of a run that stops early have no gap. */
+/** Hands out the seeds in order, each to the next free runner. So a run that stops early has skipped no seed. */
 async function runSeeds(runners: readonly Runner[], first: number, count: number, seconds: number): Promise<Summary> {
   const end = performance.now() + seconds * 1_000;
   const summary = new Summary();

@@ -280,8 +280,8 @@ export class Phases {
   /** Leases and acks tasks until no more appear. */
   async #drain(): Promise<void> {
     const { loop, scenario } = this.#world;
-    // Waits longer by the clock error, because leases and delays end late after a clock has jumped back. On SQLite, the
-    // server's clock runs at half speed after such a jump, so doubling the wait is enough.
+    // Extends the wait by `clockErrorMs`, because leases and delays end late after a clock has jumped back.
+    // On SQLite, at most doubles the wait: the server's time never goes back, but runs at half speed for a while.
     const { clockErrorMs } = this.#deployment;
     const idleMs =
       DRAIN_IDLE_MS + (scenario.store === 'cassandra' ? clockErrorMs : Math.min(clockErrorMs, DRAIN_IDLE_MS));

@@ -247,8 +247,8 @@ export function drawScenario(
     squatEveryMs: hours && !isShared ? 2_000 : 300,
     tasks: isShared ? random.int(60, 200) : random.int(100, 300),
     delayed: random.pick([0.14, 0.14, 0.5]),
-    // On Cassandra, slows the actors down, so that the load outlasts a failover of several seconds. On SQLite, slows
-    // them only for the profile `hours`. On Cassandra, that profile passes the hours by freezing all servers instead.
+    // Cassandra: slows the actors down, so that the load outlasts a failover of several seconds.
+    // SQLite: slows them only in the profile `hours`, so that the run spans hours.
     timeScale: isShared
       ? random.pick(profile === 'calm' ? [1, 5] : [5, 15, 40])
       : hours
@@ -309,7 +309,7 @@ function drawSettings(random: Random, limits: boolean): SettingsPatch {
   };
 }
 
-/** Makes some topics ordered. It takes a separate generator, so that it does not shift the seed's other draws. */
+/** Makes some topics ordered. Pass a separate `random`, so that the seed's other random values stay the same. */
 export function withOrder(scenario: Scenario, random: Random): Scenario {
   const topics = scenario.topics.map(({ name, patch }) => {
     if (!random.chance(0.2)) return { name, patch };

@@ -69,8 +69,8 @@ export const isGzip = (head: Buffer): boolean => head[0] === 0x1f && head[1] ===
 export const isUtf16 = (head: Buffer): boolean => ['fffe', 'feff'].includes(head.toString('hex', 0, 2));
 
 /**
- * Reads all members of a gzip file (RFC 1952), and skips zeros and line ends between them. Firehose may separate
- * records by a line end after each member. That line end is kept, unless the member ends with one.
+ * Decompresses a gzip file, which may consist of several concatenated members (RFC 1952). Zeros and line ends may stand
+ * between the members. AWS Firehose can put a line end there to separate records.
  */
 export async function* gunzip(source: ByteReader): AsyncGenerator<Buffer, void> {
   let members = 0;

@@ -90,7 +90,8 @@ class RowSplitter {
       // Lists all line ends. Auto-detection could decide differently when reading resumes in the middle of a file.
       record_delimiter: ['\r\n', '\n', '\r'],
       relax_column_count: true,
-      // Puts all excess fields of a row into one. The types of csv-parse omit that this option accepts a number.
+      // Stops splitting a row after `MAX_FIELDS + 1` fields, to bound memory. The cast is needed because the types of
+      // csv-parse allow no number here.
       ignore_last_delimiters: (MAX_FIELDS + 1) as never,
       comment_no_infix: dialect.comment !== undefined,
       on_record: (fields: string[], { bytes }: InfoRecord) => {
@@ -151,8 +152,8 @@ class RowSplitter {
  */
 function expectAnyLength(parser: Parser): void {
   const api: { state: { readonly expectedRecordLength: number } } = Reflect.get(parser, 'api');
-  // Defines `expectedRecordLength` on a copy of the state that lacks this field. Redefining the field in place would
-  // make V8 slow down every access to the state.
+  // Copies the state without `expectedRecordLength`, then adds that field as a getter. Turning the existing field into
+  // a getter would make V8 slow down every access to the state.
   const { expectedRecordLength: _, ...state } = api.state;
   Reflect.set(api, 'state', Object.defineProperty(state, 'expectedRecordLength', ANY_LENGTH));
   Reflect.set(parser, 'state', state);
@@ -221,7 +222,8 @@ function closingFault(field: string, rest: string, { delimiter, comment, relax_q
   if (rest === '' || rest.startsWith(delimiter) || isLineEnd(rest.charCodeAt(0))) return null;
   const error = `${show(rest[0])} follows a closing quote`;
   if (/[\r\n]/.test(field)) return { error: `${error}, so a stray quote may have joined several rows` };
-  // `relax_quotes` allows text after a closing quote, except NUL or a comment: there csv-parse would drop the quotes.
+  // `relax_quotes` allows text after a closing quote, as in `"a"b`. Still refuses a NUL or a comment there, because
+  // csv-parse would silently drop the field's quotes.
   const keepsQuotes = relax_quotes && rest[0] !== '\0' && !(comment && rest.startsWith(comment));
   return keepsQuotes ? null : { error };
 }

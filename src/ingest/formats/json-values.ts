@@ -23,7 +23,7 @@ const BIGINT_DIGITS = 1_000;
  * `[{},{},…]` would exhaust a heap of 512 MB, and again after each restart.
  */
 const MAX_VALUES = Math.floor(getHeapStatistics().heap_size_limit / 160);
-/** A numeric key such as `"34"` adds this much towards `MAX_VALUES`, because V8 allocates an array for such keys. */
+/** A numeric key such as `"34"` counts as this many extra values, because V8 allocates an array for such keys. */
 const INDEX_VALUES = 8;
 /** Matches the start of a numeric key, even if its digits are escaped. */
 const INDEX_NAME = /"(?:\d|\\u003\d){1,10}"\s*:/y;

@@ -77,8 +77,8 @@ function values<R>(parse: (bytes: Buffer) => R): Framing<R> {
 type Expected = '{' | 'a name' | ':' | 'a value' | ', or }' | '[' | 'a record or ]' | 'a record' | ', or ]';
 
 /**
- * Splits JSON arrays into records, and checks the syntax around the records. A reader resumes only just after a record,
- * or at the end of the file. So it first expects a comma or a closing bracket.
+ * Splits JSON arrays into records, and checks the syntax around the records. With `isResumed`, it first expects `,` or
+ * `]`, because a position inside the file always lies just after a record.
  */
 class Elements<R> implements Framing<R> {
   readonly #scanner = new Scanner();
@@ -121,8 +121,8 @@ class Elements<R> implements Framing<R> {
       this.#expected = next;
       return undefined;
     } catch (error) {
-      // An error before the array of records fails the whole input. The option `array` may name the wrong field, so the
-      // skipped fields may hold the records. A reject would keep only the rest of the file, and lose those records.
+      // Fails the whole input if the array of records has not been found yet. The option `array` may be wrong, so the
+      // fields skipped so far may hold the records. `BrokenSyntax` would lose them: it saves only the rest of the file.
       throw this.#hasField ? new BrokenSyntax(textOfError(error)) : unreadable(at, textOfError(error));
     }
   }

@@ -6,7 +6,7 @@ import { type Scenario, topicsOf } from '../scenario.ts';
 import type { EventLoop } from '../world/event-loop.ts';
 import type { ServerQueue, Servers } from '../world/servers.ts';
 
-/** The state that all actors share. A run against real servers provides it too (`slow/faults/support/actor-load.ts`). */
+/** The state that all actors share. `slow/faults/support/actor-load.ts` implements it for real servers. */
 export interface ActorWorld {
   readonly loop: Readonly<Pick<EventLoop, 'now' | 'sleep'>>;
   readonly servers: Pick<Servers, 'call'>;

@@ -6,8 +6,8 @@ export const HOARDED_LEASES = 4;
 export const HOARDER_KEY = { id: 'e'.repeat(12), share: HOARDED_LEASES / 1_024, limit: 1_024 };
 
 /**
- * An actor with a hostile API key (Q10). Beside the other workers, and during the faults, it leases all that it can get,
- * settles nothing, and makes calls that are cheap to send and costly to answer.
+ * An actor with a hostile API key (Q10). It leases as many tasks as it can, and settles none. It also makes calls that
+ * are cheap to send and costly to answer.
  */
 export class Hoarder extends Client {
   override readonly key = HOARDER_KEY;

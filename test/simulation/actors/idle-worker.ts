@@ -10,8 +10,8 @@ const WOKEN_MS = 10_000;
 const WOKEN_AFTER_CUT_MS = 25_000;
 
 /**
- * A worker that waits on an empty topic throughout the faults. When they have ended, it must get the topic's first task.
- * So a fault must not leave a long poll waiting at a former owner, or on a dead connection.
+ * A worker that waits on an empty topic throughout the faults. Afterwards, it must get the topic's first task. This
+ * catches a long poll that is stuck at a former owner, or on a dead connection.
  */
 export class IdleWorker extends Client<World> {
   readonly #prefix = `idle/${this.world.nextToken()}/`;

@@ -139,7 +139,7 @@ export class Tenant extends Client<World> {
     });
     await this.#expect('findTasks', idsOf(dead), async (queue) => {
       const { tasks, isComplete } = await queue.findTasks(request);
-      // If `isComplete` is false, dead letters may be missing, so this fills them in. Extra tasks still fail the check.
+      // An incomplete answer may omit tasks. Adds all of `dead` to it, so that only unexpected tasks fail the check.
       return isComplete ? idsOf(tasks) : [...new Set(idsOf([...tasks, ...dead]))];
     });
     await this.#expect(

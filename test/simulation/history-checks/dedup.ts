@@ -113,8 +113,8 @@ function firstCauseAt(facts: Facts, task: TaskFacts): number {
     for (const call of facts.calls('lease'))
       if (call.answer?.kind !== 'ok' || mayBeIncomplete(call)) times.push(call.began.at);
   }
-  // If the task died because its last lease ran out, adds the time of that expiry. The lease may have been lost between
-  // two servers, so the clients' calls above need not show it.
+  // If the task became a dead letter because its last lease expired, adds the time of that expiry. The loop above can
+  // miss that lease: it may have been lost between two servers, unnoticed by any client.
   const lastAttempt = task.seen.find(({ info }) => info?.state === 'dead')?.info?.attempts.at(-1);
   if (!facts.history.calm && facts.history.servers > 1 && lastAttempt?.outcome === 'lapsed')
     times.push(lastAttempt.endedAt! - facts.history.epoch - facts.history.clockErrorMs);

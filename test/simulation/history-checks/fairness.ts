@@ -8,7 +8,10 @@ import { type ReadyInterval, readyIntervals, unrestrictedTopics } from './readin
 
 /** The time that the scheduler may take to notice a ready task. */
 const KNOWN_AFTER_MS = 1_000;
-/** Replaces `KNOWN_AFTER_MS` in `noStarvation`. It is shorter, because a backlog rarely lasts a whole second. */
+/**
+ * `noStarvation` counts skipped turns only after a task has been ready this long. With `KNOWN_AFTER_MS` it would check
+ * almost nothing, because few tasks wait a whole second.
+ */
 const KNOWN_WHEN_CALM_MS = 150;
 
 /** Q7: within a topic, a lease takes from the highest priority that has a ready task. */

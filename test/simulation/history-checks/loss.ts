@@ -172,7 +172,7 @@ function unexplainedState(facts: Facts, task: TaskFacts, info: TaskInfo, at: num
   }
 }
 
-/** The earliest end of a task's time to live, by the enqueue that gave the task its payload. */
+/** The earliest time at which a task may expire. Uses the `ttlMs` of the enqueue that sent its current payload. */
 function earliestExpiry(facts: Facts, { payload }: TaskInfo): number {
   const [first] = facts.byToken.get(tokenOf(payload) ?? -1) ?? [];
   // A schedule's task has no producer.

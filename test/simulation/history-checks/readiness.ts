@@ -34,7 +34,7 @@ export function unrestrictedTopics(facts: Facts): ReadonlySet<string> {
   return open;
 }
 
-/** True for the resume that each topic gets before the final drain. It restricts nothing. */
+/** True for a `configure` call that only unpauses a topic. Such a call cannot hold back a ready task. */
 const onlyResumes = ({ args }: { readonly args: object }): boolean =>
   'patch' in args && JSON.stringify(args.patch) === '{"paused":false}';
 

@@ -15,7 +15,10 @@ export class CommitChecker {
   readonly #clockErrorMs: () => number;
   /** The number of ready or leased rows of each task, by uid. Q2 allows at most one. */
   readonly #live = new Map<string, number>();
-  /** The hostile key's leases, by topic. A server's total is not checked, as a failover can raise it past the limit. */
+  /**
+   * The number of leases that `HOARDER_KEY` holds in each topic. The limit applies per server, but is checked per
+   * topic. A server can rightly exceed it by taking over topics with leases in a failover.
+   */
   readonly #hoarded = new Map<string, number>();
   readonly #done = new Set<string>();
   /** The latest `retentionMs` of each prefix that has one. */

@@ -1,6 +1,6 @@
 /**
- * An unseen attempt is a lease that ran out although no worker received it. It costs the task an attempt. Only a fault
- * between the owner and the worker may cause one. A fault of a third server, or of its database connection, may not.
+ * An unseen attempt is a lease that expired without ever reaching a worker. It costs the task an attempt. That is a
+ * violation, unless a fault hit the owner or the path to the worker. Faults of uninvolved servers are no excuse.
  */
 import { parseHistory } from '../../../src/core/attempt-history.ts';
 import type { Change } from '../../../src/storage/store.ts';
@@ -17,7 +17,7 @@ interface Lease {
   readonly owner: ServerProcess;
   /** The simulation time at which the lease became durable. */
   readonly durableAt: number;
-  /** Subtracting this from the row's times gives simulation times, also after the database's clock has jumped. */
+  /** The owner's clock minus the simulation time. For example, `row.leasedAt - epoch` is a simulation time. */
   readonly epoch: number;
 }
 
@@ -90,8 +90,8 @@ export class UnseenAttempts {
       Math.max(durableAt, row.leaseUntil! - epoch) + AFTERMATH_MS,
     ];
     if (owner.faultPeriods.during(from, to, ['process', 'database', 'link'])) return true;
-    // Looks for a call of this worker that lost its answer, or whose server had a fault. A lost call can lease tasks
-    // until its `waitMs` is over. A pause of the server postpones the start or the end of that wait.
+    // Excuses the lease if a call of this worker lost its answer, or the called server had a fault. A lost call can
+    // still lease tasks until its `waitMs` is over, or later if its server was paused.
     return calls.some(({ args, began, answer, server }) => {
       if (args.worker !== row.worker || began.at > to) return false;
       const faultPeriods = this.#servers.get(server)?.faultPeriods;

@@ -1,6 +1,6 @@
 /**
- * A wide-column database in memory, with Cassandra's rules for data: timestamps, expiry, grace periods, pages, and the limits
- * of tombstones and batches. It is synchronous. `../world/keyspace/connection.ts` adds latency and faults.
+ * A synchronous wide-column database in memory. It follows Cassandra's rules for timestamps, expiry, grace periods,
+ * pages, and the limits of tombstones and batches. `../world/keyspace/connection.ts` adds latency and faults.
  *
  * `test/slow/cassandra/differential.test.ts` compares it with a real node.
  */

@@ -78,7 +78,7 @@ export class Partition {
     this.token = token;
   }
 
-  /** The index of the first row at or after a key. With `isInclusive` off, it skips all rows that begin with the key. */
+  /** The index of the first row at or after `key`. Unless `isInclusive`, skips all rows that begin with `key`. */
   indexOf(key: Key, isInclusive: boolean): number {
     let [low, high] = [0, this.rows.length];
     while (low < high) {

@@ -42,7 +42,7 @@ export const drawBudgets = (random: Random, { store, timeScale, topicBytes, budg
   cacheBytes: random.pick([0, 10_000, 50_000, 64 * 1024 * 1024]),
   spareTopics: random.pick([0, 1, 10_000]),
   topicBytes,
-  // Both stores check about 170 logs a second. On Cassandra, a log costs seven times as much of the budget.
+  // Lets the scanner check about 170 logs a second. A log counts as about 3 rows on SQLite, and 21 on Cassandra.
   scanner: {
     intervalMs: random.pick([300, 2_000, 10_000]) * timeScale,
     rowsPerSecond: store === 'cassandra' ? 3_500 : 500,

@@ -1,4 +1,4 @@
-/** Starts simulated servers, replaces those that end, and carries the clients' calls. It records each call in the history. */
+/** Starts simulated servers, and replaces those that end. Delivers the clients' calls, and records them. */
 
 import type { Keyring } from '../../../src/api/keys.ts';
 import type { QueueLogger } from '../../../src/api/logger.ts';
@@ -229,7 +229,8 @@ export class Servers {
       // A repair by the completion scanner fails the seed, because only a bug makes a repair necessary.
       if ('repair' in fields) this.violations.push(`scanner: repaired ${JSON.stringify(fields)}`);
       if ('damage' in fields) this.violations.push(`quarantine: ${JSON.stringify(fields)}`);
-      // Expected in `days`: a server wakes to find its journal deleted, so the outcome of its last commit is unknown.
+      // Allows this error in the profile `days`. There, a server can be frozen until its journal is deleted. It then
+      // cannot find out whether its last commit was stored.
       if (error instanceof OutcomeUnknownError && this.#context.scenario.profile === 'days') return;
       if (error !== undefined && !isExpected(error)) this.#unexpected(error);
     };

@@ -1,4 +1,4 @@
-/** The simulated Cassandra cluster: its data, the clocks of its nodes, its outages, and the writes that it applies late. */
+/** The simulated Cassandra cluster: its data, node clocks, outages, and late writes. */
 import type { ConditionalMutation, WideTable } from '../../../../src/storage/cassandra/wide-column.ts';
 import { StoreUnavailableError } from '../../../../src/storage/store.ts';
 import { type CASSANDRA_LIMITS, MemoryDatabase } from '../../wide-column/memory-database.ts';

@@ -1,4 +1,4 @@
-/** One to five servers on a simulated Cassandra. They run the production code of `cluster/` and `storage/cassandra/`. */
+/** One to five servers that run the code of `cluster/` and `storage/cassandra/` on a simulated Cassandra. */
 import type { QueueLogger } from '../../../../src/api/logger.ts';
 import { auditStore } from '../../../../src/audit/audit.ts';
 import { ClusterQueue } from '../../../../src/cluster/queue.ts';
@@ -189,7 +189,7 @@ export class KeyspaceDeployment implements Deployment {
     return keyspace;
   }
 
-  /** Lists the kinds of rows that should be gone, and that the ledger does not model. */
+  /** Reports rows that should have been deleted, such as old journals. The ledger does not check these rows. */
   #garbage(): readonly string[] {
     const { data } = this.cassandra;
     const roots = data.rowsOf(wideTableOf('prefixCount')).filter(({ timersFrom }) => timersFrom !== null);

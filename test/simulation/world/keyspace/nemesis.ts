@@ -101,8 +101,8 @@ export class Nemesis {
         }
         return;
       case 'lost answers':
-        // Adds no entry to `FaultPeriods`, so a lease that this fault loses is still a violation. The link works, so
-        // the calling server can repeat its call at once.
+        // Records no fault period, because this fault does not excuse a lost lease. The link still works, so the
+        // calling server can repeat its call at once.
         this.#network.lostAnswers = random.pick([0.05, 0.3]);
         await loop.sleep(ms);
         this.#network.lostAnswers = 0;

@@ -15,8 +15,10 @@ import type { Trace } from '../faults.ts';
 import type { ServerProcess } from '../server-process.ts';
 
 /**
- * `slow` delays messages at random. `overloaded` delays each round trip beyond the time-out of a short RPC. `silent` drops
- * packets, as a firewall does. `refused` resets connections, and refuses new ones.
+ * - `slow` delays messages at random.
+ * - `overloaded` delays each round trip beyond the time-out of a short RPC.
+ * - `silent` drops packets, as a firewall does.
+ * - `refused` resets connections, and refuses new ones.
  */
 export type LinkFault = 'slow' | 'overloaded' | 'silent' | 'refused';
 
@@ -132,7 +134,7 @@ export class Network {
       signal.addEventListener('abort', exchange.reset);
       this.#carry(exchange, to, async () => {
         const call = { method, secret: peer.secret, readBody: async () => body, signal: closed.signal };
-        // `ready` bypasses `serve`, so that the server can count as idle. It is a long poll that changes nothing.
+        // `serve` counts calls in progress. Skips it for `ready`, a long poll that would keep `Servers.idle` false.
         const response = await (method === 'ready' ? respond(answers, call) : to.serve(() => respond(answers, call)));
         if (method !== 'ping')
           this.#trace(() => `server ${to.id}: answers ${from.id} ${method} ${body} → ${response.body}`);
@@ -159,7 +161,7 @@ export class Network {
     this.#loop.after(ms, () => receiver.receive(deliver));
   }
 
-  /** Resends a dropped message. If its caller has given up, a TCP back-off comes first, so newer calls overtake it. */
+  /** Resends a dropped message. If the caller has given up, waits first, so that newer calls can overtake it. */
   #retransmit(exchange: Connected, receiver: ServerProcess, deliver: () => unknown): void {
     const carry = (): void => this.#carry(exchange, receiver, deliver);
     if (this.#exchanges.has(exchange)) carry();

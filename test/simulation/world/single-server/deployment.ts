@@ -122,7 +122,7 @@ export class SingleServerDeployment implements Deployment {
     const { rates } = this.#faults;
     const isRestarting = random.chance(0.3);
     for (let round = 0; round < 6; round++) {
-      // Refuses some store calls at first, and may restart the server. Neither may keep old tasks from being deleted.
+      // Injects store errors in the first two rounds, and restarts in some runs. Old tasks must still be deleted.
       this.#faults.rates = round < 2 ? { ...rates, unavailable: 0.05 } : rates;
       if (isRestarting) servers.pick(random)?.process.exit('kill');
       await this.#loop.sleep(RETENTION_MS * 0.625);
