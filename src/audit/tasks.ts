@@ -83,8 +83,8 @@ export async function purgedAmong(audit: Audit, tasks: readonly AnyTask[]): Prom
 export async function checkLease(audit: Audit, log: CheckpointRow, task: TaskRow): Promise<TaskRow> {
   const { topic, tier, id, uid, version, changedAt, leaseId, leasedAt, leaseUntil } = task;
   const isLeased = task.status === 'leased';
-  // Detects an earlier lease without `leasedAt`, which may be lost. A task that was leased and returned has a history,
-  // and at least three versions: enqueue, lease and return.
+  // `leasedAt` may be lost, so other columns must show whether the task was ever leased. A task that was leased and
+  // returned has a history, and at least three versions: enqueue, lease and return.
   const wasLeased = id < log.scanCursor && tier !== DEAD_TIER && task.history !== null && version > 2;
   // `dueAt` also proves an earlier lease: in the table `task`, only a task that awaits a retry has one.
   const isRetry = wasLeased || task.dueAt !== null;

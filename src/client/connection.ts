@@ -52,8 +52,8 @@ export class Connection {
     send: () => Promise<T>,
     { forMs, signal, backoffSignal = signal, isRepeatable = () => true }: RetryOptions,
   ): Promise<T> {
-    // `until` first limits how long this call waits for a back-off that other calls began. When this call first fails
-    // itself, `until` moves to `forMs` after that failure.
+    // The deadline for waits and retries. It is set now, because the call may have to wait for another call's back-off.
+    // It restarts at this call's first failure, so the retries get the full `forMs`.
     let until = performance.now() + forMs;
     let hasFailed = false;
     let refusals = 0;

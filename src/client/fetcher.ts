@@ -24,7 +24,7 @@ import { HttpQueue } from './http-queue.ts';
 import type { SubscriberSettings } from './subscriber-options.ts';
 import { admitSuspect, runsSuspect } from './suspects.ts';
 
-/** Prevents a busy loop of polls. Even with a tiny `waitMs`, a poll that returns empty this soon causes a pause. */
+/** The fetcher pauses if a poll returns empty within this time. So a tiny `waitMs` cannot cause a busy loop. */
 const MIN_POLL_MS = 100;
 /** The tolerance when checking whether a poll has returned early. A timer can fire this much ahead of its time. */
 const TIMER_ERROR_MS = 2;

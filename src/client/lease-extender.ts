@@ -102,7 +102,7 @@ export class ActiveLease {
   /** When the client asked for the lease, or for its latest extension. */
   #askedAt: number;
   #extendAt = 0;
-  /** When the current step of the wait for an extension's answer ends; see `WAIT_STEPS`. */
+  /** The client waits for an extension in `WAIT_STEPS` steps. This is the time at which the current step ends. */
   #stepEndsAt = 0;
   #stepsLeft = 0;
   /** The time-out of the task or its topic, counted from `arrivedAt`. */

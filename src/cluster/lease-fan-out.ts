@@ -298,7 +298,10 @@ export class LeaseFanOut {
   }
 }
 
-/** Counts a source's ready tasks by tier. If `backlogTier` is known, skips the RPC and assumes `max` tasks there. */
+/**
+ * Counts a source's ready tasks by tier. A source with a known `backlogTier` needs no RPC: the result is `request.max`
+ * for that tier, and 0 for all others.
+ */
 const readyAt = async (source: Source, request: LeaseRequest): Promise<readonly number[]> =>
   source.backlogTier == null
     ? source.readyNow(request)

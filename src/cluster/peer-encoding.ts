@@ -11,8 +11,8 @@ import { faultOfTag, JsonText } from '../core/json.ts';
 type Extra = readonly [path: readonly (string | number)[], kind: string, text: string];
 
 /**
- * The decoder for each type that JSON cannot hold. Most invalid types decode to an empty value, because the owner
- * refuses them anyway.
+ * The decoder for each type that JSON cannot hold. Some types, such as functions, are not valid input. Most of those
+ * decode to an empty placeholder, because the topic's owner refuses them anyway.
  */
 const KINDS: Readonly<Record<string, (text: string) => unknown>> = {
   Uint8Array: (text) => new Uint8Array(Buffer.from(text, 'base64')),

@@ -203,7 +203,7 @@ export const KNOBS = {
   carriedBytes: 10 * MIB,
   /** Content of this size is written straight to the tables. The journal record then holds only a reference. */
   largeBytes: 16 * KIB,
-  /** Replaces `largeBytes` in a record that exceeds `recordBytes`. */
+  /** If a journal record would exceed `recordBytes`, the store uses this lower threshold instead of `largeBytes`. */
   largeInLargeRecordBytes: KIB,
   /** Content of this size is written before its commit is sent, so that it delays no other commit. */
   writeAheadBytes: 128 * KIB,

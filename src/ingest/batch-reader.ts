@@ -35,7 +35,7 @@ export class BatchReader<R> {
   #at = 0;
   /** The pending read of the next chunk. If `fill` stops waiting for it, the next `fill` awaits the same read. */
   #asked: Promise<Result<R>> | null = null;
-  /** The positions before and after the latest batch. */
+  /** Positions in the input: the latest batch begins at `#before`, and ends at `#last`. */
   #before: string | null = null;
   #last: string | null;
   /** The `after` value of the final batch. Null: the reader has neither ended nor failed. */

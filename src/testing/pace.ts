@@ -43,7 +43,10 @@ export class Pace {
     for (const wake of this.#sleepers.keys()) wake();
   }
 
-  /** Waits until `hasTask` is true, the queue is written to, or the signal aborts. `settle` rechecks `hasTask`. */
+  /**
+   * Waits until `hasTask` is true, the queue is written to, or the signal aborts. This method calls `hasTask` only
+   * once. After that, `Pace.settle` polls it.
+   */
   async sleep(hasTask: () => Promise<boolean>, signal: AbortSignal | undefined): Promise<void> {
     const { promise, resolve: wake } = deferred<void>();
     this.#sleepers.set(wake, hasTask);

@@ -18,7 +18,7 @@ export interface Traits {
   readonly isHttpOnly?: true;
   /** Set if the value may be bytes. It is the description of the extra base64 field that carries them over HTTP. */
   readonly bytes?: string;
-  /** The fields of the object's TypeScript type. The JSON Schema also has base64 fields and HTTP-only fields. */
+  /** The object's fields as TypeScript callers see them: without base64 fields and HTTP-only fields. */
   readonly fields?: Fields;
   /** The TypeScript type as text, if it is narrower than the JSON Schema. */
   readonly typeText?: string;

@@ -50,8 +50,8 @@ export function Topics({ query }: Pick<Props, 'query'>) {
 
 /**
  * Lists topics by name.
- * @param props.ranked topics from the same answer as the page's totals. The list shows their counts, so that it agrees
- *   with the totals
+ * @param props.ranked topics that were fetched together with the page's totals. Their counts override those that the
+ *   list fetches itself, so that the rows agree with the totals
  */
 function ByName({ prefix, query, ranked = [] }: Props & { readonly ranked?: readonly TopicSummary[] }) {
   const live = useLive<TopicPage>(withQuery(path('topics'), { prefix, after: query.get('after'), limit: LIMIT }));

@@ -56,7 +56,7 @@ export function taskBytes(task: Pick<Task, 'payload' | 'metadata' | 'messageId' 
   return 120 + contentBytes(payload) + textBytes(metadata) + textBytes(messageId) + textBytes(history);
 }
 
-/** The memory of a task in the answer to a lease call. */
+/** Estimates how many bytes of memory a task takes up in the answer to a lease call. */
 export const leasedBytes = (task: Task): number =>
   taskBytes(task) +
   contentBytes(task.progress) +

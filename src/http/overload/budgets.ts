@@ -308,8 +308,8 @@ export class Budgets {
   async returning(leases: number, release: () => Promise<unknown>): Promise<void> {
     const held = this.#leasedCount();
     const released = release();
-    // `pending` is the number of these leases that `#leasedCount` still includes. `release()` may have removed some
-    // synchronously, and `#tasks` must not subtract those twice.
+    // `release()` may have ended some leases synchronously, which has already lowered `#leasedCount`. Only the rest go
+    // into `#returning`, so that `#tasks` subtracts each lease once.
     const pending = Math.max(0, leases - (held - this.#leasedCount()));
     this.#returning += pending;
     await released.finally(() => {

@@ -66,7 +66,9 @@ export interface Partition {
   readonly name: string;
   readonly entries: Map<string, Entry>;
   readonly trims: Trim[];
-  /** Durable chunk deletions that are not yet being written, by the row or column that they delete. */
+  /**
+   * Chunk deletions that are in the journal, and wait for the write-behind. The key names the deleted row or column.
+   */
   readonly chunkDeletions: Map<string, Write>;
   /** The write in flight, and the row states that it will leave in the tables. Null: no write is in flight. */
   writing: { readonly writes: readonly Write[]; readonly states: ReadonlyMap<Entry, Row | null> } | null;

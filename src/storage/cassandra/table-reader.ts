@@ -225,8 +225,8 @@ const nameIn = ({ topic, prefix }: RowsQuery['key']): string => String(topic ?? 
 const isPlaceholder = ({ version }: Cells): boolean => version === 0;
 
 /**
- * Whether a table is stored in the wide table `checkpoint`. Its partitions have at most 13 rows, so reads fetch them
- * whole.
+ * Whether the rows of an engine table are stored in the wide table `checkpoint`. A partition of that wide table has at
+ * most 13 rows, so a read fetches the whole partition.
  */
 const isOfTopic = (table: Table): boolean => table === 'checkpoint' || table === 'topic';
 

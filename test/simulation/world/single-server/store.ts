@@ -26,7 +26,7 @@ const FAULT_FACTOR = 4;
 /** The number of commits between two sweeps for expired rows. */
 const SWEEP_EVERY = 20;
 
-/** `writeAhead` treats one in this many writes of new rows as large, on average. */
+/** `writeAhead` pretends that a write of new rows is large, with a probability of 1 / `AHEAD_EVERY`. */
 const AHEAD_EVERY = 20;
 
 interface Commit {
