@@ -1,9 +1,10 @@
 /** Long work shares the event loop with ordinary calls (Q10). The clock counts work, not real time. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { TURNS_OF_A_CALL } from '../../src/core/bounds.ts';
 import { KNOBS } from '../../src/core/knobs.ts';
 import { StepScheduler } from '../../src/engine/scheduling/step-scheduler.ts';
+import { times } from '../support/times.ts';
 import { started } from './support/server.ts';
 
 function setUp() {
@@ -72,4 +73,53 @@ test('a long step is followed by many short turns, in each of which Node can acc
   for (let turn = 0; turn < 40; turn++) await nextTurn();
   expect(done).toEqual(['a']);
   await both;
+});
+
+/** Starts an engine beside a tenant. Each step uses up its slice. */
+async function startedWithSlowSteps() {
+  let ms = 0;
+  const { turn } = StepScheduler.prototype;
+  const slowTurn = vi.spyOn(StepScheduler.prototype, 'turn').mockImplementation(function (this: StepScheduler, name) {
+    return turn.call(this, name).finally(() => (ms += 5));
+  });
+  onTestFinished(() => slowTurn.mockRestore());
+  const { server, queue, store } = await started({
+    soon: setImmediate,
+    monotonic: () => ms,
+    isTenantActive: () => true,
+  });
+  const commit = vi.spyOn(store, 'commit');
+  const mostRows = (name: string): number =>
+    Math.max(...commit.mock.calls.map(([changes]) => changes.filter(({ table }) => table === name).length));
+  return { server, queue, commit, mostRows };
+}
+
+test('the purge of a prefix begins with each topic in a step of its own', async () => {
+  const { queue, mostRows } = await startedWithSlowSteps();
+  await queue.enqueueMany(times(50, (at) => ({ topic: `a/${at}`, payload: 1 })));
+  await queue.purge('a/*');
+  expect(mostRows('topic')).toBeLessThanOrEqual(2);
+});
+
+test('concurrent redrives by ids take turns', async () => {
+  const { queue, commit, mostRows } = await startedWithSlowSteps();
+  await queue.enqueue('t', Array(200).fill({ payload: 1 }));
+  const tasks = await queue.lease({ max: 200 });
+  await queue.settle({ nack: tasks.map(({ leaseId }) => ({ leaseId, dead: true })) });
+  commit.mockClear();
+  // Unknown ids fill the first step, for which the HTTP server charges the key.
+  const idsOf = (at: number) => [
+    ...Array(KNOBS.stepRows).fill('x'),
+    ...tasks.slice(50 * at, 50 * at + 50).map(({ id }) => id),
+  ];
+  await Promise.all(times(4, (at) => queue.redrive('t', { ids: idsOf(at) })));
+  expect(mostRows('task')).toBe(2 * 50);
+});
+
+test('schedules that are due together take turns', async () => {
+  const { server, queue, mostRows } = await startedWithSlowSteps();
+  for (let at = 0; at < 20; at++) await queue.setSchedule(`s${at}`, { topic: 't', pattern: '* * * * *', payload: 1 });
+  await server.pass(60_000);
+  while (queue.status().firings < 20) await nextTurn();
+  expect(mostRows('task')).toBe(1);
 });

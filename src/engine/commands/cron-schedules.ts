@@ -159,11 +159,9 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
   const now = env.now();
   for (;;) {
     const readAt = env.now();
-    const row = await engine.execute(() => state.get('schedule', { name }));
-    if (row === null || row.paused) return;
-    const timetable = timetableOf(row.pattern, row.timeZone);
-    const progress = { ...row, firedUpTo: firesAfter(row, now) };
-    const due = dueFirings(progress, timetable, now, Math.ceil(KNOBS.stepBytes / firingBytes(row)));
+    const found = await engine.step(name, () => withDueFirings(state.get('schedule', { name }), now));
+    if (found === null) return;
+    const { row, due } = found;
     if (due.times.length === 0) {
       if (due.nextAt === row.nextAt) return setTimer(engine, row);
       await engine.execute(() => {
@@ -209,6 +207,17 @@ async function fireLocked(engine: Engine, name: string, log: QueueLogger): Promi
     counters.firings += fired;
     counters.firingsMissed += missed;
   }
+}
+
+/**
+ * Evaluates a schedule's pattern. Call it in a step, because it takes milliseconds after an outage (Q10).
+ * @returns null if the schedule is deleted or paused
+ */
+function withDueFirings(row: ScheduleRow | null, now: number) {
+  if (row === null || row.paused) return null;
+  const timetable = timetableOf(row.pattern, row.timeZone);
+  const progress = { ...row, firedUpTo: firesAfter(row, now) };
+  return { row, due: dueFirings(progress, timetable, now, Math.ceil(KNOBS.stepBytes / firingBytes(row))) };
 }
 
 const firingBytes = ({ payload, metadata }: ScheduleRow): number =>

@@ -58,9 +58,14 @@ export async function purgeTopics(
     hasBegun ||= topics.length > 0;
     return topics.map((topic) => topic.name);
   };
+  const purgeInTurn = async (topic: string): Promise<void> => {
+    if (engine.env.isTenantActive?.()) await engine.steps.turn(topic);
+    stopIfAborted(signal);
+    await purgeTopic(topic, false);
+  };
   const purgeAll = async (deferDamage: (error: unknown) => void): Promise<void> => {
     for await (const names of activeNames(engine, { begin: name.slice(0, -1), shards: shardsOf(options) }))
-      await engine.purges.inBatches(names, selectActive, (topic) => purgeTopic(topic, false).catch(deferDamage));
+      await engine.purges.inBatches(names, selectActive, (topic) => purgeInTurn(topic).catch(deferDamage));
   };
   // Passes `not-owner` on even if some topics are purged, so that the cluster repeats the purge at the new owners.
   await acrossTopics(engine, purgeAll, (error) => hasBegun && !isNotOwner(error));

@@ -5,7 +5,6 @@ import type { RedriveResult } from '../../api/queue.ts';
 import { checkCount } from '../../api/validate.ts';
 import { ENQUEUE_TASKS, REDRIVE_TASKS, REFUSALS_SHOWN } from '../../core/bounds.ts';
 import { invalid, QueueError } from '../../core/errors.ts';
-import { KNOBS } from '../../core/knobs.ts';
 import { checkTopics, isPrefix } from '../../core/names.ts';
 import { optionalInteger } from '../../core/numbers.ts';
 import type { Engine } from '../engine.ts';
@@ -50,8 +49,10 @@ async function redriveIds(engine: Engine, name: string, ids: readonly string[], 
     redriveSome(engine, tally, limit, letters);
     return some;
   };
-  for (let at = 0; at < ids.length && tally.redriven < limit; at += KNOBS.stepRows) {
-    await engine.executeInSteps(ids.slice(at, at + KNOBS.stepRows), decide).catch((error: unknown) => {
+  const { rows } = engine.steps;
+  for (let at = 0; at < ids.length && tally.redriven < limit; at += rows) {
+    if (at > 0) await engine.steps.turn(name);
+    await engine.executeInSteps(ids.slice(at, at + rows), decide).catch((error: unknown) => {
       throw at === 0 ? error : partlyDone(error);
     });
   }

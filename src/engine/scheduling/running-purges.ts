@@ -1,4 +1,5 @@
 /** Bounds the memory of concurrent purges (Q10). Each topic that is being purged holds a page of keys. */
+import { allFinished } from '../../core/all-finished.ts';
 import { KNOBS } from '../../core/knobs.ts';
 
 export class RunningPurges {
@@ -33,7 +34,8 @@ export class RunningPurges {
       this.#topics += batch.length;
       const topics = await select(batch).finally(() => (this.#topics -= batch.length));
       this.#topics += topics.length;
-      await Promise.all(topics.map((topic) => purge(topic).finally(() => this.#topics--)));
+      // Waits for all topics even after a failure. A purge that began after the answer would cancel newer tasks.
+      await allFinished(topics.map((topic) => purge(topic).finally(() => this.#topics--)));
     }
   }
 }
