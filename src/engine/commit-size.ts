@@ -51,6 +51,13 @@ export function contentReserve({ changedRows }: State): number {
 /** A cheaper `decisionBytes` for a local store, where the estimate only has to bound the duration of a commit. */
 export const roughDecisionBytes = ({ changedRows }: State): number => changedRows.length * ROW_BYTES;
 
+/**
+ * The part of a local store's commit that the latest decision's trims fill. A trim is quick to decide, but slow to
+ * commit. So `trimRows` rows fill a commit, which then runs at once, within the step scheduler's slice (Q10).
+ */
+export const trimBytes = ({ trimmedRows }: State, trimRows: number): number =>
+  trimmedRows * Math.ceil(KNOBS.recordBytes / trimRows);
+
 function inlineBytesOf(changes: readonly Change[]): number {
   let bytes = changes.length * ROW_BYTES;
   for (const change of changes) {

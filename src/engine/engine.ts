@@ -22,7 +22,7 @@ import { KNOBS } from '../core/knobs.ts';
 import { FencedError, type Store, StoreDamagedError, StoreUnavailableError } from '../storage/store.ts';
 import { shardOfRow, type Table } from '../storage/tables.ts';
 import { watchForJump } from './clock-jump.ts';
-import { contentReserve, decisionBytes, MAX_WRITTEN_BYTES } from './commit-size.ts';
+import { contentReserve, decisionBytes, MAX_WRITTEN_BYTES, trimBytes } from './commit-size.ts';
 import { Counters } from './counters.ts';
 import { DerivedState } from './derived-state.ts';
 import { type CommitEnvironment, GroupCommit } from './group-commit.ts';
@@ -272,7 +272,7 @@ export class Engine {
         if (!(answer instanceof CacheMiss)) {
           pin?.end();
           releaseContent = this.writeAhead.end(decide);
-          if (commits.isRemote) writtenBytes += contentReserve(state);
+          writtenBytes += commits.isRemote ? contentReserve(state) : trimBytes(state, this.store.trimRows);
           if (needsCommit(answer) || !commits.isRemote) await commits.join(writtenBytes);
           // Starts a commit without waiting for it. It is needed to store the changes, or to free memory: eviction runs
           // only after commits.

@@ -10,6 +10,7 @@ export function timedStore(store: Store, measures: Measures, clock: () => number
     ...{ description, shards, segmentSize, trimRows, largeBytes, file, writeAhead, checkpoints },
     ...(store.owns === undefined ? {} : { owns: store.owns }),
     ...(store.hasNoRoomFor && { hasNoRoomFor: store.hasNoRoomFor }),
+    ...(store.fitTrim && { fitTrim: store.fitTrim }),
     readDelayed: store.readDelayed && ((from, limit) => call('read_range', () => store.readDelayed!(from, limit))),
     readTaskHeads:
       store.readTaskHeads && ((from, limit) => call('read_range', () => store.readTaskHeads!(from, limit))),

@@ -42,6 +42,12 @@ export interface TrimmedRange {
   readonly to: number;
 }
 
+/** The new end of a trimmed range, and the cost of its deletion. A large task counts as several rows. */
+export interface FittedTrim {
+  readonly to: number;
+  readonly rows: number;
+}
+
 /** The tables that `readPage` lists. Their rows belong to no topic, and are in shard 0. */
 export type Paged = 'prefix' | 'schedule' | 'apiKey';
 
@@ -60,8 +66,13 @@ export interface Store extends Indexes {
   readonly owns?: (shard: number) => boolean;
   /** The number of ids in one segment of a log. Deleting a whole segment is cheapest. */
   readonly segmentSize: number;
-  /** The maximum number of rows that one commit may trim. More would delay other calls. */
+  /** The maximum number of rows that one step may trim. More would delay other calls. */
   readonly trimRows: number;
+  /**
+   * Shortens a range, so that deleting it costs about as much as `maxRows` small rows. At least one task remains.
+   * Absent: the size of a task does not affect the cost.
+   */
+  readonly fitTrim?: (range: TrimmedRange, maxRows: number) => FittedTrim;
   /** The operations of a store in a single file. Null: the database manages its own files. */
   readonly file: StoreFile | null;
   /** Payloads and results above this size get their own row (`ContentRow`). Infinity: the driver handles them. */

@@ -34,9 +34,9 @@ export function hasOpenMark(log: Log, settledAt: number): boolean {
 
 export class Retention {
   readonly #state: State;
-  readonly #store: Pick<Store, 'segmentSize' | 'trimRows'>;
+  readonly #store: Pick<Store, 'segmentSize' | 'trimRows' | 'fitTrim'>;
 
-  constructor(state: State, store: Pick<Store, 'segmentSize' | 'trimRows'>) {
+  constructor(state: State, store: Pick<Store, 'segmentSize' | 'trimRows' | 'fitTrim'>) {
     this.#state = state;
     this.#store = store;
   }
@@ -82,27 +82,31 @@ export class Retention {
     return next;
   }
 
-  /** Closes the last mark if its window is over, and deletes at most `Store.trimRows` tasks whose retention is over. */
+  /**
+   * Closes the last mark if its window is over, and deletes tasks whose retention is over. All logs of a decision share
+   * the budget of `Store.trimRows`.
+   */
   trim(log: Log, now: number): void {
     const state = this.#state;
-    const { segmentSize, trimRows } = this.#store;
+    const { segmentSize, trimRows, fitTrim } = this.#store;
     const marks = [...this.#closed(log, log.marks, now)];
     const holes = new Set(log.holes);
-    let rowsLeft = trimRows;
+    const rowsLeft = (): number => trimRows - state.trimmedRows;
     /** Deletes as much of a range as the row budget allows. @returns the id up to which the range is deleted */
     const deleteRange = (from: number, to: number): number => {
-      const end = Math.min(to, from + rowsLeft);
-      if (end > from) state.trim({ topic: log.topic.name, tier: log.tier, from, to: end });
-      rowsLeft -= end - from;
-      return end;
+      if (to <= from) return to;
+      const range = { topic: log.topic.name, tier: log.tier, from, to: Math.min(to, from + rowsLeft()) };
+      const fitted = fitTrim?.(range, rowsLeft()) ?? { to: range.to, rows: range.to - from };
+      state.trim({ ...range, to: fitted.to }, fitted.rows);
+      return fitted.to;
     };
     const isAboveTrimmed = (segment: number): boolean => (segment + 1) * segmentSize > log.trimmed;
-    for (let [mark] = marks; mark !== undefined && rowsLeft > 0 && trimTime(log, mark) <= now; [mark] = marks) {
+    for (let [mark] = marks; mark !== undefined && rowsLeft() > 0 && trimTime(log, mark) <= now; [mark] = marks) {
       if (mark.to > log.trimmed) state.edit(log).trimmed = deleteRange(log.trimmed, mark.to);
       const segments = (mark.segments ?? []).filter((segment) => isAboveTrimmed(segment) && !holes.has(segment));
       let partlyTo = mark.partlyTo ?? 0;
       for (const segment of segments) {
-        if (rowsLeft === 0) break;
+        if (rowsLeft() <= 0) break;
         const end = (segment + 1) * segmentSize;
         partlyTo = deleteRange(Math.max(end - segmentSize, partlyTo), end);
         if (partlyTo === end) holes.add(segment);

@@ -5,7 +5,7 @@ import { stepSize } from '../state/steps.ts';
 import { type Log, taskIn } from '../state/topic.ts';
 
 /**
- * Deletes at most `Store.trimRows` rows of each log of a topic. If more are due, the topic's timer fires again.
+ * Deletes at most `Store.trimRows` rows of a topic. If more are due, the topic's timer fires again.
  * @returns whether a scan cursor has moved, and may move further
  */
 export async function trimLogs(engine: Engine, name: string): Promise<boolean> {

@@ -68,6 +68,7 @@ interface Decision {
   readonly rows: RowChange[];
   readonly snapshots: Snapshot[];
   readonly topics: Topic[];
+  trimmedRows: number;
 }
 
 /** For each log or prefix that was changed since the last commit, its row as the store has it. */
@@ -81,7 +82,7 @@ export class State {
   readonly #cache: RowCache;
   readonly #observer: StateObserver;
   readonly #owns: (table: Table, key: object) => boolean;
-  #decision: Decision = { rows: [], snapshots: [], topics: [] };
+  #decision: Decision = { rows: [], snapshots: [], topics: [], trimmedRows: 0 };
   /** The changes for the next commit, apart from dirty rows. */
   #unsent = { trimmed: [] as TrimmedRange[], stored: new Map() as StoredRows, topics: new Set<Topic>() };
 
@@ -152,7 +153,7 @@ export class State {
    * @throws the decision's own errors; QueueError `topic-damaged` if it changes a quarantined topic
    */
   attempt<A>(decide: () => A): A | CacheMiss {
-    const decision: Decision = { rows: [], snapshots: [], topics: [] };
+    const decision: Decision = { rows: [], snapshots: [], topics: [], trimmedRows: 0 };
     this.#decision = decision;
     let answer: A;
     try {
@@ -183,6 +184,11 @@ export class State {
   /** The rows that the running decision has changed so far. */
   get changedRows(): readonly Change[] {
     return this.#decision.rows;
+  }
+
+  /** The cost of the latest decision's trims, in rows. */
+  get trimmedRows(): number {
+    return this.#decision.trimmedRows;
   }
 
   /** The topic of each log, and the name of each prefix, that the running decision has edited so far. */
@@ -242,8 +248,9 @@ export class State {
     return root;
   }
 
-  /** Deletes a range of settled tasks with the next commit. */
-  trim(range: TrimmedRange): void {
+  /** Deletes a range of settled tasks with the next commit. @param rows its cost (see `FittedTrim`) */
+  trim(range: TrimmedRange, rows: number): void {
+    this.#decision.trimmedRows += rows;
     const { trimmed } = this.#unsent;
     this.undo.record(() => trimmed.pop());
     trimmed.push(range);

@@ -1,13 +1,21 @@
 /** Deletes trimmed tasks and expired rows in bulk: many rows per statement, without checking their versions. */
 import type { Database, Statement } from 'better-sqlite3';
-import type { TrimmedRange } from '../store.ts';
+import type { FittedTrim, TrimmedRange } from '../store.ts';
 import { LIMIT } from './table-rows.ts';
+
+/** SQLite reads each page of a value to free it. This many bytes count as one more row of a trim. */
+const BYTES_PER_ROW = 8 * 1024;
+
+/** `contentBytes` in SQL. */
+const bytesOf = (column: string): string =>
+  `iif(substr(${column}, 1, 1) = '#', CAST(substr(${column}, 2) AS INTEGER), ifnull(octet_length(${column}), 0))`;
 
 export class BulkDeletes {
   /** Whether the table `content` may have rows. If not, a trim skips it. */
   hasContent: boolean;
   readonly #tasks: Statement;
   readonly #content: Statement;
+  readonly #largeTasks: Statement<unknown[], { readonly id: number; readonly bytes: number }>;
   readonly #messages: Statement;
   readonly #producers: Statement;
 
@@ -18,6 +26,8 @@ export class BulkDeletes {
       const expired = `SELECT ${key} FROM ${table} WHERE keep_until <= ? ORDER BY keep_until ${LIMIT}`;
       return db.prepare(`DELETE FROM ${table} WHERE (${key}) IN (${expired})`);
     };
+    const bytes = ['metadata', 'history', 'progress', 'result', 'payload'].map(bytesOf).join(' + ');
+    this.#largeTasks = db.prepare(`SELECT id, ${bytes} AS bytes ${inRange} AND bytes >= ${BYTES_PER_ROW} ORDER BY id`);
     this.#tasks = db.prepare(`DELETE ${inRange}`);
     this.#content = db.prepare(
       `DELETE FROM content WHERE (topic, uid) IN (SELECT topic, uid ${inRange} AND ${isLarge})`,
@@ -25,6 +35,17 @@ export class BulkDeletes {
     this.#messages = expire('message', 'topic, key');
     this.#producers = expire('producer', 'name, shard');
     this.hasContent = db.prepare('SELECT 1 FROM content LIMIT 1').get() !== undefined;
+  }
+
+  /** See `Store.fitTrim`. */
+  fit({ topic, tier, from, to }: TrimmedRange, maxRows: number): FittedTrim {
+    let extraRows = 0;
+    for (const { id, bytes } of this.#largeTasks.iterate(topic, tier, from, to)) {
+      extraRows += Math.floor(bytes / BYTES_PER_ROW);
+      const rows = id + 1 - from + extraRows;
+      if (rows >= maxRows) return { to: id + 1, rows };
+    }
+    return { to, rows: to - from + extraRows };
   }
 
   /** Deletes a range of tasks, and their large content. */

@@ -9,6 +9,7 @@ import { afterTopic, type CheckpointWalk, wholeTopics } from '../checkpoint-walk
 import type { ActivePage, TimerEntry, TimerPage } from '../indexes.ts';
 import {
   type Change,
+  type FittedTrim,
   OutcomeUnknownError,
   type Paged,
   type StoreFile,
@@ -59,7 +60,7 @@ type AllRows = { readonly [T in Table]: TableRows<T> };
 const EXTRA_EXPIRIES = 10;
 /** Content above this size has its own row, because SQLite rewrites the whole row when a part of it changes. */
 const LARGE_BYTES = 4_096;
-/** The maximum number of rows that one commit trims. That takes about 5 ms. */
+/** The maximum number of rows that one step trims. That takes about 5 ms. */
 const TRIM_ROWS = 1_000;
 /** The size of the test write that checks whether the disk works again after an error. */
 const PROBE_BYTES = 64 * 1024;
@@ -272,6 +273,15 @@ export class SqliteStore implements AuditableStore, Writes {
   }
 
   readonly writeAhead = (changes: readonly Change[]): WriteAhead | null => this.#large.writeAhead(changes);
+
+  readonly fitTrim = (range: TrimmedRange, maxRows: number): FittedTrim => {
+    try {
+      return this.#deletes.fit(range, maxRows);
+    } catch {
+      // Leaves the error to the commit, which reads the same rows.
+      return { to: range.to, rows: maxRows };
+    }
+  };
 
   commit(changes: readonly Change[], trimmed: readonly TrimmedRange[], onRefused?: () => void): Promise<void> {
     return this.#guarded(() => {
