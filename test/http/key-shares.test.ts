@@ -131,29 +131,45 @@ it('a key holds half of the connections; a full server answers probes and other 
   await Promise.all(held.map(({ closed }) => closed));
 });
 
-it.each([
-  ['GET', 'topic'],
-  ['DELETE', 'purge'],
-] as const)('a key cannot pile up %s calls by closing their connections', async (method, operation) => {
-  const { server, queue, port, call, evil, good } = await start({});
-  const events = new EventEmitter();
-  const finished = once(events, 'finish');
-  Object.assign(queue, { [operation]: () => finished.then(() => {}) });
+/** Sends 64 calls that hang until `finish`, and closes the connection of each. */
+async function abandonCalls(line: string, operation: string, prefixes?: readonly string[]) {
+  const { server, queue, port, call, newKey, good } = await start({});
+  const [{ key }, finished] = [await newKey({ ...(prefixes && { prefixes }) }), deferred<void>()];
+  const hanging = vi.fn(() => finished.promise);
+  Object.assign(queue, { [operation]: hanging });
   const handled = vi.spyOn(Admission.prototype, 'work');
   onTestFinished(() => handled.mockRestore());
   for (let count = 0; count < 64; count++) {
-    const { socket } = await connectRaw(port);
-    socket.write(
-      `${method} /v1/topics/evil%2Ft HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${evil.headers.authorization}\r\n\r\n`,
+    const { socket } = await sendRaw(
+      port,
+      `${line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${key}\r\n\r\n`,
     );
     await eventually(() => handled.mock.calls.length > count);
     socket.destroy();
   }
   await eventually(() => server.budgets.usage().connections.now === 0);
-  expect((await call(method, '/v1/topics/evil%2Ft', { headers: evil.headers })).json).toMatchObject({ code: 'busy' });
   expect((await call('GET', '/v1/topics', { headers: good.headers })).status).toBe(200);
-  events.emit('finish');
-  await eventually(async () => (await call('GET', '/v1/topics', { headers: evil.headers })).status === 200);
+  return { hanging, finish: finished.resolve, listTopics: () => call('GET', '/v1/topics', { headers: bearer(key) }) };
+}
+
+it('a key cannot pile up calls by closing their connections', async () => {
+  const { finish, listTopics } = await abandonCalls('GET /v1/topics/t', 'topic');
+  expect((await listTopics()).json).toMatchObject({ code: 'busy' });
+  finish();
+  await eventually(async () => (await listTopics()).status === 200);
+});
+
+it.each([
+  ['DELETE /v1/topics/t', 'purge', 16],
+  ['GET /v1/topics/t', 'topic', 32],
+  ['GET /v1/topics/t/tasks', 'tasks', 32],
+  ['GET /v1/topics/t/tasks?messageId=m', 'taskByMessageId', 32],
+])('%s waits for a slot of its key only until its client disconnects', async (line, operation, slots) => {
+  const { hanging, finish, listTopics } = await abandonCalls(line, operation, ['t']);
+  expect((await listTopics()).status).toBe(200);
+  finish();
+  await listTopics();
+  expect(hanging).toHaveBeenCalledTimes(slots);
 });
 
 it('a lease of a tenant has fewer tasks while another tenant is active', async () => {

@@ -141,22 +141,23 @@ export class Admission {
 
   /**
    * Runs `call` within its API key's concurrency limit for `kind`. After waiting for a free slot, the call goes through
-   * the key scheduler again, because its first time slice is over.
+   * the key scheduler again, because its first time slice is over. A disconnect ends the wait.
    * @throws QueueError `busy` if the key was paused meanwhile, `unauthenticated` if it was revoked
    */
   async runInSlot<T>(kind: SlotKind, call: () => Promise<T>): Promise<T> {
     if (kind === 'other' && !this.#account.key?.prefixes) return call();
     const [slots, { keyScheduler }] = [this.#account.slots[kind], this.#context];
-    const mustWait = slots.isFull;
+    if (!slots.isFull) return slots.run(call);
+    if (this.#isGone) throw clientGone();
+    const waiting = new AbortController();
+    this.#dequeue = () => waiting.abort(clientGone());
     return slots.run(async () => {
-      if (mustWait) {
-        await keyScheduler.resume(this.#account);
-        if (this.#isGone) throw clientGone();
-        if (this.#account.hasEnded) throw new QueueError('unauthenticated');
-        keyScheduler.refuseIfPaused(this.#account);
-      }
+      await keyScheduler.resume(this.#account);
+      if (this.#isGone) throw clientGone();
+      if (this.#account.hasEnded) throw new QueueError('unauthenticated');
+      keyScheduler.refuseIfPaused(this.#account);
       return call();
-    });
+    }, waiting.signal);
   }
 
   /** Sends `100 Continue` if the client waits for it. Call this before reading the body. */

@@ -55,14 +55,15 @@ const taskHandlers: HandlersOf<'enqueue' | 'enqueueMany' | 'tasks'> = {
     return { tasks: await queue.enqueueMany(trace === null ? tasks : carrying(tasks, trace), { producer }) };
   },
 
-  async tasks({ caller: { queue }, query }, _reply, topic, request) {
+  async tasks({ caller: { queue }, query, admission }, _reply, topic, request) {
     const { messageId, ...others } = query as { readonly messageId?: string };
-    if (messageId === undefined) return queue.tasks(topic, request);
+    if (messageId === undefined) return admission.runInSlot('other', () => queue.tasks(topic, request));
     if (Object.keys(others).length > 0) {
       const message = `messageId cannot be combined with ${Object.keys(others).join(', ')}; for example: ?messageId=order-17`;
       throw new QueueError('invalid-input', `query: ${message}`, [{ path: '/messageId', message }]);
     }
-    const task = await queue.taskByMessageId(topic, messageId).catch(nullIf('task-not-found'));
+    const find = () => queue.taskByMessageId(topic, messageId).catch(nullIf('task-not-found'));
+    const task = await admission.runInSlot('other', find);
     return { tasks: task === null ? [] : [task] };
   },
 };
@@ -87,7 +88,7 @@ function leaseHandlers(context: RouteContext): HandlersOf<'lease' | 'settle' | '
 const topicHandlers = ({ waits }: RouteContext): HandlersOf<'topic'> => ({
   async topic({ caller: { queue }, query, admission }, reply, topic) {
     const { drainedWaitMs: timeoutMs } = query as { readonly drainedWaitMs?: number };
-    if (timeoutMs === undefined) return queue.topic(topic);
+    if (timeoutMs === undefined) return admission.runInSlot('other', () => queue.topic(topic));
     admission.awaitsResult();
     return waits.during(reply, async (signal) => {
       const drained = await queue.drained(topic, { timeoutMs, signal });
