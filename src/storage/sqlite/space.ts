@@ -6,6 +6,7 @@
  * One step moves 64 pages in about 2 ms, and runs between commits. The file keeps free space of up to a quarter of its
  * used space, so that it does not shrink and grow with each wave of tasks.
  */
+import { rmSync, writeFileSync } from 'node:fs';
 import type { Database } from 'better-sqlite3';
 import type { StoreSpace } from '../store.ts';
 import { logBytes } from './open-file.ts';
@@ -26,6 +27,21 @@ export interface Writes {
   readonly commits: number;
   /** Runs `work` in the next turn of the event loop without a commit, or after a few busy turns. */
   whenIdle(work: () => void): Promise<void>;
+}
+
+/** Whether the disk lacks room for a small file beside the store. Unlike a write by SQLite, this ends no transaction. */
+export function isDiskFull(path: string, bytes: number): boolean {
+  const probe = `${path}-probe`;
+  try {
+    try {
+      writeFileSync(probe, new Uint8Array(bytes), { flag: 'wx' });
+    } finally {
+      rmSync(probe, { force: true });
+    }
+    return false;
+  } catch (error) {
+    return ['ENOSPC', 'EDQUOT', 'EFBIG'].includes((error as NodeJS.ErrnoException).code ?? '');
+  }
 }
 
 export class Space {

@@ -27,12 +27,12 @@ import { Journal } from './journal.ts';
 import { LargeContent } from './large-content.ts';
 import { type OpenFile, openFile } from './open-file.ts';
 import { Snapshots } from './snapshot.ts';
-import { Space, type Writes } from './space.ts';
+import { isDiskFull, Space, type Writes } from './space.ts';
 import { type RowChange, TableRows } from './table-rows.ts';
 
 /**
  * If a journal replay takes over `ms` and then fails to commit, the store refuses writes for `pauseFactor` times its
- * duration. Each failed commit forces a new replay, so a server on a full disk would otherwise do nothing else.
+ * duration, and then until the disk has room. Each failed commit forces a new replay, which can block for a second.
  */
 const SLOW_REPLAY = { ms: 50, pauseFactor: 20 };
 
@@ -170,7 +170,8 @@ export class SqliteStore implements AuditableStore, Writes {
 
   #commitReplay(): void {
     if (this.#isReplayed) return;
-    if (performance.now() < this.#replay.retryAt)
+    const { retryAt } = this.#replay;
+    if (retryAt > 0 && (performance.now() < retryAt || isDiskFull(this.#file.path!, PROBE_BYTES)))
       throw new ReplayPausedError(`${this.#path}: the disk is full, or has failed; nothing was written`);
     this.#beginReplay();
     const { tookMs } = this.#replay;
