@@ -1,6 +1,6 @@
 import { Semaphore } from '../core/semaphore.ts';
 import type { Connection } from './connection.ts';
-import { ConnectionError } from './errors.ts';
+import { ConnectionError, isTransient } from './errors.ts';
 
 const LONGEST_SHORT_MS = 1_000;
 const SHORTEST_MS = 100;
@@ -14,6 +14,8 @@ const SHORTEST_MS = 100;
  * - A quarter serves short polls, round-robin. They get shorter as more calls wait.
  */
 export class LongPollPool {
+  /** The error of the latest poll that ran out of retries. */
+  outage: unknown = null;
   readonly #longMs: number;
   readonly #long: Semaphore;
   readonly #firstPolls: Semaphore;
@@ -74,8 +76,13 @@ export async function pollUntil<T>(
 ): Promise<T> {
   const deadline = performance.now() + forMs;
   for (let isFirst = true; ; isFirst = false) {
+    const [queuedAt, earlierOutage] = [performance.now(), polls.outage];
     const { answer, isEarly } = await polls.take(signal, isFirst, async (longestMs) => {
       const askedAt = performance.now();
+      // In an outage, the time in the queue counts too. Otherwise each group of polls would add another `retryMs`.
+      const outage = polls.outage === earlierOutage ? null : polls.outage;
+      const retryLeftMs = outage === null ? retryMs : retryMs - (askedAt - queuedAt);
+      if (retryLeftMs <= 0 && outage instanceof ConnectionError) throw outage;
       const leftMs = (): number => Math.max(0, Math.ceil(deadline - performance.now()));
       let ms = Math.min(longestMs, leftMs());
       const send = () =>
@@ -85,7 +92,10 @@ export async function pollUntil<T>(
           if (error instanceof ConnectionError) ms = 0;
           throw error;
         });
-      const answer = await connection.call(send, { forMs: retryMs, signal });
+      const answer = await connection.call(send, { forMs: retryLeftMs, signal }).catch((error: unknown) => {
+        if (isTransient(error) && !signal.aborted) polls.outage = error;
+        throw error;
+      });
       return { answer, isEarly: performance.now() - askedAt < ms / 2 };
     });
     if (isOver(answer) || performance.now() >= deadline) return answer;

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
 import { ConnectionError } from '../../src/client/errors.ts';
 import { LongPollPool, pollUntil } from '../../src/client/long-poll-pool.ts';
@@ -70,4 +70,14 @@ test('a wait outlasts a proxy that cuts each long poll', async () => {
     ms > 0 ? Promise.reject(new ConnectionError('http://queue', 'answered 504')) : ++answers;
   const wait = { ask, isOver: (answer: number) => answer === 3, forMs: 60_000, signal: never };
   expect(await pollUntil(context, wait)).toBe(3);
+});
+
+test('in an outage, queued waits fail with the first ones, and a later wait tries again', async () => {
+  const context = { connection: new Connection(true, () => {}), polls: new LongPollPool(4, 20_000), retryMs: 0 };
+  const wait = (ask: () => Promise<string>) => pollUntil(context, { ask, isOver: () => true, forMs: 1, signal: never });
+  const lost = new ConnectionError('http://queue', 'gives no answer');
+  const ask = vi.fn(() => Promise.reject(lost));
+  await Promise.all(times(20, () => expect(wait(ask)).rejects.toBe(lost)));
+  expect(ask).toHaveBeenCalledTimes(3);
+  expect(await wait(async () => 'back')).toBe('back');
 });

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 import trustme
-from support import REPOSITORY, Proxy, server_of_its_own
+from support import REPOSITORY, Proxy, eventually, server_of_its_own
 
 from ebbmark import AsyncClient, Client, QueueError, ServerUnreachableError
 from ebbmark._address import parse_address
@@ -169,4 +169,31 @@ def test_bulk_calls_and_waits_for_tasks_share_connections(proxy: Proxy, topic: s
             assert {task.state for task in tasks} == {"ready"}
             assert proxy.accepted() < 100
 
+    asyncio.run(main())
+
+
+def test_queued_calls_do_not_time_out_one_after_another(proxy: Proxy, topic: str) -> None:
+    async def main() -> None:
+        async with AsyncClient(proxy.url, timeout=0.5, retry_for=0) as client:
+            proxy.hold()
+            errors = await asyncio.gather(*(client.topic(topic) for _ in range(40)), return_exceptions=True)
+            assert {type(error) for error in errors} == {ServerUnreachableError}
+            assert proxy.accepted() < 40
+
+    asyncio.run(main())
+
+
+def test_queued_waits_fail_with_the_first_ones(proxy: Proxy, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with AsyncClient(proxy.url, retry_for=0) as client:
+            id = (await client.publisher().publish(topic, 1)).id
+            waits = asyncio.gather(*(client.result(topic, id) for _ in range(3)), return_exceptions=True)
+            await asyncio.to_thread(eventually, lambda: len(client._use().calls._turns._waiters or ()) == 2)
+            proxy.close()
+            first, *others = await waits
+            assert isinstance(first, ServerUnreachableError)
+            assert sum("an earlier wait" in str(error) for error in (first, *others)) == 2
+
+    monkeypatch.setattr("ebbmark._calls._LONG_POLLS", 1)
+    monkeypatch.setattr("ebbmark._calls._TURN_SECONDS", 20)
     asyncio.run(main())

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Coroutine, Sequence
-from contextlib import nullcontext
+from collections.abc import AsyncGenerator, Coroutine, Sequence
+from contextlib import asynccontextmanager, nullcontext
+from copy import copy
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -15,8 +16,10 @@ from ._errors import (
     ClientClosedError,
     QueueError,
     ResultTimeoutError,
+    ServerUnreachableError,
     TaskFailedError,
     invalid,
+    is_passing,
     may_have_been_done,
     queue_error,
 )
@@ -45,6 +48,8 @@ class Calls:
         self._running: set[asyncio.Task[Any]] = set()
         self._turns = asyncio.Semaphore(_LONG_POLLS)
         self._bulk_turns = asyncio.Semaphore(_BULK_CALLS)
+        self._outage: Exception | None = None
+        """The error of the latest poll that ran out of retries."""
 
     def close(self) -> None:
         for call in self._running:
@@ -85,8 +90,8 @@ class Calls:
             raise
         return answer is not None
 
-    async def _send(self, call: Call, retry: Call | None = None) -> Any:
-        """Retry: gives the path and query for each try after the first."""
+    async def _send(self, call: Call, retry: Call | None = None, waited: float = 0) -> Any:
+        """Retry: gives the path and query for each try after the first. Waited: shortens `retry_for`."""
         core, content = self._core, call.content()
         targets = chain([call.target()], repeat((retry or call).target()))
 
@@ -96,7 +101,7 @@ class Calls:
 
         return await core.link.call(
             send,
-            retry_for=core.retry_for,
+            retry_for=core.retry_for - waited,
             may_repeat=lambda error: call.is_repeatable or not may_have_been_done(error),
         )
 
@@ -119,12 +124,12 @@ class Calls:
             if self._turns.locked() and (answer := await self._send(check))[until]:
                 return answer
             while True:
-                async with self._turns:
+                async with self._turn() as waited:
                     asked_at = loop.time()
                     longest = _TURN_SECONDS if len(self._running) > _LONG_POLLS / 2 else _LONG_POLL_SECONDS
                     wait = max(0.0, min(longest, deadline - asked_at))
                     # A retry does not wait. Otherwise a proxy that cuts each long poll would look like an outage.
-                    answer = await self._send(Call("GET", path, params, {option: wait}, wait=wait), retry=check)
+                    answer = await self._send(Call("GET", path, params, {option: wait}, wait=wait), check, waited)
                 if answer[until]:
                     return answer
                 if loop.time() >= deadline:
@@ -137,6 +142,25 @@ class Calls:
             return await asyncio.wait_for(poll(), None if timeout is None else max(timeout, 1.0))
         except asyncio.TimeoutError:
             return None
+
+    @asynccontextmanager
+    async def _turn(self) -> AsyncGenerator[float, None]:
+        """Waits for a poll's connection. Yields the seconds of that wait that count against `retry_for`.
+
+        They count in an outage. Otherwise each group of polls would add another `retry_for`.
+        """
+        queued_at, earlier_outage = self._core.loop.time(), self._outage
+        async with self._turns:
+            outage = None if self._outage is earlier_outage else self._outage
+            waited = 0 if outage is None else self._core.loop.time() - queued_at
+            if waited >= self._core.retry_for and isinstance(outage, ServerUnreachableError):
+                raise ServerUnreachableError(outage.url, f"failed an earlier wait: it {outage.what}", False)
+            try:
+                yield waited
+            except Exception as error:
+                if is_passing(error):
+                    self._outage = copy(error)  # Without the traceback, which would keep the caller's client alive.
+                raise
 
     async def _track(self, work: Coroutine[Any, Any, T]) -> T:
         if self._core.is_closed:

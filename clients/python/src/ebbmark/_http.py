@@ -51,6 +51,7 @@ class Http:
         """Each with the time of its last use, the oldest first."""
         self._busy: set[Connection] = set()
         self._turns = asyncio.Semaphore(_CALLS_AT_ONCE)
+        self._time_outs = 0
         headers = f"host: {address.authority}\r\naccept: application/json\r\n"
         if key is not None:
             headers += f"authorization: Bearer {key}\r\n"
@@ -88,8 +89,16 @@ class Http:
         """
         if waits > 0 or path.startswith("/v1/leases"):
             return await self._call(method, path, body, waits, stop)
+        earlier_time_outs = self._time_outs
         async with self._turns:
-            return await self._call(method, path, body, waits, stop)
+            # Fails without sending, so that queued calls do not time out one after another.
+            if self._time_outs > earlier_time_outs:
+                raise ServerUnreachableError(str(self.address), "gave an earlier call no answer", False)
+            try:
+                return await self._call(method, path, body, waits, stop)
+            except ServerUnreachableError as error:
+                self._time_outs += isinstance(error.__cause__, (TimeoutError, asyncio.TimeoutError))
+                raise
 
     async def _call(
         self, method: str, path: str, body: bytes | None, waits: float, stop: asyncio.Future[None] | None
