@@ -4,6 +4,7 @@
  */
 import { setImmediate } from 'node:timers/promises';
 import { parentPort, Worker } from 'node:worker_threads';
+import { copyOptions } from '../client/content.ts';
 import { isError, type Nack, nackOf } from '../client/nack.ts';
 import type { Task } from '../client/task.ts';
 import { describeFailure } from '../core/attempt-error.ts';
@@ -73,6 +74,10 @@ function replyWith(result: unknown): Reply {
   }
 }
 
+/** Copies bytes, which reach a process as a view of the whole message. A handler may read their `buffer`. */
+const withOwnBuffer = <T>(value: T) =>
+  value instanceof Uint8Array && value.byteOffset > 0 ? new Uint8Array(value) : value;
+
 async function runTask({ url, task }: Request): Promise<Reply> {
   let isReusable = false;
   try {
@@ -86,7 +91,13 @@ async function runTask({ url, task }: Request): Promise<Reply> {
     }
     isReusable = true;
     const snoozes: Snooze[] = [];
-    const given: IsolatedTask = { ...task, snooze: (...args) => void snoozes.push(args) };
+    const given: IsolatedTask = {
+      ...task,
+      payload: withOwnBuffer(task.payload),
+      progress: withOwnBuffer(task.progress),
+      // Copies the change as JSON, because cloning would lose the `toJSON` of a payload.
+      snooze: (ms, change) => void snoozes.push([ms, copyOptions(change) as typeof change]),
+    };
     const result: unknown = await handler(given);
     if (isError(result)) throw result;
     const [snooze] = snoozes;

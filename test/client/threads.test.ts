@@ -59,6 +59,17 @@ it.each(['thread', 'process'] as const)('a handler in a %s fails alone, and a ti
   expect(client.health()).toMatchObject({ hung: 0 });
 });
 
+it('a snooze stores the JSON of its payload', async ({ client, queue }) => {
+  void client.subscriber('t').run(isolatedForTest(HANDLER, { size: 1 }));
+  const { id } = await queue.enqueue('t', { payload: 'snooze with a URL', maxAttempts: 1 });
+  expect((await queue.task('t', id!, { waitMs: 60_000 })).payload).toEqual({ link: 'https://example.org/' });
+});
+
+it('bytes have a buffer of their own in a process', async () => {
+  const task = { payload: Uint8Array.of(1, 2), progress: Uint8Array.of(3) } as Task;
+  expect(await isolatedForTest(HANDLER)(task)).toEqual([[1, 2], [3]]);
+});
+
 it('a thread in a native call frees its slot, and is hung until the call returns', async ({ connect, queue }) => {
   const [path, fifo] = [join(tempDir(), 'handler.mjs'), join(tempDir(), 'fifo')];
   spawnSync('mkfifo', [fifo]);

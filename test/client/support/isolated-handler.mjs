@@ -2,8 +2,10 @@ import { writeSync } from 'node:fs';
 import { threadId } from 'node:worker_threads';
 import { UnrecoverableError } from '../../../dist/client/errors.js';
 
-export default function handle({ payload, isLastAttempt, snooze }) {
+export default function handle({ payload, progress, isLastAttempt, snooze }) {
   if (payload === 'snooze') return snooze('10ms', { payload: 'url' });
+  if (payload === 'snooze with a URL') return snooze(0, { payload: { link: new URL('https://example.org/') } });
+  if (progress instanceof Uint8Array) return [payload, progress].map(({ buffer }) => [...new Uint8Array(buffer)]);
   if (payload instanceof Uint8Array) return payload.reverse();
   if (payload === 'url') return { link: new URL('https://example.org/') };
   if (payload === 'error') return new Error('returned');
