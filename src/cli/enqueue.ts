@@ -181,6 +181,7 @@ async function enqueueLines(
     for await (const text of flushingWhenIdle(await linesOf(options.file ?? '-'), flush)) {
       line++;
       if (text.trim() === '') continue;
+      if (waiting.length >= CALL_LINES || bytes + text.length > CALL_BYTES) await flush();
       try {
         waiting.push({ line, task: { ...rest, payload: lineJson(Buffer.from(text, 'latin1'), line) } });
       } catch (error) {
@@ -188,7 +189,6 @@ async function enqueueLines(
         throw error;
       }
       bytes += text.length;
-      if (waiting.length >= CALL_LINES || bytes >= CALL_BYTES) await flush();
     }
     await flush();
   } finally {

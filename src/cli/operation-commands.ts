@@ -35,10 +35,13 @@ function addCommand(program: Command, env: Environment, name: ClientOperation): 
     if (route === 'server' && options.store !== undefined)
       throw usage(`Only a running server answers this command; for example: ebbmark ${command.name()} --url URL`);
     if (params[1]?.name === 'id') args[1] = await wholeId(queue, args[0]!, args[1]!);
-    const answer = await invoke(queue as never, name, takesOptions(operation) ? [...args, fields()] : args);
+    const given: { ids?: string[] } = fields();
+    for (const [at, id] of given.ids?.entries() ?? []) given.ids![at] = await wholeId(queue, args[0]!, id);
+    const answer = await invoke(queue as never, name, takesOptions(operation) ? [...args, given] : args);
     if (answer !== undefined) print({ json: true }, answer, () => '');
     // `false` means that a wait has timed out. Exits with 1, so that `ebbmark drained … && next-step` stops there.
     if (answer === false) partlyRefused();
+    if ((answer as { refused?: readonly unknown[] } | undefined)?.refused?.length) partlyRefused();
   });
   const values = params.map((param) =>
     word(String((param.schema.examples as unknown[])?.[0] ?? param.name.toUpperCase())),

@@ -2,8 +2,9 @@
 import { execFileSync } from 'node:child_process';
 import { open, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { expect, it, vi } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { createProgram } from '../../src/cli/command-tree.ts';
+import { HttpQueue } from '../../src/client/http-queue.ts';
 import { TASK_FIELDS } from '../../src/core/fields.ts';
 import { serverForFile } from '../http/support/server.ts';
 import { tempDir } from '../support/temp.ts';
@@ -42,6 +43,24 @@ it('enqueue --lines sends a line while its pipe stays open', async () => {
   const tasks = await server.queue.lease({ topics: ['piped'], waitMs: 5_000 });
   await pipe.close();
   expect([tasks.length, await output]).toEqual([1, expect.stringContaining('1 enqueued')]);
+});
+
+it('enqueue --lines starts a new call before a line that does not fit', async () => {
+  const path = join(tempDir(), 'input');
+  await writeFile(path, `1\n"${'x'.repeat(600_000)}"\n`.repeat(5));
+  const enqueue = vi.spyOn(HttpQueue.prototype, 'enqueue');
+  onTestFinished(() => enqueue.mockRestore());
+  await ebbmark('enqueue', 'large', '--lines', '--file', path);
+  expect(enqueue).toHaveBeenCalledTimes(10);
+});
+
+it('cancel-tasks takes short ids, and exits with 1 after a refusal', async () => {
+  onTestFinished(() => {
+    process.exitCode = undefined;
+  });
+  const { id } = await server.queue.enqueue('unwanted', { payload: 1 });
+  const answer = await ebbmark('cancel-tasks', 'unwanted', '--ids', id!.slice(0, 26), '--ids', 'unknown');
+  expect([JSON.parse(answer).cancelled, process.exitCode]).toEqual([1, 1]);
 });
 
 it('refuses a day that its month does not have', async () => {
