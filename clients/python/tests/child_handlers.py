@@ -39,6 +39,8 @@ def handle(task: Task[str]) -> int:
         signal.signal(signal.SIGALRM, signal.default_int_handler)
         with patch.object(Connection, "recv", lambda _: signal.raise_signal(signal.SIGALRM)):
             task.save_progress(1)
+    if task.payload == "prints":
+        sys.stdout.write("printed")
     if task.payload == "crashes":
         os._exit(7)
     if task.payload == "exits":

@@ -47,6 +47,17 @@ def test_a_child_serves_tasks_until_it_crashes_or_its_attempt_ends(client: Clien
     assert isinstance(last, int) and not is_alive(last)
 
 
+def test_a_crash_loses_no_output_of_earlier_tasks(
+    client: Client, topic: str, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    for payload in ("prints", "crashes"):
+        client.publisher().publish(topic, payload, max_attempts=1)
+    with in_background(client, client.subscriber(topic).run_in_processes, handle):
+        assert client.drained(topic)
+    assert "printed" in capfd.readouterr().out
+
+
 def test_a_late_call_for_a_task_does_not_reach_the_next_task(client: Client, topic: str) -> None:
     with in_background(client, client.subscriber(topic).run_in_processes, handle):
         pid = client.publisher().publish(topic, "keeps its task").result()

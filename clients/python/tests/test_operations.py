@@ -36,6 +36,14 @@ def test_settings_take_and_give_durations_and_times(client: Client, topic: str) 
     assert not client.resume(f"{topic}/a").settings.paused
 
 
+def test_an_enum_in_a_query_stands_for_its_value(client: Client, topic: str) -> None:
+    class Job(str, enum.Enum):
+        REPORT = "report"
+
+    published = client.publisher().publish(topic, 1, message_id=Job.REPORT)
+    assert client.task_by_message_id(topic, Job.REPORT).id == published.id
+
+
 def test_the_life_of_a_task(client: Client, topic: str) -> None:
     published = client.publisher().publish(topic, b"\xff", message_id="a/b?c#é", run_at=LATER)
     task = client.task_by_message_id(topic, "a/b?c#é")

@@ -87,6 +87,8 @@ def _value(key: str, value: object) -> object:
         return milliseconds(value, key)
     if key == "payload":
         return value
+    if isinstance(value, enum.Enum):
+        return value.value
     if isinstance(value, datetime):
         return timestamp(value, key)
     if isinstance(value, Model):

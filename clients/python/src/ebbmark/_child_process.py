@@ -216,6 +216,9 @@ def _serve(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
         while True:
             pipe.send(None)
             _serve_task(handler, pipe)
+            # A kill during a later task would lose the buffered output. The handler may have closed or replaced stdout.
+            with contextlib.suppress(Exception):
+                sys.stdout.flush()
 
 
 def _serve_task(handler: Callable[[Task[Any]], object], pipe: _Pipe) -> None:
