@@ -328,7 +328,7 @@ export class Delivery implements Task, LeaseListener {
     }
     this.#isSettled = true;
     this.#settledAt = performance.now();
-    this.#lease.drop();
+    this.#lease.beginSettling();
     this.#watchOverrun();
     let refusal: QueueError;
     try {

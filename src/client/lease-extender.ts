@@ -146,10 +146,19 @@ export class ActiveLease {
     this.#schedule();
   }
 
-  /** Stops extending the lease, and ignores the answer to a running extension. Call this before settling the task. */
+  /** Stops extending the lease, and ignores the answer to a running extension. */
   drop(): void {
     this.#isKept = false;
     this.#extender.drop(this);
+  }
+
+  /**
+   * Leaves the lease to the standby while its settlement is on its way. On a slow uplink, that can take longer than the
+   * subscriber's time-out.
+   */
+  beginSettling(): void {
+    if (this.#isKept && this.#extender.options.maxRunMs !== null) this.#cover(null);
+    this.drop();
   }
 
   /**
@@ -195,18 +204,24 @@ export class ActiveLease {
     this.#listener.timedOut(new AttemptEndedError('timed-out', detail));
   }
 
-  /** Plans the next extension. The standby steps in if that extension is late by a quarter of `leadMs`. */
-  #schedule(): void {
-    const { leaseMs, leadMs, maxRunMs, standby } = this.#extender.options;
+  /** Lets the standby step in if the next extension is late by a quarter of `leadMs`. */
+  #cover(maxRunMs: number | null): void {
+    const { leaseMs, leadMs, standby } = this.#extender.options;
     const extendAt = this.#askedAt + leaseMs - leadMs;
     const now = Date.now();
     standby.set(this.leaseId, {
       from: now + extendAt - performance.now() + leadMs / 4,
       until: now + Math.min(COVERED_LEASES * leaseMs, maxRunMs ?? NEVER),
     });
+  }
+
+  /** Plans the next extension. */
+  #schedule(): void {
+    const { leaseMs, leadMs, maxRunMs } = this.#extender.options;
+    this.#cover(maxRunMs);
     this.#stepEndsAt = Math.max(this.#askedAt, this.arrivedAt) + leaseMs - leadMs;
     this.#stepsLeft = WAIT_STEPS;
-    this.#arm(extendAt);
+    this.#arm(this.#askedAt + leaseMs - leadMs);
   }
 
   #arm(extendAt: number): void {

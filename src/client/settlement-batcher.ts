@@ -30,6 +30,7 @@ const CALLS = 4;
 export class SettlementBatcher<I, O> {
   readonly #send: (items: readonly I[]) => Promise<readonly (O | Promise<O>)[]>;
   readonly #waiting: Waiting<I, O>[] = [];
+  readonly #onRoom: (() => void)[] = [];
   #bytes = 0;
   #inFlight = 0;
   #timer: NodeJS.Timeout | null = null;
@@ -53,6 +54,11 @@ export class SettlementBatcher<I, O> {
       else if (this.#inFlight === 0) this.#soon ??= setImmediate(() => this.#flush());
       else this.#timer ??= setTimeout(() => this.#flush(), LINGER_MS);
     });
+  }
+
+  /** Returns a promise for the end of the backlog, if the unsent items fill a batch by their size. */
+  untilRoom(): Promise<void> | null {
+    return this.#bytes < BATCH_BYTES ? null : new Promise((resolve) => this.#onRoom.push(resolve));
   }
 
   #flush(): void {
@@ -79,6 +85,7 @@ export class SettlementBatcher<I, O> {
       bytes += waiting.bytes;
     }
     this.#bytes -= bytes;
+    if (this.#bytes < BATCH_BYTES) for (const resolve of this.#onRoom.splice(0)) resolve();
     return this.#waiting.splice(0, count);
   }
 

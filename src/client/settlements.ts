@@ -46,6 +46,9 @@ export class Settlements {
     this.#extendForMs = leadMs;
   }
 
+  /** Returns a promise while large settlements wait for a connection. It resolves when there is room for more. */
+  readonly untilRoom = (): Promise<void> | null => this.#settlements.untilRoom();
+
   /** Completes a task. @throws QueueError `invalid-input` if the result is neither a JSON value nor bytes */
   ack(leaseId: string, result: unknown, ranMs: number): Promise<SettleItem> {
     if (result === undefined) return this.#add({ kind: 'ack', item: { leaseId, ranMs } }, bytesOf(leaseId));

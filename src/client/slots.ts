@@ -3,9 +3,10 @@ import { LEASE_TASKS } from '../core/bounds.ts';
 import type { Delivery } from './delivery.ts';
 import type { Fetcher } from './fetcher.ts';
 import type { Runner, Work } from './runner.ts';
+import type { Settlements } from './settlements.ts';
 import type { RunSettings } from './subscriber-options.ts';
 
-export interface SlotsHost {
+export interface SlotsHost extends Pick<Settlements, 'untilRoom'> {
   readonly fetcher: Fetcher;
   readonly runner: Runner;
   /** Gets a task ready for user code. Null: it is ready now. Never rejects, but may settle the task. */
@@ -50,7 +51,7 @@ export class Slots {
   }
 
   async #loop(take: () => Promise<readonly Delivery[]>): Promise<void> {
-    const { fetcher, runner, prepare } = this.#host;
+    const { fetcher, runner, prepare, untilRoom } = this.#host;
     this.#loops++;
     try {
       for (let taken = await take(); taken.length > 0; taken = await take()) {
@@ -68,6 +69,9 @@ export class Slots {
         await runner.run(tasks, this.#work);
         fetcher.automaticPrefetch.finished(begunAt, tasks.length);
         if (runner.settling >= LEASE_TASKS) await runner.allSettled();
+        // Applies backpressure, because a finished task can still time out while its result waits for a slow uplink.
+        const room = untilRoom();
+        if (room !== null) await room;
       }
     } finally {
       this.#loops--;

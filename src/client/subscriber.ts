@@ -51,6 +51,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   readonly #context: ClientContext;
   readonly #fetcher: Fetcher;
   readonly #runner: Runner;
+  readonly #settlements: Settlements;
   readonly #presence: Presence | null;
   /**
    * The slots of each `run` and `runBatch`. They stay here during a drain, to run tasks whose results handlers await.
@@ -78,6 +79,7 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
         : new Presence(context.backend, worker, settings.returnAfterMs, onLeaseError);
     const leadMs = leadMsOf(leaseMs, context.requestTimeoutMs);
     const settlements = new Settlements(context, closing, { leaseMs, leadMs });
+    this.#settlements = settlements;
     const extend = (leaseId: string) => settlements.extend(leaseId, leaseMs);
     const { maxRunMs } = settings;
     const standby = context.standbyFor(leaseMs);
@@ -226,7 +228,9 @@ export class Subscriber<K extends Task = Task> extends Drainable implements Asyn
   async #run(work: Work, settings: RunSettings): Promise<void> {
     this.checkOpen();
     const leave = this.#enter();
-    const slots = new Slots({ fetcher: this.#fetcher, runner: this.#runner, prepare: this.#prepare }, work, settings);
+    const { untilRoom } = this.#settlements;
+    const host = { fetcher: this.#fetcher, runner: this.#runner, prepare: this.#prepare, untilRoom };
+    const slots = new Slots(host, work, settings);
     this.#runs.add(slots);
     this.#hasFailed = false;
     try {

@@ -2,6 +2,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { UnrecoverableError } from '../../src/client/errors.ts';
+import { isExtensionLate, localLeases } from '../../src/core/local-leases.ts';
 import { deferred } from '../../src/engine/util/deferred.ts';
 import { eventually } from '../http/support/server.ts';
 import { tasksOf } from '../support/queue.ts';
@@ -110,4 +111,29 @@ it.each([{ maxInFlight: 100 }, { maxRunMs: 60_000 }, { maxAttempts: 1 }])('serve
     else await queue.enqueue(++count === 100 ? 'limited' : 'bulk', { payload: 1 });
   });
   expect(await served.promise).toBe('limited');
+});
+
+it("the standby keeps a finished task's lease beyond the subscriber's time-out", async () => {
+  const { queue, client } = await startTapped(() => ({ settle: () => new Promise(() => {}) }));
+  await queue.enqueue('finished', { payload: 1 });
+  const { value: task } = await client.subscriber('finished', { maxRunMs: 10_000 })[Symbol.asyncIterator]().next();
+  void task.success();
+  const leaseId = [...localLeases.keys()].find((id) => id.endsWith('.finished'))!;
+  expect(isExtensionLate(leaseId, Date.now() + 60_000)).toBe(true);
+});
+
+it('a worker takes no further task while large results wait for a connection', async () => {
+  const sent = deferred<void>();
+  const { queue, client } = await startTapped((queue) => ({
+    settle: (request) => sent.promise.then(() => queue.settle(request)),
+  }));
+  await queue.enqueue('t', Array(10).fill({ payload: 1 }));
+  const handler = vi.fn(() => new Uint8Array(900_000));
+  void client.subscriber('t', { prefetch: 0 }).run(handler);
+  await vi.waitFor(() => expect(handler.mock.calls.length).toBeGreaterThanOrEqual(5), 20_000);
+  // Each commit would give the worker time for a further lease.
+  for (let commits = 0; commits < 10; commits++) await queue.enqueue('other', { payload: 1 });
+  expect(handler).toHaveBeenCalledTimes(5);
+  sent.resolve();
+  expect(await queue.drained('t')).toBe(true);
 });

@@ -467,3 +467,18 @@ def test_a_drain_waits_for_the_download_of_a_lease(
         eventually(lambda: client.topic(topic).counts.leased)
         worker.drain()
     assert client.task(topic, published.id).state != "leased"
+
+
+def test_a_lease_is_extended_while_its_result_waits_for_a_connection(
+    client: Client, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client.publisher().publish(topic, 1)
+    task = client.subscriber(topic, lease_time=3).next_task()
+    monkeypatch.setattr("ebbmark._batcher._CALLS", 0)
+    task._success("large")
+    first_end = client.task(topic, task.id).lease_until
+    eventually(lambda: client.task(topic, task.id).lease_until != first_end)
+    assert client.task(topic, task.id).state == "leased"
+    monkeypatch.undo()
+    client._use().engine.submit(client._use().settlements._flush)
+    assert client.result(topic, task.id) == "large"

@@ -150,8 +150,9 @@ class LeaseExtender:
         self._beat = self._loop.call_later(self._times.lead / _BEATS, self._extend_due)
         now = self._loop.time()
         due: list[Lease] = []
-        for lease in [lease for lease in self.leases if lease.is_open]:
-            if now >= lease.ends_at:
+        # Extends settled leases too, because their results may wait for a slow uplink.
+        for lease in list(self.leases):
+            if now >= lease.ends_at and lease.is_open:
                 # The handler must stop, because this worker may be cut off while another one has the task.
                 # If the server was down instead, and has kept the lease, the release saves the attempt.
                 reason = AttemptEndedError("lease-lost", "the lease ran out before the client could extend it")
