@@ -5,13 +5,17 @@
 import { isDeepStrictEqual } from 'node:util';
 import { hasLimits } from '../../core/allowance.ts';
 import { parseSettings, type TopicSettings } from '../../core/settings.ts';
-import { type CheckpointRow, isActive, shardOfRow } from '../../storage/tables.ts';
+import { type CheckpointRow, isActive, type KeyOf, shardOfRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { entryFault, laneOf, skipsLane, waitingDueAt } from '../parking/index-entries.ts';
-import { withTopics } from '../parking/with-topics.ts';
+import { ignoreDamage, withTopics } from '../parking/with-topics.ts';
 import { isOverdue, type Suspect, type Symptom } from '../scanner-messages.ts';
 import { waitsFor } from '../state/ordered-topics.ts';
+import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
+
+/** A stalled task's timer counts as lost only if it is this far away. A clock that was set back may explain less. */
+const DISTANT_TIMER_MS = 180_000;
 
 /**
  * Finds logs whose work no server would find: their index entries are missing or wrong, or the readers of the indexes
@@ -39,7 +43,9 @@ export async function indexSymptoms(
   const symptoms = stored.flatMap((one) => {
     const { log } = one;
     if (state.topics.has(log.topic) || engine.loader.slowLoads.has(log.topic)) return [];
-    if (isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
+    if (one.hasUntimedTask || isLost(engine, log, readsTimers)) return symptomOf(engine, log, [log.version]);
+    // A missing index entry explains why the feeder has missed the log. It is one fault, and is reported below.
+    if (unindexed.some((other) => isSameLog(other, log))) return [];
     return isMissedByFeeder(engine, one) ? wakeUpSymptomOf(engine, one) : [];
   });
   // Uses the index columns as the evidence for an unindexed log. The rescuer repairs only if two checks find the same
@@ -48,6 +54,8 @@ export async function indexSymptoms(
     symptoms.push(symptomOf(engine, log, [log.lane, log.listedAt, log.timerAt]));
   return symptoms;
 }
+
+const isSameLog = (a: KeyOf<'checkpoint'>, b: KeyOf<'checkpoint'>): boolean => a.topic === b.topic && a.tier === b.tier;
 
 /** Returns the checkpoints of resident suspects. Skips changed topics, which get their entries with the next commit. */
 const committedLogs = ({ state }: Engine, suspects: readonly Suspect[]): readonly CheckpointRow[] =>
@@ -67,6 +75,7 @@ interface StoredLog {
   settings: TopicSettings;
   /** The checkpoints of the log's topic that were read. */
   logs: readonly CheckpointRow[];
+  hasUntimedTask?: boolean;
 }
 
 /**
@@ -86,7 +95,21 @@ async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<reado
     one.settings = { ...one.settings, ...parseSettings(row?.settings ?? '{}') };
     one.logs = checkpoints;
   }
+  for (const suspect of keys.filter(({ stalledIds }) => stalledIds.length > 0)) {
+    const one = logs.find(({ log }) => isSameLog(log, suspect));
+    if (one !== undefined) one.hasUntimedTask = await isUntimed(engine, one.log, suspect.stalledIds[0]!);
+  }
   return logs;
+}
+
+/**
+ * Whether a task is overdue, although its log's timer is far in the future. It reads the task again, because the
+ * scanner may have seen an older version.
+ */
+async function isUntimed({ loader, env }: Engine, log: CheckpointRow, id: number): Promise<boolean> {
+  if (log.timerAt === null || log.timerAt < env.now() + DISTANT_TIMER_MS || id < log.completionCursor) return false;
+  const range = await loader.readTasks(log, id, 1).catch(ignoreDamage);
+  return range?.rows.some((task) => isOverdue(dueTime(task), env.now())) ?? false;
 }
 
 /**

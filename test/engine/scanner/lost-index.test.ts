@@ -3,6 +3,8 @@ import { describe, expect, test, vi } from 'vitest';
 import type { LeaseRequest } from '../../../src/api/queue.ts';
 import { IndexEntries } from '../../../src/engine/parking/index-entries.ts';
 import { TYPICAL_TOPIC_BYTES } from '../../../src/engine/state/topic.ts';
+import { IndexTables } from '../../../src/storage/cassandra/index-tables.ts';
+import { inCluster } from '../../simulation/story.ts';
 import { NO_ROOM } from '../support/parking.ts';
 import { started } from '../support/server.ts';
 
@@ -60,3 +62,44 @@ test.each([{}, { delayMs: 3_600_000 }])(
     expect(await restarted.lease()).toHaveLength(1);
   },
 );
+
+test.each(['lease', 'retry'])('the scanner counts the lost timer of a %s in a log with a later timer', async (kind) => {
+  const { server, queue } = await started();
+  await queue.enqueue('t', { payload: 1, ttlMs: 86_400_000 });
+  const update = vi.spyOn(IndexEntries.prototype, 'update').mockImplementation(() => {});
+  const [task] = await queue.lease({ leaseMs: 5_000 });
+  if (kind === 'retry') await queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 5_000 }] });
+  update.mockRestore();
+  const restarted = await server.restart({ ...NO_ROOM, scanner: { intervalMs: 30_000 } });
+  await server.pass(100_000);
+  expect(restarted.status()).toMatchObject({ ready: 1, repairs: 1 });
+});
+
+test('an outdated report of a stalled task causes no repair', async () => {
+  const { server, queue } = await started();
+  await queue.enqueue('t', { payload: 1 });
+  const [task] = await queue.lease();
+  await queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 600_000 }] });
+  const restarted = await server.restart(NO_ROOM);
+  const rescued = restarted.rescue([
+    { topic: 't', tier: 5, stalledIds: [0], isCursorStuck: false, isUnindexed: false },
+  ]);
+  await server.settle();
+  await Promise.all([rescued, server.pass(10_000)]);
+  expect(restarted.status().repairs).toBe(0);
+});
+
+test('a lost row of the active index counts as one repair, although the feeder has missed its topic too', () => {
+  const budgets = { cacheBytes: 0, spareTopics: 0, recordsHistory: false, scanner: { intervalMs: 20_000 } };
+  return inCluster({ shards: 2, servers: 1, topicBytes: 0, budgets }, async ({ queue, loop, servers }) => {
+    const write = vi.spyOn(IndexTables.prototype, 'write').mockResolvedValue();
+    await queue.enqueue('t', { payload: 1 });
+    await loop.sleep(5_000);
+    write.mockRestore();
+    expect(await queue.lease()).toEqual([]);
+    await loop.sleep(30_000);
+    expect(await queue.lease()).toHaveLength(1);
+    expect(queue.status().repairs).toBe(1);
+    expect(servers.violations.splice(0)).toEqual([expect.stringContaining('indexEntries')]);
+  });
+});
