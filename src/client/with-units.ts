@@ -1,12 +1,15 @@
 /** The client's options accept durations, dates and rates as people write them. The queue gets plain numbers. */
 import { invalid } from '../core/errors.ts';
+import { isSettingName, type SettingName, TOPIC_SETTINGS } from '../core/settings.ts';
 import { type Duration, parseDuration, parseRate, type Rate } from '../core/units.ts';
 
-const TIMES = ['runAt', 'blockedUntil'] as const;
+type SettingOf<Type> = { [N in SettingName]: (typeof TOPIC_SETTINGS)[N]['type'] extends Type ? N : never }[SettingName];
+
+const settingType = (name: string) => (isSettingName(name) ? TOPIC_SETTINGS[name].type : null);
 
 /**
  * Widens the fields of `Options`:
- * - `…Ms` also takes a `Duration` such as `'5m'`, the `TIMES` take a Date, and `rate` takes `'100/m'`.
+ * - `…Ms` also takes a `Duration` such as `'5m'`, a time takes a Date, and a rate takes `'100/m'`.
  * - `payload` takes any type, because TypeScript refuses a value of an `interface` type as a `JsonValue`.
  * - An optional field takes `undefined`, even under `exactOptionalPropertyTypes`.
  */
@@ -16,9 +19,9 @@ export type WithUnits<Options> = {
     | (undefined extends Options[K] ? undefined : never)
     | (K extends `${string}Ms`
         ? Duration
-        : K extends (typeof TIMES)[number]
+        : K extends 'runAt' | SettingOf<'time'>
           ? Date
-          : K extends 'rate'
+          : K extends SettingOf<'rate'>
             ? Rate
             : K extends 'payload'
               ? unknown
@@ -40,16 +43,18 @@ export function withoutUnits<Options>(options: WithUnits<Options>): Options {
 }
 
 function plainValue(name: string, value: unknown): unknown {
-  if (value instanceof Date && (TIMES as readonly string[]).includes(name)) {
+  if (value instanceof Date && (name === 'runAt' || settingType(name) === 'time')) {
     if (Number.isNaN(value.getTime())) throw invalid(`/${name}`, String(value), 'a time', 'new Date(2030, 0, 31)');
     return value.getTime();
   }
   // Rounds up, because a delay that the caller computes with random jitter is often not an integer.
   if (typeof value === 'number' && name === 'delayMs') return Math.ceil(value);
-  if (typeof value !== 'string' || !(name.endsWith('Ms') || name === 'rate')) return value;
-  const parsed = name === 'rate' ? parseRate(value) : parseDuration(value);
+  if (typeof value !== 'string') return value;
+  const isRate = settingType(name) === 'rate';
+  if (!isRate && !name.endsWith('Ms')) return value;
+  const parsed = isRate ? parseRate(value) : parseDuration(value);
   if (parsed !== null) return parsed;
-  throw name === 'rate'
-    ? invalid('/rate', value, 'a number of tasks in a time', '"100/m"')
+  throw isRate
+    ? invalid(`/${name}`, value, 'a number of tasks in a time', '"100/m"')
     : invalid(`/${name}`, value, 'milliseconds, or a number with a unit (ms, s, m, h, d)', '"30s"');
 }
