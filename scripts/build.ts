@@ -17,7 +17,7 @@ import type { Plugin } from 'rolldown';
 import manifest from '../package.json' with { type: 'json' };
 import { LOGO } from '../src/core/logo.ts';
 import { describeSetting, SETTINGS } from '../src/core/settings.ts';
-import { documentedTypes } from './documented-types.ts';
+import { comment, documentedTypes } from './documented-types.ts';
 
 const root = dirname(import.meta.dirname);
 const SOURCES = ['src', 'scripts', 'package.json', 'tsconfig.json'];
@@ -56,8 +56,8 @@ function documentSettings(): void {
   for (const [name, setting] of SETTINGS) {
     const declaration = `\n    readonly ${name}: {`;
     if (!text.includes(declaration)) throw new Error(`failed to find the declaration of ${name} in ${path}`);
-    const comment = `/** ${describeSetting(setting)} @default ${JSON.stringify(setting.default)} */`;
-    text = text.replace(declaration, () => `\n    ${comment}${declaration}`);
+    const about = comment(`${describeSetting(setting)} @default ${JSON.stringify(setting.default)}`).trimEnd();
+    text = text.replace(declaration, () => `\n    ${about}${declaration}`);
   }
   writeFileSync(path, text);
 }

@@ -43,7 +43,7 @@ function typeOf(schema: Schema): string {
     .join(' | ');
 }
 
-function comment(...paragraphs: (string | false | undefined)[]): string {
+export function comment(...paragraphs: (string | false | undefined)[]): string {
   const lines = paragraphs.filter((text) => typeof text === 'string').map((text) => text.replaceAll('*/', '*\\/'));
   if (lines.length === 0) return '';
   return lines.length === 1 ? `/** ${lines[0]} */\n` : `/**\n${lines.map((line) => ` * ${line}\n`).join('')} */\n`;

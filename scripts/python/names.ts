@@ -14,7 +14,7 @@ export const capitalized = (name: string): string => name.charAt(0).toUpperCase(
 /** A description with Python's names, and without the unit of the HTTP API. */
 export const pythonText = (text: string): string =>
   text
-    .replace(/,? in milliseconds( since 1970)?| In milliseconds\./g, '')
+    .replace(/,? in milliseconds( since 1970)?| In milliseconds( since 1970)?\./g, '')
     .replace(/this many milliseconds/g, 'this long')
     .replace(/\bNull\b|\bnull\b/g, 'None')
     .replace(/`([a-z]+[A-Z][A-Za-z]*)`/g, (_, name: string) => `\`${pythonName(name)}\``)

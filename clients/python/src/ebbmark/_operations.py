@@ -312,7 +312,7 @@ class Operations(ABC):
         min_interval: The shortest time between two leases. None: no limit.
         cooldown: The shortest time from the end of one lease to the next lease. None: no limit.
         rate: Workers get `tasks` in `per` on average, and up to `burst` at once after a pause. None: no limit.
-        blocked_until: Workers get no tasks before this time. In milliseconds since 1970. None: not blocked.
+        blocked_until: Workers get no tasks before this time. None: not blocked.
         retention: How long the queue keeps a settled task and its result; at least five minutes. A shorter value also
             applies to tasks that are settled already, and a longer one does not.
         dead_retention: How long the queue keeps a dead letter. A change applies only to later dead letters.

@@ -158,7 +158,7 @@ class TopicSettings(Model):
     rate: Rate | None
     """Workers get `tasks` in `per` on average, and up to `burst` at once after a pause. None: no limit."""
     blocked_until: datetime | None
-    """Workers get no tasks before this time. In milliseconds since 1970. None: not blocked."""
+    """Workers get no tasks before this time. None: not blocked."""
     retention: timedelta
     """How long the queue keeps a settled task and its result; at least five minutes. A shorter value also applies to
     tasks that are settled already, and a longer one does not.
