@@ -117,8 +117,8 @@ async function checkHold(audit: Audit, task: DelayedRow, byId: MessageRow | null
   const [{ store }, { topic }] = [audit, task];
   const own = byId?.uid === task.uid ? byId : null;
   const [pointer] = own?.heldBy ? await store.read('message', [{ topic, key: uidKey(own.heldBy) }]) : [];
-  const holder = pointer ? await taskAt(audit, pointer) : null;
-  if (holder !== null && isLive(holder) && !isDead(holder)) return task;
+  const earlier = pointer ? await taskAt(audit, pointer) : null;
+  if (earlier !== null && isLive(earlier) && !isDead(earlier)) return task;
   // Reports no fault if a running purge covers the task. The purge will cancel the task, which ends the wait.
   const [topicRow] = await store.read('topic', [{ topic }]);
   if (topicRow && isPurged(topicRow, task)) return task;

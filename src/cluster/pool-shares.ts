@@ -6,7 +6,7 @@
 import type { KeyShare } from '../api/queue.ts';
 import { roomInShare } from '../core/quota.ts';
 
-interface Holder {
+interface KeyUsage {
   readonly share: number;
   connections: number;
   /** Each function lets one waiting call begin, the oldest first. */
@@ -16,7 +16,7 @@ interface Holder {
 export class PoolShares {
   readonly #limit: number;
   /** The keys with running calls, by id. */
-  readonly #holders = new Map<string, Holder>();
+  readonly #usages = new Map<string, KeyUsage>();
   #total = 0;
 
   /** @param limit the number of connections in the pool */
@@ -30,16 +30,16 @@ export class PoolShares {
    * @throws the signal's reason; any error of the call
    */
   async run<T>({ id, share }: KeyShare, signal: AbortSignal, call: () => Promise<T>): Promise<T> {
-    const holder = this.#holders.get(id) ?? { share, connections: 0, waiting: new Set() };
-    this.#holders.set(id, holder);
-    if (!this.#tryTake(holder)) await wait(holder, signal);
+    const usage = this.#usages.get(id) ?? { share, connections: 0, waiting: new Set() };
+    this.#usages.set(id, usage);
+    if (!this.#tryTake(usage)) await wait(usage, signal);
     try {
       return await call();
     } finally {
-      holder.connections--;
+      usage.connections--;
       this.#total--;
-      for (const one of this.#holders.values()) this.#serve(one);
-      if (holder.connections === 0) this.#holders.delete(id);
+      for (const one of this.#usages.values()) this.#serve(one);
+      if (usage.connections === 0) this.#usages.delete(id);
     }
   }
 
@@ -47,24 +47,24 @@ export class PoolShares {
    * Takes a connection if the key's share has room. A key's first connection is always allowed, so busy keys cannot
    * lock it out.
    */
-  #tryTake(holder: Holder): boolean {
-    const { share, connections } = holder;
+  #tryTake(usage: KeyUsage): boolean {
+    const { share, connections } = usage;
     if (connections > 0 && roomInShare({ limit: this.#limit, share }, connections, this.#total) <= 0) return false;
-    holder.connections++;
+    usage.connections++;
     this.#total++;
     return true;
   }
 
-  #serve(holder: Holder): void {
-    for (const begin of holder.waiting) {
-      if (!this.#tryTake(holder)) return;
-      holder.waiting.delete(begin);
+  #serve(usage: KeyUsage): void {
+    for (const begin of usage.waiting) {
+      if (!this.#tryTake(usage)) return;
+      usage.waiting.delete(begin);
       begin();
     }
   }
 }
 
-const wait = ({ waiting }: Holder, signal: AbortSignal): Promise<void> =>
+const wait = ({ waiting }: KeyUsage, signal: AbortSignal): Promise<void> =>
   new Promise((begin, reject) => {
     signal.throwIfAborted();
     waiting.add(begin);

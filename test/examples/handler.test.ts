@@ -1,4 +1,4 @@
-/** The examples run as they stand; as users run them, with the package installed, in test/slow/package.test.ts. */
+/** The examples run as they stand; as users run them, with the package installed, in test/package/install.test.ts. */
 import { execFile } from 'node:child_process';
 import { resolve } from 'node:path';
 import { promisify } from 'node:util';
