@@ -126,7 +126,7 @@ export function createServices(context: ServiceContext) {
   const periodic = {
     historyRecorder: env.recordsHistory ? every(INTERVAL_MS, 'record the history', () => recorder.step()) : null,
     runRecorder: env.recordsHistory
-      ? every(RECORD_RUNS_MS, 'record the runs of schedules', () => recordRuns(context))
+      ? every(RECORD_RUNS_MS, 'record the runs of schedules', () => recordRuns(context, rescuer))
       : null,
     completionScanner: env.scanner === false ? null : new CompletionScanner(context, env.scanner ?? {}, rescuers),
     prefixRefresher:

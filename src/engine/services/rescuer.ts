@@ -31,7 +31,14 @@ const CONFIRM_MS = 3_000;
 /** The services to which the rescuer hands overdue work. */
 type Jobs = Readonly<
   Record<
-    'leaseReaper' | 'delayedPromoter' | 'taskExpirer' | 'logTrimmer' | 'purgeFinisher' | 'timerReader',
+    | 'leaseReaper'
+    | 'delayedPromoter'
+    | 'taskExpirer'
+    | 'logTrimmer'
+    | 'purgeFinisher'
+    | 'timerReader'
+    | 'scheduleLoader'
+    | 'scheduleRunner',
     Pick<KeyedJob, 'add' | 'has' | 'retryTimers'>
   >
 >;
@@ -45,13 +52,16 @@ export class Rescuer {
     this.#jobs = jobs;
   }
 
-  /** Repairs the suspects that this server owns, and ignores the others. It also checks the system timers. */
-  async rescue(suspects: readonly Suspect[]): Promise<void> {
+  /**
+   * Repairs the suspects that this server owns, and ignores the others. It also checks the system timers.
+   * @param schedules the names of overdue schedules
+   */
+  async rescue(suspects: readonly Suspect[], schedules: readonly string[] = []): Promise<void> {
     const { engine, warn, sleep } = this.#context;
-    const first = await this.#examine(suspects);
+    const first = await this.#examine(suspects, schedules);
     if (first.size === 0) return;
     await sleep(CONFIRM_MS);
-    for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects)) {
+    for (const [name, { kind, topic, what, evidence, repair }] of await this.#examine(suspects, schedules)) {
       if (!first.get(name)?.evidence.every((value, index) => value === evidence[index])) continue;
       if ((await Promise.resolve(repair()).catch(this.#skipUnavailable)) === false) continue;
       // Restarts the system timer behind each timer queue, because losing one may have caused this fault.
@@ -62,13 +72,14 @@ export class Rescuer {
   }
 
   /** Returns the symptoms by their names. It skips the topics whose partitions are unavailable. */
-  async #examine(suspects: readonly Suspect[]): Promise<ReadonlyMap<string, Symptom>> {
+  async #examine(suspects: readonly Suspect[], schedules: readonly string[]): Promise<ReadonlyMap<string, Symptom>> {
     const found = new Map<string, Symptom>();
     const examine = async (some: readonly Suspect[]): Promise<void> => {
       for (const symptom of await this.#symptomsOf(some)) found.set(`${symptom.what}\n${symptom.topic}`, symptom);
     };
     await loadIsolated(suspects, ({ topic }) => topic, examine).catch(this.#skipUnavailable);
-    for (const symptom of this.#systemTimerSymptoms()) found.set(symptom.what, symptom);
+    for (const symptom of [...this.#systemTimerSymptoms(), ...this.#scheduleSymptoms(schedules)])
+      found.set(symptom.what, symptom);
     return found;
   }
 
@@ -126,6 +137,26 @@ export class Rescuer {
       if (timer === null) return [];
       const repair = (): boolean => queue.overdueSystemTimer === timer;
       return [{ kind: 'timers', topic: '*', what: `the system timer «${name}»`, evidence: [timer], repair }];
+    });
+  }
+
+  /** Finds overdue schedules that have no timer. The repair rereads each, because it may be paused or deleted by now. */
+  #scheduleSymptoms(names: readonly string[]): readonly Symptom[] {
+    const [{ engine }, { scheduleLoader, scheduleRunner }] = [this.#context, this.#jobs];
+    const lacksTimer = (name: string): boolean =>
+      engine.shards.isEntered(0) &&
+      !scheduleLoader.has('0') &&
+      !scheduleRunner.has(name) &&
+      !engine.schedules.has(name);
+    return names.filter(lacksTimer).map((name) => {
+      const repair = async (): Promise<boolean> => {
+        const isStalled = await engine.execute(
+          () => lacksTimer(name) && isOverdue(engine.state.get('schedule', { name })?.nextAt ?? null, engine.env.now()),
+        );
+        if (isStalled) scheduleRunner.add([name]);
+        return isStalled;
+      };
+      return { kind: 'timers', topic: '*', what: `the timer of the schedule ${name}`, evidence: [], repair };
     });
   }
 

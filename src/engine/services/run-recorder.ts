@@ -3,20 +3,25 @@
  * after an hour by default, but an operator looks at a nightly schedule in the morning.
  *
  * It polls, because another server may own the topic. It makes one call at a time, however many schedules exist (Q10).
+ * It also reports overdue schedules to the rescuer, so that the completion scanner need not read all schedules again.
  */
 import { QueueError } from '../../core/errors.ts';
 import { formatRuns, parseRuns, type Run, type ScheduleRow } from '../../core/schedule.ts';
 import { pagesOf } from '../../storage/store.ts';
 import { getTask } from '../queries/get-task.ts';
+import { isOverdue } from '../scanner-messages.ts';
 import { changed } from '../state/task-row.ts';
+import type { Rescuer } from './rescuer.ts';
 import type { ServiceContext } from './service.ts';
 
-export async function recordRuns(context: ServiceContext): Promise<void> {
+export async function recordRuns(context: ServiceContext, rescuer: Rescuer): Promise<void> {
   const { engine, run } = context;
   if (!engine.owns('schedule', {})) return;
   const pages = pagesOf(engine.store, 'schedule');
   for (let page = await run(() => pages.next()); !page.done; page = await run(() => pages.next())) {
     for (const row of page.value) await recordRunsOf(context, row);
+    const overdue = page.value.filter(({ nextAt }) => isOverdue(nextAt, engine.env.now())).map(({ name }) => name);
+    if (overdue.length > 0) await run(() => rescuer.rescue([], overdue));
     await engine.topicScan.pause();
   }
 }
