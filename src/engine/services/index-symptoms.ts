@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { hasLimits } from '../../core/allowance.ts';
-import { parseSettings, type TopicSettings } from '../../core/settings.ts';
+import { DEFAULT_SETTINGS, parseSettings, type TopicSettings } from '../../core/settings.ts';
 import { type CheckpointRow, isActive, type KeyOf, shardOfRow } from '../../storage/tables.ts';
 import type { Engine } from '../engine.ts';
 import { entryFault, laneOf, skipsLane, waitingDueAt } from '../parking/index-entries.ts';
@@ -14,7 +14,7 @@ import { waitsFor } from '../state/ordered-topics.ts';
 import { dueTime } from '../state/task-row.ts';
 import { areMarksAhead } from '../state/trim-marks.ts';
 
-/** A stalled task's timer counts as lost only if it is this far away. A clock that was set back may explain less. */
+/** A nearer timer loads its topic soon, and may be late only because the clock was set back. */
 const DISTANT_TIMER_MS = 180_000;
 
 /**
@@ -87,7 +87,7 @@ async function readLogs(engine: Engine, keys: readonly Suspect[]): Promise<reado
   const logs = (await store.read('checkpoint', keys)).flatMap((log): StoredLog | [] =>
     log !== null && isActive(log) ? { log, logs: [log], settings: state.prefixes.settingsOf(`${log.topic}*`) } : [],
   );
-  const doubtful = logs.filter((one) => isOutdated(engine, one) || isMissedByFeeder(engine, one));
+  const doubtful = logs.filter((one) => isOutdated(engine, one) || mayBeMissedByFeeder(engine, one));
   const topics = doubtful.length === 0 ? [] : await engine.loader.readTopics(doubtful.map(({ log }) => log.topic));
   for (const [at, one] of doubtful.entries()) {
     const { row, checkpoints } = topics[at]!;
@@ -136,6 +136,16 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
     (timerReader.hasPassed(shard, log.timerAt!) || !(readsTimers(shard) || timerReader.hasSkipped(shard)));
   const isTimerLate = isOverdue(waitingDueAt(log), env.now()) && isOverdue(env.now(), log.timerAt ?? 0);
   return shards.loaded.has(shard) || isTimerMissed || isTimerLate || lacksEntry(engine, log);
+}
+
+/**
+ * Like `isMissedByFeeder`, before the topic's own settings are read. They can override each inherited setting except a
+ * pause. So this check trusts the inherited settings only if a timer will soon load the topic anyway.
+ */
+function mayBeMissedByFeeder(engine: Engine, stored: StoredLog): boolean {
+  const { log, settings } = stored;
+  const isLoadedSoon = log.timerAt !== null && log.timerAt < engine.env.now() + DISTANT_TIMER_MS;
+  return isMissedByFeeder(engine, isLoadedSoon || settings.paused ? stored : { ...stored, settings: DEFAULT_SETTINGS });
 }
 
 /** Whether the feeder has missed an evicted log's ready tasks, and no setting of its topic explains that. */

@@ -69,3 +69,24 @@ test('the scanner counts no repair of a topic whose settings have changed since 
   expect(changes).toBeGreaterThan(2);
   expect(queue.status().repairs).toBe(0);
 });
+
+test.each([
+  [{ ordered: true }, { ordered: false }],
+  [{ blockedUntil: 2e12 }, { blockedUntil: null }],
+  [{ cooldownMs: 86_400_000 }, { cooldownMs: null }],
+])("the scanner recovers a lost wake-up of an evicted topic that overrides its prefix's %j", async (inherited, own) => {
+  const { server, queue } = await started({ ...NO_ROOM, scanner });
+  await queue.configure('t/0', own);
+  await fill(queue, ['t/0'], 2);
+  const [task] = await queue.lease();
+  await queue.settle({ nack: [{ leaseId: task!.leaseId, delayMs: 3_000_000 }] });
+  await queue.configure('t/*', { ...inherited, paused: true });
+  await server.pass(1_000);
+  expect(await queue.lease()).toEqual([]);
+  const wake = vi.spyOn(Feeder.prototype, 'onSettingsChanged').mockImplementation(() => {});
+  await queue.resume('t/*');
+  wake.mockRestore();
+  await server.pass(20_000);
+  expect(queue.status().repairs).toBe(1);
+  expect(await queue.lease()).toHaveLength(1);
+});
