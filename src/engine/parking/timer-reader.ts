@@ -131,10 +131,14 @@ export class TimerReader {
     return timers !== undefined && timerAt < loadedUpTo(timers);
   }
 
-  /** Whether the reader has passed timers of a shard whose topics are not loaded yet. */
-  hasSkipped(shard: number): boolean {
+  /** Whether the reader has passed timers of a shard whose topics are not loaded yet, and will return to them. */
+  willRetry(shard: number): boolean {
     const timers = this.#shards.get(shard);
-    return timers !== undefined && hasSkipped(timers);
+    if (timers === undefined || !hasSkipped(timers)) return false;
+    // Allows several times the longest pause, because the clock may have been set back.
+    return (
+      timers.loading.size > 0 || (this.#steps.get(shard)?.at ?? NEVER) < this.#engine.env.now() + 5 * RETURN.mostMs
+    );
   }
 
   hasFired(topic: Topic): boolean {

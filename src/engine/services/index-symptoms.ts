@@ -133,7 +133,7 @@ function isLost(engine: Engine, log: CheckpointRow, readsTimers: (shard: number)
   const shard = shardOfRow('checkpoint', log, store.shards);
   const isTimerMissed =
     isOverdue(log.timerAt, env.now()) &&
-    (timerReader.hasPassed(shard, log.timerAt!) || !(readsTimers(shard) || timerReader.hasSkipped(shard)));
+    (timerReader.hasPassed(shard, log.timerAt!) || !(readsTimers(shard) || timerReader.willRetry(shard)));
   const isTimerLate = isOverdue(waitingDueAt(log), env.now()) && isOverdue(env.now(), log.timerAt ?? 0);
   return shards.loaded.has(shard) || isTimerMissed || isTimerLate || lacksEntry(engine, log);
 }

@@ -2,8 +2,10 @@
 import { describe, expect, test, vi } from 'vitest';
 import type { LeaseRequest } from '../../../src/api/queue.ts';
 import { IndexEntries } from '../../../src/engine/parking/index-entries.ts';
+import { TimerQueue } from '../../../src/engine/scheduling/timer-queue.ts';
 import { TYPICAL_TOPIC_BYTES } from '../../../src/engine/state/topic.ts';
 import { IndexTables } from '../../../src/storage/cassandra/index-tables.ts';
+import { PartitionUnavailableError } from '../../../src/storage/store.ts';
 import { inCluster } from '../../simulation/story.ts';
 import { NO_ROOM } from '../support/parking.ts';
 import { started } from '../support/server.ts';
@@ -102,4 +104,18 @@ test('a lost row of the active index counts as one repair, although the feeder h
     expect(queue.status().repairs).toBe(1);
     expect(servers.violations.splice(0)).toEqual([expect.stringContaining('indexEntries')]);
   });
+});
+
+test.each([false, true])('the timer reader returns to a skipped topic; its retry timer is lost: %s', async (isLost) => {
+  const { server, queue } = await started({ ...NO_ROOM, scanner: { intervalMs: 20_000 } });
+  await queue.enqueue('t', { payload: 1, delayMs: 5_000 });
+  const read = vi.spyOn(server.store, 'readRange').mockRejectedValue(new PartitionUnavailableError('no quorum'));
+  await server.pass(40_000);
+  const set = isLost ? vi.spyOn(TimerQueue.prototype, 'set').mockReturnValue() : null;
+  await server.pass(10_000);
+  set?.mockRestore();
+  read.mockRestore();
+  await queue.enqueue('later', { payload: 2, delayMs: 3_600_000 });
+  await server.pass(60_000);
+  expect(queue.status()).toMatchObject({ ready: 1, repairs: Number(isLost) });
 });
