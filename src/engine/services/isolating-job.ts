@@ -36,8 +36,8 @@ export class IsolatingJob implements Service {
     return this.#isolated.backlog;
   }
 
-  get retryTimers(): readonly SystemTimer[] {
-    return [...this.#healthy.retryTimers, ...this.#isolated.retryTimers];
+  get systemTimers(): readonly SystemTimer[] {
+    return [...this.#healthy.systemTimers, ...this.#isolated.systemTimers];
   }
 
   has(key: string): boolean {

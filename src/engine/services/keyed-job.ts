@@ -10,6 +10,7 @@ import type { Environment } from '../../api/environment.ts';
 import type { QueueLogger } from '../../api/logger.ts';
 import { backoffMs } from '../../core/backoff.ts';
 import { FairLine } from '../../core/fair-line.ts';
+import { isOverdue } from '../scanner-messages.ts';
 import { type SystemTimer, TimerQueue } from '../scheduling/timer-queue.ts';
 import type { Service } from './service.ts';
 
@@ -36,7 +37,7 @@ export interface Job {
   step(key: string): Promise<unknown>;
 }
 
-export class KeyedJob implements Service {
+export class KeyedJob implements Service, SystemTimer {
   readonly #job: Job;
   readonly #env: JobEnvironment;
   readonly #warn: QueueLogger['warn'];
@@ -52,7 +53,8 @@ export class KeyedJob implements Service {
    * rescuer see that the key's work has stalled.
    */
   readonly #retries: TimerQueue<string>;
-  #isScheduled = false;
+  /** The scheduled start of waiting keys, with the monotonic time at which it was requested. */
+  #wakeUp: { readonly at: number } | null = null;
   #state: 'new' | 'started' | 'stopped' = 'new';
 
   constructor(job: Job, env: JobEnvironment, warn: QueueLogger['warn']) {
@@ -62,8 +64,18 @@ export class KeyedJob implements Service {
     this.#retries = new TimerQueue({ now: env.monotonic, timer: env.timer }, this.add);
   }
 
-  get retryTimers(): readonly SystemTimer[] {
-    return [this.#retries];
+  /** The callbacks that the job depends on: the timer of its retries, and its own wake-up. */
+  get systemTimers(): readonly SystemTimer[] {
+    return [this.#retries, this];
+  }
+
+  get overdueSystemTimer(): object | null {
+    return this.#wakeUp !== null && isOverdue(this.#wakeUp.at, this.#env.monotonic()) ? this.#wakeUp : null;
+  }
+
+  rearm(): void {
+    this.#wakeUp = null;
+    this.#schedule();
   }
 
   start(): void {
@@ -105,10 +117,10 @@ export class KeyedJob implements Service {
 
   #schedule(): void {
     if (this.#state !== 'started') return;
-    if (this.#isScheduled || this.#waiting.size === 0 || !this.#hasFreeSlot) return;
-    this.#isScheduled = true;
+    if (this.#wakeUp !== null || this.#waiting.size === 0 || !this.#hasFreeSlot) return;
+    this.#wakeUp = { at: this.#env.monotonic() };
     this.#env.soon(() => {
-      this.#isScheduled = false;
+      this.#wakeUp = null;
       this.#startSome();
       this.#schedule();
     });

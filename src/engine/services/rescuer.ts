@@ -39,7 +39,7 @@ type Jobs = Readonly<
     | 'timerReader'
     | 'scheduleLoader'
     | 'scheduleRunner',
-    Pick<KeyedJob, 'add' | 'has' | 'retryTimers'>
+    Pick<KeyedJob, 'add' | 'has' | 'systemTimers'>
   >
 >;
 
@@ -117,14 +117,14 @@ export class Rescuer {
   }
 
   /**
-   * Lists the timer queues of the engine, and those for the services' retries. Each queue depends on one *system
-   * timer*, which it sets with `env.timer`.
+   * Lists the *system timers* of the engine and its services. A system timer is a callback of `env.timer` or
+   * `env.soon` on which a whole timer queue or service depends.
    */
   get #systemTimers(): readonly (readonly [name: string, timer: SystemTimer])[] {
-    const retries = Object.entries(this.#jobs).flatMap(([name, { retryTimers }]) =>
-      retryTimers.map((timer, at) => [`${name}/${at}`, timer] as const),
+    const ofJobs = Object.entries(this.#jobs).flatMap(([name, { systemTimers }]) =>
+      systemTimers.map((timer, at) => [`${name}/${at}`, timer] as const),
     );
-    return [...Object.entries(this.#context.engine.systemTimers), ...retries];
+    return [...Object.entries(this.#context.engine.systemTimers), ...ofJobs];
   }
 
   /**

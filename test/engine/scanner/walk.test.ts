@@ -451,3 +451,16 @@ test.each(['timer', 'system timer'])('the scanner replaces the lost %s for the r
   expect(await queue.lease()).toHaveLength(1);
   expect((await queue.cursors('t/0')).scanner.repairs).toEqual({ ...NO_REPAIRS, timers: 1 });
 });
+
+test('the scanner replaces the lost wake-up of a service', async () => {
+  const soon = vi.fn((call: () => void) => queueMicrotask(call));
+  const { server, queue } = await started({ scanner: SCANNER, soon });
+  await queue.enqueue('t', { payload: 1 });
+  await queue.lease({ leaseMs: 3_000 });
+  await server.pass(2_500);
+  soon.mockReturnValueOnce();
+  await server.pass(5_000);
+  expect(queue.status().leased).toBe(1);
+  await server.pass(100_000);
+  expect(queue.status()).toMatchObject({ ready: 1, repairs: 1 });
+});
