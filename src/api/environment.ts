@@ -147,7 +147,7 @@ function risingUlids(random: () => number): (at: number) => string {
  *
  * @param wall the machine's clock, in milliseconds since 1970
  * @param monotonic milliseconds since an arbitrary moment, without the time of suspensions
- * @param uptime the same, but with that time. It is slow, so the clock reads it only when a jump begins
+ * @param uptime the same, but with that time. It is slow, so the clock reads it only after a jump forward
  * @param onSetBack runs when the half speed begins. It gets the lead of this clock over the wall clock
  */
 export function steadyClock(
@@ -157,20 +157,26 @@ export function steadyClock(
   onSetBack?: (aheadMs: number) => void,
 ): () => number {
   let offset = wall() - monotonic();
+  let lastWallOffset = offset;
   let suspendedMs = uptime() - monotonic();
   let [last, lastElapsed] = [0, monotonic()];
   let jumpSeenAt: number | null = null;
   return () => {
     const elapsed = monotonic();
-    const drift = wall() - (elapsed + offset);
+    const wallOffset = wall() - elapsed;
+    const jumpMs = wallOffset - lastWallOffset;
+    lastWallOffset = wallOffset;
+    if (jumpMs > JUMP_MS) {
+      const newlySuspendedMs = uptime() - elapsed - suspendedMs;
+      suspendedMs += newlySuspendedMs;
+      if (newlySuspendedMs > JUMP_MS) offset += Math.min(newlySuspendedMs, jumpMs);
+    }
+    const drift = wallOffset - offset;
     if (Math.abs(drift) <= JUMP_MS) {
       offset += drift;
       jumpSeenAt = null;
     } else if (jumpSeenAt === null) {
-      const newlySuspendedMs = uptime() - elapsed - suspendedMs;
-      suspendedMs += newlySuspendedMs;
-      if (Math.abs(drift - newlySuspendedMs) <= JUMP_MS) offset += drift;
-      else jumpSeenAt = elapsed;
+      jumpSeenAt = elapsed;
     } else if (elapsed - jumpSeenAt > JUMP_LASTS_MS) {
       offset += drift;
       jumpSeenAt = null;

@@ -52,6 +52,15 @@ describe('the steady clock', () => {
     expect(now()).toBe(2_200_000);
   });
 
+  it('follows a suspension at once while it still distrusts a jump', () => {
+    const now = clock();
+    at.wall += 60_000;
+    expect(now()).toBe(1_000_000);
+    at.suspended += 600_000;
+    at.wall += 600_000;
+    expect(now()).toBe(1_600_000);
+  });
+
   it('never goes back', () => {
     const now = clock();
     now();
